@@ -5,8 +5,8 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_client::cluster::{Access, ClientOptions, Cluster};
 use ottla_client::error::Error;
 use ottla_client::state::Remote;
-use ottla_state::question::Via;
-use ottla_state::topic::{Moment, delete_snapshots, take_snapshots};
+use ottla_state::query::Via;
+use ottla_state::topic::{ResolvedCut, delete_snapshots, take_snapshots};
 use ottla_state::{At, Digest, StateError};
 use rand::{Rng as _, SeedableRng as _};
 use std::collections::HashMap;
@@ -120,8 +120,8 @@ fn ask<T>(
     Ok((found, began.elapsed().as_secs_f64()))
 }
 
-fn latest(brokers: &mut Remote<'_>) -> Result<Moment, StateError> {
-    Moment::at(brokers, TOPIC, &At::Latest)
+fn latest(brokers: &mut Remote<'_>) -> Result<ResolvedCut, StateError> {
+    ResolvedCut::at(brokers, TOPIC, &At::Latest)
 }
 
 fn digest(brokers: &mut Remote<'_>) -> Result<Vec<Digest>, StateError> {

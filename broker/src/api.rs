@@ -24,7 +24,7 @@ use ottla_replica::purgatory::ConnectionSignal;
 use crate::authorize::{self, Guarded, Right, right};
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::handlers::records::produce::gather::Gather;
+use crate::handlers::records::produce::coalescer::ProduceCoalescer;
 use crate::handlers::{cluster, configs, groups, records, security, topics, transactions};
 use crate::observe::clients::Client;
 use crate::reply::{Answer, CloseReason, Reply};
@@ -313,7 +313,7 @@ pub struct Caller<'a> {
 pub fn dispatch(
     caller: &Caller<'_>,
     mut frame: BytesMut,
-    gather: Option<&mut Gather>,
+    coalescer: Option<&mut ProduceCoalescer>,
 ) -> (Option<&'static Api>, Option<Reply<Answer>>) {
     let Ok((key, version, correlation_id)) = RequestHeader::peek_key_version(&frame) else {
         return (None, Some(Reply::Close(CloseReason::BadHeader)));
@@ -352,14 +352,14 @@ pub fn dispatch(
     if let Some(client_id) = ctx.client_id {
         caller.client.note_client_id(client_id);
     }
-    if let Some(gather) = gather {
+    if let Some(coalescer) = coalescer {
         if key == PRODUCE_KEY {
-            body = match gather.take(&ctx, body) {
+            body = match coalescer.take(&ctx, body) {
                 Ok(()) => return (Some(api), None),
                 Err(body) => body,
             };
         }
-        gather.append(caller.signal);
+        coalescer.append(caller.signal);
     }
     (Some(api), Some((api.run)(&ctx, body)))
 }

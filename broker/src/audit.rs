@@ -45,14 +45,14 @@ struct Event {
 }
 
 #[derive(Default)]
-struct Room {
-    waiting: Vec<(Event, Seen)>,
-    repeats: BTreeMap<Event, Seen>,
+struct EventBuffer {
+    waiting: Vec<(Event, Occurrences)>,
+    repeats: BTreeMap<Event, Occurrences>,
     lost: usize,
 }
 
 #[derive(Clone, Copy)]
-struct Seen {
+struct Occurrences {
     count: u64,
     last_ms: i64,
 }
@@ -61,7 +61,7 @@ pub struct Audit {
     is_on: bool,
     node_id: i32,
     clock: Arc<dyn Clock>,
-    rooms: [Mutex<Room>; 3],
+    buffers: [Mutex<EventBuffer>; 3],
 }
 
 impl Audit {
@@ -70,7 +70,7 @@ impl Audit {
             is_on: config.rights.audit_file.is_some() || config.rights.audit_topic.is_some(),
             node_id: config.node_id,
             clock,
-            rooms: Default::default(),
+            buffers: Default::default(),
         }
     }
 
@@ -130,17 +130,20 @@ impl Audit {
             detail: detail.map(str::to_owned),
         };
         let last_ms = self.clock.wall_ms();
-        let mut room = self.rooms[kind as usize].lock();
-        if let Some(seen) = room.repeats.get_mut(&event) {
+        let mut buffer = self.buffers[kind as usize].lock();
+        if let Some(seen) = buffer.repeats.get_mut(&event) {
             (seen.count, seen.last_ms) = (seen.count + 1, last_ms);
-        } else if room.waiting.len() >= EVENTS_MAX {
-            room.lost += 1;
+        } else if buffer.waiting.len() >= EVENTS_MAX {
+            buffer.lost += 1;
         } else {
-            if kind != Kind::Change && room.repeats.len() < EVENTS_MAX {
-                room.repeats
-                    .insert(event.clone(), Seen { count: 0, last_ms });
+            if kind != Kind::Change && buffer.repeats.len() < EVENTS_MAX {
+                buffer
+                    .repeats
+                    .insert(event.clone(), Occurrences { count: 0, last_ms });
             }
-            room.waiting.push((event, Seen { count: 1, last_ms }));
+            buffer
+                .waiting
+                .push((event, Occurrences { count: 1, last_ms }));
         }
     }
 
@@ -148,14 +151,14 @@ impl Audit {
     /// because a buffer was full.
     pub fn take(&self, with_repeats: bool) -> (Vec<String>, usize) {
         let (mut events, mut lost) = (Vec::new(), 0);
-        for room in &self.rooms {
-            let mut room = room.lock();
-            let taken = std::mem::take(&mut *room);
+        for buffer in &self.buffers {
+            let mut buffer = buffer.lock();
+            let taken = std::mem::take(&mut *buffer);
             let mut repeats = taken.repeats;
             if !with_repeats {
-                std::mem::swap(&mut room.repeats, &mut repeats);
+                std::mem::swap(&mut buffer.repeats, &mut repeats);
             }
-            drop(room);
+            drop(buffer);
             events.extend(taken.waiting);
             events.extend(repeats.into_iter().filter(|(_, seen)| seen.count > 0));
             lost += taken.lost;
@@ -172,7 +175,7 @@ impl Audit {
         )
     }
 
-    fn line(&self, event: &Event, seen: Seen) -> Value {
+    fn line(&self, event: &Event, seen: Occurrences) -> Value {
         let mut line = json!({
             "time": time_text(seen.last_ms),
             "broker": self.node_id,

@@ -68,7 +68,7 @@ fn decide(
 }
 
 /// The principal that sent a request, with the ACLs that were in effect when the request arrived.
-pub(crate) struct Asker {
+pub(crate) struct Requester {
     broker: Arc<Broker>,
     image: Arc<MetadataImage>,
     who: Arc<Identity>,
@@ -76,11 +76,11 @@ pub(crate) struct Asker {
     version: i16,
 }
 
-impl Asker {
+impl Requester {
     /// Returns `None` if no authorizer is configured.
     #[inline]
-    pub(crate) fn of(ctx: &RequestContext<'_>) -> Option<Asker> {
-        ctx.broker.config.rights.has_authorizer.then(|| Asker {
+    pub(crate) fn of(ctx: &RequestContext<'_>) -> Option<Requester> {
+        ctx.broker.config.rights.has_authorizer.then(|| Requester {
             broker: Arc::clone(ctx.broker),
             image: ctx.broker.metadata.image(),
             who: ctx.client.identity(),
@@ -165,12 +165,12 @@ impl Asker {
 pub(crate) trait Guarded: Request {
     const RIGHTS: &[Right];
 
-    fn guard(&mut self, asker: &Asker) -> Verdict<Self::Response>;
+    fn guard(&mut self, requester: &Requester) -> GuardOutcome<Self::Response>;
 }
 
-type Amend<T> = Box<dyn FnOnce(&mut T, &Asker) + Send>;
+type Amend<T> = Box<dyn FnOnce(&mut T, &Requester) + Send>;
 
-pub(crate) enum Verdict<T> {
+pub(crate) enum GuardOutcome<T> {
     Pass,
     /// Send this response without calling the handler.
     Refuse(T),
@@ -179,20 +179,25 @@ pub(crate) enum Verdict<T> {
     Amend(Amend<T>),
 }
 
-impl<T: 'static> Verdict<T> {
-    fn amend(change: impl FnOnce(&mut T, &Asker) + Send + 'static) -> Verdict<T> {
-        Verdict::Amend(Box::new(change))
+impl<T: 'static> GuardOutcome<T> {
+    fn amend(change: impl FnOnce(&mut T, &Requester) + Send + 'static) -> GuardOutcome<T> {
+        GuardOutcome::Amend(Box::new(change))
     }
 
-    fn adding<E: Send + 'static>(refused: Vec<E>, to: fn(&mut T) -> &mut Vec<E>) -> Verdict<T> {
+    fn adding<E: Send + 'static>(
+        refused: Vec<E>,
+        to: fn(&mut T) -> &mut Vec<E>,
+    ) -> GuardOutcome<T> {
         match refused.is_empty() {
-            true => Verdict::Pass,
-            false => Verdict::amend(move |response, _| to(response).extend(refused)),
+            true => GuardOutcome::Pass,
+            false => GuardOutcome::amend(move |response, _| to(response).extend(refused)),
         }
     }
 
-    fn unless(refusal: Option<ErrorCode>, response: impl FnOnce(i16) -> T) -> Verdict<T> {
-        refusal.map_or(Verdict::Pass, |error| Verdict::Refuse(response(error.0)))
+    fn unless(refusal: Option<ErrorCode>, response: impl FnOnce(i16) -> T) -> GuardOutcome<T> {
+        refusal.map_or(GuardOutcome::Pass, |error| {
+            GuardOutcome::Refuse(response(error.0))
+        })
     }
 }
 
@@ -206,14 +211,14 @@ pub(crate) fn guarded<R: Guarded>(
 where
     R::Response: 'static,
 {
-    let Some(asker) = Asker::of(ctx) else {
+    let Some(requester) = Requester::of(ctx) else {
         return handle(request);
     };
-    match request.guard(&asker) {
-        Verdict::Pass => handle(request),
-        Verdict::Refuse(response) => Reply::Now(response),
-        Verdict::Amend(change) => handle(request).map(move |mut response| {
-            change(&mut response, &asker);
+    match request.guard(&requester) {
+        GuardOutcome::Pass => handle(request),
+        GuardOutcome::Refuse(response) => Reply::Now(response),
+        GuardOutcome::Amend(change) => handle(request).map(move |mut response| {
+            change(&mut response, &requester);
             response
         }),
     }

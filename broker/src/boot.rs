@@ -25,7 +25,7 @@ use ottla_replica::clock::Clock;
 use ottla_replica::log_dirs::{LogDir, LogDirs};
 use ottla_replica::trust::LastRun;
 use ottla_storage::disk::Disk;
-use ottla_storage::image::ImageHome;
+use ottla_storage::image::StateStoreHome;
 use ottla_storage::layout::{DirectoryId, Identity, NewIds, Wanted};
 use parking_lot::Mutex;
 use rand::Rng;
@@ -34,7 +34,7 @@ use uuid::Uuid;
 
 use crate::broker::{Broker, Seams};
 use crate::certificates::Certificates;
-use crate::controller_driver::{Company, ControllerDriver, Mailbox};
+use crate::controller_driver::{ClusterPeers, ControllerDriver, ControllerQueue};
 use crate::controller_handle::ControllerHandle as _;
 use crate::services::Services;
 
@@ -51,13 +51,13 @@ pub enum BootError {
         "its data belongs to a cluster whose metadata is with nodes {0}: name them in \
          controller.quorum.voters (`ottla dev --brokers 3` does)"
     )]
-    InCompany(String),
+    NeedsPeers(String),
     #[error("the other nodes do not take this one in: {0}")]
     Unwanted(String),
 }
 
 /// The node's formatted metadata and log directories, and the id of the cluster they belong to.
-pub struct Home {
+pub struct NodeDirectories {
     /// The disk of the directory that holds the metadata log.
     pub metadata: Arc<dyn Disk>,
     pub cluster_id: String,
@@ -65,19 +65,19 @@ pub struct Home {
     pub log_dirs: Vec<Arc<LogDir>>,
     /// The location of the state stores for internal topics, or `None` if there are no state
     /// stores.
-    pub images: Option<Arc<dyn ImageHome>>,
+    pub images: Option<Arc<dyn StateStoreHome>>,
     /// Whether a log directory used by an earlier run is no longer configured.
     pub has_dropped_dir: bool,
     /// The memory that the broker and its page cache may use, or 0 if that is unknown.
     pub memory_bytes: u64,
 }
 
-impl Home {
+impl NodeDirectories {
     /// Uses a single directory for both the metadata log and the partition logs.
-    pub fn single(path: &str, disk: Arc<dyn Disk>, identity: &Identity) -> Home {
+    pub fn single(path: &str, disk: Arc<dyn Disk>, identity: &Identity) -> NodeDirectories {
         let dir = LogDir::new(Arc::from(path), identity.directory_id, Arc::clone(&disk));
         dir.set_has_metadata();
-        Home {
+        NodeDirectories {
             metadata: disk,
             cluster_id: identity.cluster_id.clone(),
             log_dirs: vec![Arc::new(dir)],
@@ -106,25 +106,25 @@ pub fn wanted(config: &Config) -> Wanted {
 }
 
 /// Generates the cluster id and directory id for a newly formatted directory.
-pub fn new_ids(chance: &mut StdRng) -> NewIds {
+pub fn new_ids(rng: &mut StdRng) -> NewIds {
     NewIds {
-        cluster_id: DirectoryId(random_uuid(chance)).to_string(),
-        directory_id: DirectoryId(random_uuid(chance)),
+        cluster_id: DirectoryId(random_uuid(rng)).to_string(),
+        directory_id: DirectoryId(random_uuid(rng)),
     }
 }
 
 /// The additional startup inputs for a node in a multi-node cluster.
 pub struct Joining<'a> {
-    pub company: Company,
+    pub cluster_peers: ClusterPeers,
     /// True if this node has no metadata and will receive it from an existing quorum.
     pub joins: bool,
-    pub others: &'a dyn Others,
+    pub others: &'a dyn PeerWaiter,
 }
 
 /// The peer nodes, as seen by a starting node that has to wait for them.
-pub trait Others {
+pub trait PeerWaiter {
     /// Starts delivering peer messages to the controller's event queue.
-    fn tell(&self, mailbox: &Arc<Mailbox>);
+    fn notify(&self, event_queue: &Arc<ControllerQueue>);
     /// Waits briefly. `what` describes the condition being waited for. Returns an error with the
     /// reason if waiting cannot succeed.
     fn wait(&self, what: &str) -> Result<(), String>;
@@ -134,33 +134,37 @@ pub trait Others {
 /// port to advertise for a listener. If `joining` is `None`, the broker runs as a single node.
 pub fn boot(
     config: &Arc<Config>,
-    home: &Home,
+    home: &NodeDirectories,
     environment: Environment,
-    chance: &mut StdRng,
+    rng: &mut StdRng,
     port_of: impl Fn(&Listener) -> u16,
     joining: Option<Joining<'_>>,
 ) -> Result<(Arc<Broker>, ControllerDriver), BootError> {
     let clock = &environment.clock;
-    let (others, company) = match joining {
-        Some(joining) => (Some(joining.others), Some((joining.company, joining.joins))),
+    let (others, cluster_peers) = match joining {
+        Some(joining) => (
+            Some(joining.others),
+            Some((joining.cluster_peers, joining.joins)),
+        ),
         None => (None, None),
     };
-    let mut arrival = Arrival::begin(config, home, clock.now(), chance, port_of, company)?;
+    let mut registering =
+        BrokerRegistration::begin(config, home, clock.now(), rng, port_of, cluster_peers)?;
     if let Some(others) = others {
-        others.tell(arrival.mailbox());
+        others.notify(registering.event_queue());
     }
-    while let Some(what) = arrival.turn(clock.now(), clock.wall_ms())? {
+    while let Some(what) = registering.turn(clock.now(), clock.wall_ms())? {
         if let Some(others) = others {
             others.wait(&what).map_err(BootError::Unwanted)?;
         }
     }
-    Ok(arrival.assemble(config, home, environment, chance))
+    Ok(registering.assemble(config, home, environment, rng))
 }
 
 /// The state of a broker that is joining its cluster. Its controller already takes part in the
 /// quorum while the broker requests registration, which gives each of its partitions a new leader
 /// epoch.
-pub struct Arrival {
+pub struct BrokerRegistration {
     driver: ControllerDriver,
     /// `None` on a controller-only node.
     registration: Option<RegisterBroker>,
@@ -173,52 +177,58 @@ pub struct Arrival {
     answer: Arc<Mutex<Option<CommandReply>>>,
 }
 
-impl Arrival {
+impl BrokerRegistration {
     /// Opens the controller. `cluster_peers` holds the peers, and whether this node has no metadata
     /// and is joining an existing quorum.
     pub fn begin(
         config: &Config,
-        home: &Home,
+        home: &NodeDirectories,
         now: Instant,
-        chance: &mut StdRng,
+        rng: &mut StdRng,
         port_of: impl Fn(&Listener) -> u16,
-        company: Option<(Company, bool)>,
-    ) -> Result<Arrival, BootError> {
+        cluster_peers: Option<(ClusterPeers, bool)>,
+    ) -> Result<BrokerRegistration, BootError> {
         let node = BrokerId(config.node_id);
-        let mut options = match &company {
-            Some((company, _)) => {
-                ControllerOptions::new(node, company.voters.clone(), chance.random())
+        let mut options = match &cluster_peers {
+            Some((cluster_peers, _)) => {
+                ControllerOptions::new(node, cluster_peers.voters.clone(), rng.random())
             }
-            None => ControllerOptions::single(node, chance.random()),
+            None => ControllerOptions::single(node, rng.random()),
         };
         options.cluster_id = Some(Arc::from(home.cluster_id.as_str()));
         options.bootstrap_records = read_bootstrap(&*home.metadata)?;
         options.limits.min_insync_replicas = config.topic_defaults.min_insync_replicas as usize;
         options.limits.unclean_elections = config.topic_defaults.unclean_leader_election;
-        options.joins = company.as_ref().is_some_and(|(_, joins)| *joins);
+        options.joins = cluster_peers.as_ref().is_some_and(|(_, joins)| *joins);
         let controller = Controller::open(Arc::clone(&home.metadata), options, now)?;
         let voters = controller.quorum().voters;
-        if company.is_none() && voters.len() > 1 {
+        if cluster_peers.is_none() && voters.len() > 1 {
             let ids: Vec<_> = voters.iter().map(|voter| voter.id.to_string()).collect();
-            return Err(BootError::InCompany(ids.join(", ")));
+            return Err(BootError::NeedsPeers(ids.join(", ")));
         }
         let image = controller.image();
-        Ok(Arrival {
+        Ok(BrokerRegistration {
             found_to: controller.last_position(),
-            previous: company.is_none().then(|| image.brokers.get(node).cloned()),
+            previous: cluster_peers
+                .is_none()
+                .then(|| image.brokers.get(node).cloned()),
             registration: config
                 .replication
                 .is_broker
-                .then(|| registration(config, home, chance, port_of)),
-            is_alone: company.is_none(),
-            driver: ControllerDriver::new(controller, company.map(|(company, _)| company), now),
+                .then(|| registration(config, home, rng, port_of)),
+            is_alone: cluster_peers.is_none(),
+            driver: ControllerDriver::new(
+                controller,
+                cluster_peers.map(|(cluster_peers, _)| cluster_peers),
+                now,
+            ),
             is_asked: false,
             answer: Arc::default(),
         })
     }
 
-    pub fn mailbox(&self) -> &Arc<Mailbox> {
-        self.driver.mailbox()
+    pub fn event_queue(&self) -> &Arc<ControllerQueue> {
+        self.driver.event_queue()
     }
 
     /// Runs one iteration of the controller. Returns a description of the condition that startup is
@@ -236,7 +246,7 @@ impl Arrival {
                 // the quorum leader's metadata.
                 None => Command::elect_preferred(Vec::new()),
             };
-            self.driver.mailbox().submit(command, Box::new(done));
+            self.driver.event_queue().submit(command, Box::new(done));
         }
         self.driver.turn(now, now_ms)?;
         let image = self.driver.controller().image();
@@ -244,7 +254,10 @@ impl Arrival {
         if self.registration.is_none() && !image.cluster_id.is_empty() {
             return Ok(None);
         }
-        self.driver.mailbox().publisher.answer_before_start(applied);
+        self.driver
+            .event_queue()
+            .publisher
+            .answer_before_start(applied);
         let reply = self.answer.lock().take();
         match reply {
             None => {
@@ -277,9 +290,9 @@ impl Arrival {
     pub fn assemble(
         self,
         config: &Arc<Config>,
-        home: &Home,
+        home: &NodeDirectories,
         environment: Environment,
-        chance: &mut StdRng,
+        rng: &mut StdRng,
     ) -> (Arc<Broker>, ControllerDriver) {
         let broker = Broker::new(Seams {
             last_run: self.last_run(home),
@@ -289,18 +302,18 @@ impl Arrival {
             certificates: environment.certificates,
             services: environment.services,
             image: self.driver.controller().image(),
-            controller: Arc::clone(self.driver.mailbox()) as _,
+            controller: Arc::clone(self.driver.event_queue()) as _,
             log_dirs: LogDirs::new(home.log_dirs.clone()),
             images: home.images.clone(),
             memory_bytes: home.memory_bytes,
-            seed: chance.random(),
+            seed: rng.random(),
         });
-        let heartbeats = &self.driver.mailbox().heartbeats;
+        let heartbeats = &self.driver.event_queue().heartbeats;
         heartbeats.watch_disks(&broker.replicas);
         (broker, self.driver)
     }
 
-    fn last_run(&self, home: &Home) -> LastRun {
+    fn last_run(&self, home: &NodeDirectories) -> LastRun {
         let Some(Some(previous)) = &self.previous else {
             return LastRun {
                 may_lack_logs: true,
@@ -320,14 +333,14 @@ impl Arrival {
 
 fn registration(
     config: &Config,
-    home: &Home,
-    chance: &mut StdRng,
+    home: &NodeDirectories,
+    rng: &mut StdRng,
     port_of: impl Fn(&Listener) -> u16,
 ) -> RegisterBroker {
     RegisterBroker {
         broker_id: BrokerId(config.node_id),
         cluster_id: Some(Arc::from(home.cluster_id.as_str())),
-        incarnation_id: random_uuid(chance),
+        incarnation_id: random_uuid(rng),
         endpoints: config
             .advertised_listeners
             .iter()
@@ -361,8 +374,8 @@ fn endpoint(listener: &Listener, port: u16) -> BrokerEndpoint {
 
 /// Returns a random UUID whose text form never starts with '-', which would look like a
 /// command-line option.
-fn random_uuid(chance: &mut StdRng) -> Uuid {
-    let mut bytes: [u8; 16] = chance.random();
+fn random_uuid(rng: &mut StdRng) -> Uuid {
+    let mut bytes: [u8; 16] = rng.random();
     bytes[0] &= 0x7f;
     uuid::Builder::from_random_bytes(bytes).into_uuid()
 }

@@ -21,7 +21,7 @@ use ottla_replica::mover::Mover;
 use ottla_replica::partition::map::PartitionMap;
 use ottla_replica::trust::LastRun;
 use ottla_security::quota::Buckets;
-use ottla_storage::image::ImageHome;
+use ottla_storage::image::StateStoreHome;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -36,19 +36,19 @@ use crate::coordinators::transactions::TransactionService;
 use crate::fetch_session::FetchSessions;
 use crate::inter_broker::InterBroker;
 use crate::links::Runner;
+use crate::log_rate_limiter::LogRateLimiter;
 use crate::login::logins::Logins;
 use crate::observe::clients::Clients;
 use crate::observe::unread::BatchTimes;
-use crate::openers::Openers;
 use crate::producer_ids::ProducerIds;
+use crate::protocol_mismatch::MismatchLog;
 use crate::request_memory::RequestMemory;
 use crate::schemas::Schemas;
-use crate::seldom::Seldom;
 use crate::services::Services;
 use crate::state::States;
-use crate::strangers::Strangers;
 use crate::telemetry::Subscriptions;
 use crate::traces::Traces;
+use crate::validation_pool::ValidationPool;
 use crate::views::Views;
 
 /// The shared state of one broker.
@@ -62,7 +62,7 @@ pub struct Broker {
     pub controller: Arc<dyn ControllerHandle>,
     pub sessions: FetchSessions,
     pub views: Arc<Views>,
-    pub openers: Arc<Openers>,
+    pub validation_pool: Arc<ValidationPool>,
     pub schemas: Arc<Schemas>,
     pub metrics: Arc<Metrics>,
     pub producer_ids: Arc<ProducerIds>,
@@ -82,9 +82,9 @@ pub struct Broker {
     pub request_memory: Arc<RequestMemory>,
     /// Detects clients that use the wrong protocol for a listener, and logs them with rate
     /// limiting.
-    pub strangers: Strangers,
+    pub protocol_mismatch: MismatchLog,
     /// Rate limiter for log messages about records that were rejected as invalid.
-    pub refused: Seldom,
+    pub refused: LogRateLimiter,
     /// The core's only source of randomness, seeded by its creator.
     pub rng: Arc<Mutex<StdRng>>,
 }
@@ -170,7 +170,7 @@ pub struct Seams {
     pub log_dirs: LogDirs,
     /// The location of the state stores for the coordinators' logs, or `None` if there are no state
     /// stores.
-    pub images: Option<Arc<dyn ImageHome>>,
+    pub images: Option<Arc<dyn StateStoreHome>>,
     /// The memory that the broker and its page cache may use, or 0 if that is unknown.
     pub memory_bytes: u64,
     pub certificates: Arc<Certificates>,
@@ -240,7 +240,7 @@ impl Broker {
             sessions: FetchSessions::new(config.fetch_session_cache_slots),
             views,
             schemas: Arc::new(Schemas::new(seams.services.schema_registry)),
-            openers: Arc::new(Openers::new(
+            validation_pool: Arc::new(ValidationPool::new(
                 Arc::clone(&seams.clock),
                 Arc::clone(&seams.metrics),
             )),
@@ -263,8 +263,8 @@ impl Broker {
             batch_times: BatchTimes::default(),
             links: seams.services.links,
             certificates: seams.certificates,
-            strangers: Strangers::default(),
-            refused: Seldom::default(),
+            protocol_mismatch: MismatchLog::default(),
+            refused: LogRateLimiter::default(),
             request_memory: RequestMemory::new(config.queued_max_request_bytes),
             rng,
             clock: seams.clock,

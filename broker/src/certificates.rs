@@ -14,13 +14,13 @@ use ottla_security::tls::{Material, Server, Settings, TlsError, explain};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 
-use crate::seldom::Seldom;
+use crate::log_rate_limiter::LogRateLimiter;
 
 /// The TLS configuration of all listeners; see the module documentation.
 #[derive(Default)]
 pub struct Certificates {
     listeners: BTreeMap<ListenerName, OfListener>,
-    refused: Seldom,
+    refused: LogRateLimiter,
 }
 
 struct OfListener {
@@ -55,7 +55,7 @@ fn uses(config: &Config, name: &ListenerName) -> (bool, bool) {
     let mut of_controller = config.controller_listeners.iter();
     match of_controller.position(|one| one.name == *name) {
         None if !reached => (true, replication.listener.as_ref() == Some(name)),
-        _ if !config.has_company() => (false, false),
+        _ if !config.is_clustered() => (false, false),
         place => (place == Some(0), reached),
     }
 }
@@ -74,7 +74,7 @@ impl Certificates {
             let last = Mutex::new((Ok(material), true));
             listeners.insert(name.clone(), OfListener { sides, last });
         }
-        let refused = Seldom::default();
+        let refused = LogRateLimiter::default();
         Ok(Certificates { listeners, refused })
     }
 

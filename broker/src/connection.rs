@@ -11,9 +11,9 @@
 //! `take_output` and reports the result with `note_sent`. When `close_reason` returns a reason, the
 //! driver sends the output already taken and then closes the connection.
 
-mod gate;
+mod authenticator;
 mod input;
-mod patience;
+mod timeouts;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -30,15 +30,15 @@ use ottla_storage::disk::RecordData;
 
 use crate::api::{self, Api, Caller};
 use crate::broker::Broker;
-use crate::handlers::records::produce::gather::Gather;
+use crate::handlers::records::produce::coalescer::ProduceCoalescer;
 use crate::observe::clients::Client;
+use crate::protocol_mismatch::ProtocolMismatch;
 use crate::quotas::{Meter, Throttle};
 use crate::reply::{Answer, CloseReason, Parked, Reply};
 use crate::request_id::RequestId;
-use crate::strangers::Stranger;
-use gate::Gate;
+use authenticator::SaslAuthenticator;
 use input::Input;
-use patience::{Doing, Patience};
+use timeouts::{Activity, Timeouts};
 
 /// The maximum number of in-flight requests (started but not yet answered) per connection.
 const IN_FLIGHT_MAX: usize = 64;
@@ -69,7 +69,7 @@ enum Pending {
     Ready(Answer),
     Parked(Box<dyn Parked<Answer>>),
     /// A Produce request that will be appended together with the requests that follow it.
-    Gathered,
+    Coalesced,
     /// A Produce request with acks=0, which gets no response.
     Silent,
 }
@@ -95,14 +95,14 @@ pub struct Connection {
     signal: Arc<ConnectionSignal>,
     input: Input,
     /// The SASL authenticator. Present only on a SASL listener.
-    gate: Option<Box<Gate>>,
+    authenticator: Option<Box<SaslAuthenticator>>,
     in_flight: VecDeque<InFlight>,
     in_flight_weight: usize,
-    gather: Gather,
+    coalescer: ProduceCoalescer,
     throttle: Throttle,
     /// The time at which a parked request must be checked or a memory allocation retried.
     work_deadline: Option<Instant>,
-    patience: Patience,
+    timeouts: Timeouts,
     /// Response bytes that the driver has taken but not yet written to the socket.
     unsent_bytes: usize,
     output: Vec<Piece<RecordData>>,
@@ -119,23 +119,26 @@ impl Connection {
     ) -> Connection {
         let memory = Arc::clone(&broker.request_memory);
         let mut input = Input::new(broker.config.socket_request_max_bytes, memory);
-        let gate = broker.config.sasl.offer(&listener).map(|offer| {
+        let authenticator = broker.config.sasl.offer(&listener).map(|offer| {
             input.bound(broker.config.sasl.receive_bytes_max, &broker.logins.memory);
-            Box::new(Gate::new(Arc::clone(offer), broker.clock.now()))
+            Box::new(SaslAuthenticator::new(
+                Arc::clone(offer),
+                broker.clock.now(),
+            ))
         });
-        let patience = Patience::new(&broker.config, broker.clock.now());
+        let timeouts = Timeouts::new(&broker.config, broker.clock.now());
         Connection {
             client: broker.clients.enter(peer, listener, broker.clock.wall_ms()),
             broker,
             signal,
             input,
-            gate,
+            authenticator,
             in_flight: VecDeque::new(),
             in_flight_weight: 0,
-            gather: Gather::default(),
+            coalescer: ProduceCoalescer::default(),
             throttle: Throttle::default(),
             work_deadline: None,
-            patience,
+            timeouts,
             unsent_bytes: 0,
             output: Vec::new(),
             output_bytes: 0,
@@ -156,14 +159,14 @@ impl Connection {
 
     /// Records that bytes were received.
     pub fn note_received(&mut self, now: Instant) {
-        self.patience.note_received(now);
+        self.timeouts.note_received(now);
     }
 
     /// Records the result of a write: whether any bytes were sent, how many remain unsent, and
     /// whether the socket would block.
     pub fn note_sent(&mut self, now: Instant, progressed: bool, unsent: usize, blocked: bool) {
         self.unsent_bytes = unsent;
-        self.patience.note_sent(now, progressed, blocked);
+        self.timeouts.note_sent(now, progressed, blocked);
     }
 
     /// Whether the driver should read. False while too many requests are in flight or too many
@@ -182,11 +185,11 @@ impl Connection {
     }
 
     fn shut(&self) -> Option<CloseReason> {
-        self.gate.as_ref()?.shut()
+        self.authenticator.as_ref()?.shut()
     }
 
     fn login_deadline(&self) -> Option<Instant> {
-        self.gate.as_ref()?.deadline()
+        self.authenticator.as_ref()?.deadline()
     }
 
     /// Whether the in-flight limit is reached. Nothing is read until an in-flight request
@@ -213,7 +216,7 @@ impl Connection {
         // buffered.
         self.collect(now);
         let more = self.begin_requests(now);
-        self.append_gathered();
+        self.append_coalesced();
         self.collect(now);
         self.watch_client(now);
         self.work_deadline = self.earliest_work(now);
@@ -236,14 +239,14 @@ impl Connection {
             match self.input.next_frame() {
                 Ok(Some(frame)) => {
                     frames += 1;
-                    self.patience.note_frame();
+                    self.timeouts.note_frame();
                     bytes += frame.len();
                     self.broker
                         .metrics
                         .received_bytes(frame.len() + FRAME_LEN_BYTES);
                     self.begin(frame, now);
                     if self.is_full() {
-                        self.append_gathered();
+                        self.append_coalesced();
                         self.collect(now);
                     }
                 }
@@ -251,8 +254,8 @@ impl Connection {
                 Err(error) => {
                     let peer = self.client.peer;
                     tracing::debug!(%peer, %error, "closing the connection: invalid frame length");
-                    if let Some(stranger) = Stranger::at_kafka(self.input.head()) {
-                        self.broker.strangers.note(stranger, &peer, now);
+                    if let Some(mismatch) = ProtocolMismatch::at_kafka(self.input.head()) {
+                        self.broker.protocol_mismatch.note(mismatch, &peer, now);
                     }
                     self.close = Some(CloseReason::BadFrameLength);
                 }
@@ -264,7 +267,7 @@ impl Connection {
     /// Closes the connection if the client has exceeded a timeout. `process` does this too; call
     /// this method when nothing can be processed because the client is not reading its responses.
     pub fn watch_client(&mut self, now: Instant) {
-        let reason = self.patience.check(now, self.doing());
+        let reason = self.timeouts.check(now, self.activity());
         let shut = self.shut().filter(|_| self.in_flight.is_empty());
         let late = self.login_deadline().filter(|at| *at <= now);
         self.close = self
@@ -274,8 +277,8 @@ impl Connection {
             .or_else(|| late.map(|_| CloseReason::NoLogin));
     }
 
-    fn doing(&self) -> Doing {
-        Doing {
+    fn activity(&self) -> Activity {
+        Activity {
             nothing: self.in_flight.is_empty() && !self.has_output() && self.unsent_bytes == 0,
             full: self.is_full(),
             receiving: self.input.partial_len().filter(|_| self.wants_read()),
@@ -293,8 +296,8 @@ impl Connection {
             signal: &self.signal,
             now,
         };
-        let taken = match &mut self.gate {
-            Some(gate) => gate.pass(&caller, frame, &mut self.input),
+        let taken = match &mut self.authenticator {
+            Some(authenticator) => authenticator.pass(&caller, frame, &mut self.input),
             None => Err(frame),
         };
         // Unauthenticated clients must not consume a quota that would then throttle other clients'
@@ -304,10 +307,10 @@ impl Connection {
         let meter = ordinary.and_then(|frame| self.throttle.begin(&caller, frame));
         let (api, reply) = match taken {
             Ok((api, reply)) => (api, Some(reply)),
-            Err(frame) => api::dispatch(&caller, frame, Some(&mut self.gather)),
+            Err(frame) => api::dispatch(&caller, frame, Some(&mut self.coalescer)),
         };
         let answer = match reply.map(Pending::of) {
-            None => Pending::Gathered,
+            None => Pending::Coalesced,
             Some(Ok(answer)) => answer,
             Some(Err(reason)) => {
                 self.close = Some(reason);
@@ -324,24 +327,24 @@ impl Connection {
             meter,
             answer,
         });
-        self.settle_gathered();
+        self.settle_coalesced();
     }
 
     /// Appends the coalesced Produce requests.
-    fn append_gathered(&mut self) {
-        if !self.gather.is_empty() {
-            self.gather.append(&self.signal);
-            self.settle_gathered();
+    fn append_coalesced(&mut self) {
+        if !self.coalescer.is_empty() {
+            self.coalescer.append(&self.signal);
+            self.settle_coalesced();
         }
     }
 
     /// Assigns the replies of coalesced Produce requests to their entries in the in-flight queue.
-    fn settle_gathered(&mut self) {
+    fn settle_coalesced(&mut self) {
         let gathered = self
             .in_flight
             .iter_mut()
-            .filter(|request| matches!(request.answer, Pending::Gathered));
-        for (request, reply) in gathered.zip(self.gather.take_done()) {
+            .filter(|request| matches!(request.answer, Pending::Coalesced));
+        for (request, reply) in gathered.zip(self.coalescer.take_done()) {
             match Pending::of(reply) {
                 Ok(answer) => request.answer = answer,
                 Err(reason) => request.answer = Pending::Ready(Answer::Close(reason)),
@@ -396,7 +399,7 @@ impl Connection {
                     self.close = Some(reason);
                     return;
                 }
-                Pending::Silent | Pending::Parked(_) | Pending::Gathered => {}
+                Pending::Silent | Pending::Parked(_) | Pending::Coalesced => {}
             }
         }
     }
@@ -432,7 +435,7 @@ impl Connection {
 
     /// Returns the latest time at which `process` must be called.
     pub fn next_deadline(&self) -> Option<Instant> {
-        let client = self.patience.deadline(self.doing());
+        let client = self.timeouts.deadline(self.activity());
         // Nothing is processed while the connection is at its limits, so an expired throttle
         // deadline would cause a busy loop.
         let unmuted = self.throttle.muted_until().filter(|_| self.has_room());
@@ -446,7 +449,7 @@ impl Connection {
 
     /// Returns the time at which bytes were last received.
     pub fn last_received(&self) -> Instant {
-        self.patience.last_received()
+        self.timeouts.last_received()
     }
 
     /// Returns the number of requests that have started and have not been answered.

@@ -60,7 +60,7 @@ impl RequestContext<'_> {
         watch: impl FnOnce(&CommandReply) + Send + 'static,
         translate: impl FnOnce(Result<CommandReply, TimedOut>) -> T + Send + 'static,
     ) -> Reply<T> {
-        let slot = Arc::new(Slot {
+        let slot = Arc::new(ReplySlot {
             reply: Mutex::new(None),
             waiter: Waiter::new(self.signal),
         });
@@ -81,13 +81,13 @@ impl RequestContext<'_> {
     }
 }
 
-struct Slot {
+struct ReplySlot {
     reply: Mutex<Option<CommandReply>>,
     waiter: Arc<Waiter>,
 }
 
 struct AwaitController<F> {
-    slot: Arc<Slot>,
+    slot: Arc<ReplySlot>,
     deadline: Instant,
     translate: Option<F>,
 }

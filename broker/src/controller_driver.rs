@@ -33,15 +33,15 @@ use ottla_replica::task::Notifier;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::controller_handle::{ControllerHandle, Done, Lent};
+use crate::controller_handle::{ControllerHandle, Done, HistoryCallback};
 use crate::forwarded::Forwarded;
-use crate::peers::heartbeats::{Heartbeats, Office};
-use crate::peers::{Greeting, Standing};
+use crate::peers::heartbeats::{Heartbeats, QuorumView};
+use crate::peers::{Greeting, MembershipState};
 use crate::publisher::{Publisher, concerns_partitions};
 use crate::suspects::Suspects;
 
 /// How long a command may wait for a quorum leader.
-const PATIENCE: Duration = Duration::from_secs(30);
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// A gap this long between iterations means that the process was paused or blocked on its disk.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The interval between a fenced broker's requests to be unfenced.
@@ -54,7 +54,7 @@ const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const REST: Duration = Duration::from_secs(1);
 
 /// The outcome of forwarding a command to the quorum leader.
-pub enum Passed {
+pub enum ForwardOutcome {
     /// The leader replied. This node must apply the metadata up to this offset before it relays the
     /// reply.
     Answered(Offset, CommandReply),
@@ -68,13 +68,18 @@ pub enum Passed {
 pub trait Peers: Send + Sync {
     /// Sends a Raft message. Delivery is not guaranteed.
     fn send(&self, to: BrokerId, message: Vec<u8>);
-    fn pass_on(&self, to: BrokerId, command: &Command, done: Box<dyn FnOnce(Passed) + Send>);
+    fn forward(
+        &self,
+        to: BrokerId,
+        command: &Command,
+        done: Box<dyn FnOnce(ForwardOutcome) + Send>,
+    );
     /// Sends a heartbeat to all peers ahead of schedule, because its content has changed.
     fn greet(&self);
 }
 
 /// An event for the controller from another thread or node.
-pub enum News {
+pub enum ControllerEvent {
     Raft {
         from: BrokerId,
         message: Vec<u8>,
@@ -83,16 +88,16 @@ pub enum News {
     /// The node's process is no longer running.
     Ended(BrokerId),
     /// The outcome of a forwarded command, with its ticket.
-    Passed(u64, Passed),
+    ForwardOutcome(u64, ForwardOutcome),
     /// This node is shutting down and should hand the quorum leadership to another node, if
     /// possible.
     Leaves,
     /// A request to read the metadata history.
-    WantsHistory(Lent),
+    WantsHistory(HistoryCallback),
 }
 
 /// A command that has been submitted and not yet completed.
-pub struct Posted {
+pub struct PendingCommand {
     command: Command,
     done: Done,
     /// Whether the command came from another node. Such a command is handled locally or rejected,
@@ -105,16 +110,16 @@ pub struct Posted {
 
 /// The controller's queue of commands and events. It also publishes the quorum state to other
 /// threads.
-pub struct Mailbox {
+pub struct ControllerQueue {
     /// `None` once the controller has stopped.
-    posted: Mutex<Option<Vec<Posted>>>,
-    news: Mutex<Vec<News>>,
+    posted: Mutex<Option<Vec<PendingCommand>>>,
+    news: Mutex<Vec<ControllerEvent>>,
     quorum: ArcSwap<QuorumState>,
     /// The quorum state as reported by the leader, if that is another node.
     seen_by_leader: ArcSwap<Option<QuorumState>>,
     versions: ArcSwap<ClusterVersions>,
     applied: AtomicI64,
-    standing: Mutex<Standing>,
+    standing: Mutex<MembershipState>,
     log_end: Mutex<LogEnd>,
     stopping: AtomicBool,
     notifier: Arc<Notifier>,
@@ -125,16 +130,16 @@ pub struct Mailbox {
     suspects: Suspects,
 }
 
-impl Mailbox {
-    fn new(controller: &Controller, heartbeats: Heartbeats) -> Arc<Mailbox> {
-        Arc::new(Mailbox {
+impl ControllerQueue {
+    fn new(controller: &Controller, heartbeats: Heartbeats) -> Arc<ControllerQueue> {
+        Arc::new(ControllerQueue {
             posted: Mutex::new(Some(Vec::new())),
             news: Mutex::default(),
             quorum: ArcSwap::from_pointee(controller.quorum()),
             versions: ArcSwap::from_pointee(controller.versions()),
             seen_by_leader: ArcSwap::default(),
             applied: AtomicI64::new(0),
-            standing: Mutex::new(Standing::Starting),
+            standing: Mutex::new(MembershipState::Starting),
             log_end: Mutex::new(controller.log_end()),
             stopping: AtomicBool::new(false),
             notifier: Arc::default(),
@@ -152,7 +157,7 @@ impl Mailbox {
         own.for_each(|posted| edit(&mut posted.command));
     }
 
-    pub fn tell(&self, news: News) {
+    pub fn notify(&self, news: ControllerEvent) {
         self.news.lock().push(news);
         self.notifier.notify();
     }
@@ -163,7 +168,7 @@ impl Mailbox {
         let from = (greeting.node, greeting.incarnation);
         let heartbeat = greeting.heartbeat.clone();
         let is_first = heartbeat.is_some_and(|said| self.heartbeats.heard(from, said, now));
-        self.tell(News::Greeted(Box::new(greeting)));
+        self.notify(ControllerEvent::Greeted(Box::new(greeting)));
         is_first
     }
 
@@ -180,7 +185,7 @@ impl Mailbox {
     }
 
     /// Returns this node's membership state, which is reported to its peers.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> MembershipState {
         *self.standing.lock()
     }
 
@@ -196,7 +201,7 @@ impl Mailbox {
 
     /// Submits a command that another node forwarded to this node as the quorum leader.
     pub fn submit_foreign(&self, command: Command, done: Done) {
-        self.post(Posted {
+        self.post(PendingCommand {
             command,
             done,
             is_foreign: true,
@@ -205,7 +210,7 @@ impl Mailbox {
         });
     }
 
-    fn post(&self, posted: Posted) {
+    fn post(&self, posted: PendingCommand) {
         let mut waiting = self.posted.lock();
         match waiting.as_mut() {
             Some(waiting) => waiting.push(posted),
@@ -220,7 +225,7 @@ impl Mailbox {
         self.notifier.notify();
     }
 
-    fn take(&self) -> Vec<Posted> {
+    fn take(&self) -> Vec<PendingCommand> {
         self.posted
             .lock()
             .as_mut()
@@ -241,13 +246,13 @@ impl Mailbox {
     }
 }
 
-impl ControllerHandle for Mailbox {
+impl ControllerHandle for ControllerQueue {
     fn submit(&self, command: Command, done: Done) {
         if concerns_partitions(&command) && self.publisher.is_overloaded() {
             done(CommandReply::Refused(Refusal::Overloaded));
             return;
         }
-        self.post(Posted {
+        self.post(PendingCommand {
             command,
             done,
             is_foreign: false,
@@ -271,8 +276,8 @@ impl ControllerHandle for Mailbox {
         self.versions.load_full()
     }
 
-    fn history(&self, lent: Lent) {
-        self.tell(News::WantsHistory(lent));
+    fn history(&self, lent: HistoryCallback) {
+        self.notify(ControllerEvent::WantsHistory(lent));
     }
 
     fn is_stalled(&self, now: Instant) -> bool {
@@ -289,7 +294,7 @@ impl ControllerHandle for Mailbox {
 }
 
 /// The driver's view of the other nodes in a multi-node cluster.
-pub struct Company {
+pub struct ClusterPeers {
     pub peers: Arc<dyn Peers>,
     /// The configured voters. Empty when this node joins an existing quorum: then any node that
     /// announces itself as a voter is accepted.
@@ -303,42 +308,46 @@ pub struct Company {
 /// The controller together with its commands that await a reply.
 pub struct ControllerDriver {
     controller: Controller,
-    mailbox: Arc<Mailbox>,
-    owed: BTreeMap<u64, (Option<Command>, Posted)>,
+    event_queue: Arc<ControllerQueue>,
+    owed: BTreeMap<u64, (Option<Command>, PendingCommand)>,
     /// `None` in a single-node cluster.
-    company: Option<Company>,
+    cluster_peers: Option<ClusterPeers>,
     /// Commands that are waiting for a quorum leader to be known.
-    leaderless: Vec<Posted>,
+    leaderless: Vec<PendingCommand>,
     /// Nodes whose process is known to have exited.
     ended: BTreeSet<BrokerId>,
     /// The time of the last iteration, and the time since which this node has run without a long
     /// pause. Heartbeats sent during a pause may not have been received yet.
     last_turn: Option<Instant>,
     awake_since: Option<Instant>,
-    asked_back_at: Option<Instant>,
+    unfence_requested_at: Option<Instant>,
     registered: Option<BrokerEpoch>,
     reported_ends: ReportedEnds,
-    forwarded: Forwarded<Posted>,
+    forwarded: Forwarded<PendingCommand>,
     disks_checked_at: Instant,
 }
 
 impl ControllerDriver {
-    pub fn new(controller: Controller, company: Option<Company>, now: Instant) -> ControllerDriver {
-        let (incarnation, session) = match &company {
-            Some(company) => (company.incarnation, company.session),
+    pub fn new(
+        controller: Controller,
+        cluster_peers: Option<ClusterPeers>,
+        now: Instant,
+    ) -> ControllerDriver {
+        let (incarnation, session) = match &cluster_peers {
+            Some(cluster_peers) => (cluster_peers.incarnation, cluster_peers.session),
             None => (Uuid::nil(), Duration::ZERO),
         };
         let heartbeats = Heartbeats::new(controller.node_id(), incarnation, session, now);
         ControllerDriver {
-            mailbox: Mailbox::new(&controller, heartbeats),
+            event_queue: ControllerQueue::new(&controller, heartbeats),
             controller,
             owed: BTreeMap::new(),
-            company,
+            cluster_peers,
             leaderless: Vec::new(),
             ended: BTreeSet::new(),
             last_turn: None,
             awake_since: None,
-            asked_back_at: None,
+            unfence_requested_at: None,
             registered: None,
             reported_ends: ReportedEnds::default(),
             forwarded: Forwarded::new(),
@@ -346,8 +355,8 @@ impl ControllerDriver {
         }
     }
 
-    pub fn mailbox(&self) -> &Arc<Mailbox> {
-        &self.mailbox
+    pub fn event_queue(&self) -> &Arc<ControllerQueue> {
+        &self.event_queue
     }
 
     pub fn controller(&self) -> &Controller {
@@ -363,22 +372,22 @@ impl ControllerDriver {
     /// After an error the controller is permanently stopped.
     pub fn turn(&mut self, now: Instant, now_ms: i64) -> Result<(), ControllerError> {
         self.controller.note_wall_time(now_ms);
-        let news = std::mem::take(&mut *self.mailbox.news.lock());
+        let news = std::mem::take(&mut *self.event_queue.news.lock());
         for news in news {
-            self.hear(news);
+            self.handle_event(news);
         }
         let mut waiting = std::mem::take(&mut self.leaderless);
-        waiting.extend(self.mailbox.take());
+        waiting.extend(self.event_queue.take());
         for posted in waiting {
             self.place(posted, now, now_ms);
         }
-        if self.company.is_some() {
+        if self.cluster_peers.is_some() {
             self.note_turn(now);
             self.watch_brokers(now, now_ms);
             self.watch_disks(now, now_ms);
-            self.ask_back(now);
+            self.request_unfence(now);
             for posted in self.forwarded.expire(self.controller.leader(), now) {
-                self.settle(posted, Passed::Lost);
+                self.settle(posted, ForwardOutcome::Lost);
             }
         }
         let events = match self.controller.poll(now) {
@@ -389,23 +398,23 @@ impl ControllerDriver {
             }
         };
         if !self.controller.is_stalled() {
-            self.mailbox.heartbeats.note_progress(now);
+            self.event_queue.heartbeats.note_progress(now);
         }
-        *self.mailbox.standing.lock() = match () {
-            () if self.controller.is_joining() => Standing::Empty,
-            () if self.controller.is_untouched() => Standing::Founded,
-            () => Standing::Member,
+        *self.event_queue.standing.lock() = match () {
+            () if self.controller.is_joining() => MembershipState::Empty,
+            () if self.controller.is_untouched() => MembershipState::Founded,
+            () => MembershipState::Member,
         };
-        *self.mailbox.log_end.lock() = self.controller.log_end();
+        *self.event_queue.log_end.lock() = self.controller.log_end();
         let versions = Arc::new(self.controller.versions());
-        self.mailbox.versions.store(versions);
+        self.event_queue.versions.store(versions);
         let quorum = self.quorum(now);
-        self.tell_office(&quorum, now);
+        self.publish_quorum_state(&quorum, now);
         if !events.is_empty() {
-            crate::observe::changes::log_quorum(&self.mailbox.quorum.load(), &quorum);
-            self.mailbox.quorum.store(Arc::new(quorum));
+            crate::observe::changes::log_quorum(&self.event_queue.quorum.load(), &quorum);
+            self.event_queue.quorum.store(Arc::new(quorum));
             let applied = self.controller.image().applied;
-            self.mailbox.applied.store(applied.0, Ordering::Release);
+            self.event_queue.applied.store(applied.0, Ordering::Release);
         }
         for event in events {
             self.carry_out(event);
@@ -413,21 +422,25 @@ impl ControllerDriver {
         Ok(())
     }
 
-    fn tell_office(&self, quorum: &QuorumState, now: Instant) {
-        let Some(company) = &self.company else {
+    fn publish_quorum_state(&self, quorum: &QuorumState, now: Instant) {
+        let Some(cluster_peers) = &self.cluster_peers else {
             return;
         };
         let image = self.controller.image();
         let decides = self.controller.is_leader() && image.term == quorum.leader_epoch;
         let fenced = image.brokers.iter().filter(|broker| broker.fenced);
-        let office = Office {
+        let quorum_view = QuorumView {
             term: quorum.leader_epoch,
             leader: quorum.leader,
             voters: quorum.voters.iter().map(|voter| voter.id).collect(),
             fenced: decides.then(|| fenced.map(|broker| broker.id).collect()),
         };
-        if self.mailbox.heartbeats.holds_office(office, now) {
-            company.peers.greet();
+        if self
+            .event_queue
+            .heartbeats
+            .update_quorum_view(quorum_view, now)
+        {
+            cluster_peers.peers.greet();
         }
     }
 
@@ -438,7 +451,7 @@ impl ControllerDriver {
         if self.controller.is_leader() {
             let own = self.controller.node_id();
             for replica in quorum.voters.iter_mut().chain(&mut quorum.observers) {
-                let heard = self.mailbox.heartbeats.heard_at(replica.id);
+                let heard = self.event_queue.heartbeats.heard_at(replica.id);
                 let heard = heard.or_else(|| (replica.id == own).then_some(now));
                 let silent = heard.map(|at| now.saturating_duration_since(at).as_millis() as u64);
                 replica.silent_ms = silent;
@@ -447,9 +460,9 @@ impl ControllerDriver {
         quorum
     }
 
-    fn hear(&mut self, news: News) {
+    fn handle_event(&mut self, news: ControllerEvent) {
         match news {
-            News::Raft { from, message } => {
+            ControllerEvent::Raft { from, message } => {
                 self.ended.remove(&from);
                 match self.controller.step(from, &message) {
                     Ok(()) => {}
@@ -457,7 +470,7 @@ impl ControllerDriver {
                     // joining.
                     Err(
                         error @ (StepError::Raft(_)
-                        | StepError::NotTakenIn
+                        | StepError::NotYetMember
                         | StepError::ElectionWaits),
                     ) => {
                         tracing::trace!(%from, %error, "dropped a Raft message");
@@ -467,30 +480,32 @@ impl ControllerDriver {
                     }
                 }
             }
-            News::Greeted(greeting) => {
-                let (node, is_joining) = (greeting.node, greeting.standing == Standing::Empty);
+            ControllerEvent::Greeted(greeting) => {
+                let (node, is_joining) =
+                    (greeting.node, greeting.standing == MembershipState::Empty);
                 self.ended.remove(&node);
                 self.controller
                     .greeted(node, greeting.incarnation, greeting.votes, is_joining);
                 self.controller.note_version(node, greeting.version);
                 if let Some(said) = greeting.heartbeat {
-                    self.controller.peer_lives(node, said.term, said.leader);
+                    self.controller
+                        .on_peer_heartbeat(node, said.term, said.leader);
                     self.controller
                         .note_log_end(node, greeting.incarnation, greeting.log_end);
                 }
             }
-            News::Ended(node) => {
+            ControllerEvent::Ended(node) => {
                 self.controller.expire_version(node);
                 if self.ended.insert(node) {
                     self.controller.peer_ended(node);
                 }
             }
-            News::WantsHistory(lent) => lent(self.controller.history()),
-            News::Leaves => {
+            ControllerEvent::WantsHistory(lent) => lent(self.controller.history()),
+            ControllerEvent::Leaves => {
                 self.controller.prepare_stop();
                 self.controller.hand_over(|_| true);
             }
-            News::Passed(ticket, passed) => {
+            ControllerEvent::ForwardOutcome(ticket, passed) => {
                 if let Some(posted) = self.forwarded.answered(ticket) {
                     self.settle(posted, passed);
                 }
@@ -499,18 +514,18 @@ impl ControllerDriver {
     }
 
     /// Handles the outcome of a forwarded command.
-    fn settle(&mut self, posted: Posted, passed: Passed) {
+    fn settle(&mut self, posted: PendingCommand, passed: ForwardOutcome) {
         match passed {
-            Passed::Answered(position, reply) => match reply {
+            ForwardOutcome::Answered(position, reply) => match reply {
                 // The command had no effect, so it is safe to retry.
                 CommandReply::Refused(Refusal::NotLeader { .. }) => self.leaderless.push(posted),
                 reply => self
-                    .mailbox
+                    .event_queue
                     .publisher
                     .answer_at(position, reply, posted.done),
             },
-            Passed::NotSent => self.leaderless.push(posted),
-            Passed::Lost => {
+            ForwardOutcome::NotSent => self.leaderless.push(posted),
+            ForwardOutcome::Lost => {
                 let leader = self.controller.leader();
                 (posted.done)(CommandReply::Refused(Refusal::LeadershipLost { leader }));
             }
@@ -519,11 +534,12 @@ impl ControllerDriver {
 
     /// Routes a command: executes it locally, forwards it to the quorum leader, or queues it until
     /// there is a leader.
-    fn place(&mut self, mut posted: Posted, now: Instant, now_ms: i64) {
+    fn place(&mut self, mut posted: PendingCommand, now: Instant, now_ms: i64) {
         let (leader, own) = (self.controller.leader(), self.controller.node_id());
-        if self.company.is_none() || self.controller.is_leader() || posted.is_foreign {
+        if self.cluster_peers.is_none() || self.controller.is_leader() || posted.is_foreign {
             let mut command = posted.command.clone();
-            let kept = (self.company.is_some() && !posted.is_foreign).then(|| command.clone());
+            let kept =
+                (self.cluster_peers.is_some() && !posted.is_foreign).then(|| command.clone());
             if !self.add_reports(&mut command, now)
                 && now < *posted.reports_due.get_or_insert(now + REPORTS_WAIT)
             {
@@ -538,17 +554,22 @@ impl ControllerDriver {
             (posted.done)(CommandReply::Refused(refusal));
             return;
         }
-        let give_up_at = *posted.give_up_at.get_or_insert(now + PATIENCE);
+        let give_up_at = *posted.give_up_at.get_or_insert(now + LEADER_WAIT_MAX);
         if now >= give_up_at {
             (posted.done)(CommandReply::Refused(Refusal::NotLeader { leader }));
             return;
         }
-        match (leader.filter(|leader| *leader != own), &self.company) {
-            (Some(leader), Some(company)) => {
-                let (mailbox, command) = (Arc::clone(&self.mailbox), posted.command.clone());
+        match (leader.filter(|leader| *leader != own), &self.cluster_peers) {
+            (Some(leader), Some(cluster_peers)) => {
+                let (event_queue, command) =
+                    (Arc::clone(&self.event_queue), posted.command.clone());
                 let ticket = self.forwarded.add(leader, posted, now);
-                let done = move |passed| mailbox.tell(News::Passed(ticket, passed));
-                company.peers.pass_on(leader, &command, Box::new(done));
+                let done = move |passed| {
+                    event_queue.notify(ControllerEvent::ForwardOutcome(ticket, passed))
+                };
+                cluster_peers
+                    .peers
+                    .forward(leader, &command, Box::new(done));
             }
             _ => self.leaderless.push(posted),
         }
@@ -563,12 +584,12 @@ impl ControllerDriver {
                 self.reported_ends.complete(&image, partitions, now);
             }
             Command::ElectPreferred { troubles, .. } => {
-                *troubles = self.mailbox.heartbeats.disk_troubles(now);
+                *troubles = self.event_queue.heartbeats.disk_troubles(now);
             }
             Command::ElectUnclean { partitions, ends } => {
                 let is_complete;
                 (*ends, is_complete) = self.reported_ends.of(&image, partitions);
-                return is_complete || self.company.is_none();
+                return is_complete || self.cluster_peers.is_none();
             }
             _ => {}
         }
@@ -582,7 +603,7 @@ impl ControllerDriver {
             return;
         }
         self.disks_checked_at = now;
-        let heartbeats = &self.mailbox.heartbeats;
+        let heartbeats = &self.event_queue.heartbeats;
         let troubles = heartbeats.disk_troubles(now);
         if troubles.affect_metadata(self.controller.node_id()) {
             let is_sound = |id| heartbeats.hears(id, now) && !troubles.affect_metadata(id);
@@ -596,26 +617,26 @@ impl ControllerDriver {
 
     fn carry_out(&mut self, event: Event) {
         match event {
-            Event::Applied { image, delta } => self.mailbox.publisher.applied(image, delta),
+            Event::Applied { image, delta } => self.event_queue.publisher.applied(image, delta),
             Event::Reply { ticket, reply } => {
                 let Some((command, posted)) = self.owed.remove(&ticket) else {
                     return;
                 };
                 match (reply, command) {
                     (CommandReply::Refused(Refusal::NotLeader { .. }), Some(command)) => {
-                        self.leaderless.push(Posted { command, ..posted });
+                        self.leaderless.push(PendingCommand { command, ..posted });
                     }
                     // The forwarding node waits for its own metadata to catch up, so reply
                     // immediately.
                     (reply, _) if posted.is_foreign => (posted.done)(reply),
                     (reply, _) => {
                         let waits = concerns_partitions(&posted.command);
-                        self.mailbox.publisher.answer(reply, posted.done, waits);
+                        self.event_queue.publisher.answer(reply, posted.done, waits);
                     }
                 }
             }
-            Event::Send { to, message } => match &self.company {
-                Some(company) => company.peers.send(to, message),
+            Event::Send { to, message } => match &self.cluster_peers {
+                Some(cluster_peers) => cluster_peers.peers.send(to, message),
                 None => tracing::error!(%to, "cannot send a Raft message to an unknown controller"),
             },
         }
@@ -639,19 +660,19 @@ impl ControllerDriver {
         let own = self.controller.node_id();
         for broker in image.brokers.alive().filter(|broker| broker.id != own) {
             let (id, has_ended) = (broker.id, self.ended.contains(&broker.id));
-            let heartbeats = &self.mailbox.heartbeats;
-            if !heartbeats.condemns(id, has_ended, awake_since, now) {
+            let heartbeats = &self.event_queue.heartbeats;
+            if !heartbeats.begin_fencing(id, has_ended, awake_since, now) {
                 continue;
             }
             tracing::warn!(broker = %id, has_ended, "fencing an unreachable broker; new leaders will be elected for its partitions");
             self.ended.remove(&id);
-            let mailbox = Arc::clone(&self.mailbox);
-            let fence = Posted {
+            let event_queue = Arc::clone(&self.event_queue);
+            let fence = PendingCommand {
                 command: Command::FenceBroker {
                     broker_id: id,
                     broker_epoch: broker.epoch,
                 },
-                done: Box::new(move |_| mailbox.heartbeats.judged(id)),
+                done: Box::new(move |_| event_queue.heartbeats.judged(id)),
                 // Never forward this command: another quorum leader must decide from the heartbeats
                 // that it has received.
                 is_foreign: true,
@@ -663,7 +684,7 @@ impl ControllerDriver {
     }
 
     /// Asks the controller to unfence this broker if it was fenced while still running.
-    fn ask_back(&mut self, now: Instant) {
+    fn request_unfence(&mut self, now: Instant) {
         let own = self.controller.node_id();
         let image = self.controller.image();
         let registered = image.brokers.get(own).filter(|broker| broker.fenced);
@@ -671,27 +692,28 @@ impl ControllerDriver {
             return;
         };
         let recently = |at: Instant| now.saturating_duration_since(at) < ASK_AGAIN;
-        if self.mailbox.stopping.load(Ordering::Acquire) || self.asked_back_at.is_some_and(recently)
+        if self.event_queue.stopping.load(Ordering::Acquire)
+            || self.unfence_requested_at.is_some_and(recently)
         {
             return;
         }
         // Wait until the fencing is applied locally. Otherwise the broker would get a lease while
         // its partitions still act as leaders.
-        if !self.mailbox.publisher.has_caught_up() {
+        if !self.event_queue.publisher.has_caught_up() {
             return;
         }
-        self.asked_back_at = Some(now);
+        self.unfence_requested_at = Some(now);
         tracing::warn!("this broker was fenced while running; asking the controller to unfence it");
         let unfence = Command::UnfenceBroker {
             broker_id: own,
             broker_epoch: broker.epoch,
         };
-        self.mailbox.submit(unfence, Box::new(drop));
+        self.event_queue.submit(unfence, Box::new(drop));
     }
 
     /// Stops the driver and fails all pending commands.
     pub fn stop(&mut self) {
-        self.mailbox.close();
+        self.event_queue.close();
         let leaderless = std::mem::take(&mut self.leaderless).into_iter();
         let owed = std::mem::take(&mut self.owed).into_values();
         let forwarded = self.forwarded.take_all();
@@ -709,7 +731,7 @@ impl ControllerDriver {
     /// Returns the time at which [`ControllerDriver::turn`] must run even if nothing is posted.
     pub fn next_tick(&self) -> Instant {
         let is_idle = self.owed.is_empty() && self.leaderless.is_empty();
-        let rests = is_idle && self.company.is_none() && self.controller.is_leader();
+        let rests = is_idle && self.cluster_peers.is_none() && self.controller.is_leader();
         self.controller.next_tick() + if rests { REST } else { Duration::ZERO }
     }
 

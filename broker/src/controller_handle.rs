@@ -16,7 +16,7 @@ pub type Done = Box<dyn FnOnce(CommandReply) + Send>;
 
 /// A callback that receives the metadata history on the controller's thread. It is not called if
 /// the controller has stopped.
-pub type Lent = Box<dyn FnOnce(Result<History, ControllerError>) + Send>;
+pub type HistoryCallback = Box<dyn FnOnce(Result<History, ControllerError>) + Send>;
 
 /// A handle to the cluster's controller, whichever node it runs on.
 pub trait ControllerHandle: Send + Sync {
@@ -25,7 +25,7 @@ pub trait ControllerHandle: Send + Sync {
     /// Returns the finalised `ottla.version` and the version of each node.
     fn versions(&self) -> Arc<ClusterVersions>;
     /// Passes this node's local copy of the metadata log to the callback.
-    fn history(&self, lent: Lent);
+    fn history(&self, lent: HistoryCallback);
     /// The lease that limits how long this broker may act as a partition leader.
     fn lease(&self) -> &Arc<Lease>;
     /// Whether this node is unable to write its metadata log, in which case its metadata may be

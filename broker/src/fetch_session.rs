@@ -45,11 +45,11 @@ pub struct Target {
     /// The position in the session's partition order. Unused without a session.
     place: u64,
     /// The state last sent to the client, or `None` before the first response.
-    told: Option<Told>,
+    told: Option<SentState>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Told {
+struct SentState {
     high_watermark: Offset,
     log_start_offset: Offset,
     error: bool,
@@ -57,29 +57,29 @@ struct Told {
 
 /// The parts of a partition's fetch response that matter to the session.
 #[derive(Debug, Clone, Copy)]
-pub struct Said {
+pub struct PartitionState {
     pub has_records: bool,
     /// Whether the response has an error, a diverging epoch or anything else that must be sent even
     /// if unchanged.
-    pub must_be_told: bool,
+    pub must_be_sent: bool,
     pub high_watermark: Offset,
     pub log_start_offset: Offset,
 }
 
 impl Target {
     /// Whether an incremental fetch response must include this partition.
-    pub fn is_news(&self, said: &Said) -> bool {
-        let now = Told::from(said);
-        said.has_records || said.must_be_told || self.told != Some(now)
+    pub fn must_include(&self, said: &PartitionState) -> bool {
+        let now = SentState::from(said);
+        said.has_records || said.must_be_sent || self.told != Some(now)
     }
 }
 
-impl From<&Said> for Told {
-    fn from(said: &Said) -> Told {
-        Told {
+impl From<&PartitionState> for SentState {
+    fn from(said: &PartitionState) -> SentState {
+        SentState {
             high_watermark: said.high_watermark,
             log_start_offset: said.log_start_offset,
-            error: said.must_be_told,
+            error: said.must_be_sent,
         }
     }
 }
@@ -109,7 +109,7 @@ pub struct Plan {
 
 type SharedSession = Arc<Mutex<Session>>;
 
-struct Slot {
+struct CacheEntry {
     session: SharedSession,
     created: Instant,
     last_used: Instant,
@@ -123,7 +123,7 @@ struct Slot {
 
 /// The fetch session cache of this broker.
 pub struct FetchSessions {
-    slots: Mutex<BTreeMap<i32, Slot>>,
+    slots: Mutex<BTreeMap<i32, CacheEntry>>,
     slots_max: usize,
 }
 
@@ -213,7 +213,7 @@ impl FetchSessions {
         let shared = Arc::clone(&session);
         slots.insert(
             id,
-            Slot {
+            CacheEntry {
                 session,
                 created: now,
                 last_used: now,
@@ -283,7 +283,7 @@ impl FetchSessions {
 impl Plan {
     /// Records the state sent to the client for the target at `index`, and moves the target to the
     /// end of the order if it returned records.
-    pub fn told(&self, index: usize, said: &Said) {
+    pub fn told(&self, index: usize, said: &PartitionState) {
         let (Some(session), Some(target)) = (&self.session, self.targets.get(index)) else {
             return;
         };
@@ -350,7 +350,7 @@ impl Session {
         self.partitions.values().cloned().collect()
     }
 
-    fn told(&mut self, target: &Target, said: &Said) {
+    fn told(&mut self, target: &Target, said: &PartitionState) {
         let key = (target.topic.clone(), target.partition);
         let Some(&place) = self.places.get(&key) else {
             return;
@@ -358,7 +358,7 @@ impl Session {
         let Some(mut known) = self.partitions.remove(&place) else {
             return;
         };
-        known.told = Some(Told::from(said));
+        known.told = Some(SentState::from(said));
         known.hosted = target.hosted.clone();
         if said.has_records {
             known.place = self.next_place();
@@ -386,9 +386,14 @@ impl Target {
 
 /// Evicts a session to make room for one with the given privilege and size. Returns false if every
 /// existing session is more valuable.
-fn evict(slots: &mut BTreeMap<i32, Slot>, privileged: bool, size: usize, now: Instant) -> bool {
-    let idle = |slot: &Slot| now.saturating_duration_since(slot.last_used) > EVICTION_IDLE;
-    let old = |slot: &Slot| now.saturating_duration_since(slot.created) > EVICTION_IDLE;
+fn evict(
+    slots: &mut BTreeMap<i32, CacheEntry>,
+    privileged: bool,
+    size: usize,
+    now: Instant,
+) -> bool {
+    let idle = |slot: &CacheEntry| now.saturating_duration_since(slot.last_used) > EVICTION_IDLE;
+    let old = |slot: &CacheEntry| now.saturating_duration_since(slot.created) > EVICTION_IDLE;
     let stale = slots
         .iter()
         .filter(|(_, slot)| idle(slot))

@@ -26,7 +26,7 @@ const KNOWN: &[(&str, [u32; 3])] = &[
 ];
 
 /// Whether compressed batches from this software may be appended without being decompressed.
-pub fn writes_right(name: &str, version: &str) -> bool {
+pub fn is_trusted(name: &str, version: &str) -> bool {
     let row = KNOWN.iter().find(|(known, _)| *known == name);
     row.is_some_and(|(_, lowest)| numbers(version).is_some_and(|version| version >= *lowest))
 }
@@ -56,7 +56,7 @@ mod tests {
             ("kafkajs", "2.2.4", false),
             ("", "", false),
         ] {
-            assert_eq!(writes_right(name, version), known, "{name} {version}");
+            assert_eq!(is_trusted(name, version), known, "{name} {version}");
         }
     }
 }

@@ -3,6 +3,8 @@
 
 pub mod formation;
 pub mod heartbeats;
-mod word;
+mod message;
 
-pub use word::{Frame, FrameError, Greeting, Standing, Unknown, Word, next_frame, raft_frame};
+pub use message::{
+    Frame, FrameError, Greeting, MembershipState, PeerMessage, Unknown, next_frame, raft_frame,
+};

@@ -21,11 +21,11 @@ pub(crate) fn handle(
         by_token: true,
         ..proxy::claim(request)?
     };
-    let (broker, asker) = (ctx.broker, ctx.client.identity());
+    let (broker, requester) = (ctx.broker, ctx.client.identity());
     let is_agreed = broker.config.replication.listener.as_ref() == Some(ctx.listener)
         && allows(
             broker,
-            &asker,
+            &requester,
             Operation::ClusterAction,
             ResourceType::Cluster,
             CLUSTER,

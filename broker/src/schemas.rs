@@ -43,12 +43,12 @@ pub(crate) enum SchemaRefusal {
     Away(String),
 }
 
-type Doubt = Box<dyn FnOnce(Result<(), SchemaRefusal>) + Send>;
+type PendingLookup = Box<dyn FnOnce(Result<(), SchemaRefusal>) + Send>;
 
 #[derive(Default)]
 pub struct Schemas {
     catalog: Option<Arc<dyn Catalog>>,
-    doubts: Mutex<Vec<Doubt>>,
+    pending_lookups: Mutex<Vec<PendingLookup>>,
     notifier: Arc<Notifier>,
     /// Unit tests have no threads, so a lookup runs at once unless the test sets this.
     #[cfg(test)]
@@ -106,7 +106,7 @@ impl Schemas {
             return Ok(());
         }
         let catalog = self.catalog().map_err(SchemaRefusal::Away)?;
-        let mut records = partition.record_work().records(batch)?;
+        let mut records = partition.record_validator().records(batch)?;
         let mut named = Vec::new();
         for place in 0.. {
             let Some(record) = records.next_ref().filter(|_| named.len() < NAMED_MAX) else {
@@ -128,20 +128,20 @@ impl Schemas {
         &self,
         then: impl FnOnce(Result<(), SchemaRefusal>) + Send + 'static,
     ) {
-        self.doubts.lock().push(Box::new(then));
+        self.pending_lookups.lock().push(Box::new(then));
         #[cfg(test)]
         if !self.is_queued.load(std::sync::atomic::Ordering::Relaxed) {
-            return self.settle_doubts();
+            return self.complete_lookups();
         }
         self.notifier.notify();
     }
 
     /// Catches up with the registry and completes all pending lookups, which share one round trip.
-    pub(crate) fn settle_doubts(&self) {
-        let doubts = std::mem::take(&mut *self.doubts.lock());
-        if !doubts.is_empty() {
+    pub(crate) fn complete_lookups(&self) {
+        let pending_lookups = std::mem::take(&mut *self.pending_lookups.lock());
+        if !pending_lookups.is_empty() {
             let caught_up = self.catalog().and_then(Catalog::catch_up);
-            for then in doubts {
+            for then in pending_lookups {
                 then(caught_up.clone().map_err(SchemaRefusal::Away));
             }
         }
@@ -158,7 +158,7 @@ pub(crate) struct SchemaLookupTask(pub(crate) Arc<Schemas>);
 
 impl Task for SchemaLookupTask {
     fn run(&mut self, _: &dyn Executor) -> Option<Instant> {
-        self.0.settle_doubts();
+        self.0.complete_lookups();
         None
     }
 

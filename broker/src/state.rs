@@ -27,12 +27,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_controller::image::{PartitionImage, TopicImage};
 use ottla_replica::partition::Partition;
-use ottla_state::question::{Answer, Ask, Question, Via, Want};
+use ottla_state::query::{Answer, PartitionQuery, Query, Via, Want};
 use ottla_state::topic::{decided, torn};
 use ottla_state::{Refusal, Replicas, StateError, TopicLayout};
 use ottla_state_engine::archive::Archive;
-use ottla_state_engine::partition::{Desk, Expiry, Limits, Snapshots};
-use ottla_storage::image::ImageHome;
+use ottla_state_engine::partition::{Expiry, Limits, QueryContext, Snapshots};
+use ottla_storage::image::StateStoreHome;
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -77,7 +77,7 @@ impl States {
         transactions: Arc<TransactionRuntime>,
         inter_broker: Arc<InterBroker>,
         services: &Services,
-        images: Option<&dyn ImageHome>,
+        images: Option<&dyn StateStoreHome>,
         rng: StdRng,
     ) -> States {
         States {
@@ -98,7 +98,7 @@ impl States {
             rng: Mutex::new(rng),
             jobs: Jobs::default(),
             snapshots: Snapshots::default(),
-            indexes: Indexes::new(images.and_then(ImageHome::for_keys)),
+            indexes: Indexes::new(images.and_then(StateStoreHome::for_keys)),
         }
     }
 
@@ -144,7 +144,7 @@ pub fn layout(states: &States, topic: Option<&str>) -> Vec<TopicLayout> {
 }
 
 /// Answers a query on the calling thread, bypassing the queue.
-pub fn answer(states: &States, question: &Question) -> Result<Answer, Refusal> {
+pub fn answer(states: &States, question: &PartitionQuery) -> Result<Answer, Refusal> {
     by_index(states, question, &|_| true)
         .unwrap_or_else(|| by_log(states, question, &|_| true, None))
 }
@@ -152,25 +152,26 @@ pub fn answer(states: &States, question: &Question) -> Result<Answer, Refusal> {
 /// Answers a query from a key index. Returns `None` if no index can answer it.
 fn by_index(
     states: &States,
-    question: &Question,
+    question: &PartitionQuery,
     watch: Watch<'_>,
 ) -> Option<Result<Answer, Refusal>> {
     // Without an authorizer or an archive, the lanes for these queries have no threads.
-    if (matches!(question.ask, Ask::Torn(..) | Ask::Decided(_)) && !states.queries_other_brokers())
+    if (matches!(question.ask, Query::Torn(..) | Query::Decided(_))
+        && !states.queries_other_brokers())
         || (question.ask.is_for_archive() && states.archive.as_ref().is_none())
     {
         return Some(Err(Refusal::NoShortcut));
     }
-    let Ask::State(basis, via @ (Via::Best | Via::Index), want @ (Want::Key(_) | Want::Digest)) =
+    let Query::State(basis, via @ (Via::Best | Via::Index), want @ (Want::Key(_) | Want::Digest)) =
         &question.ask
     else {
         return None;
     };
     let partition = hosted(states, question).ok()?;
     let answer = states.indexes.with(&partition, |index| {
-        let ask = Ask::State(basis.clone(), Via::Index, want.clone());
+        let ask = Query::State(basis.clone(), Via::Index, want.clone());
         at_desk(states, &partition, watch, |desk| {
-            Desk {
+            QueryContext {
                 index: Some(index),
                 ..*desk
             }
@@ -186,7 +187,7 @@ fn by_index(
 /// Without an executor, a query that needs other brokers is refused.
 fn by_log(
     states: &States,
-    question: &Question,
+    question: &PartitionQuery,
     watch: Watch<'_>,
     executor: Option<&dyn Executor>,
 ) -> Result<Answer, Refusal> {
@@ -196,13 +197,13 @@ fn by_log(
         Ok(ClusterClient::new(states, executor).while_wanted(move || watch(0)))
     };
     match &question.ask {
-        Ask::Committing(topic) => {
+        Query::Committing(topic) => {
             let commits = states.transactions.committing(&partition, topic);
             commits
                 .map(Answer::Committing)
                 .ok_or_else(|| not_now("its coordinator is not here"))
         }
-        Ask::Torn(time_ms, bases) => {
+        Query::Torn(time_ms, bases) => {
             let mut client = client()?;
             let topic = layout(states, Some(&partition.topic)).pop();
             let topic = topic.filter(|topic| topic.partitions.len() >= bases.len());
@@ -213,7 +214,7 @@ fn by_log(
             found.map_err(|error| hidden(&topic, &error))?;
             Ok(Answer::Torn(bases))
         }
-        Ask::Decided(time_ms) => {
+        Query::Decided(time_ms) => {
             let mut client = client()?;
             let topic = layout(states, Some(&partition.topic)).pop();
             let topic = topic.ok_or_else(|| not_now("the broker does not know it"))?;
@@ -240,7 +241,7 @@ fn hidden(topic: &TopicLayout, error: &StateError) -> Refusal {
     not_now("the transactions at the cut are not known; the broker's log says why")
 }
 
-fn hosted(states: &States, question: &Question) -> Result<Arc<Partition>, Refusal> {
+fn hosted(states: &States, question: &PartitionQuery) -> Result<Arc<Partition>, Refusal> {
     let topic = states.partitions.topic_by_id(question.topic_id);
     let partition = topic.and_then(|topic| topic.partition(question.partition).cloned());
     partition.ok_or_else(|| not_now(format!("broker {} does not have it", states.node_id)))
@@ -250,10 +251,10 @@ fn at_desk<T>(
     states: &States,
     partition: &Partition,
     watch: Watch<'_>,
-    work: impl FnOnce(&Desk<'_>) -> T,
+    work: impl FnOnce(&QueryContext<'_>) -> T,
 ) -> T {
     let topic = partition.config();
-    work(&Desk {
+    work(&QueryContext {
         replica: &Hosted {
             states,
             partition,

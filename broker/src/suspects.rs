@@ -98,7 +98,7 @@ impl Suspects {
             false => state.waiting.push(Arc::clone(&waiter)),
         }
         drop(state);
-        Reply::Parked(Box::new(AwaitVerdict {
+        Reply::Parked(Box::new(AwaitSuspects {
             waiter,
             deadline: now + WAIT_MAX,
             answer: Some(answer),
@@ -106,13 +106,13 @@ impl Suspects {
     }
 }
 
-struct AwaitVerdict<F> {
+struct AwaitSuspects<F> {
     waiter: Arc<Waiter>,
     deadline: Instant,
     answer: Option<F>,
 }
 
-impl<T, F: FnOnce() -> T + Send> Parked<T> for AwaitVerdict<F> {
+impl<T, F: FnOnce() -> T + Send> Parked<T> for AwaitSuspects<F> {
     fn waiter(&self) -> &Arc<Waiter> {
         &self.waiter
     }

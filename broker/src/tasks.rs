@@ -16,14 +16,14 @@ use parking_lot::Mutex;
 use crate::broker::Broker;
 use crate::controller_driver::ControllerDriver;
 use crate::controller_driver::task::ControllerTask;
-use crate::leading::{IsrTask, PreferredElectionTask};
-use crate::openers::ValidationTask;
+use crate::isr_and_elections::{IsrTask, PreferredElectionTask};
 use crate::publisher::PublisherTask;
 use crate::schemas::SchemaLookupTask;
 use crate::state::jobs::Lane;
-use crate::state::keeper::{IndexKeeper, SnapshotKeeper};
+use crate::state::keeper::{IndexMaintainer, SnapshotScheduler};
 use crate::state::tombstones::TombstoneTask;
 use crate::state::workers::{LaneWorker, SpareWorker};
+use crate::validation_pool::ValidationTask;
 
 /// One row of a table of tasks. `C` is the context from which the tasks take their parts.
 pub struct TaskSpec<C> {
@@ -80,7 +80,11 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         name: "validation",
         duty: "Decompresses and validates batches, with one thread for each core.",
         kind: Kind::Core,
-        build: |it| many(it.cores, || ValidationTask(Arc::clone(&it.broker.openers))),
+        build: |it| {
+            many(it.cores, || {
+                ValidationTask(Arc::clone(&it.broker.validation_pool))
+            })
+        },
     },
     TaskSpec {
         name: "schema-ids",
@@ -93,7 +97,7 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         duty: "Applies metadata changes to the replicas and the coordinators.",
         kind: Kind::Core,
         build: |it| {
-            let publisher = Arc::clone(&it.driver.lock().mailbox().publisher);
+            let publisher = Arc::clone(&it.driver.lock().event_queue().publisher);
             one(PublisherTask::new(publisher, &it.broker))
         },
     },
@@ -180,13 +184,13 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         name: "state-indexes",
         duty: "Keeps the key indexes up to date.",
         kind: Kind::LowPriority,
-        build: |it| one(IndexKeeper::new(Arc::clone(&it.broker.states))),
+        build: |it| one(IndexMaintainer::new(Arc::clone(&it.broker.states))),
     },
     TaskSpec {
         name: "state-snapshots",
         duty: "Takes and expires the snapshots of states.",
         kind: Kind::LowPriority,
-        build: |it| one(SnapshotKeeper::new(Arc::clone(&it.broker.states))),
+        build: |it| one(SnapshotScheduler::new(Arc::clone(&it.broker.states))),
     },
     TaskSpec {
         name: "cleaner",
@@ -261,7 +265,7 @@ impl TaskContext {
     }
 
     pub fn if_clustered(&self, tasks: Tasks) -> Tasks {
-        if self.broker.config.has_company() {
+        if self.broker.config.is_clustered() {
             tasks
         } else {
             Vec::new()

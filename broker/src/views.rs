@@ -76,12 +76,12 @@ pub enum Work {
     /// Resolves the cuts of views until none is left to check.
     Check(Checker),
     /// Builds a view's state and keeps it while it is being read.
-    Keep(Keeper),
+    Keep(StatePermit),
 }
 
 #[derive(Default)]
 pub struct Views {
-    heard: Mutex<Heard>,
+    heard: Mutex<ViewCache>,
     busy: Arc<Mutex<Busy>>,
     /// The work that waits for a thread. Its size is bounded by the counters in `busy`.
     pub pending: Mutex<Vec<Work>>,
@@ -90,13 +90,13 @@ pub struct Views {
 
 /// A two-generation LRU cache of views, bounded in bytes.
 #[derive(Default)]
-struct Heard {
+struct ViewCache {
     young: BTreeMap<TopicId, Arc<View>>,
     old: BTreeMap<TopicId, Arc<View>>,
     young_bytes: usize,
 }
 
-impl Heard {
+impl ViewCache {
     fn get(&mut self, id: TopicId) -> Option<Arc<View>> {
         let young = self.young.get(&id).cloned();
         young.or_else(|| self.old.remove(&id).map(|view| self.add(view)))
@@ -193,7 +193,7 @@ impl Views {
             busy.keepers += 1;
             drop(busy);
             let (view, busy) = (Arc::clone(view), Arc::clone(&self.busy));
-            self.begin(Work::Keep(Keeper { view, busy }));
+            self.begin(Work::Keep(StatePermit { view, busy }));
         }
         state
     }
@@ -242,19 +242,19 @@ impl Drop for Checker {
 }
 
 /// A permit to keep one view's state in memory. Dropping it discards the state.
-pub struct Keeper {
+pub struct StatePermit {
     pub view: Arc<View>,
     busy: Arc<Mutex<Busy>>,
 }
 
-impl Keeper {
+impl StatePermit {
     /// Whether all slots are in use, so that readers of other views may be waiting for this one.
     pub fn is_crowded(&self) -> bool {
         self.busy.lock().keepers == STATES_MAX
     }
 }
 
-impl Drop for Keeper {
+impl Drop for StatePermit {
     fn drop(&mut self) {
         self.busy.lock().keepers -= 1;
         self.view.end_keeping();

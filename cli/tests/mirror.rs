@@ -13,7 +13,7 @@ use ottla_client::error::{Outcome, Reason};
 use ottla_client::mirror::{Limits, MIRROR_OF, Stretch};
 use ottla_protocol::messages as api;
 use ottla_protocol::{BatchBuilder, LeaderEpoch, Offset, ProducerId};
-use ottla_storage::log::{Heritage, Marker, Span};
+use ottla_storage::log::{AppendTimeMetadata, Marker, Span};
 use ottla_testkit::dev::Broker;
 
 use crate::{OTTLA, free_port};
@@ -55,9 +55,9 @@ fn times(from: i64, end: i64, time_ms: i64) -> Option<Bytes> {
         time_ms,
     }];
     Some(
-        Heritage {
+        AppendTimeMetadata {
             spans,
-            ..Heritage::default()
+            ..AppendTimeMetadata::default()
         }
         .encode(),
     )

@@ -3,7 +3,7 @@
 
 use std::time::SystemTime;
 
-use ottla_state::topic::Moment;
+use ottla_state::topic::ResolvedCut;
 use ottla_state::{At, time_text};
 
 use crate::error::{Error, ErrorKind, Outcome, Reason};
@@ -24,7 +24,7 @@ pub fn parse(text: &str) -> Outcome<At> {
 }
 
 /// Names the same cut again, as `latest` or an age would not.
-pub fn name(moment: &Moment) -> String {
+pub fn name(moment: &ResolvedCut) -> String {
     moment
         .time_ms
         .map_or_else(|| moment.cut().to_string(), time_text)

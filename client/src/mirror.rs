@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_protocol::append_times::{Heritage, Removals};
+use ottla_protocol::append_times::{AppendTimeMetadata, Removals};
 use ottla_protocol::batch::{BatchHeader, RecordBatchView};
 use ottla_protocol::error::ErrorCode;
 
@@ -48,7 +48,9 @@ impl Stretch {
     /// Below the first offset the log was compacted, and below the second it may have removed
     /// tombstones and markers. Apache Kafka tells neither.
     pub fn compaction(&self) -> Option<(i64, i64)> {
-        let below = Heritage::decode(self.heritage.as_ref()?)?.compaction.below;
+        let below = AppendTimeMetadata::decode(self.heritage.as_ref()?)?
+            .compaction
+            .below;
         let removals = self.removals.as_deref().and_then(Removals::decode);
         Some((below.0, removals.map_or(below, |told| told.purged_below).0))
     }

@@ -6,7 +6,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::{self as api, ListOffsetsRequest};
 use ottla_protocol::types::{BrokerId, TopicId};
-use ottla_state::question::{Reply, Request, VERSION};
+use ottla_state::query::{Reply, Request, VERSION};
 use ottla_state::topic::decided::TRANSACTIONS_TOPIC;
 use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout, time_text};
 

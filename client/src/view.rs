@@ -1,7 +1,7 @@
 //! Why a view is refused. Kafka's answers carry only a code, so the cut is looked at once more.
 
 use ottla_protocol::error::ErrorCode;
-use ottla_state::topic::Moment;
+use ottla_state::topic::ResolvedCut;
 use ottla_state::view_name;
 
 use crate::cluster::Cluster;
@@ -15,7 +15,8 @@ impl Cluster {
         let Some(topic) = view_name::topic_of(name).filter(|_| is_refused) else {
             return fault;
         };
-        match view_name::cut_of(name).map(|at| Moment::at(&mut Remote::new(self), topic, &at)) {
+        match view_name::cut_of(name).map(|at| ResolvedCut::at(&mut Remote::new(self), topic, &at))
+        {
             Err(bad) => fault.why(bad.to_string()).hint(format!(
                 "`ottla state view {topic} --at 1h` prints such a name"
             )),

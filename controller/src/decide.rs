@@ -11,6 +11,7 @@ mod brokers;
 mod configs;
 mod disks;
 mod features;
+mod leader_election;
 mod longest_log;
 mod mirrors;
 mod partitions;
@@ -19,7 +20,6 @@ mod producer_ids;
 mod reassignment;
 mod replicas;
 mod security;
-mod succession;
 mod topics;
 
 #[cfg(test)]
@@ -104,7 +104,7 @@ pub fn decide(
             broker_id,
             partitions,
             is_intact,
-        } => longest_log::doubt(image, limits, (*broker_id, *is_intact), partitions),
+        } => longest_log::handle_loss_report(image, limits, (*broker_id, *is_intact), partitions),
         Command::ElectLongest { partitions } => longest_log::elect(image, limits, partitions),
         Command::Reassign {
             partitions,

@@ -40,9 +40,7 @@ pub enum KafkaMetadataError {
     Missing,
     #[error("{path}: damaged at {position}")]
     Damaged { path: String, position: u64 },
-    #[error(
-        "the metadata log starts at {log}, after the end of the newest snapshot at {snapshot}"
-    )]
+    #[error("the metadata log starts at {log}, after the end of the newest snapshot at {snapshot}")]
     Gap { snapshot: Offset, log: Offset },
     #[error("{path}: offset {offset}: {source}")]
     Record {

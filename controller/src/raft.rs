@@ -53,7 +53,7 @@ use crate::image::MetadataImage;
 use crate::record::{MetadataRecord, decode_batch, encode_batch};
 use election::{Ticks, Timeouts};
 use log::ENTRY_BYTES_MAX;
-use members::Newcomer;
+use members::AnnouncedNode;
 use proposals::{Proposals, Waiting};
 use restored::VoterLogs;
 use store::Store;
@@ -68,12 +68,12 @@ pub use quorum::{ControllerOptions, Event, QuorumState, ReplicaState};
 pub use restored::LogEnd;
 
 /// The number of election timeouts after which a sent snapshot is considered lost.
-const SNAPSHOT_PATIENCE: u32 = 10;
+const SNAPSHOT_SEND_TIMEOUTS: u32 = 10;
 /// The number of election timeouts for which a node that is blocked on its disk may send no Raft
 /// messages.
-const DISK_PATIENCE: u32 = 3;
+const DISK_STALL_TIMEOUTS: u32 = 3;
 /// The interval between retries of a stalled write.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One node of the metadata quorum.
 pub struct Controller {
@@ -86,12 +86,12 @@ pub struct Controller {
     /// The changes since the last `Applied` event.
     delta: MetadataDelta,
     /// The position of the image in the last `Applied` event.
-    told: Offset,
+    announced: Offset,
     proposals: Proposals,
     /// The peers that were sent a snapshot, with the ticks left until it times out.
     snapshots_sent: BTreeMap<u64, u32>,
     /// The roles that nodes have announced for themselves; see `members.rs`.
-    newcomers: BTreeMap<u64, Newcomer>,
+    announced_nodes: BTreeMap<u64, AnnouncedNode>,
     /// Ticks since the last message of each node's controller.
     silent: BTreeMap<u64, u32>,
     peer_versions: PeerVersions,
@@ -167,11 +167,11 @@ impl Controller {
             ticks: Ticks::new(options.tick_interval, now),
             timeouts: Timeouts::new(options.seed, me),
             delta: MetadataDelta::between(&MetadataImage::empty(), &image),
-            told: Offset(0),
+            announced: Offset(0),
             image: Arc::new(image),
             proposals: Proposals::new(options.seed, options.commands_max),
             snapshots_sent: BTreeMap::new(),
-            newcomers: BTreeMap::new(),
+            announced_nodes: BTreeMap::new(),
             silent: BTreeMap::new(),
             peer_versions: PeerVersions::default(),
             voter_logs,
@@ -298,7 +298,7 @@ impl Controller {
         }
         let message = wire::decode(from, self.options.node_id, message)?;
         self.notice_lost_entries(&message);
-        self.check_newcomer(&message)?;
+        self.check_while_joining(&message)?;
         self.check_against_log(&message)?;
         self.check_election(&message)?;
         self.silent.insert(message.from, 0);
@@ -313,8 +313,8 @@ impl Controller {
         self.tick(now);
         self.advance(now)?;
         let mut events = std::mem::take(&mut self.messages);
-        if self.told != self.image.applied || !self.delta.is_empty() {
-            self.told = self.image.applied;
+        if self.announced != self.image.applied || !self.delta.is_empty() {
+            self.announced = self.image.applied;
             let delta = Arc::new(std::mem::take(&mut self.delta));
             events.push(Event::Applied {
                 image: self.image.clone(),
@@ -452,9 +452,9 @@ impl Controller {
     /// in full.
     fn write_and_apply(&mut self, mut ready: Ready, now: Instant) -> Result<(), ControllerError> {
         match self.write(&ready) {
-            Err(error) if error.may_pass() => {
+            Err(error) if error.is_retriable() => {
                 self.stalled = Some((ready, error));
-                self.try_again_at = now + TRY_AGAIN;
+                self.try_again_at = now + RETRY_INTERVAL;
                 return Ok(());
             }
             written => written?,
@@ -484,8 +484,8 @@ impl Controller {
                 continue;
             };
             if message.get_msg_type() == MessageType::MsgSnapshot {
-                let patience = SNAPSHOT_PATIENCE * self.options.election_ticks as u32;
-                self.snapshots_sent.insert(message.to, patience);
+                let timeout_ticks = SNAPSHOT_SEND_TIMEOUTS * self.options.election_ticks as u32;
+                self.snapshots_sent.insert(message.to, timeout_ticks);
             }
             self.messages.push(Event::Send {
                 to,
@@ -499,12 +499,12 @@ impl Controller {
     /// that stays silent is sent another.
     fn forget_lost_snapshots(&mut self) {
         let mut lost = Vec::new();
-        self.snapshots_sent.retain(|peer, patience| {
-            *patience = patience.saturating_sub(1);
-            if *patience == 0 {
+        self.snapshots_sent.retain(|peer, timeout_ticks| {
+            *timeout_ticks = timeout_ticks.saturating_sub(1);
+            if *timeout_ticks == 0 {
                 lost.push(*peer);
             }
-            *patience > 0
+            *timeout_ticks > 0
         });
         for peer in lost {
             let progress = self.node.raft.prs().get(peer);
@@ -596,7 +596,7 @@ impl Controller {
             let committed = self.node.raft.raft_log.committed;
             match self.node.mut_store().save_commit(committed) {
                 // The commit index is stored again with the next snapshot.
-                Err(error) if error.may_pass() => tracing::warn!(
+                Err(error) if error.is_retriable() => tracing::warn!(
                     cause = error.io_cause(),
                     "could not store the commit index of the metadata log"
                 ),
@@ -604,7 +604,7 @@ impl Controller {
             }
             self.proposals.begin(term, &self.image);
             if self.image.cluster_id.is_empty() {
-                self.found_cluster();
+                self.bootstrap_cluster();
             }
         }
         self.change_members();
@@ -623,7 +623,7 @@ impl Controller {
 
     /// Proposes the first records of a new cluster. If they are lost in a leader change, the next
     /// leader proposes its own.
-    fn found_cluster(&mut self) {
+    fn bootstrap_cluster(&mut self) {
         let drawn = self.proposals.rng().map(|rng| rng.random());
         let cluster_id = match &self.options.cluster_id {
             Some(cluster_id) => cluster_id.clone(),
@@ -689,10 +689,10 @@ impl Controller {
             return Ok(());
         }
         match self.node.mut_store().compact(&self.image) {
-            Err(error) if error.may_pass() => {
+            Err(error) if error.is_retriable() => {
                 let cause = error.io_cause();
                 tracing::warn!(cause, "a snapshot of the metadata could not be written yet");
-                self.try_again_at = now + TRY_AGAIN;
+                self.try_again_at = now + RETRY_INTERVAL;
                 Ok(())
             }
             written => written,

@@ -88,7 +88,7 @@ pub struct MemberRef {
 
 impl MemberRef {
     /// Returns true if the request has no member id, instance id or generation.
-    pub(crate) fn is_nobody(&self) -> bool {
+    pub(crate) fn is_anonymous(&self) -> bool {
         self.generation < 0 && self.member_id.is_empty() && self.instance_id.is_none()
     }
 }

@@ -40,9 +40,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::types::TopicId;
 
+use crate::context::{CommandContext, GroupConfig, GroupLimits};
 use crate::records::{ConsumerRecord, GroupEpochValue, GroupRecord, RegexValue, TargetEpochValue};
 use crate::topics::Topics;
-use crate::turn::{GroupConfig, GroupLimits, Turn};
 use assignment::{Target, of_target, target_of};
 use index::Index;
 use member::Member;
@@ -55,7 +55,7 @@ pub(crate) use validate::check_heartbeat;
 const FIRST_EPOCH: i32 = 1;
 
 /// The part of the [`CommandContext`] that a consumer group command needs.
-pub(crate) struct Scene<'a> {
+pub(crate) struct GroupContext<'a> {
     pub(crate) now_ms: i64,
     pub(crate) limits: &'a GroupLimits,
     pub(crate) config: GroupConfig,
@@ -63,17 +63,17 @@ pub(crate) struct Scene<'a> {
     pub(crate) hashes: &'a mut TopicHashes,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> GroupContext<'a> {
     pub(crate) fn of<'t: 'a>(
-        turn: &Turn<'t>,
+        context: &CommandContext<'t>,
         group: &str,
         hashes: &'a mut TopicHashes,
-    ) -> Scene<'a> {
-        Scene {
-            now_ms: turn.now_ms,
-            limits: turn.limits,
-            config: (turn.configs)(group),
-            topics: turn.topics,
+    ) -> GroupContext<'a> {
+        GroupContext {
+            now_ms: context.now_ms,
+            limits: context.limits,
+            config: (context.configs)(group),
+            topics: context.topics,
             hashes,
         }
     }
@@ -188,7 +188,7 @@ impl ConsumerGroup {
         self.members.insert(Arc::clone(&new.id), new);
     }
 
-    fn count_anew(&mut self) {
+    fn rebuild_index(&mut self) {
         let mut index = Index::default();
         for member in self.members.values() {
             index.replace(None, Some(member));
@@ -266,7 +266,7 @@ impl ConsumerGroup {
     }
 
     /// Returns tombstones for the whole group, in an order that Kafka can replay.
-    pub(crate) fn gone_records(&self) -> Vec<ConsumerRecord> {
+    pub(crate) fn tombstone_records(&self) -> Vec<ConsumerRecord> {
         let ids = || self.members.keys().map(ToString::to_string);
         let mut records = Vec::new();
         records.extend(ids().map(|member_id| ConsumerRecord::Current {
@@ -339,7 +339,10 @@ impl ConsumerGroup {
         }
         assert_eq!(self.index, expected);
         assert_eq!(owned, self.index.owners.len(), "a partition has two owners");
-        assert!(self.target_epoch <= self.epoch, "the target epoch is ahead of the group epoch");
+        assert!(
+            self.target_epoch <= self.epoch,
+            "the target epoch is ahead of the group epoch"
+        );
         for id in self.watches.keys() {
             assert!(self.has_member(id), "{id} has timers but is not a member");
         }

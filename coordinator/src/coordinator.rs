@@ -19,13 +19,13 @@ use crate::command::{
     LeaveGroup, LeavingMember, LeftMember, ListFilter, ListedGroup, Refusal, SyncGroup, SyncReply,
 };
 use crate::consumer::{ConsumerGroup, TopicHashes};
-use crate::group::{At, Group};
+use crate::context::{Answer, CommandContext, GroupEvent, Token};
+use crate::group::{ClassicContext, Group};
 use crate::offsets::{ExpiryBasis, Offsets, tombstone};
 use crate::pending::PendingOffsets;
 use crate::records::GroupRecord;
 use crate::timers::{Kind, Timers};
 use crate::topics::Topics;
-use crate::turn::{Answer, GroupEvent, Token, Turn};
 
 /// The interval between checks for expired offsets.
 const EXPIRY_CHECK_MS: i64 = 10 * 60 * 1_000;
@@ -122,14 +122,14 @@ impl GroupCoordinator {
     }
 
     /// Fires the timers that are due, and expires offsets when that check is due.
-    pub fn tick(&mut self, turn: &mut Turn<'_>) {
-        while let Some((at_ms, id, kind)) = self.timers.pop_due(turn.now_ms) {
+    pub fn tick(&mut self, context: &mut CommandContext<'_>) {
+        while let Some((at_ms, id, kind)) = self.timers.pop_due(context.now_ms) {
             let Some(group) = self.groups.get_mut(&id) else {
-                self.consumer_timer_fired(turn, &id, at_ms, kind);
+                self.consumer_timer_fired(context, &id, at_ms, kind);
                 continue;
             };
-            let mut at = At {
-                turn,
+            let mut at = ClassicContext {
+                context,
                 timers: &mut self.timers,
             };
             match kind {
@@ -143,28 +143,28 @@ impl GroupCoordinator {
                 | Kind::MemberJoin(_)
                 | Kind::MemberSync(_) => {}
             }
-            self.forget_if_nothing(&id);
+            self.remove_if_unused(&id);
         }
         if self
             .next_expiry_check_ms
-            .is_some_and(|at_ms| at_ms <= turn.now_ms)
+            .is_some_and(|at_ms| at_ms <= context.now_ms)
         {
-            self.next_expiry_check_ms = Some(turn.now_ms.saturating_add(EXPIRY_CHECK_MS));
-            self.expire(turn);
+            self.next_expiry_check_ms = Some(context.now_ms.saturating_add(EXPIRY_CHECK_MS));
+            self.expire(context);
         }
     }
 
     /// Drops an empty group that was never written to the log, such as one whose pending members
     /// never joined.
-    fn forget_if_nothing(&mut self, id: &str) {
+    fn remove_if_unused(&mut self, id: &str) {
         let nothing = |group: &Group| group.is_forgettable() && !group.is_persistent();
         if self.groups.get(id).is_some_and(nothing) {
             self.groups.remove(id);
         }
     }
 
-    pub fn join(&mut self, turn: &mut Turn<'_>, token: Token, request: JoinGroup) {
-        let limits = turn.limits;
+    pub fn join(&mut self, context: &mut CommandContext<'_>, token: Token, request: JoinGroup) {
+        let limits = context.limits;
         let timeouts = limits.min_session_timeout_ms..=limits.max_session_timeout_ms;
         let error = if !is_group_id(&request.group) {
             Some(ErrorCode::INVALID_GROUP_ID)
@@ -179,59 +179,61 @@ impl GroupCoordinator {
         };
         if let Some(error) = error {
             let reply = JoinReply::error(error, request.member_id);
-            return turn.answer(token, Answer::Join(reply));
+            return context.answer(token, Answer::Join(reply));
         }
         if let Some(consumers) = self.consumers.get(request.group.as_str()) {
             if !consumers.is_empty() {
-                return self.answer_join_consumer(turn, token, &request);
+                return self.answer_join_consumer(context, token, &request);
             }
             let refused = match request.member_id.is_empty() {
-                true => self.make_way(turn, &request.group).err(),
+                true => self
+                    .delete_empty_consumer_group(context, &request.group)
+                    .err(),
                 false => Some(ErrorCode::UNKNOWN_MEMBER_ID),
             };
             if let Some(error) = refused {
                 let reply = JoinReply::error(error, request.member_id);
-                return turn.answer(token, Answer::Join(reply));
+                return context.answer(token, Answer::Join(reply));
             }
         }
         let id: Arc<str> = Arc::from(request.group.as_str());
-        let now_ms = turn.now_ms;
-        let mut at = At {
-            turn,
+        let now_ms = context.now_ms;
+        let mut at = ClassicContext {
+            context,
             timers: &mut self.timers,
         };
         self.groups
             .entry(Arc::clone(&id))
             .or_insert_with(|| Group::new(Arc::clone(&id), now_ms))
             .join(&mut at, token, request);
-        self.forget_if_nothing(&id);
+        self.remove_if_unused(&id);
     }
 
-    pub fn sync(&mut self, turn: &mut Turn<'_>, token: Token, request: SyncGroup) {
+    pub fn sync(&mut self, context: &mut CommandContext<'_>, token: Token, request: SyncGroup) {
         if let Some(group) = self.consumers.get_mut(request.group.as_str()) {
-            let scene = (turn.now_ms, turn.topics);
-            let reply = group.sync(&mut self.timers, scene, &request);
-            return turn.answer(token, Answer::Sync(reply));
+            let group_context = (context.now_ms, context.topics);
+            let reply = group.sync(&mut self.timers, group_context, &request);
+            return context.answer(token, Answer::Sync(reply));
         }
-        let mut at = At {
-            turn,
+        let mut at = ClassicContext {
+            context,
             timers: &mut self.timers,
         };
         match self.groups.get_mut(request.group.as_str()) {
             Some(group) => group.sync(&mut at, token, request),
             None => {
                 let reply = SyncReply::error(missing_group(&request.group));
-                turn.answer(token, Answer::Sync(reply));
+                context.answer(token, Answer::Sync(reply));
             }
         }
     }
 
-    pub fn heartbeat(&mut self, turn: &mut Turn<'_>, request: Heartbeat) -> ErrorCode {
+    pub fn heartbeat(&mut self, context: &mut CommandContext<'_>, request: Heartbeat) -> ErrorCode {
         if let Some(group) = self.consumers.get_mut(request.group.as_str()) {
-            return group.classic_heartbeat(&mut self.timers, turn.now_ms, &request.member);
+            return group.classic_heartbeat(&mut self.timers, context.now_ms, &request.member);
         }
-        let mut at = At {
-            turn,
+        let mut at = ClassicContext {
+            context,
             timers: &mut self.timers,
         };
         match self.groups.get_mut(request.group.as_str()) {
@@ -242,14 +244,14 @@ impl GroupCoordinator {
 
     pub fn leave(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         request: LeaveGroup,
     ) -> Result<Vec<LeftMember>, ErrorCode> {
         if self.consumers.contains_key(request.group.as_str()) {
-            return self.leave_consumer(turn, request);
+            return self.leave_consumer(context, request);
         }
-        let mut at = At {
-            turn,
+        let mut at = ClassicContext {
+            context,
             timers: &mut self.timers,
         };
         let left = match self.groups.get_mut(request.group.as_str()) {
@@ -259,7 +261,7 @@ impl GroupCoordinator {
                 error => return Err(error),
             },
         };
-        self.forget_if_nothing(&request.group);
+        self.remove_if_unused(&request.group);
         Ok(left)
     }
 
@@ -267,18 +269,18 @@ impl GroupCoordinator {
     /// whole request.
     pub fn commit(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         request: CommitOffsets,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
-        let allowed = self.check_commit(turn, &request)?;
-        self.write_commit(turn, request, &allowed)
+        let allowed = self.check_commit(context, &request)?;
+        self.write_commit(context, request, &allowed)
     }
 
     /// Validates a commit. Returns one error for the whole request, or an error code for each
     /// offset.
     fn check_commit(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         request: &CommitOffsets,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         if !is_old_group_id(&request.group) {
@@ -299,39 +301,39 @@ impl GroupCoordinator {
             None => return Err(ErrorCode::ILLEGAL_GENERATION),
         }
         if let Some(group) = self.groups.get_mut(request.group.as_str()) {
-            let mut at = At {
-                turn,
+            let mut at = ClassicContext {
+                context,
                 timers: &mut self.timers,
             };
-            group.hear_of(&mut at, &request.member.member_id);
+            group.renew_session(&mut at, &request.member.member_id);
         }
         Ok(vec![ErrorCode::NONE; request.offsets.len()])
     }
 
     fn write_commit(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         request: CommitOffsets,
         allowed: &[ErrorCode],
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
-        self.write_allowed(turn, request, allowed, GroupCoordinator::write)
+        self.write_allowed(context, request, allowed, GroupCoordinator::write)
     }
 
     /// Writes the offsets that passed validation, and returns an error code for every offset of the
     /// request.
     fn write_allowed(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         mut request: CommitOffsets,
         allowed: &[ErrorCode],
-        write: impl FnOnce(&mut Self, &mut Turn<'_>, &[GroupRecord]) -> Result<(), ErrorCode>,
+        write: impl FnOnce(&mut Self, &mut CommandContext<'_>, &[GroupRecord]) -> Result<(), ErrorCode>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         let mut each = allowed.iter();
         request
             .offsets
             .retain(|_| each.next().is_none_or(|error| error.is_ok()));
-        let (records, results) = Offsets::commit_records(turn.now_ms, turn.limits, &request);
-        write(self, turn, &records).map_err(|error| match error {
+        let (records, results) = Offsets::commit_records(context.now_ms, context.limits, &request);
+        write(self, context, &records).map_err(|error| match error {
             ErrorCode::UNKNOWN_SERVER_ERROR => ErrorCode::INVALID_COMMIT_OFFSET_SIZE,
             error => error,
         })?;
@@ -348,14 +350,14 @@ impl GroupCoordinator {
     /// [`GroupCoordinator::commit`] does.
     pub fn commit_all(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         requests: Vec<CommitOffsets>,
     ) -> Vec<Result<Vec<ErrorCode>, ErrorCode>> {
-        turn.held = Some(Vec::with_capacity(requests.len()));
+        context.held = Some(Vec::with_capacity(requests.len()));
         let each = requests.into_iter();
-        let mut results: Vec<_> = each.map(|request| self.commit(turn, request)).collect();
-        let records = turn.held.take().unwrap_or_default();
-        if let Err(error) = self.write(turn, &records) {
+        let mut results: Vec<_> = each.map(|request| self.commit(context, request)).collect();
+        let records = context.held.take().unwrap_or_default();
+        if let Err(error) = self.write(context, &records) {
             for result in results.iter_mut().filter(|result| result.is_ok()) {
                 *result = Err(error);
             }
@@ -384,7 +386,7 @@ impl GroupCoordinator {
 
     pub fn delete_offsets(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         group: &str,
         partitions: &[(String, i32)],
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
@@ -416,11 +418,11 @@ impl GroupCoordinator {
         });
         let results = results.collect();
         let records = self.offsets.delete_records(group, &allowed);
-        self.write(turn, &records)?;
+        self.write(context, &records)?;
         Ok(results)
     }
 
-    pub fn delete_group(&mut self, turn: &mut Turn<'_>, group: &str) -> ErrorCode {
+    pub fn delete_group(&mut self, context: &mut CommandContext<'_>, group: &str) -> ErrorCode {
         if !is_old_group_id(group) {
             return ErrorCode::INVALID_GROUP_ID;
         }
@@ -436,14 +438,14 @@ impl GroupCoordinator {
         // Pending transactional offsets need tombstones too, in case their transaction commits.
         let pending = self.pending.of_group(group);
         records.extend(pending.map(|(topic, partition)| tombstone(group, topic, *partition)));
-        records.extend(self.consumer_gone_records(group));
+        records.extend(self.consumer_tombstones(group));
         if self.groups.get(group).is_some_and(Group::is_persistent) {
             records.push(GroupRecord::Group {
                 group: group.to_owned(),
                 value: None,
             });
         }
-        if let Err(error) = self.write(turn, &records) {
+        if let Err(error) = self.write(context, &records) {
             return error;
         }
         // This also invalidates the group's pending member ids.
@@ -486,10 +488,14 @@ impl GroupCoordinator {
     }
 
     /// Deletes the committed offsets of deleted topics.
-    pub fn topics_deleted(&mut self, turn: &mut Turn<'_>, topics: &[(String, TopicId)]) {
+    pub fn topics_deleted(
+        &mut self,
+        context: &mut CommandContext<'_>,
+        topics: &[(String, TopicId)],
+    ) {
         let records = self.offsets.topics_deleted_records(topics);
         // If the write fails, the offsets are removed when they expire.
-        let _ = self.write(turn, &records);
+        let _ = self.write(context, &records);
     }
 
     fn knows(&self, group: &str) -> bool {
@@ -501,15 +507,19 @@ impl GroupCoordinator {
     }
 
     /// Appends the records and then applies them. Nothing is applied if the append fails.
-    fn write(&mut self, turn: &mut Turn<'_>, records: &[GroupRecord]) -> Result<(), ErrorCode> {
+    fn write(
+        &mut self,
+        context: &mut CommandContext<'_>,
+        records: &[GroupRecord],
+    ) -> Result<(), ErrorCode> {
         if records.is_empty() {
             return Ok(());
         }
-        if let Some(held) = &mut turn.held {
+        if let Some(held) = &mut context.held {
             held.extend_from_slice(records);
             return Ok(());
         }
-        turn.writer.append(records)?;
+        context.writer.append(records)?;
         for record in records {
             self.replay(record);
         }
@@ -517,7 +527,7 @@ impl GroupCoordinator {
     }
 
     /// Deletes offsets that are past their retention time, and groups without members or offsets.
-    fn expire(&mut self, turn: &mut Turn<'_>) {
+    fn expire(&mut self, context: &mut CommandContext<'_>) {
         let with_offsets: Vec<Arc<str>> = self.offsets.groups().cloned().collect();
         for id in with_offsets {
             let group = self.groups.get(&id);
@@ -530,13 +540,13 @@ impl GroupCoordinator {
                 (None, Some(topics)) => ExpiryBasis::CommitTimeExcept(topics),
                 (None, None) => ExpiryBasis::CommitTime,
             };
-            let retention_ms = turn.limits.offsets_retention_ms;
-            let mut records = self
-                .offsets
-                .expired_records(&id, turn.now_ms, retention_ms, basis);
+            let retention_ms = context.limits.offsets_retention_ms;
+            let mut records =
+                self.offsets
+                    .expired_records(&id, context.now_ms, retention_ms, basis);
             records.retain(|record| !self.is_pending(record));
-            if !records.is_empty() && self.write(turn, &records).is_ok() {
-                turn.events.push(GroupEvent::OffsetsExpired {
+            if !records.is_empty() && self.write(context, &records).is_ok() {
+                context.events.push(GroupEvent::OffsetsExpired {
                     group: id.to_string(),
                     count: records.len(),
                 });
@@ -544,14 +554,14 @@ impl GroupCoordinator {
         }
         for group in self.groups.values_mut() {
             // A failed append is retried at the next expiry check.
-            let _ = group.append_if_owed(turn.writer);
+            let _ = group.append_if_owed(context.writer);
         }
         let empty = self.consumers.values().filter(|group| group.is_empty());
         let empty = empty.filter(|group| !self.has_offsets(&group.id));
         let gone: Vec<GroupRecord> = empty
-            .flat_map(|group| group.named(group.gone_records()))
+            .flat_map(|group| group.named(group.tombstone_records()))
             .collect();
-        let _ = self.write(turn, &gone);
+        let _ = self.write(context, &gone);
         let gone: Vec<GroupRecord> = self
             .groups
             .values()
@@ -561,7 +571,7 @@ impl GroupCoordinator {
                 value: None,
             })
             .collect();
-        let _ = self.write(turn, &gone);
+        let _ = self.write(context, &gone);
     }
 
     /// Asserts the coordinator's invariants. Used by tests.

@@ -26,10 +26,10 @@ use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 
 use crate::command::MemberRef;
+use crate::context::CommandContext;
 use crate::offsets::ExpiryBasis;
 use crate::records::{GroupRecord, GroupValue};
 use crate::timers::Timers;
-use crate::turn::Turn;
 use crate::writer::PartitionWriter;
 pub(crate) use member::Member;
 pub(crate) use migrate::Migrant;
@@ -38,14 +38,14 @@ pub(crate) use migrate::Migrant;
 pub(crate) const CONSUMER: &str = "consumer";
 
 /// The command context together with the coordinator's timers.
-pub(crate) struct At<'t, 'a> {
-    pub(crate) turn: &'t mut Turn<'a>,
+pub(crate) struct ClassicContext<'t, 'a> {
+    pub(crate) context: &'t mut CommandContext<'a>,
     pub(crate) timers: &'t mut Timers,
 }
 
-impl At<'_, '_> {
+impl ClassicContext<'_, '_> {
     pub(crate) fn now_ms(&self) -> i64 {
-        self.turn.now_ms
+        self.context.now_ms
     }
 }
 
@@ -257,7 +257,7 @@ impl Group {
         self.durable.clone().map(|value| self.record_of(value))
     }
 
-    pub(crate) fn gone_record(&self) -> GroupRecord {
+    pub(crate) fn tombstone_record(&self) -> GroupRecord {
         GroupRecord::Group {
             group: self.id.to_string(),
             value: None,

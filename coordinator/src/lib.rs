@@ -1,7 +1,7 @@
 //! The coordinators of groups as pure machines: commands in, records, answers and deadlines out.
 //!
 //! One [`GroupCoordinator`] looks after the groups of one partition of `__consumer_offsets`. The
-//! host hands in every command together with a [`Turn`]: the time, the limits, fresh ids, and the
+//! host hands in every command together with a [`CommandContext`]: the time, the limits, fresh ids, and the
 //! [`PartitionWriter`] of that partition. What must survive is first appended and
 //! then applied, by the same code that replays the partition when a coordinator is loaded; so a
 //! failed append changes nothing. Who waits in a join or a sync, and every timer, is soft state:
@@ -26,6 +26,7 @@
 
 pub mod command;
 mod consumer;
+pub mod context;
 pub mod coordinator;
 mod group;
 mod offsets;
@@ -34,13 +35,14 @@ pub mod records;
 mod timers;
 pub mod topics;
 pub mod transactions;
-pub mod turn;
 mod writer;
 
+pub use context::{
+    Answer, CommandContext, ConsumerLimits, GroupConfig, GroupLimits, MigrationPolicy, Token,
+};
 pub use coordinator::GroupCoordinator;
 pub use topics::{NoTopics, Topic, Topics};
 pub use transactions::{TRANSACTIONS_TOPIC, TransactionCoordinator};
-pub use turn::{Answer, ConsumerLimits, GroupConfig, GroupLimits, MigrationPolicy, Token, Turn};
 pub use writer::PartitionWriter;
 
 /// The topic whose partitions are the coordinators' logs.

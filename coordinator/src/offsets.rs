@@ -10,9 +10,9 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, TopicId};
 
 use crate::command::{CommitOffsets, CommittedOffset, FetchedOffset};
+use crate::context::GroupLimits;
 use crate::records::{GroupRecord, OffsetValue};
 use crate::topics::Topics;
-use crate::turn::GroupLimits;
 
 /// The maximum metadata length that a record can store, regardless of the configuration.
 const METADATA_MAX_BYTES: usize = 32_767;

@@ -56,7 +56,7 @@ pub struct TransactionLimits {
 }
 
 /// The time, limits and services that the host provides for one command.
-pub struct Scene<'a> {
+pub struct TransactionContext<'a> {
     /// The time for timeouts, from a clock that is never adjusted.
     pub now_ms: i64,
     /// The wall-clock time, for the timestamps of commit and abort decisions. State queries compare
@@ -71,7 +71,7 @@ pub struct Scene<'a> {
 
 /// The transaction markers to write for a transaction that is being committed or aborted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ending {
+pub struct PendingMarkers {
     pub producer: Producer,
     pub committed: bool,
     /// The timestamp of the decision. It is the same after a replay of the log, and unique for a
@@ -169,9 +169,9 @@ impl TransactionCoordinator {
         ids.map(|(id, _)| Arc::clone(id)).collect()
     }
 
-    pub fn ending(&self, id: &str) -> Option<Ending> {
+    pub fn ending(&self, id: &str) -> Option<PendingMarkers> {
         let value = &self.ids.get(id)?.value;
-        value.state.is_prepared().then(|| Ending {
+        value.state.is_prepared().then(|| PendingMarkers {
             producer: value.producer,
             committed: value.state == State::PrepareCommit,
             stamp_ms: value.updated_ms,
@@ -188,20 +188,19 @@ impl TransactionCoordinator {
 
     /// Aborts transactions that have timed out, and removes expired transactional ids. Returns the
     /// ids of the aborted transactions, whose markers must be written.
-    pub fn tick(&mut self, scene: &mut Scene<'_>) -> Vec<Arc<str>> {
+    pub fn tick(&mut self, context: &mut TransactionContext<'_>) -> Vec<Arc<str>> {
         let mut aborted = Vec::new();
         while let Some((at_ms, id)) = self.timeouts.first().cloned() {
-            if at_ms > scene.now_ms {
+            if at_ms > context.now_ms {
                 break;
             }
-            let is_due = self
-                .ids
-                .get(&id)
-                .is_some_and(|one| one.value.state == State::Ongoing && one.due_ms <= scene.now_ms);
+            let is_due = self.ids.get(&id).is_some_and(|one| {
+                one.value.state == State::Ongoing && one.due_ms <= context.now_ms
+            });
             // The append failed, so retry in a second.
-            if is_due && self.lock_out(scene, &id).is_err() {
+            if is_due && self.abort_and_fence(context, &id).is_err() {
                 self.timeouts.remove(&(at_ms, Arc::clone(&id)));
-                self.timeouts.insert((scene.now_ms + 1_000, id));
+                self.timeouts.insert((context.now_ms + 1_000, id));
                 continue;
             }
             self.timeouts.remove(&(at_ms, Arc::clone(&id)));
@@ -211,16 +210,18 @@ impl TransactionCoordinator {
         }
         if self
             .next_expiry_check_ms
-            .is_some_and(|at_ms| at_ms <= scene.now_ms)
+            .is_some_and(|at_ms| at_ms <= context.now_ms)
         {
-            self.next_expiry_check_ms = Some(scene.now_ms.saturating_add(EXPIRY_CHECK_MS));
-            self.expire(scene);
+            self.next_expiry_check_ms = Some(context.now_ms.saturating_add(EXPIRY_CHECK_MS));
+            self.expire(context);
         }
         aborted
     }
 
-    fn expire(&mut self, scene: &mut Scene<'_>) {
-        let oldest_ms = scene.now_ms.saturating_sub(scene.limits.id_expiration_ms);
+    fn expire(&mut self, context: &mut TransactionContext<'_>) {
+        let oldest_ms = context
+            .now_ms
+            .saturating_sub(context.limits.id_expiration_ms);
         let old = self
             .ids
             .iter()
@@ -228,7 +229,11 @@ impl TransactionCoordinator {
         let old: Vec<_> = old.map(|(id, _)| id.to_string()).collect();
         for id in old {
             let record = TransactionRecord { id, value: None };
-            if scene.writer.append(std::slice::from_ref(&record)).is_err() {
+            if context
+                .writer
+                .append(std::slice::from_ref(&record))
+                .is_err()
+            {
                 return;
             }
             self.replay(record);
@@ -239,7 +244,7 @@ impl TransactionCoordinator {
     /// starts the transaction.
     pub fn add_partitions(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut TransactionContext<'_>,
         id: &str,
         producer: Producer,
         (generation, partitions): (Generation, &Partitions),
@@ -255,12 +260,12 @@ impl TransactionCoordinator {
         let mut next = value.clone();
         if !is_open {
             next.partitions = Partitions::default();
-            next.started_ms = scene.now_ms;
+            next.started_ms = context.now_ms;
             next.generation = generation;
         }
         next.state = State::Ongoing;
         next.partitions.add(partitions);
-        self.write(scene, id, next)
+        self.write(context, id, next)
     }
 
     /// Checks that all of `partitions` are part of the open transaction.
@@ -284,7 +289,7 @@ impl TransactionCoordinator {
     /// producer has no prepared transaction to complete.
     pub fn ended(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut TransactionContext<'_>,
         id: &str,
         producer: Producer,
     ) -> Result<bool, ErrorCode> {
@@ -310,8 +315,8 @@ impl TransactionCoordinator {
             };
             next.next_producer_id = ProducerId::NONE;
         }
-        self.write(scene, id, next)?;
-        self.remember(id, last_epoch);
+        self.write(context, id, next)?;
+        self.set_last_epoch(id, last_epoch);
         Ok(true)
     }
 
@@ -341,7 +346,7 @@ impl TransactionCoordinator {
     /// Appends the new state and then applies it. Nothing is applied if the append fails.
     fn write(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut TransactionContext<'_>,
         id: &str,
         mut value: TransactionValue,
     ) -> Result<(), ErrorCode> {
@@ -352,16 +357,16 @@ impl TransactionCoordinator {
             .filter(|before| before.producer == value.producer);
         let step_ms = i64::from(value.state.is_prepared());
         let least_ms = before.map_or(i64::MIN, |before| before.updated_ms.saturating_add(step_ms));
-        value.updated_ms = scene.wall_ms.max(least_ms);
+        value.updated_ms = context.wall_ms.max(least_ms);
         let is_open = value.state == State::Ongoing;
         let record = TransactionRecord {
             id: id.to_owned(),
             value: Some(value),
         };
-        scene.writer.append(std::slice::from_ref(&record))?;
+        context.writer.append(std::slice::from_ref(&record))?;
         self.replay(record);
         if let Some(transaction) = self.ids.get_mut(id) {
-            transaction.changed_ms = scene.now_ms;
+            transaction.changed_ms = context.now_ms;
         }
         if is_open && let Some((id, transaction)) = self.ids.get_key_value(id) {
             self.timeouts.insert((transaction.due_ms, Arc::clone(id)));
@@ -369,7 +374,7 @@ impl TransactionCoordinator {
         Ok(())
     }
 
-    fn remember(&mut self, id: &str, last_epoch: Option<i16>) {
+    fn set_last_epoch(&mut self, id: &str, last_epoch: Option<i16>) {
         if let Some(transaction) = self.ids.get_mut(id) {
             transaction.last_epoch = last_epoch;
         }

@@ -6,7 +6,9 @@ use ottla_coordinator::records::{
     ConsumerMemberValue, ConsumerRecord, CurrentValue, GroupEpochValue, GroupRecord, GroupValue,
     OwnedTopic, RegexValue, TargetEpochValue,
 };
-use ottla_coordinator::{GroupCoordinator, GroupLimits, PartitionWriter, Topic, Topics, Turn};
+use ottla_coordinator::{
+    CommandContext, GroupCoordinator, GroupLimits, PartitionWriter, Topic, Topics,
+};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::TopicId;
 use uuid::Uuid;
@@ -136,7 +138,7 @@ fn live(
     let limits = GroupLimits::default();
     let mut written = Written::default();
     let mut new_id = || Uuid::from_u128(1);
-    let turn = Turn::new(2_000, &limits, &mut written, &mut new_id);
+    let turn = CommandContext::new(2_000, &limits, &mut written, &mut new_id);
     let mut turn = turn.with_topics(&OneTopic);
     let request = ConsumerHeartbeat {
         group: "g".to_owned(),
@@ -249,7 +251,7 @@ fn records_in_any_order_and_number_are_survived() {
         for epoch in [0, 5, -1] {
             let mut written = Written::default();
             let mut new_id = || Uuid::from_u128(1);
-            let turn = Turn::new(2_000, &limits, &mut written, &mut new_id);
+            let turn = CommandContext::new(2_000, &limits, &mut written, &mut new_id);
             let mut turn = turn.with_topics(&OneTopic);
             let request = ConsumerHeartbeat {
                 group: "g".to_owned(),

@@ -8,7 +8,7 @@ use ottla_coordinator::command::{
 };
 use ottla_coordinator::records::GroupRecord;
 use ottla_coordinator::transactions::Producer;
-use ottla_coordinator::{GroupCoordinator, GroupLimits, NoTopics, PartitionWriter, Turn};
+use ottla_coordinator::{CommandContext, GroupCoordinator, GroupLimits, NoTopics, PartitionWriter};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
 use proptest::prelude::*;
@@ -87,11 +87,14 @@ fn commit(partition: i32, offset: i64) -> CommitOffsets {
 fn turn<T>(
     machine: &mut GroupCoordinator,
     log: &mut Log,
-    command: impl FnOnce(&mut GroupCoordinator, &mut Turn<'_>) -> T,
+    command: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>) -> T,
 ) -> T {
     let limits = GroupLimits::default();
     let mut new_id = Uuid::nil;
-    command(machine, &mut Turn::new(0, &limits, log, &mut new_id))
+    command(
+        machine,
+        &mut CommandContext::new(0, &limits, log, &mut new_id),
+    )
 }
 
 fn loaded(log: &Log) -> GroupCoordinator {

@@ -11,7 +11,9 @@ use ottla_coordinator::command::{
     MemberRef, SyncGroup, TopicPartitionId,
 };
 use ottla_coordinator::records::{Decoded, GroupRecord};
-use ottla_coordinator::{Answer, GroupCoordinator, GroupLimits, PartitionWriter, Token, Turn};
+use ottla_coordinator::{
+    Answer, CommandContext, GroupCoordinator, GroupLimits, PartitionWriter, Token,
+};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use uuid::Uuid;
@@ -140,13 +142,16 @@ impl World {
         }
     }
 
-    fn turn<R>(&mut self, body: impl FnOnce(&mut GroupCoordinator, &mut Turn<'_>) -> R) -> R {
+    fn turn<R>(
+        &mut self,
+        body: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>) -> R,
+    ) -> R {
         let ids = &mut self.ids;
         let mut new_id = || {
             *ids += 1;
             Uuid::from_u128(*ids)
         };
-        let mut turn = Turn::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
+        let mut turn = CommandContext::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
         let result = body(&mut self.coordinator, &mut turn);
         for (token, answer) in turn.answers {
             let who = self

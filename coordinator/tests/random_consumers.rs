@@ -18,7 +18,7 @@ use ottla_coordinator::command::{
 };
 use ottla_coordinator::records::{Decoded, GroupRecord};
 use ottla_coordinator::{
-    Answer, GroupCoordinator, GroupLimits, PartitionWriter, Token, Topic, Topics, Turn,
+    Answer, CommandContext, GroupCoordinator, GroupLimits, PartitionWriter, Token, Topic, Topics,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -306,18 +306,24 @@ impl World {
         }
     }
 
-    fn turn<R>(&mut self, body: impl FnOnce(&mut GroupCoordinator, &mut Turn<'_>) -> R) -> R {
+    fn turn<R>(
+        &mut self,
+        body: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>) -> R,
+    ) -> R {
         let ids = &mut self.ids;
         let mut new_id = || {
             *ids += 1;
             Uuid::from_u128(*ids)
         };
-        let turn = Turn::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
+        let turn = CommandContext::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
         let mut turn = turn.with_topics(&self.cluster);
         let result = body(&mut self.coordinator, &mut turn);
         let (answers, events) = (turn.answers, turn.events);
-        let converted = |event: &&ottla_coordinator::turn::GroupEvent| {
-            matches!(event, ottla_coordinator::turn::GroupEvent::Converted { .. })
+        let converted = |event: &&ottla_coordinator::context::GroupEvent| {
+            matches!(
+                event,
+                ottla_coordinator::context::GroupEvent::Converted { .. }
+            )
         };
         self.conversions += events.iter().filter(converted).count();
         for (token, answer) in answers {

@@ -9,7 +9,7 @@ use ottla_coordinator::command::{
 };
 use ottla_coordinator::records::{GroupRecord, OffsetValue};
 use ottla_coordinator::{
-    Answer, GroupCoordinator, GroupLimits, PartitionWriter, Token, Topic, Topics, Turn,
+    Answer, CommandContext, GroupCoordinator, GroupLimits, PartitionWriter, Token, Topic, Topics,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -32,14 +32,17 @@ struct Host {
 }
 
 impl Host {
-    fn turn(&mut self, body: impl FnOnce(&mut GroupCoordinator, &mut Turn<'_>)) -> Vec<Answer> {
+    fn turn(
+        &mut self,
+        body: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>),
+    ) -> Vec<Answer> {
         let ids = &mut self.ids;
         let mut new_id = || {
             *ids += 1;
             Uuid::from_u128(*ids)
         };
         let mut writer = Nowhere;
-        let turn = Turn::new(self.now_ms, &self.limits, &mut writer, &mut new_id);
+        let turn = CommandContext::new(self.now_ms, &self.limits, &mut writer, &mut new_id);
         let mut turn = turn.with_topics(&ManyTopics);
         body(&mut self.coordinator, &mut turn);
         turn.answers.into_iter().map(|(_, answer)| answer).collect()

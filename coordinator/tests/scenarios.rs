@@ -19,8 +19,8 @@ use ottla_coordinator::command::{
 };
 use ottla_coordinator::records::{Decoded, GroupRecord};
 use ottla_coordinator::{
-    GroupConfig, GroupCoordinator, GroupLimits, MigrationPolicy, PartitionWriter, Token, Topics,
-    Turn,
+    CommandContext, GroupConfig, GroupCoordinator, GroupLimits, MigrationPolicy, PartitionWriter,
+    Token, Topics,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -93,14 +93,17 @@ impl Story {
     }
 
     /// Runs one command. Replies and events are printed after the appended records.
-    fn turn<R>(&mut self, body: impl FnOnce(&mut GroupCoordinator, &mut Turn<'_>) -> R) -> R {
+    fn turn<R>(
+        &mut self,
+        body: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>) -> R,
+    ) -> R {
         let ids = &mut self.ids;
         let mut new_id = || {
             *ids += 1;
             Uuid::from_u128(*ids)
         };
         let configs = |group: &str| self.configs.get(group).copied().unwrap_or_default();
-        let turn = Turn::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
+        let turn = CommandContext::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
         let mut turn = turn.with_topics(&self.cluster).with_configs(&configs);
         let result = body(&mut self.coordinator, &mut turn);
         let (answers, events) = (turn.answers, turn.events);

@@ -32,7 +32,7 @@ pub struct Edge {
 
 /// The append times and window that accompany batches copied from one log to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Heritage {
+pub struct AppendTimeMetadata {
     pub deletion: Edge,
     /// The compaction edge; the default unless these batches were compacted.
     pub compaction: Edge,
@@ -40,7 +40,7 @@ pub struct Heritage {
     pub spans: Vec<Span>,
 }
 
-/// Information on a log's removals that a [`Heritage`] does not carry.
+/// Information on a log's removals that a [`AppendTimeMetadata`] does not carry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Removals {
     /// All tombstones and markers that compaction has expired were below this offset.
@@ -98,7 +98,7 @@ impl Removals {
     }
 }
 
-impl Heritage {
+impl AppendTimeMetadata {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64 + 3 * self.spans.len());
         self.deletion.put(&mut out);
@@ -107,9 +107,9 @@ impl Heritage {
         out.freeze()
     }
 
-    pub fn decode(bytes: &[u8]) -> Option<Heritage> {
+    pub fn decode(bytes: &[u8]) -> Option<AppendTimeMetadata> {
         let reader = &mut Reader::new(bytes);
-        Some(Heritage {
+        Some(AppendTimeMetadata {
             deletion: Edge::read(reader)?,
             compaction: Edge::read(reader)?,
             marker_skew_ms: optional(reader)?,

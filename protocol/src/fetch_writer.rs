@@ -11,7 +11,7 @@ use crate::error::ErrorCode;
 use crate::frame::{Body, FRAME_LEN_BYTES, Piece};
 use crate::header::write_response_header;
 use crate::leader_hint::{put_current_leader, put_endpoints_section};
-use crate::private_tags::{HERITAGE_TAG, REMOVALS_TAG};
+use crate::private_tags::{APPEND_TIMES_TAG, REMOVALS_TAG};
 use crate::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use crate::wire::{put_array_len, put_no_tags, put_null_array, put_string, put_unsigned_varint};
 
@@ -214,7 +214,7 @@ impl<B: Body> FetchWriter<B> {
             put_current_leader(&mut self.buf, 1, leader);
         }
         if let Some(heritage) = partition.heritage {
-            self.put_tag(HERITAGE_TAG, heritage);
+            self.put_tag(APPEND_TIMES_TAG, heritage);
         }
         if let Some(removals) = partition.removals {
             self.put_tag(REMOVALS_TAG, removals);

@@ -47,9 +47,9 @@ impl LeaderEpoch {
 /// offset, and is sent once that offset is committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    TellEnd,
+    GetEnd,
     /// Like `GetEnd`, but only once the partition accepts producers.
-    TellEndIfReleased,
+    GetEndIfReleased,
     Append(Placement),
 }
 
@@ -69,15 +69,15 @@ pub struct Placement {
     pub heritage: Option<Bytes>,
 }
 
-const TELL_END: u8 = 0;
-const TELL_END_IF_RELEASED: u8 = 1;
+const GET_END: u8 = 0;
+const GET_END_IF_RELEASED: u8 = 1;
 const APPEND: u8 = 2;
 
 impl Order {
     pub fn put(&self, out: &mut BytesMut) {
         let at = match self {
-            Order::TellEnd => return out.put_u8(TELL_END),
-            Order::TellEndIfReleased => return out.put_u8(TELL_END_IF_RELEASED),
+            Order::GetEnd => return out.put_u8(GET_END),
+            Order::GetEndIfReleased => return out.put_u8(GET_END_IF_RELEASED),
             Order::Append(placement) => placement,
         };
         out.put_u8(APPEND);
@@ -92,8 +92,8 @@ impl Order {
 
     pub fn read(reader: &mut Reader<'_>) -> Option<Order> {
         match reader.u8().ok()? {
-            TELL_END => return Some(Order::TellEnd),
-            TELL_END_IF_RELEASED => return Some(Order::TellEndIfReleased),
+            GET_END => return Some(Order::GetEnd),
+            GET_END_IF_RELEASED => return Some(Order::GetEndIfReleased),
             APPEND => {}
             _ => return None,
         }

@@ -40,7 +40,7 @@ private_tags! {
     /// times. A follower may also answer.
     VERBATIM_TAG: u32 = 10_000 in Fetch, level 0;
     /// In a partition of the response: append times and the state window.
-    HERITAGE_TAG: i32 = 10_002 in Fetch, level 0;
+    APPEND_TIMES_TAG: i32 = 10_002 in Fetch, level 0;
     /// In a follower's request: its [`Objection`](crate::fetch_view::Objection)s. A leader that
     /// does not know the tag ignores it, which counts as a refusal to resign.
     OBJECTIONS_TAG: u32 = 10_003 in Fetch, level 0;

@@ -28,7 +28,7 @@ use uuid::Uuid;
 
 use crate::flusher::Job;
 use crate::listener::PartitionListener;
-use crate::log_dirs::{LogDir, Seat};
+use crate::log_dirs::{DirAssignment, LogDir};
 use crate::log_starts;
 use crate::manager::ReplicaManager;
 use crate::partition::map::HostedTopic;
@@ -190,7 +190,7 @@ fn take_role(
     now: Instant,
 ) {
     let role = assignment(replicas, assigned);
-    if partition.assign_soon(role.clone(), now).is_err() {
+    if partition.assign_with_timeout(role.clone(), now).is_err() {
         let later = Arc::clone(partition);
         let role = role.clone();
         let work = move || later.assign(role, now);
@@ -250,7 +250,7 @@ pub fn new_log(
 pub fn partition(
     replicas: &ReplicaManager,
     name: (Arc<str>, TopicId, i32),
-    (log, seat): (Result<Log, LogError>, Seat),
+    (log, seat): (Result<Log, LogError>, DirAssignment),
     (role, committed): (Assignment, Offset),
     config: &Arc<TopicConfig>,
 ) -> Arc<Partition> {
@@ -384,7 +384,7 @@ fn configure_topic(
     };
     for partition in topic.partitions.iter().flatten() {
         let configured = configured(replicas, image, name);
-        if let Ok(due) = partition.set_config_soon(configured, now) {
+        if let Ok(due) = partition.set_config_with_timeout(configured, now) {
             replicas.flush.arrange(partition, due);
             continue;
         }

@@ -36,8 +36,8 @@ use crate::tombstones::{TombstoneGuards, Waiter};
 
 mod pace;
 
-pub use pace::Courtesy;
 pub(crate) use pace::Throttle;
+pub use pace::YieldPolicy;
 
 type Id = (TopicId, i32);
 
@@ -164,7 +164,9 @@ impl Cleaner {
                 let mut uncleanable = self.uncleanable.lock();
                 uncleanable.insert(id(partition), error.to_string());
             }
-            _ => tracing::warn!(?partition, %error, "compaction of a log failed and will be retried"),
+            _ => {
+                tracing::warn!(?partition, %error, "compaction of a log failed and will be retried")
+            }
         }
         self.counters.sample.lock().failures += 1;
     }
@@ -349,7 +351,7 @@ impl CleanerTask {
         let began = self.clock.now();
         let share = config.log_cleaner.io_max_bytes_per_second / threads as f64;
         let mut throttle = Throttle::new(share, began);
-        let courtesy = Courtesy::default();
+        let courtesy = YieldPolicy::default();
         let mut pace = |bytes| {
             courtesy.let_others_run(&*self.clock);
             let wait = throttle.passed(bytes, self.clock.now());

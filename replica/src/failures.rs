@@ -43,7 +43,7 @@ impl DirFailures {
             (_, None) => {}
             (Trouble::Failed, Some(failures)) => failures.went_offline(&dir),
             (Trouble::Suspected, _) => dir.examine(),
-            (Trouble::Hangs, _) => dir.await_answer(),
+            (Trouble::DiskStalled, _) => dir.await_answer(),
         });
         // Run it first: the probe that ends the rejection of requests must not wait behind the
         // disk's backlog.

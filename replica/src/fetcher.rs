@@ -25,15 +25,15 @@ use ottla_protocol::messages::{
     BrokerId as WireBrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
     StrBytes, TopicName,
 };
-use ottla_protocol::private_tags::{HERITAGE_TAG, OBJECTIONS_TAG, REMOVALS_TAG};
+use ottla_protocol::private_tags::{APPEND_TIMES_TAG, OBJECTIONS_TAG, REMOVALS_TAG};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
-use ottla_storage::log::{Heritage, Removals};
+use ottla_storage::log::{AppendTimeMetadata, Removals};
 
 use crate::following::Key;
 use crate::isr_changes::SILENT_FETCHES;
 use crate::manager::ReplicaManager;
 use crate::partition::{
-    Divergence, FollowFrom, LeaderMarks, Partition, PartitionError, Truncation,
+    Divergence, FollowFrom, LeaderOffsets, Partition, PartitionError, Truncation,
 };
 
 /// The Fetch version that followers use. It has topic ids and the follower's broker epoch.
@@ -283,7 +283,7 @@ impl Fetcher {
 
     /// Appends the fetched records. Returns the partitions whose fetch offset is out of range on
     /// the leader. The caller must then request the leader's log start offset; see
-    /// [`Fetcher::ask_where_it_begins`].
+    /// [`Fetcher::log_start_request`].
     pub fn received(
         &mut self,
         replicas: &ReplicaManager,
@@ -333,7 +333,7 @@ impl Fetcher {
     }
 
     /// Builds the ListOffsets request for the leader's log start offset of the partition.
-    pub fn ask_where_it_begins(&self, key: &Key, me: BrokerId) -> Option<ListOffsetsRequest> {
+    pub fn log_start_request(&self, key: &Key, me: BrokerId) -> Option<ListOffsetsRequest> {
         let followed = self.followed.get(key)?;
         let partition = ListOffsetsPartition::default()
             .with_partition_index(key.1)
@@ -352,7 +352,7 @@ impl Fetcher {
 
     /// Handles the ListOffsets response: truncates the log fully and restarts it at the leader's
     /// log start offset.
-    pub fn it_begins(&mut self, key: Key, response: ListOffsetsResponse) {
+    pub fn on_log_start_response(&mut self, key: Key, response: ListOffsetsResponse) {
         let mut answers = response.topics.into_iter().flat_map(|one| one.partitions);
         let answer = answers.next().filter(|answer| answer.error_code == 0);
         let (Some(followed), Some(answer)) = (self.followed.get_mut(&key), answer) else {
@@ -365,7 +365,9 @@ impl Fetcher {
             Ok(()) => {
                 tracing::info!(?partition, %offset, "truncated fully, to the leader's log start")
             }
-            Err(error) => tracing::warn!(?partition, %error, "could not truncate the log fully to the leader's log start offset"),
+            Err(error) => {
+                tracing::warn!(?partition, %error, "could not truncate the log fully to the leader's log start offset")
+            }
         }
         self.moved.insert(key);
     }
@@ -426,12 +428,12 @@ fn take(
     }
     followed.objection = None;
     let partition = &followed.partition;
-    let heritage = data.unknown_tagged_fields.remove(&HERITAGE_TAG);
+    let heritage = data.unknown_tagged_fields.remove(&APPEND_TIMES_TAG);
     let removals = data.unknown_tagged_fields.remove(&REMOVALS_TAG);
-    let leader = LeaderMarks {
+    let leader = LeaderOffsets {
         high_watermark: Offset(data.high_watermark),
         log_start_offset: Offset(data.log_start_offset),
-        heritage: heritage.and_then(|bytes| Heritage::decode(&bytes)),
+        heritage: heritage.and_then(|bytes| AppendTimeMetadata::decode(&bytes)),
         removals: removals.and_then(|bytes| Removals::decode(&bytes)),
     };
     let batches = batches(data.records.unwrap_or_default())?;
@@ -607,13 +609,13 @@ mod tests {
         let (replicas, now) = (&test.replicas, test.replicas.clock.now());
         let start = ListOffsetsPartitionResponse::default().with_offset(400);
         let topic = ListOffsetsTopicResponse::default().with_partitions(vec![start]);
-        fetcher.it_begins(
+        fetcher.on_log_start_response(
             (partition.topic_id, 0),
             ListOffsetsResponse::default().with_topics(vec![topic]),
         );
         fetcher.request(replicas, now).unwrap();
         let batch = one_record(Offset(400), epoch);
-        let marks = LeaderMarks {
+        let marks = LeaderOffsets {
             high_watermark: Offset(400),
             log_start_offset: Offset(400),
             heritage: None,

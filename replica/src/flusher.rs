@@ -228,15 +228,15 @@ impl FlushQueue {
     }
 
     /// Queues the partitions whose flush timers have expired, in all directories.
-    pub fn ring_timers(&self, now: Instant) {
+    pub fn fire_timers(&self, now: Instant) {
         for line in 0..self.lines.len() {
-            self.ring_timers_of(line, now);
+            self.fire_timers_of(line, now);
         }
     }
 
     /// Queues one directory's partitions whose flush timers have expired. Returns when the next
     /// timer expires.
-    pub fn ring_timers_of(&self, line: usize, now: Instant) -> Option<Instant> {
+    pub fn fire_timers_of(&self, line: usize, now: Instant) -> Option<Instant> {
         let next = [self.ring_partitions(line, now), self.ring_commit(line, now)];
         next.into_iter().flatten().min()
     }
@@ -252,7 +252,7 @@ impl FlushQueue {
                 }
                 entry.remove()
             };
-            if partition.flush_timer_rang() {
+            if partition.on_flush_timer() {
                 self.push_due(partition);
             }
         }

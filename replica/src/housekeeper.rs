@@ -1,7 +1,7 @@
 //! What a broker does now and then without being asked: checkpoints of logs that have grown, the
 //! checkpoint files of the log directories, memory of logs that nobody uses, retention.
 //!
-//! The server runs one [`Housekeeper`] for each log directory, so that a disk that hangs delays no
+//! The server runs one [`LogMaintenance`] for each log directory, so that a disk that hangs delays no
 //! other. The simulator runs one for all of them.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -18,7 +18,7 @@ use crate::flusher::{FlushQueue, Job};
 use crate::live_config::LiveConfig;
 use crate::log_dirs::{LogDir, Room};
 use crate::log_starts::LogStarts;
-use crate::retention::Keeper;
+use crate::retention::RetentionRunner;
 use crate::scope::ScopedLogs;
 use crate::strays::Strays;
 use crate::task::{Executor, Notifier, Task};
@@ -81,7 +81,7 @@ pub(crate) struct HousekeeperParts {
 }
 
 /// The task that maintains the logs in its scope.
-pub struct Housekeeper {
+pub struct LogMaintenance {
     parts: HousekeeperParts,
     next_sweep: Instant,
     next_full_checkpoint: Instant,
@@ -102,19 +102,19 @@ pub struct Housekeeper {
     /// A digest of the checkpoint files' content. The files are not rewritten while it is
     /// unchanged.
     files_written: Option<u64>,
-    keeper: Keeper,
+    keeper: RetentionRunner,
 }
 
-impl Housekeeper {
+impl LogMaintenance {
     pub(crate) fn new(
         parts: HousekeeperParts,
-        keeper: Keeper,
+        keeper: RetentionRunner,
         config: &Config,
         now: Instant,
-    ) -> Housekeeper {
+    ) -> LogMaintenance {
         let full_every = Duration::from_millis(config.log_flush_offset_checkpoint_interval_ms);
         let files_every = Duration::from_millis(config.high_watermark_checkpoint_interval_ms);
-        Housekeeper {
+        LogMaintenance {
             next_sweep: now + SWEEP_EVERY,
             next_full_checkpoint: now + full_every,
             next_files: now + files_every,
@@ -140,7 +140,7 @@ impl Housekeeper {
     }
 }
 
-impl Task for Housekeeper {
+impl Task for LogMaintenance {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         let now = executor.now();
         self.write_new_times(now);
@@ -189,7 +189,7 @@ impl Task for Housekeeper {
     }
 }
 
-impl Housekeeper {
+impl LogMaintenance {
     fn checkpoint_all(&mut self) {
         let dirs = self.parts.logs.online();
         for dir in dirs.iter().filter(|dir| dir.journal.seal()) {

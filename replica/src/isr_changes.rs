@@ -16,7 +16,7 @@ use crate::following::Key;
 use crate::live_config::LiveConfig;
 use crate::metadata::MetadataCache;
 use crate::partition::map::PartitionMap;
-use crate::partition::{Partition, Patience};
+use crate::partition::{LagLimits, Partition};
 use crate::task::Notifier;
 use crate::trust::Trust;
 
@@ -75,12 +75,12 @@ impl IsrChanges {
         let alive = image.brokers.alive();
         let registrations = alive.map(|broker| (broker.id, broker.epoch)).collect();
         let config = self.live_config.get();
-        let patience = Patience {
+        let lag_limits = LagLimits {
             silent: Duration::from_millis(config.replication.fetch_wait_max_ms) * SILENT_FETCHES,
             behind: Duration::from_millis(config.replication.lag_time_max_ms),
         };
         let propose = |partition: Arc<Partition>| {
-            let change = partition.propose_isr(&registrations, patience, now)?;
+            let change = partition.propose_isr(&registrations, lag_limits, now)?;
             Some((partition, change))
         };
         partitions.into_iter().filter_map(propose).collect()
@@ -95,7 +95,7 @@ pub fn doubted(partitions: &PartitionMap) -> Vec<(Key, Trust)> {
 
 /// Handles a follower's refusal to truncate committed records. A leader that resigns as a result is
 /// listed by [`doubted`].
-pub fn hear_objection(partitions: &PartitionMap, follower: BrokerId, objection: Objection) {
+pub fn handle_objection(partitions: &PartitionMap, follower: BrokerId, objection: Objection) {
     let topic = partitions.topic_by_id(objection.topic_id);
     let Some(partition) = topic
         .as_ref()
@@ -114,7 +114,9 @@ pub fn hear_objection(partitions: &PartitionMap, follower: BrokerId, objection: 
             "a follower has committed records that this leader lacks, but the leader has \
              acknowledged others since: the follower moves them to its quarantine"
         ),
-        Err(error) => tracing::debug!(?partition, %error, "ignored an outdated truncation objection from a follower"),
+        Err(error) => {
+            tracing::debug!(?partition, %error, "ignored an outdated truncation objection from a follower")
+        }
     }
 }
 

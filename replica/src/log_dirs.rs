@@ -29,9 +29,9 @@ use parking_lot::Mutex;
 use crate::dirty::DirtyBudget;
 use crate::incidents::Incidents;
 use crate::sync;
-use errands::{Errands, Late};
+use errands::{DiskTaskQueue, Late};
 pub(crate) use flag::Flag;
-use hang::{Hang, Inside};
+use hang::{DiskPermit, StallDetector};
 use space::Space;
 pub use space::{NoRoom, Room};
 pub use task::{DiskProbeTask, DiskQueueTask};
@@ -72,8 +72,8 @@ pub struct LogDir {
     /// Set when one of its partitions may need a checkpoint or have memory to release.
     pub(crate) touched: Flag,
     pub space: Space,
-    pub hang: Hang,
-    pub errands: Errands,
+    pub hang: StallDetector,
+    pub errands: DiskTaskQueue,
     pub watchdog: Watchdog,
     /// Whether the directory contains the file [`ottla_storage::layout::SUSPECT_MARKER`].
     pub(crate) is_marked_suspect: AtomicBool,
@@ -89,7 +89,7 @@ pub enum Trouble {
     /// A read failed, and the directory must be probed.
     Suspected,
     /// The disk is stalled, and a thread must wait until it responds.
-    Hangs,
+    DiskStalled,
 }
 
 impl LogDir {
@@ -114,8 +114,8 @@ impl LogDir {
             met_damage: Flag::default(),
             touched: Flag::default(),
             space: Space::default(),
-            hang: Hang::default(),
-            errands: Errands::default(),
+            hang: StallDetector::default(),
+            errands: DiskTaskQueue::default(),
             watchdog: Watchdog::default(),
             is_marked_suspect: AtomicBool::new(false),
         }
@@ -196,7 +196,7 @@ impl LogDir {
 
     /// Acquires a permit for a network thread to block on this disk. Returns `None` if the disk is
     /// stalled.
-    pub fn enter(&self) -> Option<Inside<'_>> {
+    pub fn enter(&self) -> Option<DiskPermit<'_>> {
         let inside = self.hang.enter();
         if inside.is_none() {
             self.found_hanging();
@@ -220,7 +220,7 @@ impl LogDir {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        self.send_errand(work, (Late::CarryOut, drop))
+        self.submit_disk_task(work, (Late::CarryOut, drop))
     }
 
     /// Like `errand`, but the work is dropped on a timeout. If it has started by then, `take_back`
@@ -230,10 +230,10 @@ impl LogDir {
         work: impl FnOnce() -> T + Send + 'static,
         take_back: impl FnOnce(T) + Send + 'static,
     ) -> Option<T> {
-        self.send_errand(work, (Late::Drop, take_back))
+        self.submit_disk_task(work, (Late::Drop, take_back))
     }
 
-    fn send_errand<T: Send + 'static>(
+    fn submit_disk_task<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
         late: (Late, impl FnOnce(T) + Send + 'static),
@@ -251,7 +251,7 @@ impl LogDir {
                 log_dir = %self.path,
                 "the disk of a log directory hangs: its requests are refused until it answers"
             );
-            self.tell(Trouble::Hangs);
+            self.tell(Trouble::DiskStalled);
         }
     }
 
@@ -322,11 +322,11 @@ impl LogDir {
     }
 
     /// Assigns a partition to this directory. It is counted until the returned value is dropped.
-    pub fn seat(self: &Arc<Self>) -> Seat {
+    pub fn seat(self: &Arc<Self>) -> DirAssignment {
         self.replicas.fetch_add(1, Ordering::Relaxed);
         self.marks_moved.raise();
         self.touched.raise();
-        Seat(Arc::clone(self))
+        DirAssignment(Arc::clone(self))
     }
 }
 
@@ -357,15 +357,15 @@ pub fn is_of_the_device(error: &io::Error) -> bool {
 }
 
 /// A partition's assignment to a log directory.
-pub struct Seat(Arc<LogDir>);
+pub struct DirAssignment(Arc<LogDir>);
 
-impl Seat {
+impl DirAssignment {
     pub fn dir(&self) -> &Arc<LogDir> {
         &self.0
     }
 }
 
-impl Deref for Seat {
+impl Deref for DirAssignment {
     type Target = LogDir;
 
     fn deref(&self) -> &LogDir {
@@ -373,7 +373,7 @@ impl Deref for Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for DirAssignment {
     fn drop(&mut self) {
         self.0.replicas.fetch_sub(1, Ordering::Relaxed);
         self.0.marks_moved.raise();
@@ -452,7 +452,7 @@ impl LogDirs {
     /// stalled and full directories are used only if there is no other (as in Kafka, a topic with a
     /// manual replica assignment is placed even on a cordoned broker). Returns `None` if no
     /// directory is online.
-    pub fn place(&self) -> Option<Seat> {
+    pub fn place(&self) -> Option<DirAssignment> {
         let _placing = self.placing.lock();
         let no_room = |dir: &LogDir| !dir.space.room().takes_records();
         let by_need = |dir: &&Arc<LogDir>| {
@@ -489,7 +489,7 @@ impl LogDirs {
 
     /// Returns an assignment to the first directory, as a placeholder for a partition that cannot
     /// be placed.
-    pub fn nowhere(&self) -> Seat {
+    pub fn nowhere(&self) -> DirAssignment {
         self.dirs[0].seat()
     }
 }
@@ -515,7 +515,7 @@ mod tests {
     #[test]
     fn a_partition_goes_where_the_fewest_are() {
         let dirs = dirs(3);
-        let mut seats: Vec<Seat> = (0..7).map(|_| dirs.place().unwrap()).collect();
+        let mut seats: Vec<DirAssignment> = (0..7).map(|_| dirs.place().unwrap()).collect();
         let counts = || dirs.iter().map(|dir| dir.replicas()).collect::<Vec<_>>();
         assert_eq!(counts(), [3, 2, 2]);
         seats.retain(|seat| *seat.path != *"/data1");
@@ -549,7 +549,7 @@ mod tests {
         };
         let place = || dirs.place().unwrap().path.to_string();
         cordon(&["/data0"]);
-        let seats: Vec<Seat> = (0..3).map(|_| dirs.place().unwrap()).collect();
+        let seats: Vec<DirAssignment> = (0..3).map(|_| dirs.place().unwrap()).collect();
         assert!(seats.iter().all(|seat| *seat.path == *"/data1"));
         assert_eq!(dirs.takes_more(), Ok(()));
         // A full directory is preferred to a cordoned one.
@@ -591,7 +591,7 @@ mod tests {
         first.report("a read", &Errno::IO.into());
         assert_eq!(told.load(Ordering::Relaxed), 1);
         assert!(first.failure().unwrap().starts_with("a sync: "));
-        let seats: Vec<Seat> = (0..3).map(|_| dirs.place().unwrap()).collect();
+        let seats: Vec<DirAssignment> = (0..3).map(|_| dirs.place().unwrap()).collect();
         assert!(seats.iter().all(|seat| *seat.path == *"/data1"));
         seats[0].fail("it is gone".to_owned());
         assert!(dirs.place().is_none());

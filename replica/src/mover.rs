@@ -45,7 +45,7 @@ const QUIET_MAX: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A request to move one partition.
-struct Wish {
+struct MoveRequest {
     partition: Weak<Partition>,
     number: u64,
 }
@@ -53,7 +53,7 @@ struct Wish {
 /// The queue of a broker's moves between log directories.
 #[derive(Default)]
 pub struct Mover {
-    wishes: Mutex<VecDeque<Wish>>,
+    move_requests: Mutex<VecDeque<MoveRequest>>,
     count: AtomicU64,
     notifier: Arc<Notifier>,
 }
@@ -106,7 +106,9 @@ impl Mover {
         let number = self.count.fetch_add(1, Ordering::Relaxed);
         if let Some(number) = partition.move_to(to, number)? {
             let partition = Arc::downgrade(partition);
-            self.wishes.lock().push_back(Wish { partition, number });
+            self.move_requests
+                .lock()
+                .push_back(MoveRequest { partition, number });
             self.notifier.notify();
         }
         Ok(())
@@ -127,8 +129,8 @@ pub struct MoverTask {
 impl Task for MoverTask {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         let mut must_retry = false;
-        let wishes = std::mem::take(&mut *self.mover.wishes.lock());
-        for wish in wishes {
+        let move_requests = std::mem::take(&mut *self.mover.move_requests.lock());
+        for wish in move_requests {
             let Some(partition) = wish.partition.upgrade() else {
                 continue;
             };
@@ -138,7 +140,7 @@ impl Task for MoverTask {
             let moved = Move::new(self, &partition, wish.number, executor).run();
             match moved {
                 Err(error) if error.is_for_now() => {
-                    self.mover.wishes.lock().push_back(wish);
+                    self.mover.move_requests.lock().push_back(wish);
                     must_retry = true;
                 }
                 other => tell(&partition, wish.number, other),

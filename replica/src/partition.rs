@@ -40,14 +40,14 @@ use ottla_metrics::PartitionCounters;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::compact::TombstoneGuard;
 use ottla_storage::log::{
-    AppendError, BadStretch, Log, LogConfig, LogError, ReadError, RecordWork,
+    AppendError, BadBatchRange, Log, LogConfig, LogError, ReadError, RecordValidator,
 };
 
 use crate::clock::Clock;
 use crate::dirty::DirtyShare;
 use crate::key_order::KeyOrder;
 use crate::lease::Lease;
-use crate::log_dirs::{LogDir, NoRoom, Seat};
+use crate::log_dirs::{DirAssignment, LogDir, NoRoom};
 use crate::purgatory::{ProduceWait, Waiter, Watches};
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Mutex, MutexGuard};
 use moving::Moving;
@@ -55,12 +55,14 @@ use refused::Refused;
 use state::{FlushDue, FlushPolicy, PartitionState};
 
 pub use divergence::{Divergence, Truncation};
-pub use following::{FollowFrom, LeaderMarks, Replicated};
-pub use insync::{Assignment, Patience};
+pub use following::{FollowFrom, LeaderOffsets, Replicated};
+pub use insync::{Assignment, LagLimits};
 pub use moving::{Copied, FutureSample};
-pub use reading::{ColdPart, Follower, Isolation, Marks, PartitionRead, ReadFrom, Reading, Warmed};
+pub use reading::{
+    ColdPart, Follower, Isolation, PartitionRead, ReadFrom, Reading, Warmed, Watermarks,
+};
 pub use retaining::Look;
-pub use transactions::{Epochs, Guard, Standing};
+pub use transactions::{Epochs, Guard, TransactionStatus};
 pub use writing::{Appended, Flush, PartitionWriteBack, flush_policy};
 
 /// The reason why a partition operation failed.
@@ -81,7 +83,9 @@ pub enum PartitionError {
          which could shrink the ISR: start the missing nodes, or repair the network"
     )]
     InMinority,
-    #[error("not all in-sync replicas have fetched since that time: another broker may be the leader")]
+    #[error(
+        "not all in-sync replicas have fetched since that time: another broker may be the leader"
+    )]
     Unconfirmed,
     #[error("the transaction that the batch belongs to has ended")]
     TransactionEnded,
@@ -97,12 +101,12 @@ pub enum PartitionError {
     #[error("the partition is a mirror, or still has open transactions of its source")]
     Unreleased,
     #[error("the batch range is refused: {0}")]
-    BadStretch(#[from] BadStretch),
+    BadBatchRange(#[from] BadBatchRange),
     #[error("the partition is changing its log directory; try again")]
     Moving,
     /// The disk is stalled and may recover; see `crate::log_dirs`.
     #[error("the disk of the partition's log directory does not answer; try again")]
-    Hangs,
+    DiskStalled,
     #[error("the leader epoch {asked} is older than the current one, {current}")]
     FencedLeaderEpoch {
         asked: LeaderEpoch,
@@ -125,7 +129,7 @@ pub enum PartitionError {
 
 /// A partition's offsets as stored in its directory's checkpoint files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct CheckpointMarks {
+pub struct CheckpointOffsets {
     pub recovery_point: Offset,
     pub log_start_offset: Offset,
     pub high_watermark: Offset,
@@ -134,7 +138,7 @@ pub struct CheckpointMarks {
 
 /// The condition that must hold before a write is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Promise {
+pub struct CommitCondition {
     /// All records before this offset must be committed.
     pub end: Offset,
     /// The leader epoch of the write. A later leader may have written other records at these
@@ -162,7 +166,7 @@ pub struct Partition {
     appends: AtomicU64,
     /// The validation and recompression to apply to client batches before an append. Readable
     /// without the lock.
-    record_work: ArcSwap<RecordWork>,
+    record_validator: ArcSwap<RecordValidator>,
     /// False once the partition is deleted or closed. Readable without the lock.
     hosted: AtomicBool,
     lease: OnceLock<Arc<Lease>>,
@@ -200,12 +204,12 @@ enum LogSlot {
     Offline,
     /// Deleted, or closed at shutdown. In the latter case it holds the offsets for the checkpoint
     /// files.
-    Closed(Option<CheckpointMarks>),
+    Closed(Option<CheckpointOffsets>),
 }
 
 struct Inner {
     slot: LogSlot,
-    seat: Seat,
+    seat: DirAssignment,
     state: PartitionState,
     /// Produce requests that wait for the high watermark, with their required offset, in ascending
     /// order.
@@ -279,7 +283,7 @@ impl Partition {
     /// all in-sync replicas are known to have the records.
     pub fn open(
         (topic, topic_id, index): (Arc<str>, TopicId, i32),
-        (mut log, seat): (Log, Seat),
+        (mut log, seat): (Log, DirAssignment),
         (assignment, committed): (Assignment, Offset),
         config: Arc<TopicConfig>,
         policy: FlushPolicy,
@@ -303,7 +307,7 @@ impl Partition {
     /// or elsewhere.
     pub fn offline(
         name: (Arc<str>, TopicId, i32),
-        seat: Seat,
+        seat: DirAssignment,
         assignment: Assignment,
         config: Arc<TopicConfig>,
         policy: FlushPolicy,
@@ -315,15 +319,15 @@ impl Partition {
 
     fn new(
         (topic, topic_id, index): (Arc<str>, TopicId, i32),
-        (slot, seat): (LogSlot, Seat),
+        (slot, seat): (LogSlot, DirAssignment),
         mut state: PartitionState,
         config: Arc<TopicConfig>,
     ) -> Partition {
         state.insync.set_min_isr(min_isr(&config));
         let work = match &slot {
-            LogSlot::Open(log) => log.config().record_work(),
+            LogSlot::Open(log) => log.config().record_validator(),
             // Nothing is appended to such a log, so the default will do.
-            LogSlot::Offline | LogSlot::Closed(_) => LogConfig::default().record_work(),
+            LogSlot::Offline | LogSlot::Closed(_) => LogConfig::default().record_validator(),
         };
         let dirty = DirtyShare::new(&seat.dirty);
         let place = ArcSwap::new(Arc::clone(seat.dir()));
@@ -352,7 +356,7 @@ impl Partition {
             counters: PartitionCounters::default(),
             changes: AtomicU64::new(0),
             appends: AtomicU64::new(0),
-            record_work: ArcSwap::from_pointee(work),
+            record_validator: ArcSwap::from_pointee(work),
             hosted: AtomicBool::new(true),
             lease: OnceLock::new(),
             clock: OnceLock::new(),
@@ -379,19 +383,21 @@ impl Partition {
 
     /// Like `with`, but for network threads: fails if the lock's holder is blocked on a stalled
     /// disk.
-    fn with_soon<T>(
+    fn with_lock_timeout<T>(
         &self,
         f: impl FnOnce(&mut Inner, &mut Effects) -> Result<T, PartitionError>,
     ) -> Result<T, PartitionError> {
         let inner = match self.inner.try_lock() {
             Some(inner) => inner,
-            None => self.lock_soon().ok_or(PartitionError::Hangs)?,
+            None => self
+                .lock_with_timeout()
+                .ok_or(PartitionError::DiskStalled)?,
         };
         self.locked(inner, f)
     }
 
     #[cold]
-    fn lock_soon(&self) -> Option<MutexGuard<'_, Inner>> {
+    fn lock_with_timeout(&self) -> Option<MutexGuard<'_, Inner>> {
         self.place.load_full().lock(&self.inner)
     }
 
@@ -467,8 +473,12 @@ impl Partition {
     }
 
     /// Like [`Partition::assign`], but fails if the disk is stalled.
-    pub fn assign_soon(&self, assignment: Assignment, now: Instant) -> Result<(), PartitionError> {
-        self.with_soon(|inner, effects| {
+    pub fn assign_with_timeout(
+        &self,
+        assignment: Assignment,
+        now: Instant,
+    ) -> Result<(), PartitionError> {
+        self.with_lock_timeout(|inner, effects| {
             self.become_leader_or_follower(inner, assignment, now, effects);
             Ok(())
         })
@@ -513,7 +523,7 @@ impl Partition {
 
     /// Returns how many of the leader's committed records this replica lacks.
     pub fn behind(&self) -> i64 {
-        self.with_soon(|inner, _| Ok(inner.state.behind()))
+        self.with_lock_timeout(|inner, _| Ok(inner.state.behind()))
             .unwrap_or(0)
     }
 
@@ -532,7 +542,7 @@ impl Partition {
 
     /// Whether the partition has replicas on other brokers.
     pub fn is_replicated(&self) -> bool {
-        self.with_soon(|inner, _| Ok(inner.state.insync.is_replicated()))
+        self.with_lock_timeout(|inner, _| Ok(inner.state.insync.is_replicated()))
             .unwrap_or(false)
     }
 
@@ -542,11 +552,11 @@ impl Partition {
     pub fn propose_isr(
         &self,
         registrations: &BTreeMap<BrokerId, BrokerEpoch>,
-        patience: Patience,
+        lag_limits: LagLimits,
         now: Instant,
     ) -> Option<IsrChange> {
         let name = (self.topic_id, self.index);
-        self.with_soon(|inner, effects| {
+        self.with_lock_timeout(|inner, effects| {
             let marks = (
                 inner.state.high_watermark(),
                 inner.state.epoch_start_offset(),
@@ -557,7 +567,7 @@ impl Partition {
                 name.1,
                 marks,
                 registrations,
-                patience,
+                lag_limits,
                 now,
             );
             let readable = inner.state.followers_moved();
@@ -573,9 +583,10 @@ impl Partition {
 
     /// Whether another broker may have become leader without this one knowing: its lease has
     /// expired, and no fetching followers confirm its leadership.
-    pub fn may_be_deposed(&self, now: Instant) -> bool {
+    pub fn may_be_stale_leader(&self, now: Instant) -> bool {
         let has_lapsed = self.lease.get().is_some_and(|lease| !lease.holds(now));
-        let is_followed = || self.with_soon(|inner, _| Ok(inner.state.insync.is_followed(now)));
+        let is_followed =
+            || self.with_lock_timeout(|inner, _| Ok(inner.state.insync.is_followed(now)));
         has_lapsed && !is_followed().unwrap_or(false)
     }
 
@@ -595,8 +606,9 @@ impl Partition {
     /// is its only sign of having been replaced, and its clients must then look for the new leader.
     fn check_not_deserted(&self, inner: &Inner) -> Result<(), PartitionError> {
         let is_stalled = self.lease.get().is_some_and(|lease| lease.is_stalled());
-        let is_deserted = |clock: &Arc<dyn Clock>| inner.state.insync.is_deserted(clock.now());
-        match is_stalled && self.clock.get().is_some_and(is_deserted) {
+        let has_silent_follower =
+            |clock: &Arc<dyn Clock>| inner.state.insync.has_silent_follower(clock.now());
+        match is_stalled && self.clock.get().is_some_and(has_silent_follower) {
             true => Err(PartitionError::NotLeader),
             false => Ok(()),
         }
@@ -609,7 +621,7 @@ impl Partition {
 
     /// Returns each follower's lag in time. Empty if this replica is not the leader.
     pub fn lags(&self, now: Instant) -> Vec<(BrokerId, Duration)> {
-        let lags = self.with_soon(|inner, _| {
+        let lags = self.with_lock_timeout(|inner, _| {
             inner.check_leads()?;
             Ok(inner.state.insync.lags(inner.log()?.log_end_offset(), now))
         });
@@ -632,12 +644,12 @@ impl Partition {
     }
 
     /// Like [`Partition::set_config`], but fails if the disk is stalled.
-    pub fn set_config_soon(
+    pub fn set_config_with_timeout(
         &self,
         configured: Configured,
         now: Instant,
     ) -> Result<FlushDue, PartitionError> {
-        self.with_soon(|inner, effects| Ok(self.configure(inner, configured, now, effects)))
+        self.with_lock_timeout(|inner, effects| Ok(self.configure(inner, configured, now, effects)))
     }
 
     fn configure(
@@ -654,7 +666,8 @@ impl Partition {
         let Ok(open) = inner.log_mut() else {
             return FlushDue::No;
         };
-        self.record_work.store(Arc::new(log.record_work()));
+        self.record_validator
+            .store(Arc::new(log.record_validator()));
         open.set_config(log);
         inner.state.insync.set_min_isr(min_isr(&inner.config));
         let (readable, due) = inner.state.set_policy(policy, now);
@@ -667,7 +680,7 @@ impl Partition {
     }
 
     /// Returns the offsets to checkpoint, if the partition is in that directory.
-    pub fn checkpoint_marks_in(&self, dir: &Arc<LogDir>) -> Option<CheckpointMarks> {
+    pub fn checkpoint_marks_in(&self, dir: &Arc<LogDir>) -> Option<CheckpointOffsets> {
         if !self.is_in(dir) {
             return None;
         }
@@ -679,14 +692,14 @@ impl Partition {
 
     /// Returns the offsets to checkpoint. `None` while the partition is offline or deleted, in
     /// which case the checkpoint files keep their entries.
-    pub fn checkpoint_marks(&self) -> Option<CheckpointMarks> {
+    pub fn checkpoint_marks(&self) -> Option<CheckpointOffsets> {
         self.with(|inner, _| inner.checkpoint_marks())
     }
 
     /// Returns the total size of the segments, or 0 if the partition is offline or its disk is
     /// stalled.
     pub fn size_bytes(&self) -> u64 {
-        self.with_soon(|inner, _| Ok(inner.log()?.size_bytes()))
+        self.with_lock_timeout(|inner, _| Ok(inner.log()?.size_bytes()))
             .unwrap_or(0)
     }
 
@@ -702,7 +715,7 @@ impl Partition {
     #[cfg(any(test, feature = "testing"))]
     pub fn is_committed(&self, end: Offset) -> Result<bool, PartitionError> {
         let (_, leader_epoch) = self.leadership();
-        self.is_kept(Promise {
+        self.is_kept(CommitCondition {
             end,
             leader_epoch,
             by_all: true,
@@ -829,7 +842,7 @@ impl Inner {
         }
     }
 
-    fn checkpoint_marks(&self) -> Option<CheckpointMarks> {
+    fn checkpoint_marks(&self) -> Option<CheckpointOffsets> {
         match &self.slot {
             LogSlot::Open(log) => {
                 let mut marks = checkpoint_marks(log, &self.state);
@@ -877,8 +890,8 @@ fn copy_of(error: &std::io::Error) -> std::io::Error {
     }
 }
 
-fn checkpoint_marks(log: &Log, state: &PartitionState) -> CheckpointMarks {
-    CheckpointMarks {
+fn checkpoint_marks(log: &Log, state: &PartitionState) -> CheckpointOffsets {
+    CheckpointOffsets {
         recovery_point: log.checkpointed_offset(),
         log_start_offset: log.log_start_offset(),
         high_watermark: state.high_watermark(),

@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 use crate::assignments;
 use crate::flusher::Job;
 use crate::listener::PartitionListener;
-use crate::log_dirs::{LogDir, LogDirs, Seat, is_of_the_device};
+use crate::log_dirs::{DirAssignment, LogDir, LogDirs, is_of_the_device};
 use crate::manager::ReplicaManager;
 use crate::partition::map::HostedTopic;
 use crate::partition::{Assignment, Partition};
@@ -60,32 +60,32 @@ struct Task {
     topic: Arc<TopicImage>,
     config: Arc<TopicConfig>,
     index: i32,
-    place: Place,
+    place: Location,
     /// Whether this is a retry after the first attempt ran out of file descriptors.
     again: bool,
 }
 
 /// The location of a partition's log.
-enum Place {
+enum Location {
     /// The log is in the directory with this index.
-    In(usize, Seat),
+    In(usize, DirAssignment),
     /// The partition has no log yet.
-    New(Seat),
+    New(DirAssignment),
     /// The partition cannot be served, for this reason.
-    Nowhere(Seat, String),
+    Nowhere(DirAssignment, String),
 }
 
-impl Place {
-    fn seat(&self) -> &Seat {
+impl Location {
+    fn seat(&self) -> &DirAssignment {
         match self {
-            Place::In(_, seat) | Place::New(seat) | Place::Nowhere(seat, _) => seat,
+            Location::In(_, seat) | Location::New(seat) | Location::Nowhere(seat, _) => seat,
         }
     }
 }
 
 /// The result of scanning one log directory.
 #[derive(Default)]
-struct Look {
+struct DirScan {
     files: Checkpoints,
     folders: Vec<TopicPartition>,
     /// The folder names of future replicas, left by moves between directories.
@@ -142,13 +142,13 @@ impl Recovery {
         for (number, dir) in replicas.log_dirs.iter().enumerate() {
             let read = match dir.is_online() {
                 true => look_at(replicas, image, dir),
-                false => Ok(Look::default()),
+                false => Ok(DirScan::default()),
             };
             let look = match read {
                 Ok(read) => read,
                 Err(error) if replicas.log_dirs.online().count() > 1 => {
                     dir.fail(error.to_string());
-                    Look::default()
+                    DirScan::default()
                 }
                 Err(error) => return Err(error),
             };
@@ -239,8 +239,8 @@ impl Recovery {
     /// replica is known to have them, writes a note to the quarantine.
     fn judge(&self, task: &Task, role: &Assignment, report: &RecoveryReport) -> Trust {
         let files = match task.place {
-            Place::In(number, _) => Some(&self.checkpoints[number]),
-            Place::New(_) | Place::Nowhere(..) => None,
+            Location::In(number, _) => Some(&self.checkpoints[number]),
+            Location::New(_) | Location::Nowhere(..) => None,
         };
         let all = || DirEvidence::of_all(self.checkpoints.iter().map(|files| files.evidence));
         let name = || TopicPartition::new(Arc::clone(&task.topic.name), task.index);
@@ -334,8 +334,8 @@ impl Recovery {
         let dir = layout::partition_dir(&name);
         let config = assignments::log_config(&self.replicas, &task.config);
         let (number, place) = match &task.place {
-            Place::In(number, seat) => (*number, seat),
-            Place::New(seat) => {
+            Location::In(number, seat) => (*number, seat),
+            Location::New(seat) => {
                 let promised = self.recovery_point(&name);
                 let mut report = RecoveryReport::default();
                 if promised > Offset::ZERO {
@@ -350,7 +350,7 @@ impl Recovery {
                 let log = assignments::new_log(&self.replicas, seat, &name, topic, config)?;
                 return Ok((log, report));
             }
-            Place::Nowhere(_, why) => {
+            Location::Nowhere(_, why) => {
                 let source = std::io::Error::other(why.clone());
                 return Err(LogError::Io { path: dir, source });
             }
@@ -376,8 +376,8 @@ impl Recovery {
     fn committed(&self, task: &Task) -> Offset {
         let name = TopicPartition::new(Arc::clone(&task.topic.name), task.index);
         let files = match &task.place {
-            Place::In(number, _) => Some(&self.checkpoints[*number]),
-            Place::New(_) | Place::Nowhere(..) => None,
+            Location::In(number, _) => Some(&self.checkpoints[*number]),
+            Location::New(_) | Location::Nowhere(..) => None,
         };
         let known = files.and_then(|files| files.high_watermarks.get(&name));
         known.copied().unwrap_or(Offset::ZERO)
@@ -488,7 +488,7 @@ fn look_at(
     replicas: &Arc<ReplicaManager>,
     image: &MetadataImage,
     dir: &Arc<LogDir>,
-) -> Result<Look, RecoveryError> {
+) -> Result<DirScan, RecoveryError> {
     let disk = &*dir.disk;
     let evidence = DirEvidence::read(&replicas.last_run, &replicas.metadata.image(), dir)
         .map_err(RecoveryError::List)?;
@@ -512,7 +512,7 @@ fn look_at(
         compacted: read(disk, checkpoint::CLEANER_OFFSETS),
         high_watermarks: read(disk, checkpoint::HIGH_WATERMARKS),
     };
-    Ok(Look {
+    Ok(DirScan {
         files,
         folders,
         futures,
@@ -563,8 +563,8 @@ fn tasks(
             };
             let first = numbers[0];
             let place = match numbers.len() {
-                1 => Place::In(first, dirs[first].seat()),
-                _ => Place::Nowhere(dirs[first].seat(), twice(&dirs, numbers)),
+                1 => Location::In(first, dirs[first].seat()),
+                _ => Location::Nowhere(dirs[first].seat(), twice(&dirs, numbers)),
             };
             queues[first].push_back(Task {
                 topic,
@@ -601,17 +601,17 @@ fn twice(dirs: &[&Arc<LogDir>], numbers: &[usize]) -> String {
 
 /// Places a partition that has no folder. While a directory is offline, the folder may be in it, so
 /// no new log is created.
-fn new_place(log_dirs: &LogDirs) -> Place {
+fn new_place(log_dirs: &LogDirs) -> Location {
     if let Some(offline) = log_dirs.first_offline() {
         let why = format!(
             "it is in no directory that works; it may be in {}, which is offline",
             offline.path
         );
-        return Place::Nowhere(offline.seat(), why);
+        return Location::Nowhere(offline.seat(), why);
     }
     match log_dirs.place() {
-        Some(seat) => Place::New(seat),
-        None => Place::Nowhere(log_dirs.nowhere(), "no log directory works".to_owned()),
+        Some(seat) => Location::New(seat),
+        None => Location::Nowhere(log_dirs.nowhere(), "no log directory works".to_owned()),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Retention: deletes the segments that no policy keeps.
 //!
-//! Each log maintenance thread has one [`Keeper`]. A round computes new log start offsets,
+//! Each log maintenance thread has one [`RetentionRunner`]. A round computes new log start offsets,
 //! checkpoints all of them in one write, advances the logs, removes the segments below (including
 //! those left by DeleteRecords), and deletes their files after `file.delete.delay.ms`. After a
 //! crash at any point, a log starts at its old or its new offset. If a segment may be younger than
@@ -107,7 +107,7 @@ pub(crate) struct KeeperParts {
 }
 
 /// Runs retention; see the module documentation.
-pub(crate) struct Keeper {
+pub(crate) struct RetentionRunner {
     parts: KeeperParts,
     next_check: Instant,
     check_every: Duration,
@@ -120,10 +120,10 @@ pub(crate) struct Keeper {
     next_retry: Option<Instant>,
 }
 
-impl Keeper {
-    pub(crate) fn new(parts: KeeperParts, config: &Config, now: Instant) -> Keeper {
+impl RetentionRunner {
+    pub(crate) fn new(parts: KeeperParts, config: &Config, now: Instant) -> RetentionRunner {
         let check_every = Duration::from_millis(config.log_retention_check_interval_ms);
-        Keeper {
+        RetentionRunner {
             parts,
             next_check: now + check_every.min(FIRST_CHECK_AFTER),
             check_every,

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use ottla_metrics::ScrubSample;
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_storage::log::compact::LogAccess;
-use ottla_storage::log::{DamagedPlace, ScrubWork, Scrubbed};
+use ottla_storage::log::{DamagedRange, ScrubWork, Scrubbed};
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -46,7 +46,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(10);
 pub struct Scrubber {
     counters: Mutex<ScrubSample>,
     /// The corrupt ranges by log, reported by `/health` until the log's files are replaced.
-    damaged: Mutex<BTreeMap<(TopicId, i32), Vec<DamagedPlace>>>,
+    damaged: Mutex<BTreeMap<(TopicId, i32), Vec<DamagedRange>>>,
 }
 
 impl Scrubber {
@@ -112,7 +112,7 @@ impl Scrubber {
     }
 
     /// Returns a short description of each corrupt range.
-    pub fn worries(&self) -> Vec<String> {
+    pub fn damage_summaries(&self) -> Vec<String> {
         let damaged = self.damaged.lock();
         let places = damaged.values().flatten();
         places

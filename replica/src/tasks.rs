@@ -5,11 +5,11 @@ use std::sync::Arc;
 use crate::cleaner::CleanerTask;
 use crate::cold_reads::ColdReadTask;
 use crate::flusher::{FlushTask, WriteBackTask};
-use crate::housekeeper::{Housekeeper, HousekeeperParts};
+use crate::housekeeper::{HousekeeperParts, LogMaintenance};
 use crate::log_dirs::{DiskProbeTask, DiskQueueTask, LogDir};
 use crate::manager::ReplicaManager;
 use crate::mover::MoverTask;
-use crate::retention::{Keeper, KeeperParts};
+use crate::retention::{KeeperParts, RetentionRunner};
 use crate::scope::{Scope, ScopedLogs};
 use crate::scrubber::ScrubberTask;
 
@@ -50,9 +50,9 @@ impl ReplicaManager {
         }
     }
 
-    pub fn housekeeper_task(&self, scope: Scope) -> Housekeeper {
+    pub fn housekeeper_task(&self, scope: Scope) -> LogMaintenance {
         let now = self.clock.now();
-        let keeper = Keeper::new(self.keeper_parts(scope.clone()), &self.config, now);
+        let keeper = RetentionRunner::new(self.keeper_parts(scope.clone()), &self.config, now);
         let parts = HousekeeperParts {
             logs: self.logs(scope),
             notifier: self.retention.notifier(),
@@ -63,7 +63,7 @@ impl ReplicaManager {
             live_config: Arc::clone(&self.live_config),
             clock: Arc::clone(&self.clock),
         };
-        Housekeeper::new(parts, keeper, &self.config, now)
+        LogMaintenance::new(parts, keeper, &self.config, now)
     }
 
     /// Checks the free space of all directories once, before any client is served.

@@ -14,7 +14,7 @@ use ottla_config::Config;
 use ottla_config::load::Loaded;
 use ottla_http::{Http, HttpError, NodeParts};
 use ottla_replica::shutdown::StopError;
-use ottla_storage::image::{ImageHome, RocksHome};
+use ottla_storage::image::{RocksHome, StateStoreHome};
 use ottla_storage::layout;
 
 use crate::archive;
@@ -96,7 +96,7 @@ impl Node {
             let home = |dir: &PathBuf| RocksHome::new(dir.join(layout::IMAGES_DIR));
             state_store = config
                 .metadata_dir()
-                .map(|dir| Arc::new(home(dir)) as Arc<dyn ImageHome>);
+                .map(|dir| Arc::new(home(dir)) as Arc<dyn StateStoreHome>);
         }
         let store = open_archive(&config)?;
         let archive_reader = open_archive(&config)?.map(Served::new);
@@ -163,7 +163,7 @@ fn check_not_misread(dir: &Path) -> Result<(), NodeError> {
         return Ok(());
     };
     let actual = PathBuf::from(name.bytes().map(char::from).collect::<String>());
-    if layout::is_somebodys(dir) || !layout::is_somebodys(&actual) {
+    if layout::has_identity(dir) || !layout::has_identity(&actual) {
         return Ok(());
     }
     let configured = dir.to_owned();

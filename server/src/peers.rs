@@ -2,14 +2,14 @@
 //! metadata quorum, and what nodes say of themselves.
 //!
 //! Every node connects to the voters, and whoever has a connection uses it in both directions. On a
-//! connection go frames, `[length u32][kind u8][body]`: a message of raft as it is, or a [`Word`]
+//! connection go frames, `[length u32][kind u8][body]`: a message of raft as it is, or a [`PeerMessage`]
 //! as JSON. A node greets first and again four times a second, with its heartbeat. Who belongs
 //! to another cluster, uses a node id that somebody else has, or does not support the finalised
 //! `ottla.version`, is told so.
 //!
 //! All of it runs on a thread of its own: neither clients nor disks delay an election.
 
-mod entry;
+mod authentication;
 mod link;
 
 use std::collections::BTreeMap;
@@ -27,12 +27,12 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::{mpsc, watch};
 use uuid::Uuid;
 
-pub(crate) use entry::Entry;
-use ottla_broker::controller_driver::{Mailbox, News, Passed, Peers};
+pub(crate) use authentication::PeerAuthenticator;
+use ottla_broker::controller_driver::{ControllerEvent, ControllerQueue, ForwardOutcome, Peers};
 use ottla_broker::controller_handle::ControllerHandle as _;
-use ottla_broker::peers::{Greeting, Standing, Unknown, Word, raft_frame};
+use ottla_broker::peers::{Greeting, MembershipState, PeerMessage, Unknown, raft_frame};
 
-type PassedOn = Box<dyn FnOnce(Passed) + Send>;
+type PassedOn = Box<dyn FnOnce(ForwardOutcome) + Send>;
 
 /// One live connection to a peer.
 struct Route {
@@ -42,7 +42,7 @@ struct Route {
 }
 
 #[derive(Default)]
-struct Known {
+struct PeerTable {
     routes: BTreeMap<BrokerId, Vec<Route>>,
     greetings: BTreeMap<BrokerId, Greeting>,
     /// The reason why a peer rejected this node.
@@ -51,14 +51,14 @@ struct Known {
 
 /// A controller's address and, if known, its node id. The id comes from the configuration or from
 /// the node that answers at the address.
-struct Place {
+struct ControllerAddress {
     address: Address,
     node: OnceLock<BrokerId>,
 }
 
 /// See the module documentation.
 pub(crate) struct Network {
-    entry: Arc<Entry>,
+    entry: Arc<PeerAuthenticator>,
     node: BrokerId,
     pub(crate) incarnation: Uuid,
     session: Duration,
@@ -66,12 +66,12 @@ pub(crate) struct Network {
     /// Whether this node may vote in the metadata quorum.
     votes: bool,
     /// The addresses of the controllers.
-    places: Vec<Place>,
+    places: Vec<ControllerAddress>,
     /// This node's membership state and cluster id. The membership state is used only until the
     /// controller is running.
-    standing: Mutex<(Standing, Option<String>)>,
-    mailbox: OnceLock<Arc<Mailbox>>,
-    known: Mutex<Known>,
+    standing: Mutex<(MembershipState, Option<String>)>,
+    event_queue: OnceLock<Arc<ControllerQueue>>,
+    known: Mutex<PeerTable>,
     changed: Condvar,
     asked: Mutex<BTreeMap<u64, (u64, PassedOn)>>,
     numbers: AtomicU64,
@@ -86,20 +86,23 @@ pub(crate) struct NetworkThread {
 }
 
 impl Network {
-    pub(crate) fn new(entry: &Arc<Entry>, incarnation: Uuid) -> Arc<Network> {
+    pub(crate) fn new(entry: &Arc<PeerAuthenticator>, incarnation: Uuid) -> Arc<Network> {
         let config = &entry.config;
         let replication = &config.replication;
-        let named = replication.voters.iter().map(|voter| Place {
+        let named = replication.voters.iter().map(|voter| ControllerAddress {
             address: Address {
                 host: voter.host.clone(),
                 port: voter.port,
             },
             node: OnceLock::from(voter.id),
         });
-        let unnamed = replication.bootstrap.iter().map(|address| Place {
-            address: address.clone(),
-            node: OnceLock::new(),
-        });
+        let unnamed = replication
+            .bootstrap
+            .iter()
+            .map(|address| ControllerAddress {
+                address: address.clone(),
+                node: OnceLock::new(),
+            });
         let node = BrokerId(config.node_id);
         Arc::new(Network {
             entry: Arc::clone(entry),
@@ -113,8 +116,8 @@ impl Network {
             places: named.chain(unnamed).collect(),
             node,
             incarnation,
-            standing: Mutex::new((Standing::Starting, None)),
-            mailbox: OnceLock::new(),
+            standing: Mutex::new((MembershipState::Starting, None)),
+            event_queue: OnceLock::new(),
             known: Mutex::default(),
             changed: Condvar::new(),
             asked: Mutex::default(),
@@ -150,16 +153,16 @@ impl Network {
     }
 
     /// Sets the membership state that this node announces until its controller is running.
-    pub(crate) fn set_standing(&self, standing: Standing, cluster_id: Option<String>) {
+    pub(crate) fn set_standing(&self, standing: MembershipState, cluster_id: Option<String>) {
         *self.standing.lock() = (standing, cluster_id);
     }
 
     /// Starts delivering peer messages to the controller's event queue.
-    pub(crate) fn serve(&self, mailbox: &Arc<Mailbox>) {
-        if self.mailbox.set(Arc::clone(mailbox)).is_ok() {
+    pub(crate) fn serve(&self, event_queue: &Arc<ControllerQueue>) {
+        if self.event_queue.set(Arc::clone(event_queue)).is_ok() {
             let known = self.known.lock();
             for greeting in known.greetings.values() {
-                mailbox.tell(News::Greeted(Box::new(greeting.clone())));
+                event_queue.notify(ControllerEvent::Greeted(Box::new(greeting.clone())));
             }
         }
     }
@@ -221,11 +224,11 @@ impl Network {
     fn greeting(&self, link: u64, now: Instant) -> Bytes {
         let (mut standing, cluster_id) = self.standing.lock().clone();
         let (mut quorum, mut heartbeat) = (None, None);
-        let mailbox = self.mailbox.get();
-        if let Some(mailbox) = mailbox {
-            standing = mailbox.standing();
-            quorum = Some(mailbox.quorum()).filter(|quorum| quorum.leader == Some(self.node));
-            heartbeat = Some(mailbox.heartbeats.heartbeat(self.node_at(link), now));
+        let event_queue = self.event_queue.get();
+        if let Some(event_queue) = event_queue {
+            standing = event_queue.standing();
+            quorum = Some(event_queue.quorum()).filter(|quorum| quorum.leader == Some(self.node));
+            heartbeat = Some(event_queue.heartbeats.heartbeat(self.node_at(link), now));
         }
         let greeting = Greeting {
             node: self.node,
@@ -236,10 +239,10 @@ impl Network {
             quorum,
             answers_at: self.answers_at.clone(),
             heartbeat,
-            log_end: mailbox.map(|mailbox| mailbox.log_end()),
+            log_end: event_queue.map(|event_queue| event_queue.log_end()),
             version: Version::current(),
         };
-        Word::Greeting(Box::new(greeting)).frame()
+        PeerMessage::Greeting(Box::new(greeting)).frame()
     }
 
     fn node_at(&self, link: u64) -> Option<BrokerId> {
@@ -279,8 +282,8 @@ impl Network {
                 self.node, greeting.node
             ));
         }
-        if let Some(mailbox) = self.mailbox.get() {
-            greeting.check_level(mailbox.versions().finalized)?;
+        if let Some(event_queue) = self.event_queue.get() {
+            greeting.check_level(event_queue.versions().finalized)?;
         }
         let mut known = self.known.lock();
         let routes = known.routes.entry(greeting.node).or_default();
@@ -307,10 +310,10 @@ impl Network {
         known.greetings.insert(greeting.node, greeting.clone());
         drop(known);
         self.changed.notify_all();
-        if let Some(mailbox) = self.mailbox.get() {
-            mailbox.suspects().clear(greeting.node);
-            mailbox.seen_by_leader(greeting.quorum.clone());
-            if mailbox.greeted(greeting, now) {
+        if let Some(event_queue) = self.event_queue.get() {
+            event_queue.suspects().clear(greeting.node);
+            event_queue.seen_by_leader(greeting.quorum.clone());
+            if event_queue.greeted(greeting, now) {
                 let _ = frames.try_send(self.greeting(link, now));
             }
         }
@@ -339,8 +342,8 @@ impl Network {
             }
             !routes.is_empty()
         });
-        if let Some(mailbox) = self.mailbox.get() {
-            let suspects = mailbox.suspects();
+        if let Some(event_queue) = self.event_queue.get() {
+            let suspects = event_queue.suspects();
             lost_nodes.iter().for_each(|lost| suspects.add(lost.node));
         }
         let mut asked = self.asked.lock();
@@ -350,7 +353,8 @@ impl Network {
         *asked = others;
         drop(asked);
         let lost: BTreeMap<u64, (u64, PassedOn)> = lost;
-        lost.into_values().for_each(|(_, done)| done(Passed::Lost));
+        lost.into_values()
+            .for_each(|(_, done)| done(ForwardOutcome::Lost));
         lost_nodes
     }
 
@@ -359,22 +363,22 @@ impl Network {
     }
 
     /// Reports that a node's process has exited, because connections to its address are refused.
-    fn is_not_there(&self, node: BrokerId) {
+    fn report_exited(&self, node: BrokerId) {
         if self.known.lock().routes.contains_key(&node) {
             return;
         }
-        if let Some(mailbox) = self.mailbox.get() {
-            mailbox.tell(News::Ended(node));
+        if let Some(event_queue) = self.event_queue.get() {
+            event_queue.notify(ControllerEvent::Ended(node));
         }
     }
 
     /// Handles a message from a newer release that this release cannot parse. The connection stays
     /// open, because it also carries Raft messages.
-    fn heard_unknown(&self, from: BrokerId, unknown: &Unknown, frames: &mpsc::Sender<Bytes>) {
+    fn handle_unknown(&self, from: BrokerId, unknown: &Unknown, frames: &mpsc::Sender<Bytes>) {
         tracing::debug!(%from, ?unknown, "a peer sent a message that this release does not know");
         match *unknown {
             Unknown::Command { ticket } => {
-                let answer = Word::Answer {
+                let answer = PeerMessage::Answer {
                     ticket,
                     position: Offset(0),
                     reply: CommandReply::Refused(Refusal::UnknownCommand),
@@ -384,24 +388,24 @@ impl Network {
             Unknown::Answer { ticket } => {
                 let asked = self.asked.lock().remove(&ticket);
                 if let Some((_, done)) = asked {
-                    done(Passed::Lost);
+                    done(ForwardOutcome::Lost);
                 }
             }
             Unknown::Other => {}
         }
     }
 
-    fn heard(&self, from: BrokerId, link: u64, word: Word, frames: &mpsc::Sender<Bytes>) {
+    fn heard(&self, from: BrokerId, link: u64, word: PeerMessage, frames: &mpsc::Sender<Bytes>) {
         match word {
-            Word::Greeting(_) | Word::Refused { .. } => {}
-            Word::Command { ticket, command } => {
-                let Some(mailbox) = self.mailbox.get().cloned() else {
+            PeerMessage::Greeting(_) | PeerMessage::Refused { .. } => {}
+            PeerMessage::Command { ticket, command } => {
+                let Some(event_queue) = self.event_queue.get().cloned() else {
                     return;
                 };
-                let (answers, applied) = (frames.clone(), Arc::clone(&mailbox));
+                let (answers, applied) = (frames.clone(), Arc::clone(&event_queue));
                 let done = move |reply| {
                     let position = applied.applied();
-                    let answer = Word::Answer {
+                    let answer = PeerMessage::Answer {
                         ticket,
                         position,
                         reply,
@@ -410,17 +414,21 @@ impl Network {
                     // lost, and its caller may retry.
                     let _ = answers.try_send(answer.frame());
                 };
-                mailbox.submit_foreign(command, Box::new(done));
+                event_queue.submit_foreign(command, Box::new(done));
             }
-            Word::Answer {
+            PeerMessage::Answer {
                 ticket,
                 position,
                 reply,
             } => {
                 let asked = self.asked.lock().remove(&ticket);
                 match asked {
-                    Some((on, done)) if on == link => done(Passed::Answered(position, reply)),
-                    _ => tracing::debug!(%from, ticket, "received a reply to a command that is no longer pending"),
+                    Some((on, done)) if on == link => {
+                        done(ForwardOutcome::Answered(position, reply))
+                    }
+                    _ => {
+                        tracing::debug!(%from, ticket, "received a reply to a command that is no longer pending")
+                    }
                 }
             }
         }
@@ -441,9 +449,9 @@ impl Peers for Network {
         }
     }
 
-    fn pass_on(&self, to: BrokerId, command: &Command, done: PassedOn) {
+    fn forward(&self, to: BrokerId, command: &Command, done: PassedOn) {
         let ticket = self.next_number();
-        let frame = Word::Command {
+        let frame = PeerMessage::Command {
             ticket,
             command: command.clone(),
         }
@@ -452,7 +460,7 @@ impl Peers for Network {
         let route = known.routes.get(&to).and_then(|routes| routes.last());
         let Some((link, frames)) = route.map(|route| (route.link, route.frames.clone())) else {
             drop(known);
-            done(Passed::NotSent);
+            done(ForwardOutcome::NotSent);
             return;
         };
         // Register the command before releasing the lock, so that `closed` finds it if the
@@ -462,7 +470,7 @@ impl Peers for Network {
         if frames.try_send(frame).is_err()
             && let Some((_, done)) = self.asked.lock().remove(&ticket)
         {
-            done(Passed::NotSent);
+            done(ForwardOutcome::NotSent);
         }
     }
 }

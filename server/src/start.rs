@@ -12,7 +12,7 @@
 //! Shutdown runs in the reverse order and ends by writing the clean-shutdown marker. Dropping a
 //! [`Running`] without calling `stop` leaves the directories as a crash would.
 
-mod company;
+mod cluster_peers;
 mod descriptors;
 mod directories;
 mod ending;
@@ -32,7 +32,7 @@ use ottla_replica::readiness::{Phase, Readiness};
 use ottla_replica::recovery::{Recovery, RecoveryError};
 use ottla_replica::shutdown::StopError;
 use ottla_security::tls::TlsError;
-use ottla_storage::image::ImageHome;
+use ottla_storage::image::StateStoreHome;
 use ottla_storage::layout::{self, DirectoryId, LayoutError, OpenError};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -43,15 +43,15 @@ use tokio::task::JoinHandle;
 use crate::executor::{RunningTasks, STOP_MAX};
 use crate::inter_broker::Connector;
 use crate::net::{self, Admission, BindError, Bound, Certificates};
-use crate::peers::Entry;
+use crate::peers::PeerAuthenticator;
 use crate::tasks::audit::AuditWriter;
 use crate::tasks::{SERVER_TASKS, ServerContext, signing_keys};
-use company::Neighbours;
+use cluster_peers::QuorumDiscovery;
 use descriptors::Descriptors;
 use directories::Directories;
 use ottla_broker::boot::{self, BootError, Environment};
 use ottla_broker::broker::Broker;
-use ottla_broker::controller_driver::Mailbox;
+use ottla_broker::controller_driver::ControllerQueue;
 use ottla_broker::services::Services;
 use ottla_broker::tasks::{TASKS, TaskContext};
 
@@ -69,7 +69,7 @@ const PUBLISH_PART: u32 = 20;
 const COLD_PARTS_MAX: usize = 256;
 /// With several log directories, a disk is considered stalled if a write to the page cache takes
 /// longer than this.
-const HANG_PATIENCE: Duration = Duration::from_millis(500);
+const STALL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time after which a shutdown forcibly closes the remaining connections.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 
@@ -83,7 +83,7 @@ pub enum Storage {
 }
 
 /// The location of the state stores for internal topics, if there is one.
-pub type Images = Option<Arc<dyn ImageHome>>;
+pub type Images = Option<Arc<dyn StateStoreHome>>;
 
 /// The reason why a broker failed to start. Each message states the problem and where it occurred.
 #[derive(Debug, thiserror::Error)]
@@ -153,10 +153,10 @@ pub struct Running {
     tasks: RunningTasks,
     runtime: Option<Runtime>,
     readiness: Arc<Readiness>,
-    mailbox: Arc<Mailbox>,
+    event_queue: Arc<ControllerQueue>,
     audit: Arc<AuditWriter>,
     /// The peer network, which must be dropped after the controller has stopped.
-    _company: Option<Neighbours>,
+    _company: Option<QuorumDiscovery>,
     /// Declared last, so that the directories are unlocked only when nothing can write to them any
     /// more.
     _directories: Vec<layout::LogDir>,
@@ -225,11 +225,12 @@ impl Starting {
         let kafka = self.kafka_addresses();
         let inter_broker_address = self.inter_broker_address();
         let (config, readiness, bound) = (self.config, self.readiness, self.bound);
-        let mut chance = StdRng::from_os_rng();
+        let mut rng = StdRng::from_os_rng();
         let clock: Arc<dyn Clock> = Arc::new(RealClock);
         readiness.enter(Phase::LoadingMetadata);
-        let entry = Entry::new(&config, &self.certificates);
-        let (company, directories) = find_home(&entry, storage, images, &mut chance, &clock)?;
+        let entry = PeerAuthenticator::new(&config, &self.certificates);
+        let (cluster_peers, directories) =
+            open_directories(&entry, storage, images, &mut rng, &clock)?;
         let (broker, driver) = boot::boot(
             &config,
             &directories.home,
@@ -239,22 +240,22 @@ impl Starting {
                 certificates: Arc::clone(&self.certificates),
                 services,
             },
-            &mut chance,
+            &mut rng,
             |listener: &Listener| port_of(listener, &bound),
-            company.as_ref().map(Neighbours::joining),
+            cluster_peers.as_ref().map(QuorumDiscovery::joining),
         )?;
         entry.serve(&broker);
         let audit = AuditWriter::open(&broker);
         let audit = audit.map_err(|(path, error)| StartError::AuditFile(path, error))?;
         booted(&broker);
-        let signing_keys = broker.logins.keys.values().map(signing_keys::Keeper::load);
+        let signing_keys = broker.logins.keys.values().map(signing_keys::JwksRefresher::load);
         let signing_keys = signing_keys.collect::<Result<_, _>>();
         let signing_keys =
             signing_keys.map_err(|(path, error)| StartError::SigningKeys(path, error))?;
         let runtime =
             data_runtime(workers(&broker), blocking(&broker)).map_err(StartError::Threads)?;
-        let mailbox = Arc::clone(driver.mailbox());
-        mailbox.publisher.hold();
+        let event_queue = Arc::clone(driver.event_queue());
+        event_queue.publisher.hold();
         let context = ServerContext {
             core: TaskContext {
                 broker: Arc::clone(&broker),
@@ -279,7 +280,7 @@ impl Starting {
         let bound = (bound, &self.certificates);
         let accepting = listen(&runtime, &broker, bound, (&shutdown, descriptors));
         recover(&broker, recovery, &readiness);
-        mailbox.publisher.release();
+        event_queue.publisher.release();
         tasks
             .start(TASKS, &context.core, false)
             .map_err(StartError::Threads)?;
@@ -298,8 +299,8 @@ impl Starting {
             tasks,
             runtime: Some(runtime),
             readiness,
-            mailbox,
-            _company: company,
+            event_queue,
+            _company: cluster_peers,
             _directories: directories.locked,
         })
     }
@@ -325,14 +326,14 @@ impl Running {
     /// directory is left.
     pub fn failure(&self) -> impl Future<Output = Arc<EndError>> + Send + 'static {
         let mut failed = self.failed.clone();
-        let mailbox = Arc::clone(&self.mailbox);
+        let event_queue = Arc::clone(&self.event_queue);
         async move {
             let why = failed
                 .wait_for(Option::is_some)
                 .await
                 .ok()
                 .and_then(|why| why.clone());
-            Arc::new(match mailbox.failure.get() {
+            Arc::new(match event_queue.failure.get() {
                 Some(error) => EndError::Controller(Arc::clone(error)),
                 None => {
                     EndError::LogDirs(why.unwrap_or_else(|| "the broker has stopped".to_owned()))
@@ -346,8 +347,8 @@ impl Running {
     pub fn stop(mut self) -> Result<(), StopError> {
         self.readiness.enter(Phase::Stopping);
         self.audit.drain();
-        if self.broker.config.has_company() {
-            company::leave(&self.broker, &self.mailbox);
+        if self.broker.config.is_clustered() {
+            cluster_peers::leave(&self.broker, &self.event_queue);
         }
         self.end_connections();
         self.stop_tasks();
@@ -402,20 +403,20 @@ pub fn access(broker: &Broker) -> ottla_client::blocking::Access {
 
 /// Opens the directories. In a multi-node cluster, also discovers the quorum and checks that the
 /// directories belong to that cluster.
-fn find_home(
-    entry: &Arc<Entry>,
+fn open_directories(
+    entry: &Arc<PeerAuthenticator>,
     storage: Storage,
     images: Images,
-    chance: &mut StdRng,
+    rng: &mut StdRng,
     clock: &Arc<dyn Clock>,
-) -> Result<(Option<Neighbours>, Directories), StartError> {
-    let mut company = Neighbours::meet(entry, storage, chance, clock)?;
-    let cluster_id = company.as_ref().and_then(Neighbours::cluster_id);
-    let directories = Directories::open(&entry.config, storage, images, (cluster_id, chance))?;
-    if let Some(company) = &mut company {
-        company.agree(&directories.home)?;
+) -> Result<(Option<QuorumDiscovery>, Directories), StartError> {
+    let mut cluster_peers = QuorumDiscovery::meet(entry, storage, rng, clock)?;
+    let cluster_id = cluster_peers.as_ref().and_then(QuorumDiscovery::cluster_id);
+    let directories = Directories::open(&entry.config, storage, images, (cluster_id, rng))?;
+    if let Some(cluster_peers) = &mut cluster_peers {
+        cluster_peers.agree(&directories.home)?;
     }
-    Ok((company, directories))
+    Ok((cluster_peers, directories))
 }
 
 fn listen(
@@ -511,7 +512,7 @@ fn workers(broker: &Broker) -> usize {
         return wanted;
     }
     for dir in broker.replicas.log_dirs.iter() {
-        dir.hang.bound(wanted, HANG_PATIENCE);
+        dir.hang.bound(wanted, STALL_TIMEOUT);
     }
     wanted + 1
 }

@@ -33,7 +33,7 @@ pub(crate) struct ServerContext {
     pub(crate) core: TaskContext,
     pub(crate) network: Handle,
     pub(crate) audit: Arc<AuditWriter>,
-    pub(crate) signing_keys: Vec<signing_keys::Keeper>,
+    pub(crate) signing_keys: Vec<signing_keys::JwksRefresher>,
     /// Receives the reason of a fatal error.
     pub(crate) failed: watch::Sender<Option<String>>,
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::Cut;
-use crate::question::Basis;
+use crate::query::Basis;
 use crate::topic::Window;
 
 /// A cut whose state the archive can rebuild exactly.
@@ -21,7 +21,7 @@ pub struct ArchivedCut {
 
 /// Why the archive cannot rebuild a cut.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Lack {
+pub struct MissingCut {
     pub why: String,
     /// The oldest and newest cuts that the archive has, if any.
     pub window: Option<Window>,

@@ -8,14 +8,15 @@ use std::time::{Duration, Instant};
 use ottla_protocol::types::{BrokerId, TopicId};
 use parking_lot::Mutex;
 
-use crate::question::{
-    Answer, Expected, QUESTIONS_MAX, Question, REQUEST_BYTES_MAX, Reply, Request, Work, encode,
+use crate::query::{
+    Answer, Expected, PartitionQuery, QUESTIONS_MAX, REQUEST_BYTES_MAX, Reply, Request, Work,
+    encode,
 };
 use crate::topic::decided::TRANSACTIONS_TOPIC;
 use crate::{Refusal, StateError};
 
 /// How long a query for a partition is retried before it fails.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// The interval within which all working brokers are polled once for their progress.
 const ROUND_MS: usize = 250;
@@ -52,25 +53,29 @@ pub struct Replicas {
 
 /// Exponential backoff with a timeout, for conditions that usually resolve within a millisecond.
 #[derive(Default)]
-pub(crate) struct Patience {
+pub(crate) struct Backoff {
     since: Option<Instant>,
     pause: Duration,
 }
 
-impl Patience {
+impl Backoff {
     /// Sleeps for the next backoff interval. Returns false once the timeout has passed.
     pub(crate) fn wait(&mut self, brokers: &mut dyn Brokers) -> Result<bool, StateError> {
         let since = *self.since.get_or_insert_with(|| brokers.now());
         self.pause = (self.pause * 2).clamp(Duration::from_millis(1), PAUSE_MAX);
         if self.pause == PAUSE_MAX {
-            go_on(brokers, 0, 1)?;
+            report_progress(brokers, 0, 1)?;
         }
         brokers.pause(self.pause);
-        Ok(brokers.now() < since + PATIENCE)
+        Ok(brokers.now() < since + RETRY_TIMEOUT)
     }
 }
 
-pub(crate) fn go_on(brokers: &mut dyn Brokers, done: u64, total: u64) -> Result<(), StateError> {
+pub(crate) fn report_progress(
+    brokers: &mut dyn Brokers,
+    done: u64,
+    total: u64,
+) -> Result<(), StateError> {
     brokers
         .progress(done, total)
         .then_some(())
@@ -78,16 +83,16 @@ pub(crate) fn go_on(brokers: &mut dyn Brokers, done: u64, total: u64) -> Result<
 }
 
 /// A query for a specific replica, or for the current leader if the broker is `None`.
-pub(crate) type Addressed = (Option<BrokerId>, Question);
+pub(crate) type Addressed = (Option<BrokerId>, PartitionQuery);
 
 /// A query that a broker is working on while the caller does other work.
-pub(crate) struct Begun(BrokerId, Reply);
+pub(crate) struct PendingQuery(BrokerId, Reply);
 
-impl Begun {
+impl PendingQuery {
     /// Waits for the answer. Returns `None` on any error: the caller then uses [`Leaders::ask`],
     /// which retries or reports it.
     pub(crate) fn answer<T: Expected>(self, brokers: &mut dyn Brokers) -> Option<T> {
-        let Begun(broker, mut reply) = self;
+        let PendingQuery(broker, mut reply) = self;
         loop {
             let work = match reply {
                 Reply::Working { ticket, .. } => Work::Ticket(ticket),
@@ -104,7 +109,7 @@ impl Begun {
                 )
                 .ok()?;
             if let Reply::Working { done, .. } = reply {
-                go_on(brokers, done.min(1000), 1000).ok()?;
+                report_progress(brokers, done.min(1000), 1000).ok()?;
             }
         }
     }
@@ -177,16 +182,16 @@ impl Leaders {
         &self,
         brokers: &mut dyn Brokers,
         (to, question): Addressed,
-    ) -> Option<Begun> {
+    ) -> Option<PendingQuery> {
         let to = to.or_else(|| self.leader(&question))?;
         let work = Work::New(vec![question]);
-        Some(Begun(
+        Some(PendingQuery(
             to,
             brokers.call(to, Request { work, wait_ms: 0 }).ok()?,
         ))
     }
 
-    pub(crate) fn refused(&self, question: &Question, refusal: Refusal) -> StateError {
+    pub(crate) fn refused(&self, question: &PartitionQuery, refusal: Refusal) -> StateError {
         let known = self.known.lock();
         let topic = known
             .get(&question.topic_id)
@@ -205,7 +210,7 @@ impl Leaders {
     ) -> Result<Vec<Result<T, Refusal>>, StateError> {
         let leaderless = |_| Err(Refusal::NotNow("it has no leader".to_owned()));
         let mut answers: Vec<_> = questions.iter().map(leaderless).collect();
-        let mut patience = Patience::default();
+        let mut backoff = Backoff::default();
         loop {
             let mut calls = BTreeMap::<BrokerId, Call>::new();
             for (at, (to, question)) in questions.iter().enumerate() {
@@ -216,7 +221,7 @@ impl Leaders {
                 }
             }
             exchange(brokers, calls, questions, &mut answers)?;
-            if !answers.iter().any(is_open) || !patience.wait(brokers)? {
+            if !answers.iter().any(is_open) || !backoff.wait(brokers)? {
                 break;
             }
             self.refresh(brokers)?;
@@ -228,7 +233,7 @@ impl Leaders {
         answers.into_iter().map(expected).collect()
     }
 
-    fn leader(&self, question: &Question) -> Option<BrokerId> {
+    fn leader(&self, question: &PartitionQuery) -> Option<BrokerId> {
         let known = self.known.lock();
         let partitions = &known.get(&question.topic_id)?.partitions;
         let leader = partitions.get(question.partition as usize)?.leader;
@@ -338,7 +343,7 @@ fn exchange(
             let begun = calls.values().filter_map(|call| Some(call.working?.1));
             let total = questions.len() as u64 * 1000;
             let done = begun.fold(answered * 1000, u64::saturating_add);
-            go_on(brokers, done.min(total), total)?;
+            report_progress(brokers, done.min(total), total)?;
         }
     }
     Ok(())

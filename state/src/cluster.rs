@@ -8,7 +8,7 @@ use ottla_protocol::private_tags::METADATA_HISTORY_TAG;
 use serde::{Deserialize, Serialize};
 
 use crate::StateError;
-use crate::question::{decode, encode};
+use crate::query::{decode, encode};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum When {
@@ -18,7 +18,7 @@ pub enum When {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct ClusterThen {
+pub struct PastCluster {
     pub time_ms: i64,
     pub resources: Vec<Resource>,
 }
@@ -35,7 +35,7 @@ pub struct Resource {
 }
 
 #[derive(Serialize, Deserialize)]
-pub enum Untold {
+pub enum HistoryError {
     Forgotten {
         oldest_ms: Option<i64>,
     },
@@ -47,7 +47,7 @@ pub enum Untold {
     Failed(String),
 }
 
-pub type Told = Result<ClusterThen, Untold>;
+pub type HistoryResult = Result<PastCluster, HistoryError>;
 
 pub fn question(when: When) -> ListOffsetsRequest {
     ListOffsetsRequest::default().with_unknown_tagged_field(METADATA_HISTORY_TAG, encode(&when, 0))
@@ -58,11 +58,11 @@ pub fn asked(request: &ListOffsetsRequest) -> Option<When> {
     decode(request.unknown_tagged_fields.get(&METADATA_HISTORY_TAG)?).ok()
 }
 
-pub fn answer(told: &Told) -> ListOffsetsResponse {
+pub fn answer(told: &HistoryResult) -> ListOffsetsResponse {
     ListOffsetsResponse::default().with_unknown_tagged_field(METADATA_HISTORY_TAG, encode(told, 0))
 }
 
-pub fn answered(response: &ListOffsetsResponse) -> Result<Told, StateError> {
+pub fn answered(response: &ListOffsetsResponse) -> Result<HistoryResult, StateError> {
     let bytes = response.unknown_tagged_fields.get(&METADATA_HISTORY_TAG);
     decode(bytes.ok_or(StateError::NotServed)?).map_err(StateError::Garbled)
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::archive::Lack;
+use crate::archive::MissingCut;
 use crate::cut::time_text;
 use crate::topic::Window;
 
@@ -39,7 +39,10 @@ pub enum StateError {
     )]
     OutsideWindow { topic: String, window: Window },
     #[error("this state of \"{topic}\" cannot be rebuilt from the archive: {}", lack.why)]
-    NotArchived { topic: String, lack: Box<Lack> },
+    NotArchived {
+        topic: String,
+        lack: Box<MissingCut>,
+    },
     #[error(
         "{} lies in the future: the broker's time is {}",
         time_text(*time_ms),

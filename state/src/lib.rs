@@ -21,7 +21,7 @@ mod digest;
 mod error;
 mod offsets;
 pub mod placement;
-pub mod question;
+pub mod query;
 pub mod topic;
 pub mod view_name;
 

@@ -8,8 +8,8 @@ pub mod foreign;
 mod horizon;
 mod key;
 mod mirror;
-mod moment;
 mod pages;
+mod resolved_cut;
 mod snapshots;
 mod state;
 mod tombstones;
@@ -22,12 +22,12 @@ use ottla_protocol::record::Record;
 pub use diff::{Change, Diff};
 pub use horizon::Horizon;
 pub use key::{Found, History};
-pub use moment::Moment;
 pub use pages::{Entries, Page, Pages};
+pub use resolved_cut::ResolvedCut;
 pub use snapshots::{SnapshotOn, delete_snapshots, snapshots, take_snapshots};
 pub use state::State;
 pub use tombstones::{Expendable, expendable_tombstones};
-pub use verify::{Check, Verdict};
+pub use verify::{Check, CheckResult};
 pub use window::{Window, window};
 
 /// The maximum number of keys that are compared in one pass, which takes about 200 MB.
@@ -35,7 +35,7 @@ const KEYS_MAX: u64 = if cfg!(test) { 16 } else { 1_500_000 };
 
 /// The partition and offset of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct RecordPosition {
     pub partition: i32,
     pub offset: i64,
 }

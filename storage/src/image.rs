@@ -79,20 +79,20 @@ pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// The location of a broker's state store. The store is opened on first use, so a broker without
 /// groups pays nothing for it.
-pub trait ImageHome: Send + Sync {
+pub trait StateStoreHome: Send + Sync {
     /// Opens the store, or creates an empty one. At most one store is open per location.
-    fn open(&self) -> Result<Arc<dyn ImageStore>, ImageError>;
+    fn open(&self) -> Result<Arc<dyn StateStore>, ImageError>;
     /// Deletes the store, damaged or not. It must not be open.
     fn destroy(&self) -> Result<(), ImageError>;
 
     /// Returns a separate location for the key indexes of topics, which are large and short-lived.
-    fn for_keys(&self) -> Option<Arc<dyn ImageHome>> {
+    fn for_keys(&self) -> Option<Arc<dyn StateStoreHome>> {
         None
     }
 
     /// Opens the store. A damaged store is replaced by an empty one, and the error is returned with
     /// it.
-    fn open_or_replace(&self) -> Result<(Arc<dyn ImageStore>, Option<ImageError>), ImageError> {
+    fn open_or_replace(&self) -> Result<(Arc<dyn StateStore>, Option<ImageError>), ImageError> {
         match self.open() {
             Ok(store) => Ok((store, None)),
             Err(damage @ ImageError::Damaged(_)) => {
@@ -105,7 +105,7 @@ pub trait ImageHome: Send + Sync {
 }
 
 /// The images of one broker.
-pub trait ImageStore: Send + Sync {
+pub trait StateStore: Send + Sync {
     /// Opens the image of that name (at most 255 bytes), which is empty if it is new. Panics if
     /// another handle to the same image exists.
     fn image(&self, name: &str) -> Result<Box<dyn Image>, ImageError>;

@@ -36,7 +36,7 @@ mod replay;
 
 use covered::Covered;
 use file::{JournalFile, WriteError};
-pub use format::Place;
+pub use format::SegmentPosition;
 use format::{Block, Identity};
 pub use read::{DamagedBlock, Record, records};
 pub(crate) use replay::release_reserve;
@@ -371,7 +371,7 @@ impl Writer {
 /// since, or if the batches do not read back intact. The log's own sync then determines the
 /// outcome.
 fn copy(append: &Append, block: &mut Block) -> bool {
-    let place = Place {
+    let place = SegmentPosition {
         folder: &append.folder,
         topic_id: append.topic_id,
         base_offset: append.base_offset,

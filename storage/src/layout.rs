@@ -41,7 +41,7 @@ pub use adopt::{KAFKA_METADATA_DIR, KAFKA_METADATA_KEPT, Owner, adopt, adopt_bes
 pub use directories::{DIRECTORIES, KnownDirectory, read_directories, write_directories};
 pub(crate) use identity::raise_format;
 pub use identity::{
-    DirectoryId, Identity, LogDir, NewIds, OpenError, Wanted, is_somebodys, open, prepare,
+    DirectoryId, Identity, LogDir, NewIds, OpenError, Wanted, has_identity, open, prepare,
 };
 
 pub const META_PROPERTIES: &str = "meta.properties";

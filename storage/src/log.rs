@@ -83,17 +83,19 @@ pub use epochs::EpochHistory;
 pub use error::{
     AppendError, BadRecord, BadRecords, Fault, InvalidRecord, LogError, ReadError, RecordRule,
 };
-pub use history::{Edge, Heritage, History, Kept, Reached, Removals, Shrinking, Span, Timeline};
+pub use history::{
+    AppendTimeMetadata, Edge, History, Kept, Reached, Removals, Shrinking, Span, Timeline,
+};
 pub use index::AbortedTransaction;
 pub use lookup::{ByTime, TimeSearch, TimestampOffset};
-pub use mirror::{BadStretch, Stretch};
+pub use mirror::{BadBatchRange, BatchRange};
 pub use open::OpenLog;
 pub use producers::{ProducerBatch, ProducerEntry, ProducerError, Producers};
 pub use read::LogRead;
-pub use records::{RecordWork, Sender};
+pub use records::{RecordValidator, Sender};
 pub use report::{Damage, DamageKind, RecoveryReport};
 pub use retain::{Expired, OldFiles, Reason, Retention};
-pub use scrub::{DamagedPlace, ScrubWork, Scrubbed};
+pub use scrub::{DamagedRange, ScrubWork, Scrubbed};
 pub use tail::TailBudget;
 pub use youngest::AgeCheck;
 pub use zeros::ZEROS_FROM_BYTES;
@@ -229,7 +231,7 @@ pub struct Log {
     /// started or ended there.
     sparse_to: Offset,
     /// The known unreadable ranges in segments; see `scrub.rs`.
-    holes: Vec<DamagedPlace>,
+    holes: Vec<DamagedRange>,
     swap: Option<PendingSwap>,
     /// Whether compaction has built indexes that are not written yet.
     indexes_unwritten: bool,

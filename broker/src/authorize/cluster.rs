@@ -9,35 +9,37 @@ use ottla_protocol::private_tags::KEYS_TAG;
 use ottla_security::acl::{self, CLUSTER, Operation, PatternType, Permission};
 
 use super::topics::joins_link;
-use super::{Asker, Right, Verdict, each, take_refused};
+use super::{GuardOutcome, Requester, Right, each, take_refused};
 use crate::audit::bounded;
 use crate::handlers::configs::resource::ResourceType;
 
 /// Any client may list the brokers. The information requested through Ottla's private tagged fields
 /// requires the Describe right.
 pub(super) fn describe(
-    asker: &Asker,
+    requester: &Requester,
     [describe]: [Right; 1],
     request: &mut api::DescribeClusterRequest,
-) -> Verdict<api::DescribeClusterResponse> {
-    if !request.unknown_tagged_fields.is_empty() && !asker.may(describe, CLUSTER) {
+) -> GuardOutcome<api::DescribeClusterResponse> {
+    if !request.unknown_tagged_fields.is_empty() && !requester.may(describe, CLUSTER) {
         request.unknown_tagged_fields.clear();
     }
-    Verdict::amend(move |response: &mut api::DescribeClusterResponse, asker| {
-        asker.narrow_cluster(&mut response.cluster_authorized_operations, describe);
-    })
+    GuardOutcome::amend(
+        move |response: &mut api::DescribeClusterResponse, requester| {
+            requester.narrow_cluster(&mut response.cluster_authorized_operations, describe);
+        },
+    )
 }
 
 /// Returns the right that the principal lacks for a config resource, if any.
 fn lacking(
-    asker: &Asker,
+    requester: &Requester,
     [topic, group, cluster, link]: [Right; 4],
     resource_type: i8,
     name: &str,
     joins_link: bool,
 ) -> Option<Right> {
     let (right, name) = match ResourceType::from_wire(resource_type) {
-        Some(ResourceType::Topic) if joins_link && asker.may_already(topic, name) => {
+        Some(ResourceType::Topic) if joins_link && requester.may_already(topic, name) => {
             (link, CLUSTER)
         }
         Some(ResourceType::Topic) => (topic, name),
@@ -45,18 +47,18 @@ fn lacking(
         None if resource_type == ottla_protocol::link::RESOURCE_TYPE => (link, CLUSTER),
         _ => (cluster, CLUSTER),
     };
-    (!asker.may(right, name)).then_some(right)
+    (!requester.may(right, name)).then_some(right)
 }
 
 /// A macro, because the three config APIs have the same fields in different types.
 macro_rules! take_refused_configs {
-    ($asker:ident, $rights:ident, $request:ident, $result:ty $(, $configs:ident)?) => {
+    ($requester:ident, $rights:ident, $request:ident, $result:ty $(, $configs:ident)?) => {
         take_refused(&mut $request.resources, |one| {
             let name = &one.resource_name;
             let joins = [$(one.$configs.iter().any(|set| {
-                joins_link($asker, name, &set.name, set.value.as_deref())
+                joins_link($requester, name, &set.name, set.value.as_deref())
             }))?].contains(&true);
-            let right = lacking($asker, $rights, one.resource_type, name, joins)?;
+            let right = lacking($requester, $rights, one.resource_type, name, joins)?;
             let result = <$result>::default()
                 .with_resource_type(one.resource_type)
                 .with_resource_name(one.resource_name.clone())
@@ -67,63 +69,68 @@ macro_rules! take_refused_configs {
 }
 
 pub(super) fn describe_configs(
-    asker: &Asker,
+    requester: &Requester,
     [topic, group, cluster]: [Right; 3],
     request: &mut api::DescribeConfigsRequest,
-) -> Verdict<api::DescribeConfigsResponse> {
-    use api::describe_configs_response as told;
+) -> GuardOutcome<api::DescribeConfigsResponse> {
+    use api::describe_configs_response as response_types;
     let rights = [topic, group, cluster, cluster];
-    let refused = take_refused_configs!(asker, rights, request, told::DescribeConfigsResult);
-    Verdict::adding(refused, |response| &mut response.results)
+    let refused = take_refused_configs!(
+        requester,
+        rights,
+        request,
+        response_types::DescribeConfigsResult
+    );
+    GuardOutcome::adding(refused, |response| &mut response.results)
 }
 
 pub(super) fn replace_configs(
-    asker: &Asker,
+    requester: &Requester,
     rights: [Right; 4],
     request: &mut api::AlterConfigsRequest,
-) -> Verdict<api::AlterConfigsResponse> {
-    use api::alter_configs_response as told;
+) -> GuardOutcome<api::AlterConfigsResponse> {
+    use api::alter_configs_response as response_types;
     let refused = take_refused_configs!(
-        asker,
+        requester,
         rights,
         request,
-        told::AlterConfigsResourceResponse,
+        response_types::AlterConfigsResourceResponse,
         configs
     );
-    Verdict::adding(refused, |response| &mut response.responses)
+    GuardOutcome::adding(refused, |response| &mut response.responses)
 }
 
 pub(super) fn alter_configs(
-    asker: &Asker,
+    requester: &Requester,
     rights: [Right; 4],
     request: &mut api::IncrementalAlterConfigsRequest,
-) -> Verdict<api::IncrementalAlterConfigsResponse> {
-    use api::incremental_alter_configs_response as told;
+) -> GuardOutcome<api::IncrementalAlterConfigsResponse> {
+    use api::incremental_alter_configs_response as response_types;
     let refused = take_refused_configs!(
-        asker,
+        requester,
         rights,
         request,
-        told::AlterConfigsResourceResponse,
+        response_types::AlterConfigsResourceResponse,
         configs
     );
-    Verdict::adding(refused, |response| &mut response.responses)
+    GuardOutcome::adding(refused, |response| &mut response.responses)
 }
 
 pub(super) fn move_replicas(
-    asker: &Asker,
+    requester: &Requester,
     [alter]: [Right; 1],
     request: &mut api::AlterReplicaLogDirsRequest,
-) -> Verdict<api::AlterReplicaLogDirsResponse> {
-    use api::alter_replica_log_dirs_response as told;
-    Verdict::unless(asker.refusal(alter, CLUSTER), |code| {
+) -> GuardOutcome<api::AlterReplicaLogDirsResponse> {
+    use api::alter_replica_log_dirs_response as response_types;
+    GuardOutcome::unless(requester.refusal(alter, CLUSTER), |code| {
         let topics = request.dirs.iter().flat_map(|dir| &dir.topics);
         let results = topics.map(|topic| {
             let partitions = each(&topic.partitions, |index| {
-                told::AlterReplicaLogDirPartitionResult::default()
+                response_types::AlterReplicaLogDirPartitionResult::default()
                     .with_partition_index(*index)
                     .with_error_code(code)
             });
-            told::AlterReplicaLogDirTopicResult::default()
+            response_types::AlterReplicaLogDirTopicResult::default()
                 .with_topic_name(topic.name.clone())
                 .with_partitions(partitions)
         });
@@ -132,26 +139,26 @@ pub(super) fn move_replicas(
 }
 
 pub(super) fn elect_leaders(
-    asker: &Asker,
+    requester: &Requester,
     [alter]: [Right; 1],
     request: &mut api::ElectLeadersRequest,
-) -> Verdict<api::ElectLeadersResponse> {
-    use api::elect_leaders_response as told;
-    Verdict::unless(asker.refusal(alter, CLUSTER), |code| {
+) -> GuardOutcome<api::ElectLeadersResponse> {
+    use api::elect_leaders_response as response_types;
+    GuardOutcome::unless(requester.refusal(alter, CLUSTER), |code| {
         let results = request.topic_partitions.iter().flatten().map(|topic| {
             let partitions = each(&topic.partitions, |index| {
-                told::PartitionResult::default()
+                response_types::PartitionResult::default()
                     .with_partition_id(*index)
                     .with_error_code(code)
                     .with_error_message(None)
             });
-            told::ReplicaElectionResult::default()
+            response_types::ReplicaElectionResult::default()
                 .with_topic(topic.topic.clone())
                 .with_partition_result(partitions)
         });
         // Version 0 has no top-level error code.
         api::ElectLeadersResponse::default()
-            .with_error_code(if asker.version > 0 { code } else { 0 })
+            .with_error_code(if requester.version > 0 { code } else { 0 })
             .with_replica_election_results(results.collect())
     })
 }
@@ -159,15 +166,15 @@ pub(super) fn elect_leaders(
 /// Authorizes cluster-level changes and audits each one with its details. A bare "altered the
 /// cluster" entry would not show which principal was granted access.
 fn refusal_of_changes(
-    asker: &Asker,
+    requester: &Requester,
     right: Right,
     details: impl Iterator<Item = String>,
 ) -> Option<ErrorCode> {
-    if !asker.has(right, CLUSTER) {
-        return asker.refusal(right, CLUSTER);
+    if !requester.has(right, CLUSTER) {
+        return requester.refusal(right, CLUSTER);
     }
-    let audit = &asker.broker.audit;
-    details.for_each(|detail| audit.change(&asker.who, asker.api, right, &detail));
+    let audit = &requester.broker.audit;
+    details.for_each(|detail| audit.change(&requester.who, requester.api, right, &detail));
     None
 }
 
@@ -189,11 +196,11 @@ fn acl_text(
 }
 
 pub(super) fn create_acls(
-    asker: &Asker,
+    requester: &Requester,
     [alter]: [Right; 1],
     request: &mut api::CreateAclsRequest,
-) -> Verdict<api::CreateAclsResponse> {
-    use api::create_acls_response as told;
+) -> GuardOutcome<api::CreateAclsResponse> {
+    use api::create_acls_response as response_types;
     let details = request.creations.iter().map(|one| {
         acl_text(
             [
@@ -205,8 +212,8 @@ pub(super) fn create_acls(
             [&one.principal, &one.resource_name, &one.host].map(Some),
         )
     });
-    Verdict::unless(refusal_of_changes(asker, alter, details), |code| {
-        let result = told::AclCreationResult::default()
+    GuardOutcome::unless(refusal_of_changes(requester, alter, details), |code| {
+        let result = response_types::AclCreationResult::default()
             .with_error_code(code)
             .with_error_message(Some(alter.message()));
         api::CreateAclsResponse::default().with_results(vec![result; request.creations.len()])
@@ -214,11 +221,11 @@ pub(super) fn create_acls(
 }
 
 pub(super) fn delete_acls(
-    asker: &Asker,
+    requester: &Requester,
     [alter]: [Right; 1],
     request: &mut api::DeleteAclsRequest,
-) -> Verdict<api::DeleteAclsResponse> {
-    use api::delete_acls_response as told;
+) -> GuardOutcome<api::DeleteAclsResponse> {
+    use api::delete_acls_response as response_types;
     let details = request.filters.iter().map(|one| {
         acl_text(
             [
@@ -235,8 +242,8 @@ pub(super) fn delete_acls(
             .map(Option::as_ref),
         )
     });
-    Verdict::unless(refusal_of_changes(asker, alter, details), |code| {
-        let result = told::DeleteAclsFilterResult::default()
+    GuardOutcome::unless(refusal_of_changes(requester, alter, details), |code| {
+        let result = response_types::DeleteAclsFilterResult::default()
             .with_error_code(code)
             .with_error_message(Some(alter.message()));
         api::DeleteAclsResponse::default().with_filter_results(vec![result; request.filters.len()])
@@ -244,19 +251,19 @@ pub(super) fn delete_acls(
 }
 
 pub(super) fn alter_quotas(
-    asker: &Asker,
+    requester: &Requester,
     [alter]: [Right; 1],
     request: &mut api::AlterClientQuotasRequest,
-) -> Verdict<api::AlterClientQuotasResponse> {
-    use api::alter_client_quotas_response as told;
-    Verdict::unless(asker.refusal(alter, CLUSTER), |code| {
+) -> GuardOutcome<api::AlterClientQuotasResponse> {
+    use api::alter_client_quotas_response as response_types;
+    GuardOutcome::unless(requester.refusal(alter, CLUSTER), |code| {
         let entries = each(&request.entries, |entry| {
             let entity = each(&entry.entity, |part| {
-                told::EntityData::default()
+                response_types::EntityData::default()
                     .with_entity_type(part.entity_type.clone())
                     .with_entity_name(part.entity_name.clone())
             });
-            told::EntryData::default()
+            response_types::EntryData::default()
                 .with_entity(entity)
                 .with_error_code(code)
                 .with_error_message(Some(alter.message()))
@@ -268,13 +275,13 @@ pub(super) fn alter_quotas(
 /// Reading a user's stored SCRAM keys requires ClusterAction, because the keys allow guessing the
 /// password and impersonating a broker to that user.
 pub(super) fn describe_users(
-    asker: &Asker,
+    requester: &Requester,
     [describe, as_broker]: [Right; 2],
     request: &mut api::DescribeUserScramCredentialsRequest,
-) -> Verdict<api::DescribeUserScramCredentialsResponse> {
+) -> GuardOutcome<api::DescribeUserScramCredentialsResponse> {
     let wants_keys = request.unknown_tagged_fields.contains_key(&KEYS_TAG);
     let right = if wants_keys { as_broker } else { describe };
-    Verdict::unless(asker.refusal(right, CLUSTER), |code| {
+    GuardOutcome::unless(requester.refusal(right, CLUSTER), |code| {
         api::DescribeUserScramCredentialsResponse::default()
             .with_error_code(code)
             .with_error_message(Some(right.message()))
@@ -282,11 +289,11 @@ pub(super) fn describe_users(
 }
 
 pub(super) fn alter_users(
-    asker: &Asker,
+    requester: &Requester,
     [alter, as_broker]: [Right; 2],
     request: &mut api::AlterUserScramCredentialsRequest,
-) -> Verdict<api::AlterUserScramCredentialsResponse> {
-    use api::alter_user_scram_credentials_response as told;
+) -> GuardOutcome<api::AlterUserScramCredentialsResponse> {
+    use api::alter_user_scram_credentials_response as response_types;
     let deleted = request.deletions.iter().map(|one| ("delete", &one.name));
     let set = request.upsertions.iter().map(|one| ("set", &one.name));
     let details = deleted
@@ -294,15 +301,15 @@ pub(super) fn alter_users(
         .map(|(verb, name)| format!("{verb} a password of {}", bounded(name)));
     let mut given = request.upsertions.iter();
     let has_keys = given.any(|one| one.unknown_tagged_fields.contains_key(&KEYS_TAG));
-    let right = match has_keys && !asker.has(as_broker, CLUSTER) {
+    let right = match has_keys && !requester.has(as_broker, CLUSTER) {
         true => as_broker,
         false => alter,
     };
-    Verdict::unless(refusal_of_changes(asker, right, details), |code| {
+    GuardOutcome::unless(refusal_of_changes(requester, right, details), |code| {
         let mut users = BTreeSet::from_iter(request.deletions.iter().map(|one| &one.name));
         users.extend(request.upsertions.iter().map(|one| &one.name));
         let results = users.into_iter().map(|user| {
-            told::AlterUserScramCredentialsResult::default()
+            response_types::AlterUserScramCredentialsResult::default()
                 .with_user(user.clone())
                 .with_error_code(code)
                 .with_error_message(Some(right.message()))
@@ -313,19 +320,23 @@ pub(super) fn alter_users(
 
 /// A principal needs no right to create a delegation token for itself.
 pub(super) fn create_token(
-    asker: &Asker,
+    requester: &Requester,
     [create]: [Right; 1],
     request: &mut api::CreateDelegationTokenRequest,
-) -> Verdict<api::CreateDelegationTokenResponse> {
-    let own = &*asker.who.principal.0;
+) -> GuardOutcome<api::CreateDelegationTokenResponse> {
+    let own = &*requester.who.principal.0;
     let kind = request.owner_principal_type.as_deref().unwrap_or_default();
     let owner = match request.owner_principal_name.as_deref() {
         None | Some("") => own.to_owned(),
         Some(name) => format!("{kind}:{name}"),
     };
-    match asker.record(create, &owner, owner == own || asker.has(create, &owner)) {
-        true => Verdict::Pass,
-        false => Verdict::Refuse(
+    match requester.record(
+        create,
+        &owner,
+        owner == own || requester.has(create, &owner),
+    ) {
+        true => GuardOutcome::Pass,
+        false => GuardOutcome::Refuse(
             api::CreateDelegationTokenResponse::default()
                 .with_error_code(create.code())
                 .with_principal_type(request.owner_principal_type.take().unwrap_or_default())
@@ -336,14 +347,14 @@ pub(super) fn create_token(
 
 /// The owner, requester and renewers of a delegation token need no right to describe it.
 pub(super) fn describe_tokens(
-    _: &Asker,
+    _: &Requester,
     [of_token, of_owner]: [Right; 2],
     _: &mut api::DescribeDelegationTokenRequest,
-) -> Verdict<api::DescribeDelegationTokenResponse> {
-    Verdict::amend(
-        move |response: &mut api::DescribeDelegationTokenResponse, asker| {
+) -> GuardOutcome<api::DescribeDelegationTokenResponse> {
+    GuardOutcome::amend(
+        move |response: &mut api::DescribeDelegationTokenResponse, requester| {
             let is_own = |kind: &str, name: &str| {
-                asker.who.principal.0.split_once(':') == Some((kind, name))
+                requester.who.principal.0.split_once(':') == Some((kind, name))
             };
             response.tokens.retain(|token| {
                 let (kind, name) = (&*token.principal_type, &*token.principal_name);
@@ -356,8 +367,8 @@ pub(super) fn describe_tokens(
                         .renewers
                         .iter()
                         .any(|one| is_own(&one.principal_type, &one.principal_name))
-                    || asker.may_already(of_token, &token.token_id)
-                    || asker.may_already(of_owner, &format!("{kind}:{name}"))
+                    || requester.may_already(of_token, &token.token_id)
+                    || requester.may_already(of_owner, &format!("{kind}:{name}"))
             });
         },
     )

@@ -1,6 +1,6 @@
 //! Authorization guards for requests about groups and their offsets.
 
-use ottla_coordinator::Turn;
+use ottla_coordinator::CommandContext;
 use ottla_coordinator::topics::{Topic, Topics};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
@@ -12,52 +12,54 @@ use ottla_protocol::types::TopicId;
 use ottla_security::acl::{CLUSTER, ResourceType};
 
 use super::right::METADATA;
-use super::{Asker, Right, Verdict, each, take_refused};
+use super::{GuardOutcome, Requester, Right, each, take_refused};
 use crate::handlers::groups::find_coordinator::{BATCHED_FROM, GROUP, TRANSACTION};
 use crate::handlers::groups::{offset_commit, offset_fetch};
 
 pub(super) fn commit(
-    asker: &Asker,
+    requester: &Requester,
     [group, read]: [Right; 2],
     request: &mut api::OffsetCommitRequest,
-) -> Verdict<api::OffsetCommitResponse> {
-    use api::offset_commit_response as told;
-    let of_all = asker.refusal(group, &request.group_id);
+) -> GuardOutcome<api::OffsetCommitResponse> {
+    use api::offset_commit_response as response_types;
+    let of_all = requester.refusal(group, &request.group_id);
     let refused = take_refused(&mut request.topics, |topic| {
-        let error = of_all.or_else(|| match asker.version {
-            offset_commit::TOPIC_IDS_FROM.. => asker.refusal_by_id(read, TopicId(topic.topic_id)),
-            _ => asker.refusal(read, &topic.name),
+        let error = of_all.or_else(|| match requester.version {
+            offset_commit::TOPIC_IDS_FROM.. => {
+                requester.refusal_by_id(read, TopicId(topic.topic_id))
+            }
+            _ => requester.refusal(read, &topic.name),
         })?;
         let partitions = each(&topic.partitions, |one| {
-            told::OffsetCommitResponsePartition::default()
+            response_types::OffsetCommitResponsePartition::default()
                 .with_partition_index(one.partition_index)
                 .with_error_code(error.0)
         });
         Some(
-            told::OffsetCommitResponseTopic::default()
+            response_types::OffsetCommitResponseTopic::default()
                 .with_name(topic.name.clone())
                 .with_topic_id(topic.topic_id)
                 .with_partitions(partitions),
         )
     });
     if request.topics.is_empty() {
-        return Verdict::Refuse(api::OffsetCommitResponse::default().with_topics(refused));
+        return GuardOutcome::Refuse(api::OffsetCommitResponse::default().with_topics(refused));
     }
-    Verdict::adding(refused, |response| &mut response.topics)
+    GuardOutcome::adding(refused, |response| &mut response.topics)
 }
 
 /// Topics are filtered in the response, because only the response shows which topics a group has
 /// offsets for.
 pub(super) fn fetch_offsets(
-    asker: &Asker,
+    requester: &Requester,
     [group, describe]: [Right; 2],
     request: &mut api::OffsetFetchRequest,
-) -> Verdict<api::OffsetFetchResponse> {
-    if asker.version < offset_fetch::GROUPS_FROM {
-        return fetch_offsets_of_one(asker, [group, describe], request);
+) -> GuardOutcome<api::OffsetFetchResponse> {
+    if requester.version < offset_fetch::GROUPS_FROM {
+        return fetch_offsets_of_one(requester, [group, describe], request);
     }
     let refused = take_refused(&mut request.groups, |one| {
-        let error = asker.refusal(group, &one.group_id)?;
+        let error = requester.refusal(group, &one.group_id)?;
         Some(
             OffsetFetchResponseGroup::default()
                 .with_group_id(one.group_id.clone())
@@ -65,13 +67,13 @@ pub(super) fn fetch_offsets(
         )
     });
     let are_for_all = each(&request.groups, |one| one.topics.is_none());
-    Verdict::amend(move |response: &mut api::OffsetFetchResponse, asker| {
+    GuardOutcome::amend(move |response: &mut api::OffsetFetchResponse, requester| {
         for (one, is_for_all) in response.groups.iter_mut().zip(are_for_all) {
             one.topics
-                .retain(|topic| !is_for_all || asker.has(describe, &topic.name));
+                .retain(|topic| !is_for_all || requester.has(describe, &topic.name));
             // An entry without a name stands for an unknown topic id.
             for topic in one.topics.iter_mut().filter(|topic| !topic.name.is_empty()) {
-                if let Some(error) = asker.refusal(describe, &topic.name) {
+                if let Some(error) = requester.refusal(describe, &topic.name) {
                     topic.partitions = each(&topic.partitions, |one| {
                         OffsetFetchResponsePartitions::default()
                             .with_partition_index(one.partition_index)
@@ -86,18 +88,18 @@ pub(super) fn fetch_offsets(
 }
 
 fn fetch_offsets_of_one(
-    asker: &Asker,
+    requester: &Requester,
     [group, describe]: [Right; 2],
     request: &mut api::OffsetFetchRequest,
-) -> Verdict<api::OffsetFetchResponse> {
-    let of_all = asker.refusal(group, &request.group_id);
-    if let (Some(error), offset_fetch::GROUP_ERROR_FROM..) = (of_all, asker.version) {
-        return Verdict::Refuse(api::OffsetFetchResponse::default().with_error_code(error.0));
+) -> GuardOutcome<api::OffsetFetchResponse> {
+    let of_all = requester.refusal(group, &request.group_id);
+    if let (Some(error), offset_fetch::GROUP_ERROR_FROM..) = (of_all, requester.version) {
+        return GuardOutcome::Refuse(api::OffsetFetchResponse::default().with_error_code(error.0));
     }
     let refused = take_refused(
         request.topics.as_mut().unwrap_or(&mut Vec::new()),
         |topic| {
-            let error = of_all.or_else(|| asker.refusal(describe, &topic.name))?;
+            let error = of_all.or_else(|| requester.refusal(describe, &topic.name))?;
             let partitions = each(&topic.partition_indexes, |index| {
                 OffsetFetchResponsePartition::default()
                     .with_partition_index(*index)
@@ -112,39 +114,39 @@ fn fetch_offsets_of_one(
         },
     );
     if of_all.is_some() {
-        return Verdict::Refuse(api::OffsetFetchResponse::default().with_topics(refused));
+        return GuardOutcome::Refuse(api::OffsetFetchResponse::default().with_topics(refused));
     }
-    Verdict::amend(move |response: &mut api::OffsetFetchResponse, asker| {
+    GuardOutcome::amend(move |response: &mut api::OffsetFetchResponse, requester| {
         response
             .topics
-            .retain(|topic| asker.has(describe, &topic.name));
+            .retain(|topic| requester.has(describe, &topic.name));
         response.topics.extend(refused);
     })
 }
 
 pub(super) fn delete_offsets(
-    asker: &Asker,
+    requester: &Requester,
     [group, read]: [Right; 2],
     request: &mut api::OffsetDeleteRequest,
-) -> Verdict<api::OffsetDeleteResponse> {
-    use api::offset_delete_response as told;
-    if let Some(error) = asker.refusal(group, &request.group_id) {
-        return Verdict::Refuse(api::OffsetDeleteResponse::default().with_error_code(error.0));
+) -> GuardOutcome<api::OffsetDeleteResponse> {
+    use api::offset_delete_response as response_types;
+    if let Some(error) = requester.refusal(group, &request.group_id) {
+        return GuardOutcome::Refuse(api::OffsetDeleteResponse::default().with_error_code(error.0));
     }
     let refused = take_refused(&mut request.topics, |topic| {
-        let error = asker.refusal(read, &topic.name)?;
+        let error = requester.refusal(read, &topic.name)?;
         let partitions = each(&topic.partitions, |one| {
-            told::OffsetDeleteResponsePartition::default()
+            response_types::OffsetDeleteResponsePartition::default()
                 .with_partition_index(one.partition_index)
                 .with_error_code(error.0)
         });
         Some(
-            told::OffsetDeleteResponseTopic::default()
+            response_types::OffsetDeleteResponseTopic::default()
                 .with_name(topic.name.clone())
                 .with_partitions(partitions),
         )
     });
-    Verdict::amend(move |response: &mut api::OffsetDeleteResponse, _| {
+    GuardOutcome::amend(move |response: &mut api::OffsetDeleteResponse, _| {
         if response.error_code == ErrorCode::NONE.0 {
             response.topics.extend(refused);
         }
@@ -152,19 +154,19 @@ pub(super) fn delete_offsets(
 }
 
 pub(super) fn find_coordinator(
-    asker: &Asker,
+    requester: &Requester,
     [group, transaction, as_broker]: [Right; 3],
     request: &mut api::FindCoordinatorRequest,
-) -> Verdict<api::FindCoordinatorResponse> {
-    use api::find_coordinator_response as told;
+) -> GuardOutcome<api::FindCoordinatorResponse> {
+    use api::find_coordinator_response as response_types;
     let refusal = |key: &str| match request.key_type {
-        GROUP => asker.refusal(group, key),
-        TRANSACTION => asker.refusal(transaction, key),
-        _ => asker.refusal(as_broker, CLUSTER),
+        GROUP => requester.refusal(group, key),
+        TRANSACTION => requester.refusal(transaction, key),
+        _ => requester.refusal(as_broker, CLUSTER),
     };
     let nobody = api::BrokerId(-1);
-    if asker.version < BATCHED_FROM {
-        return Verdict::unless(refusal(&request.key), |code| {
+    if requester.version < BATCHED_FROM {
+        return GuardOutcome::unless(refusal(&request.key), |code| {
             api::FindCoordinatorResponse::default()
                 .with_error_code(code)
                 .with_error_message(None)
@@ -175,7 +177,7 @@ pub(super) fn find_coordinator(
     let refused = take_refused(&mut request.coordinator_keys, |key| {
         let error = refusal(key)?;
         Some(
-            told::Coordinator::default()
+            response_types::Coordinator::default()
                 .with_key(key.clone())
                 .with_error_code(error.0)
                 .with_error_message(None)
@@ -184,69 +186,73 @@ pub(super) fn find_coordinator(
         )
     });
     if request.coordinator_keys.is_empty() {
-        return Verdict::Refuse(api::FindCoordinatorResponse::default().with_coordinators(refused));
+        return GuardOutcome::Refuse(
+            api::FindCoordinatorResponse::default().with_coordinators(refused),
+        );
     }
-    Verdict::adding(refused, |response| &mut response.coordinators)
+    GuardOutcome::adding(refused, |response| &mut response.coordinators)
 }
 
 pub(super) fn list(
-    asker: &Asker,
+    requester: &Requester,
     [describe, describe_all]: [Right; 2],
     _: &mut api::ListGroupsRequest,
-) -> Verdict<api::ListGroupsResponse> {
-    if asker.may_already(describe_all, CLUSTER) {
-        return Verdict::Pass;
+) -> GuardOutcome<api::ListGroupsResponse> {
+    if requester.may_already(describe_all, CLUSTER) {
+        return GuardOutcome::Pass;
     }
-    Verdict::amend(move |response: &mut api::ListGroupsResponse, asker| {
+    GuardOutcome::amend(move |response: &mut api::ListGroupsResponse, requester| {
         response
             .groups
-            .retain(|group| asker.has(describe, &group.group_id));
+            .retain(|group| requester.has(describe, &group.group_id));
     })
 }
 
 pub(super) fn describe(
-    asker: &Asker,
+    requester: &Requester,
     [describe]: [Right; 1],
     request: &mut api::DescribeGroupsRequest,
-) -> Verdict<api::DescribeGroupsResponse> {
-    use api::describe_groups_response as told;
+) -> GuardOutcome<api::DescribeGroupsResponse> {
+    use api::describe_groups_response as response_types;
     let refused = take_refused(&mut request.groups, |id| {
-        let error = asker.refusal(describe, id)?;
+        let error = requester.refusal(describe, id)?;
         Some(
-            told::DescribedGroup::default()
+            response_types::DescribedGroup::default()
                 .with_group_id(id.clone())
                 .with_error_code(error.0),
         )
     });
-    Verdict::amend(move |response: &mut api::DescribeGroupsResponse, asker| {
-        for group in &mut response.groups {
-            asker.narrow(
-                &mut group.authorized_operations,
-                ResourceType::Group,
-                &group.group_id,
-            );
-        }
-        response.groups.extend(refused);
-    })
+    GuardOutcome::amend(
+        move |response: &mut api::DescribeGroupsResponse, requester| {
+            for group in &mut response.groups {
+                requester.narrow(
+                    &mut group.authorized_operations,
+                    ResourceType::Group,
+                    &group.group_id,
+                );
+            }
+            response.groups.extend(refused);
+        },
+    )
 }
 
 pub(super) fn describe_consumers(
-    asker: &Asker,
+    requester: &Requester,
     [describe, topic]: [Right; 2],
     request: &mut api::ConsumerGroupDescribeRequest,
-) -> Verdict<api::ConsumerGroupDescribeResponse> {
-    use api::consumer_group_describe_response as told;
+) -> GuardOutcome<api::ConsumerGroupDescribeResponse> {
+    use api::consumer_group_describe_response as response_types;
     let lacking = |right: Right, id: &api::GroupId| {
-        told::DescribedGroup::default()
+        response_types::DescribedGroup::default()
             .with_group_id(id.clone())
             .with_error_code(right.code())
             .with_error_message(Some(right.message()))
     };
     let refused = take_refused(&mut request.group_ids, |id| {
-        (!asker.may(describe, id)).then(|| lacking(describe, id))
+        (!requester.may(describe, id)).then(|| lacking(describe, id))
     });
-    Verdict::amend(
-        move |response: &mut api::ConsumerGroupDescribeResponse, asker| {
+    GuardOutcome::amend(
+        move |response: &mut api::ConsumerGroupDescribeResponse, requester| {
             for group in &mut response.groups {
                 let assignments = group
                     .members
@@ -254,11 +260,11 @@ pub(super) fn describe_consumers(
                     .flat_map(|one| [&one.assignment, &one.target_assignment]);
                 if assignments
                     .flat_map(|one| &one.topic_partitions)
-                    .any(|one| !asker.has(topic, &one.topic_name))
+                    .any(|one| !requester.has(topic, &one.topic_name))
                 {
                     *group = lacking(topic, &group.group_id);
                 }
-                asker.narrow(
+                requester.narrow(
                     &mut group.authorized_operations,
                     ResourceType::Group,
                     &group.group_id,
@@ -270,32 +276,32 @@ pub(super) fn describe_consumers(
 }
 
 pub(super) fn delete(
-    asker: &Asker,
+    requester: &Requester,
     [delete]: [Right; 1],
     request: &mut api::DeleteGroupsRequest,
-) -> Verdict<api::DeleteGroupsResponse> {
-    use api::delete_groups_response as told;
+) -> GuardOutcome<api::DeleteGroupsResponse> {
+    use api::delete_groups_response as response_types;
     let refused = take_refused(&mut request.groups_names, |id| {
-        let error = asker.refusal(delete, id)?;
+        let error = requester.refusal(delete, id)?;
         Some(
-            told::DeletableGroupResult::default()
+            response_types::DeletableGroupResult::default()
                 .with_group_id(id.clone())
                 .with_error_code(error.0),
         )
     });
-    Verdict::adding(refused, |response| &mut response.results)
+    GuardOutcome::adding(refused, |response| &mut response.results)
 }
 
 pub(super) fn heartbeat(
-    asker: &Asker,
+    requester: &Requester,
     [group, describe]: [Right; 2],
     request: &mut api::ConsumerGroupHeartbeatRequest,
-) -> Verdict<api::ConsumerGroupHeartbeatResponse> {
+) -> GuardOutcome<api::ConsumerGroupHeartbeatResponse> {
     let mut names = request.subscribed_topic_names.iter().flatten();
-    let refusal = asker
+    let refusal = requester
         .refusal(group, &request.group_id)
-        .or_else(|| names.find_map(|name| asker.refusal(describe, name)));
-    Verdict::unless(refusal, |code| {
+        .or_else(|| names.find_map(|name| requester.refusal(describe, name)));
+    GuardOutcome::unless(refusal, |code| {
         api::ConsumerGroupHeartbeatResponse::default().with_error_code(code)
     })
 }
@@ -303,12 +309,12 @@ pub(super) fn heartbeat(
 /// Runs `command` with a topic view in which regex subscriptions match only the topics that
 /// Metadata would list for this principal.
 pub(crate) fn with_listed_topics<T>(
-    asker: &Asker,
-    turn: &mut Turn<'_>,
-    command: impl FnOnce(&mut Turn<'_>) -> T,
+    requester: &Requester,
+    turn: &mut CommandContext<'_>,
+    command: impl FnOnce(&mut CommandContext<'_>) -> T,
 ) -> T {
-    let listed = Listed(turn.topics, asker);
-    let mut inner = Turn::new(
+    let listed = Listed(turn.topics, requester);
+    let mut inner = CommandContext::new(
         turn.now_ms,
         turn.limits,
         &mut *turn.writer,
@@ -322,7 +328,7 @@ pub(crate) fn with_listed_topics<T>(
     result
 }
 
-struct Listed<'a>(&'a dyn Topics, &'a Asker);
+struct Listed<'a>(&'a dyn Topics, &'a Requester);
 
 impl Topics for Listed<'_> {
     fn version(&self) -> u64 {

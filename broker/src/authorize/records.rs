@@ -9,17 +9,17 @@ use ottla_replica::metadata::TopicKey;
 use ottla_security::acl::CLUSTER;
 use ottla_state::Refusal;
 use ottla_state::cluster::Resource;
-use ottla_state::question::{self, Ask, Question, Work};
+use ottla_state::query::{self, PartitionQuery, Query, Work};
 
 use super::right::{FETCH, PAST, PRODUCE, STATES};
-use super::{Asker, Right, Verdict, each, take_refused};
+use super::{GuardOutcome, Requester, Right, each, take_refused};
 use crate::fetch_session::Plan;
 use crate::observe::leaders;
 
 /// Returns the authorization error, if any, for each of `topics`. The batch headers determine
 /// whether the request is transactional.
 pub(crate) fn produce<'a>(
-    asker: &Asker,
+    requester: &Requester,
     view: &ProduceView,
     body: &[u8],
     topics: impl Iterator<Item = &'a TopicKey>,
@@ -30,27 +30,27 @@ pub(crate) fn produce<'a>(
         partitions.filter_map(|one| BatchHeader::parse(body.get(one.records()?)?).ok());
     let of_all = match view.transactional_id(body) {
         _ if !headers.any(|header| header.is_transactional()) => None,
-        Some(id) => asker.refusal(transaction, id),
+        Some(id) => requester.refusal(transaction, id),
         None => Some(transaction.error()),
     };
     topics
-        .map(|topic| of_all.or_else(|| asker.refusal_by_key(write, topic)))
+        .map(|topic| of_all.or_else(|| requester.refusal_by_key(write, topic)))
         .collect()
 }
 
 /// Writing to a mirror topic requires ClusterAction, because the writer chooses offsets, producer
 /// ids and transaction markers, which otherwise only brokers do.
-pub(crate) fn mirror(asker: &Asker, topic: &TopicKey) -> Option<ErrorCode> {
+pub(crate) fn mirror(requester: &Requester, topic: &TopicKey) -> Option<ErrorCode> {
     let [write, _, as_broker] = PRODUCE;
-    let refusal = asker.refusal(as_broker, CLUSTER);
-    refusal.or_else(|| asker.refusal_by_key(write, topic))
+    let refusal = requester.refusal(as_broker, CLUSTER);
+    refusal.or_else(|| requester.refusal_by_key(write, topic))
 }
 
 /// Authorizes coalescing a non-transactional batch. A request that is not coalesced is checked by
 /// [`produce`].
-pub(crate) fn may_gather(asker: &Asker, topic: &str) -> bool {
+pub(crate) fn may_coalesce(requester: &Requester, topic: &str) -> bool {
     let [write, ..] = PRODUCE;
-    asker.may_already(write, topic)
+    requester.may_already(write, topic)
 }
 
 /// The topics that the sender of a Fetch request may read.
@@ -63,20 +63,24 @@ pub(crate) enum Readable {
 
 /// Authorizes a Fetch request. An unauthorized client that claims to be a replica is treated as a
 /// sessionless consumer that may read nothing.
-pub(crate) fn fetch(asker: &Asker, request: &mut FetchRequest, as_replica: bool) -> Readable {
+pub(crate) fn fetch(
+    requester: &Requester,
+    request: &mut FetchRequest,
+    as_replica: bool,
+) -> Readable {
     let [_, replicate] = FETCH;
     // A client can neither use nor close another principal's fetch session.
-    if !asker
+    if !requester
         .broker
         .sessions
-        .claim(request.session_id, &asker.who.principal)
+        .claim(request.session_id, &requester.who.principal)
     {
         request.session_id = 0;
     }
     if !as_replica {
         return Readable::ByTopic;
     }
-    if asker.may(replicate, CLUSTER) {
+    if requester.may(replicate, CLUSTER) {
         return Readable::Everything;
     }
     (
@@ -90,16 +94,16 @@ pub(crate) fn fetch(asker: &Asker, request: &mut FetchRequest, as_replica: bool)
 /// Returns the index and error of each unauthorized fetch target. The targets of a fetch session
 /// are checked again on every request, and a new session is bound to the requesting principal.
 pub(crate) fn unreadable(
-    asker: &Asker,
+    requester: &Requester,
     readable: Readable,
     plan: &Plan,
 ) -> Vec<(usize, ErrorCode)> {
     let [read, _] = FETCH;
     if plan.has_session() && !plan.incremental {
-        asker
+        requester
             .broker
             .sessions
-            .claim(plan.session_id, &asker.who.principal);
+            .claim(plan.session_id, &requester.who.principal);
     }
     let refusals = plan
         .targets
@@ -108,7 +112,7 @@ pub(crate) fn unreadable(
             let refusal = match readable {
                 Readable::Everything => None,
                 Readable::Nothing => Some(read.error()),
-                Readable::ByTopic => asker.refusal_by_key(read, &same[0].topic),
+                Readable::ByTopic => requester.refusal_by_key(read, &same[0].topic),
             };
             std::iter::repeat_n(refusal, same.len())
         });
@@ -119,141 +123,141 @@ pub(crate) fn unreadable(
 }
 
 pub(super) fn list_offsets(
-    asker: &Asker,
+    requester: &Requester,
     [describe, as_broker]: [Right; 2],
     request: &mut api::ListOffsetsRequest,
-) -> Verdict<api::ListOffsetsResponse> {
-    use api::list_offsets_response as told;
-    if leaders::is_question(request) && !asker.may(as_broker, CLUSTER) {
-        return Verdict::Refuse(api::ListOffsetsResponse::default());
+) -> GuardOutcome<api::ListOffsetsResponse> {
+    use api::list_offsets_response as response_types;
+    if leaders::is_question(request) && !requester.may(as_broker, CLUSTER) {
+        return GuardOutcome::Refuse(api::ListOffsetsResponse::default());
     }
     // Presenting a ticket requires no right: tickets are random and are returned only to a client
     // that was authorized for the original query.
-    if let Some(Ok(asked)) = question::Request::from_wire(request)
+    if let Some(Ok(asked)) = query::Request::from_wire(request)
         && let Work::New(all) = asked.work
-        && let Some(refusal) = all.iter().find_map(|one| state(asker, as_broker, one))
+        && let Some(refusal) = all.iter().find_map(|one| state(requester, as_broker, one))
     {
-        return Verdict::Refuse(question::Reply::Refused(refusal).to_wire());
+        return GuardOutcome::Refuse(query::Reply::Refused(refusal).to_wire());
     }
     let refused = take_refused(&mut request.topics, |topic| {
         // Brokers use an entry without partitions to pass the name of a view to each other.
-        if topic.partitions.is_empty() && asker.has(as_broker, CLUSTER) {
+        if topic.partitions.is_empty() && requester.has(as_broker, CLUSTER) {
             return None;
         }
-        let error = asker.refusal(describe, &topic.name)?;
+        let error = requester.refusal(describe, &topic.name)?;
         let partitions = each(&topic.partitions, |one| {
-            told::ListOffsetsPartitionResponse::default()
+            response_types::ListOffsetsPartitionResponse::default()
                 .with_partition_index(one.partition_index)
                 .with_error_code(error.0)
         });
         Some(
-            told::ListOffsetsTopicResponse::default()
+            response_types::ListOffsetsTopicResponse::default()
                 .with_name(topic.name.clone())
                 .with_partitions(partitions),
         )
     });
-    Verdict::adding(refused, |response| &mut response.topics)
+    GuardOutcome::adding(refused, |response| &mut response.topics)
 }
 
-fn state(asker: &Asker, as_broker: Right, question: &Question) -> Option<Refusal> {
+fn state(requester: &Requester, as_broker: Right, question: &PartitionQuery) -> Option<Refusal> {
     let [describe, read, alter] = STATES;
-    let Some(topic) = asker.image.topics.by_id(question.topic_id) else {
+    let Some(topic) = requester.image.topics.by_id(question.topic_id) else {
         return Some(Refusal::NotNow("the broker does not know it".to_owned()));
     };
     let (right, name) = match &question.ask {
-        Ask::Stand(_)
-        | Ask::Commits(_)
-        | Ask::Torn(..)
-        | Ask::ArchivedCut(_)
-        | Ask::Decided(_)
-        | Ask::Endings(_) => (describe, &*topic.name),
-        Ask::Committing(named) => (read, named.as_str()),
+        Query::Stand(_)
+        | Query::Commits(_)
+        | Query::Torn(..)
+        | Query::ArchivedCut(_)
+        | Query::Decided(_)
+        | Query::Endings(_) => (describe, &*topic.name),
+        Query::Committing(named) => (read, named.as_str()),
         // Listing snapshots requires Read, because the list includes their digests.
-        Ask::State(..) | Ask::Snapshots => (read, &*topic.name),
-        Ask::TakeSnapshot(_) | Ask::DeleteSnapshots => (alter, &*topic.name),
+        Query::State(..) | Query::Snapshots => (read, &*topic.name),
+        Query::TakeSnapshot(_) | Query::DeleteSnapshots => (alter, &*topic.name),
     };
     // Brokers are allowed because they build views and may fetch every record anyway.
-    let is_broker = right != alter && asker.has(as_broker, CLUSTER);
-    let is_allowed = asker.record(right, name, is_broker || asker.has(right, name));
+    let is_broker = right != alter && requester.has(as_broker, CLUSTER);
+    let is_allowed = requester.record(right, name, is_broker || requester.has(right, name));
     (!is_allowed).then(|| Refusal::NotAuthorized(right.to_string()))
 }
 
 /// Metadata history is authorized like a listing of configurations, using the current ACLs.
-pub(crate) fn shows_past(asker: &Asker, resource: &Resource) -> bool {
+pub(crate) fn shows_past(requester: &Requester, resource: &Resource) -> bool {
     let [topic, group, cluster] = PAST;
     match resource.kind.as_str() {
-        "topic" => asker.has(topic, &resource.name),
-        "group" => asker.has(group, &resource.name),
-        _ => asker.has(cluster, CLUSTER),
+        "topic" => requester.has(topic, &resource.name),
+        "group" => requester.has(group, &resource.name),
+        _ => requester.has(cluster, CLUSTER),
     }
 }
 
 pub(super) fn delete(
-    asker: &Asker,
+    requester: &Requester,
     [delete]: [Right; 1],
     request: &mut api::DeleteRecordsRequest,
-) -> Verdict<api::DeleteRecordsResponse> {
-    use api::delete_records_response as told;
+) -> GuardOutcome<api::DeleteRecordsResponse> {
+    use api::delete_records_response as response_types;
     let refused = take_refused(&mut request.topics, |topic| {
-        let error = asker.refusal(delete, &topic.name)?;
+        let error = requester.refusal(delete, &topic.name)?;
         let partitions = each(&topic.partitions, |one| {
-            told::DeleteRecordsPartitionResult::default()
+            response_types::DeleteRecordsPartitionResult::default()
                 .with_partition_index(one.partition_index)
                 .with_low_watermark(-1)
                 .with_error_code(error.0)
         });
         Some(
-            told::DeleteRecordsTopicResult::default()
+            response_types::DeleteRecordsTopicResult::default()
                 .with_name(topic.name.clone())
                 .with_partitions(partitions),
         )
     });
-    Verdict::adding(refused, |response| &mut response.topics)
+    GuardOutcome::adding(refused, |response| &mut response.topics)
 }
 
 pub(super) fn epochs(
-    asker: &Asker,
+    requester: &Requester,
     [describe, as_broker]: [Right; 2],
     request: &mut api::OffsetForLeaderEpochRequest,
-) -> Verdict<api::OffsetForLeaderEpochResponse> {
-    use api::offset_for_leader_epoch_response as told;
-    if asker.may_already(as_broker, CLUSTER) {
-        return Verdict::Pass;
+) -> GuardOutcome<api::OffsetForLeaderEpochResponse> {
+    use api::offset_for_leader_epoch_response as response_types;
+    if requester.may_already(as_broker, CLUSTER) {
+        return GuardOutcome::Pass;
     }
     let refused = take_refused(&mut request.topics, |topic| {
-        let error = asker.refusal(describe, &topic.topic)?;
+        let error = requester.refusal(describe, &topic.topic)?;
         let partitions = each(&topic.partitions, |one| {
-            told::EpochEndOffset::default()
+            response_types::EpochEndOffset::default()
                 .with_partition(one.partition)
                 .with_error_code(error.0)
         });
         Some(
-            told::OffsetForLeaderTopicResult::default()
+            response_types::OffsetForLeaderTopicResult::default()
                 .with_topic(topic.topic.clone())
                 .with_partitions(partitions),
         )
     });
-    Verdict::adding(refused, |response| &mut response.topics)
+    GuardOutcome::adding(refused, |response| &mut response.topics)
 }
 
 pub(super) fn producers(
-    asker: &Asker,
+    requester: &Requester,
     [read]: [Right; 1],
     request: &mut api::DescribeProducersRequest,
-) -> Verdict<api::DescribeProducersResponse> {
-    use api::describe_producers_response as told;
+) -> GuardOutcome<api::DescribeProducersResponse> {
+    use api::describe_producers_response as response_types;
     let refused = take_refused(&mut request.topics, |topic| {
-        let error = asker.refusal(read, &topic.name)?;
+        let error = requester.refusal(read, &topic.name)?;
         let partitions = each(&topic.partition_indexes, |index| {
-            told::PartitionResponse::default()
+            response_types::PartitionResponse::default()
                 .with_partition_index(*index)
                 .with_error_code(error.0)
         });
         Some(
-            told::TopicResponse::default()
+            response_types::TopicResponse::default()
                 .with_name(topic.name.clone())
                 .with_partitions(partitions),
         )
     });
-    Verdict::adding(refused, |response| &mut response.topics)
+    GuardOutcome::adding(refused, |response| &mut response.topics)
 }

@@ -5,16 +5,18 @@ use ottla_protocol::messages;
 use ottla_security::acl::{CLUSTER, Operation, ResourceType};
 
 use super::right::rights;
-use super::{Asker, Guarded, Right, Verdict, cluster, groups, records, topics, transactions};
+use super::{
+    GuardOutcome, Guarded, Requester, Right, cluster, groups, records, topics, transactions,
+};
 
 macro_rules! table {
     ($($request:ident [$($rights:tt)*] $guard:expr;)*) => {$(
         impl Guarded for messages::$request {
             const RIGHTS: &[Right] = &rights![$($rights)*];
 
-            fn guard(&mut self, asker: &Asker) -> Verdict<Self::Response> {
-                let guard: fn(&Asker, _, &mut Self) -> Verdict<Self::Response> = $guard;
-                guard(asker, rights![$($rights)*], self)
+            fn guard(&mut self, requester: &Requester) -> GuardOutcome<Self::Response> {
+                let guard: fn(&Requester, _, &mut Self) -> GuardOutcome<Self::Response> = $guard;
+                guard(requester, rights![$($rights)*], self)
             }
         }
     )*};
@@ -24,23 +26,23 @@ macro_rules! table {
 /// the cluster, or is named by one field of the request.
 macro_rules! whole {
     () => {
-        |asker, [right]: [Right; 1], _| whole!(asker, right, CLUSTER)
+        |requester, [right]: [Right; 1], _| whole!(requester, right, CLUSTER)
     };
     (with message) => {
-        |asker, [right]: [Right; 1], _| whole!(asker, right, CLUSTER, Some(right.message()))
+        |requester, [right]: [Right; 1], _| whole!(requester, right, CLUSTER, Some(right.message()))
     };
     ($field:ident) => {
-        |asker, [right]: [Right; 1], request| whole!(asker, right, &request.$field)
+        |requester, [right]: [Right; 1], request| whole!(requester, right, &request.$field)
     };
-    ($asker:ident, $right:ident, $name:expr $(, $message:expr)?) => {
-        Verdict::unless($asker.refusal($right, $name), |code| {
+    ($requester:ident, $right:ident, $name:expr $(, $message:expr)?) => {
+        GuardOutcome::unless($requester.refusal($right, $name), |code| {
             Self::Response::default().with_error_code(code)$(.with_error_message($message))?
         })
     };
 }
 
-fn anybody<R, T>(_: &Asker, _: [Right; 0], _: &mut R) -> Verdict<T> {
-    Verdict::Pass
+fn allow_all<R, T>(_: &Requester, _: [Right; 0], _: &mut R) -> GuardOutcome<T> {
+    GuardOutcome::Pass
 }
 
 table! {
@@ -55,8 +57,8 @@ table! {
     SyncGroupRequest [Read Group] whole!(group_id);
     DescribeGroupsRequest [Describe Group] groups::describe;
     ListGroupsRequest [Describe Group, Describe Cluster] groups::list;
-    SaslHandshakeRequest [] anybody;
-    ApiVersionsRequest [] anybody;
+    SaslHandshakeRequest [] allow_all;
+    ApiVersionsRequest [] allow_all;
     CreateTopicsRequest [Create Topic, Create Cluster, DescribeConfigs Topic, Alter Cluster]
         topics::create;
     DeleteTopicsRequest [Delete Topic, Delete Cluster, Describe Topic] topics::delete;
@@ -80,12 +82,12 @@ table! {
         cluster::replace_configs;
     AlterReplicaLogDirsRequest [Alter Cluster] cluster::move_replicas;
     DescribeLogDirsRequest [Describe Cluster] whole!();
-    SaslAuthenticateRequest [] anybody;
+    SaslAuthenticateRequest [] allow_all;
     CreatePartitionsRequest [Alter Topic] topics::create_partitions;
     CreateDelegationTokenRequest [CreateTokens User] cluster::create_token;
     // The delegation token itself lists the principals that may renew or expire it.
-    RenewDelegationTokenRequest [] anybody;
-    ExpireDelegationTokenRequest [] anybody;
+    RenewDelegationTokenRequest [] allow_all;
+    ExpireDelegationTokenRequest [] allow_all;
     DescribeDelegationTokenRequest [Describe DelegationToken, DescribeTokens User]
         cluster::describe_tokens;
     DeleteGroupsRequest [Delete Group] groups::delete;
@@ -110,8 +112,8 @@ table! {
     ListTransactionsRequest [Describe TransactionalId] transactions::list;
     ConsumerGroupHeartbeatRequest [Read Group, Describe Topic] groups::heartbeat;
     ConsumerGroupDescribeRequest [Describe Group, Describe Topic] groups::describe_consumers;
-    GetTelemetrySubscriptionsRequest [] anybody;
-    PushTelemetryRequest [] anybody;
+    GetTelemetrySubscriptionsRequest [] allow_all;
+    PushTelemetryRequest [] allow_all;
     ListConfigResourcesRequest [DescribeConfigs Cluster] whole!();
     DescribeTopicPartitionsRequest [Describe Topic] topics::describe;
     AddRaftVoterRequest [Alter Cluster] whole!(with message);

@@ -14,22 +14,22 @@ use ottla_replica::metadata::TopicKey;
 use ottla_security::acl::{CLUSTER, ResourceType};
 
 use super::right::METADATA;
-use super::{Asker, Right, Verdict, take_refused};
+use super::{GuardOutcome, Requester, Right, take_refused};
 use crate::handlers::wire::wire_name;
 
 /// Removes unauthorized topics from `wanted` and from `missing` (the topics that would be
 /// auto-created).
 pub(crate) fn metadata(
-    asker: &Asker,
+    requester: &Requester,
     wanted: &mut Vec<TopicKey>,
     missing: &mut Vec<Arc<str>>,
 ) -> Vec<MetadataResponseTopic> {
     let [describe, create, create_any, _] = METADATA;
     let unchecked = BTreeSet::from_iter(std::mem::take(missing));
     take_refused(wanted, |topic| {
-        let error = asker.refusal_by_key(describe, topic).or_else(|| {
+        let error = requester.refusal_by_key(describe, topic).or_else(|| {
             let name = unchecked.get(topic.name())?;
-            let may_create = asker.may_either(create_any, create, name);
+            let may_create = requester.may_either(create_any, create, name);
             missing.extend(may_create.then(|| Arc::clone(name)));
             (!may_create).then(|| create.error())
         })?;
@@ -43,18 +43,18 @@ pub(crate) fn metadata(
     })
 }
 
-pub(crate) fn amend_metadata(asker: &Asker, response: &mut api::MetadataResponse) {
+pub(crate) fn amend_metadata(requester: &Requester, response: &mut api::MetadataResponse) {
     let [describe, .., describe_cluster] = METADATA;
     response.topics.retain_mut(|topic| {
         let Some(name) = &topic.name else { return true };
-        asker.narrow(
+        requester.narrow(
             &mut topic.topic_authorized_operations,
             ResourceType::Topic,
             name,
         );
-        asker.has(describe, name)
+        requester.has(describe, name)
     });
-    asker.narrow_cluster(
+    requester.narrow_cluster(
         &mut response.cluster_authorized_operations,
         describe_cluster,
     );
@@ -63,26 +63,26 @@ pub(crate) fn amend_metadata(asker: &Asker, response: &mut api::MetadataResponse
 /// Expands a request for all topics into a list of authorized names, so that a pagination cursor
 /// never reveals a hidden topic.
 pub(super) fn describe(
-    asker: &Asker,
+    requester: &Requester,
     [describe]: [Right; 1],
     request: &mut api::DescribeTopicPartitionsRequest,
-) -> Verdict<api::DescribeTopicPartitionsResponse> {
-    use api::describe_topic_partitions_response as told;
+) -> GuardOutcome<api::DescribeTopicPartitionsResponse> {
+    use api::describe_topic_partitions_response as response_types;
     let is_for_all = request.topics.is_empty();
     let refused = take_refused(&mut request.topics, |topic| {
-        let error = asker.refusal(describe, &topic.name)?;
+        let error = requester.refusal(describe, &topic.name)?;
         Some(
-            told::DescribeTopicPartitionsResponseTopic::default()
+            response_types::DescribeTopicPartitionsResponseTopic::default()
                 .with_name(Some(topic.name.clone()))
                 .with_error_code(error.0),
         )
     });
     if is_for_all {
-        let shown = asker
+        let shown = requester
             .image
             .topics
             .iter()
-            .filter(|topic| asker.has(describe, &topic.name));
+            .filter(|topic| requester.has(describe, &topic.name));
         request.topics = shown
             .map(|topic| TopicRequest::default().with_name(wire_name(&topic.name)))
             .collect();
@@ -90,23 +90,23 @@ pub(super) fn describe(
     let topics = &mut request.topics;
     let left_out = request.cursor.take_if(|cursor| match is_for_all {
         true => topics.iter().all(|topic| topic.name != cursor.topic_name),
-        false => !asker.has(describe, &cursor.topic_name),
+        false => !requester.has(describe, &cursor.topic_name),
     });
     if let Some(cursor) = left_out {
         topics.retain(|topic| topic.name > cursor.topic_name);
     }
     if topics.is_empty() {
-        return Verdict::Refuse(
+        return GuardOutcome::Refuse(
             api::DescribeTopicPartitionsResponse::default()
                 .with_topics(refused)
                 .with_next_cursor(None),
         );
     }
-    Verdict::amend(
-        move |response: &mut api::DescribeTopicPartitionsResponse, asker| {
+    GuardOutcome::amend(
+        move |response: &mut api::DescribeTopicPartitionsResponse, requester| {
             for topic in &mut response.topics {
                 let name = topic.name.as_ref().map_or("", |name| name.as_str());
-                asker.narrow(
+                requester.narrow(
                     &mut topic.topic_authorized_operations,
                     ResourceType::Topic,
                     name,
@@ -119,38 +119,47 @@ pub(super) fn describe(
 
 /// Whether this config setting assigns the topic to a link, which would write to it using the
 /// link's credentials.
-pub(super) fn joins_link(asker: &Asker, topic: &str, key: &str, value: Option<&str>) -> bool {
+pub(super) fn joins_link(
+    requester: &Requester,
+    topic: &str,
+    key: &str,
+    value: Option<&str>,
+) -> bool {
     let value = value.unwrap_or_default().trim();
     key == MIRROR_OF && value.starts_with("link:") && {
-        let set = asker.image.configs.of(&ConfigResource::Topic(topic.into()));
+        let set = requester
+            .image
+            .configs
+            .of(&ConfigResource::Topic(topic.into()));
         set.get(MIRROR_OF).is_none_or(|mark| **mark != *value)
     }
 }
 
 pub(super) fn create(
-    asker: &Asker,
+    requester: &Requester,
     [create, create_any, configs, link]: [Right; 4],
     request: &mut api::CreateTopicsRequest,
-) -> Verdict<api::CreateTopicsResponse> {
-    use api::create_topics_response as told;
+) -> GuardOutcome<api::CreateTopicsResponse> {
+    use api::create_topics_response as response_types;
     let refused = take_refused(&mut request.topics, |topic| {
         let mut set = topic.configs.iter();
-        let joins = set.any(|one| joins_link(asker, &topic.name, &one.name, one.value.as_deref()));
-        let right = match asker.may_either(create_any, create, &topic.name) {
+        let joins =
+            set.any(|one| joins_link(requester, &topic.name, &one.name, one.value.as_deref()));
+        let right = match requester.may_either(create_any, create, &topic.name) {
             false => create,
-            true if joins && !asker.may(link, CLUSTER) => link,
+            true if joins && !requester.may(link, CLUSTER) => link,
             true => return None,
         };
         Some(
-            told::CreatableTopicResult::default()
+            response_types::CreatableTopicResult::default()
                 .with_name(topic.name.clone())
                 .with_error_code(right.code())
                 .with_error_message(Some(right.message())),
         )
     });
-    Verdict::amend(move |response: &mut api::CreateTopicsResponse, asker| {
+    GuardOutcome::amend(move |response: &mut api::CreateTopicsResponse, requester| {
         for topic in &mut response.topics {
-            if topic.error_code == ErrorCode::NONE.0 && !asker.has(configs, &topic.name) {
+            if topic.error_code == ErrorCode::NONE.0 && !requester.has(configs, &topic.name) {
                 topic.topic_config_error_code = configs.code();
                 topic.configs = Some(Vec::new());
                 (topic.num_partitions, topic.replication_factor) = (-1, -1);
@@ -161,14 +170,14 @@ pub(super) fn create(
 }
 
 pub(super) fn delete(
-    asker: &Asker,
+    requester: &Requester,
     [delete, delete_any, describe]: [Right; 3],
     request: &mut api::DeleteTopicsRequest,
-) -> Verdict<api::DeleteTopicsResponse> {
-    use api::delete_topics_response as told;
-    let topics = &asker.image.topics;
+) -> GuardOutcome<api::DeleteTopicsResponse> {
+    use api::delete_topics_response as response_types;
+    let topics = &requester.image.topics;
     let refusal = |name: Option<&api::TopicName>, id: TopicId| {
-        let result = told::DeletableTopicResult::default()
+        let result = response_types::DeletableTopicResult::default()
             .with_name(name.cloned())
             .with_topic_id(id.0);
         let meant = match (name, topics.by_id(id)) {
@@ -176,9 +185,9 @@ pub(super) fn delete(
             (None, Some(topic)) => &*topic.name,
             (None, None) => return Some(result.with_error_code(ErrorCode::UNKNOWN_TOPIC_ID.0)),
         };
-        let is_seen = asker.has(describe, meant);
-        let is_own = (is_seen || name.is_none()) && asker.has(delete, meant);
-        if asker.record(delete, meant, is_own || asker.has(delete_any, CLUSTER)) {
+        let is_seen = requester.has(describe, meant);
+        let is_own = (is_seen || name.is_none()) && requester.has(delete, meant);
+        if requester.record(delete, meant, is_own || requester.has(delete_any, CLUSTER)) {
             return None;
         }
         if is_seen && topics.by_name(meant).is_none() {
@@ -197,23 +206,23 @@ pub(super) fn delete(
     refused.extend(take_refused(&mut request.topics, |topic| {
         refusal(topic.name.as_ref(), TopicId(topic.topic_id))
     }));
-    Verdict::adding(refused, |response| &mut response.responses)
+    GuardOutcome::adding(refused, |response| &mut response.responses)
 }
 
 pub(super) fn create_partitions(
-    asker: &Asker,
+    requester: &Requester,
     [alter]: [Right; 1],
     request: &mut api::CreatePartitionsRequest,
-) -> Verdict<api::CreatePartitionsResponse> {
-    use api::create_partitions_response as told;
+) -> GuardOutcome<api::CreatePartitionsResponse> {
+    use api::create_partitions_response as response_types;
     let refused = take_refused(&mut request.topics, |topic| {
-        let error = asker.refusal(alter, &topic.name)?;
+        let error = requester.refusal(alter, &topic.name)?;
         Some(
-            told::CreatePartitionsTopicResult::default()
+            response_types::CreatePartitionsTopicResult::default()
                 .with_name(topic.name.clone())
                 .with_error_code(error.0)
                 .with_error_message(Some(alter.message())),
         )
     });
-    Verdict::adding(refused, |response| &mut response.results)
+    GuardOutcome::adding(refused, |response| &mut response.results)
 }

@@ -21,13 +21,13 @@ use super::*;
 use crate::handlers::testing::TestBroker;
 
 mod clients;
+mod coalescer;
 mod cold;
 mod dirty;
-mod gather;
 mod opening;
-mod patience;
 mod schedules;
 mod schemas;
+mod timeouts;
 mod wire_rules;
 
 const TIMEOUT_MS: i32 = 10_000;

@@ -37,13 +37,13 @@ impl Task for ControllerTask {
             );
         } else {
             tracing::error!(%error, "the controller has stopped");
-            let error = driver.mailbox.failure.get_or_init(|| Arc::new(error));
+            let error = driver.event_queue.failure.get_or_init(|| Arc::new(error));
             self.fatal.set(error.to_string());
         }
         None
     }
 
     fn notifier(&self) -> Option<Arc<Notifier>> {
-        Some(Arc::clone(&self.driver.lock().mailbox.notifier))
+        Some(Arc::clone(&self.driver.lock().event_queue.notifier))
     }
 }

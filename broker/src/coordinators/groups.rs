@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_coordinator::command::{DescribedConsumerGroup, FetchOffsets, FetchedOffset, Refusal};
+use ottla_coordinator::context::GroupEvent;
 use ottla_coordinator::records::{Decoded, GroupRecord};
-use ottla_coordinator::turn::GroupEvent;
-use ottla_coordinator::{Answer, GroupCoordinator, OFFSETS_TOPIC, Token, Turn};
+use ottla_coordinator::{Answer, CommandContext, GroupCoordinator, OFFSETS_TOPIC, Token};
 use ottla_metrics::Metrics;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{Offset, TopicId};
@@ -83,7 +83,7 @@ impl Coordinator for GroupService {
 
     type Machine = GroupCoordinator;
     type Pending = Pending;
-    type Context<'a> = Turn<'a>;
+    type Context<'a> = CommandContext<'a>;
     type Effects = Effects;
 
     /// A record that cannot be decoded is skipped, so that it does not block all groups of the
@@ -152,7 +152,7 @@ impl Coordinator for GroupService {
     fn run_command<T>(
         operation: &mut Operation<'_, Self>,
         writer: &mut LogWriter<'_>,
-        command: impl FnOnce(&mut GroupCoordinator, &mut Turn<'_>) -> T,
+        command: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>) -> T,
     ) -> T {
         let runtime = operation.runtime;
         let state = &mut *operation.state;
@@ -162,11 +162,11 @@ impl Coordinator for GroupService {
         let rng = &runtime.coordinator.rng;
         let mut new_id = || Builder::from_random_bytes(rng.lock().random()).into_uuid();
         let now_ms = runtime.now_ms(operation.now);
-        let mut turn = Turn::new(now_ms, &config.group_limits, writer, &mut new_id)
+        let mut turn = CommandContext::new(now_ms, &config.group_limits, writer, &mut new_id)
             .with_topics(&topics)
             .with_configs(&configs);
         let result = command(&mut state.machine, &mut turn);
-        let Turn {
+        let CommandContext {
             answers, events, ..
         } = turn;
         let end = writer.end().unwrap_or(state.end);
@@ -222,7 +222,7 @@ impl GroupRuntime {
         shard: &Arc<GroupShard>,
         signal: &Arc<ConnectionSignal>,
         now: Instant,
-        command: impl FnOnce(&mut GroupCoordinator, &mut Turn<'_>, Token),
+        command: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>, Token),
     ) -> Reply<Result<Answer, ErrorCode>> {
         let slot = ResponseSlot::new(signal);
         let token = Token(self.coordinator.next_token.fetch_add(1, Ordering::Relaxed));

@@ -32,7 +32,7 @@ use ottla_replica::log_dirs::{LogDir, LogDirs};
 use ottla_replica::metadata::MetadataCache;
 use ottla_replica::partition::Partition;
 use ottla_replica::partition::map::{HostedTopic, PartitionMap};
-use ottla_storage::image::ImageHome;
+use ottla_storage::image::StateStoreHome;
 use parking_lot::RwLock;
 
 use crate::steady_clock::SteadyClock;
@@ -40,7 +40,7 @@ pub use load::LoadSummary;
 pub use operation::{CoordinatorResult, Operation};
 pub use replay::Entry;
 pub use shard::Shard;
-use state_store::StateStore;
+use state_store::StoreUpdater;
 use timer::Timer;
 pub use writer::LogWriter;
 pub(super) use writer::{Record, schedule_disk_work};
@@ -128,7 +128,7 @@ pub struct CoordinatorRuntime<C: Coordinator> {
     /// The number of partitions of the topic, or 0 while the topic does not exist.
     partition_count: AtomicI32,
     is_loading: AtomicBool,
-    state_store: StateStore,
+    state_store: StoreUpdater,
     time: SteadyClock,
 }
 
@@ -145,7 +145,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     pub fn new(
         coordinator: C,
         resources: Resources,
-        state_store: Option<Arc<dyn ImageHome>>,
+        state_store: Option<Arc<dyn StateStoreHome>>,
     ) -> Arc<Self> {
         Arc::new_cyclic(|this| CoordinatorRuntime {
             coordinator,
@@ -154,7 +154,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             shards: RwLock::default(),
             partition_count: AtomicI32::new(0),
             is_loading: AtomicBool::new(false),
-            state_store: StateStore::new(state_store),
+            state_store: StoreUpdater::new(state_store),
             time: SteadyClock::new(&*resources.clock),
             resources,
         })

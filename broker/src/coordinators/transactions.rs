@@ -15,14 +15,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_coordinator::transactions::{
-    Scene, TransactionLimits, TransactionRecord, TransactionValue,
+    TransactionContext, TransactionLimits, TransactionRecord, TransactionValue,
 };
 use ottla_coordinator::{TRANSACTIONS_TOPIC, TransactionCoordinator};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::Waiter;
-use ottla_state::question::Commit;
+use ottla_state::query::Commit;
 use parking_lot::Mutex;
 
 use super::groups::GroupRuntime;
@@ -68,7 +68,7 @@ impl Coordinator for TransactionService {
 
     type Machine = TransactionCoordinator;
     type Pending = Pending;
-    type Context<'a> = Scene<'a>;
+    type Context<'a> = TransactionContext<'a>;
     type Effects = ();
 
     fn replay(machine: &mut TransactionCoordinator, partition: &Partition, entry: Entry<'_>) {
@@ -113,11 +113,11 @@ impl Coordinator for TransactionService {
     fn run_command<T>(
         operation: &mut Operation<'_, Self>,
         writer: &mut LogWriter<'_>,
-        command: impl FnOnce(&mut TransactionCoordinator, &mut Scene<'_>) -> T,
+        command: impl FnOnce(&mut TransactionCoordinator, &mut TransactionContext<'_>) -> T,
     ) -> T {
         let runtime = operation.runtime;
         let config = runtime.resources.config.get();
-        let mut scene = Scene {
+        let mut scene = TransactionContext {
             now_ms: runtime.now_ms(operation.now),
             // This is read under the lock, so that a caller of `committing` never sees a commit
             // with an earlier timestamp afterwards.

@@ -11,7 +11,7 @@ use super::ToErrorCode;
 impl ToErrorCode for PartitionError {
     fn error_code(&self) -> ErrorCode {
         match self {
-            PartitionError::Offline | PartitionError::Hangs => ErrorCode::KAFKA_STORAGE_ERROR,
+            PartitionError::Offline | PartitionError::DiskStalled => ErrorCode::KAFKA_STORAGE_ERROR,
             PartitionError::NoRoom(error) => error.error_code(),
             PartitionError::NotHosted
             | PartitionError::NotLeader
@@ -19,7 +19,7 @@ impl ToErrorCode for PartitionError {
             | PartitionError::Unconfirmed => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             PartitionError::EndsElsewhere(_) => ErrorCode::OFFSET_OUT_OF_RANGE,
             PartitionError::Mirror | PartitionError::NoMirror => ErrorCode::POLICY_VIOLATION,
-            PartitionError::BadStretch(_) => ErrorCode::INVALID_RECORD,
+            PartitionError::BadBatchRange(_) => ErrorCode::INVALID_RECORD,
             PartitionError::TransactionEnded => ErrorCode::INVALID_TXN_STATE,
             PartitionError::TooFewInSync { .. }
             | PartitionError::InMinority

@@ -63,10 +63,10 @@ impl World {
     }
 }
 
-fn said(has_records: bool, high_watermark: i64) -> Said {
-    Said {
+fn said(has_records: bool, high_watermark: i64) -> PartitionState {
+    PartitionState {
         has_records,
-        must_be_told: false,
+        must_be_sent: false,
         high_watermark: Offset(high_watermark),
         log_start_offset: Offset::ZERO,
     }
@@ -177,7 +177,7 @@ fn only_news_are_told_and_partitions_with_records_move_to_the_end() {
     assert!(
         plan.targets
             .iter()
-            .all(|target| target.is_news(&said(false, 0))),
+            .all(|target| target.must_include(&said(false, 0))),
         "told nothing yet"
     );
     plan.told(0, &said(true, 5));
@@ -185,26 +185,26 @@ fn only_news_are_told_and_partitions_with_records_move_to_the_end() {
     plan.told(2, &said(false, 0));
     let plan = world.plan(&request(id, 2), vec![]).unwrap();
     assert_eq!(order(&plan), [1, 2, 0]);
-    assert!(!plan.targets[0].is_news(&said(false, 0)));
+    assert!(!plan.targets[0].must_include(&said(false, 0)));
     assert!(
-        plan.targets[0].is_news(&said(false, 1)),
+        plan.targets[0].must_include(&said(false, 1)),
         "the high watermark moved"
     );
-    assert!(plan.targets[0].is_news(&said(true, 0)));
-    let started = Said {
+    assert!(plan.targets[0].must_include(&said(true, 0)));
+    let started = PartitionState {
         log_start_offset: Offset(2),
         ..said(false, 0)
     };
-    assert!(plan.targets[0].is_news(&started));
-    let error = Said {
-        must_be_told: true,
+    assert!(plan.targets[0].must_include(&started));
+    let error = PartitionState {
+        must_be_sent: true,
         ..said(false, 0)
     };
-    assert!(plan.targets[0].is_news(&error));
+    assert!(plan.targets[0].must_include(&error));
     plan.told(0, &error);
     let plan = world.plan(&request(id, 3), vec![]).unwrap();
     assert!(
-        plan.targets[0].is_news(&said(false, 0)),
+        plan.targets[0].must_include(&said(false, 0)),
         "that the error is over is news"
     );
 }

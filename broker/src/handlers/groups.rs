@@ -19,7 +19,7 @@ pub mod txn_offset_commit;
 use std::sync::Arc;
 
 use ottla_coordinator::command::{Client, MemberRef};
-use ottla_coordinator::{GroupCoordinator, Turn};
+use ottla_coordinator::{CommandContext, GroupCoordinator};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{GroupId, StrBytes};
 use ottla_protocol::types::Offset;
@@ -75,7 +75,7 @@ pub(super) fn write<T>(
     groups: &Groups<'_>,
     ctx: &RequestContext<'_>,
     group: &str,
-    command: impl FnOnce(&mut GroupCoordinator, &mut Turn<'_>) -> T,
+    command: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>) -> T,
 ) -> Result<(Arc<GroupShard>, CoordinatorResult<T>), ErrorCode> {
     let shard = groups.coordinator.shard_for(group)?;
     let written = groups.coordinator.write(&shard, ctx.now, command);

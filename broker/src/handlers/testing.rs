@@ -35,7 +35,7 @@ use rand::rngs::StdRng;
 
 use crate::api::{Caller, dispatch};
 use crate::broker::{Broker, Seams};
-use crate::controller_handle::{ControllerHandle, Done, Lent};
+use crate::controller_handle::{ControllerHandle, Done, HistoryCallback};
 use crate::observe::clients::Client;
 use crate::reply::{Answer, Parked, Reply};
 use crate::services::Services;
@@ -89,7 +89,7 @@ impl ControllerHandle for InlineController {
     }
 
     /// This controller keeps no metadata log.
-    fn history(&self, _: Lent) {}
+    fn history(&self, _: HistoryCallback) {}
 
     fn is_stalled(&self, _: std::time::Instant) -> bool {
         false
@@ -316,7 +316,10 @@ impl TestBroker {
     {
         let fired = parked.waiter().fired();
         let answer = parked.resume(self.now)?;
-        assert!(fired, "the request completed without its waiter being fired");
+        assert!(
+            fired,
+            "the request completed without its waiter being fired"
+        );
         Some(decode::<R>(version, answer))
     }
 

@@ -93,7 +93,13 @@ pub(super) fn owned(name: &str) -> Arc<str> {
 /// Handles a controller reply whose type does not match the command. This is a bug, and is reported
 /// as an internal error.
 pub(super) fn unexpected(reply: &CommandReply) -> Failure {
-    debug_assert!(false, "unexpected reply type from the controller: {reply:?}");
-    tracing::error!(?reply, "internal error: unexpected reply type from the controller");
+    debug_assert!(
+        false,
+        "unexpected reply type from the controller: {reply:?}"
+    );
+    tracing::error!(
+        ?reply,
+        "internal error: unexpected reply type from the controller"
+    );
     Failure::unanswered()
 }

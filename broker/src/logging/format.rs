@@ -50,7 +50,7 @@ where
             line.insert("span_id".to_owned(), format!("{span:016x}").into());
             line.insert("connection".to_owned(), request.connection.into());
         }
-        let left_out = self.repeats.take_untold(metadata);
+        let left_out = self.repeats.take_suppressed(metadata);
         if left_out > 0 {
             line.insert("similar_left_out".to_owned(), Value::from(left_out));
         }
@@ -103,7 +103,7 @@ impl Visit for Fields<'_> {
 }
 
 pub(super) struct TextLines {
-    inner: Format<Compact, Moment>,
+    inner: Format<Compact, TimestampFormat>,
     repeats: Arc<Repeats>,
 }
 
@@ -112,18 +112,18 @@ impl TextLines {
         let inner = Format::default().compact().with_ansi(ansi);
         let inner = inner.with_target(!is_terminal);
         TextLines {
-            inner: inner.with_timer(Moment { is_terminal }),
+            inner: inner.with_timer(TimestampFormat { is_terminal }),
             repeats,
         }
     }
 }
 
 /// Timestamp format: time only on a terminal, date and time otherwise.
-struct Moment {
+struct TimestampFormat {
     is_terminal: bool,
 }
 
-impl FormatTime for Moment {
+impl FormatTime for TimestampFormat {
     fn format_time(&self, writer: &mut Writer<'_>) -> fmt::Result {
         if !self.is_terminal {
             return SystemTime.format_time(writer);
@@ -150,7 +150,7 @@ where
         self.inner
             .format_event(context, Writer::new(&mut line), event)?;
         let mut line = line.trim_end().replace('\n', "\\n");
-        let left_out = self.repeats.take_untold(event.metadata());
+        let left_out = self.repeats.take_suppressed(event.metadata());
         if left_out > 0 {
             write!(line, " similar_left_out={left_out}")?;
         }

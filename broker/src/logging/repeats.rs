@@ -14,7 +14,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 const LINES_PER_WINDOW: u32 = 10;
 
 /// A call site, as file and line.
-type Place = (&'static str, u32);
+type CallSite = (&'static str, u32);
 
 #[derive(Debug)]
 struct Window {
@@ -28,12 +28,12 @@ struct Window {
 /// The recent warning count of each call site. Its size is bounded by the number of call sites.
 #[derive(Debug, Default)]
 pub(super) struct Repeats {
-    windows: Mutex<BTreeMap<Place, Window>>,
+    windows: Mutex<BTreeMap<CallSite, Window>>,
 }
 
 impl Repeats {
     /// Whether a line from this call site may be written now.
-    fn admit(&self, place: Place, now: Instant) -> bool {
+    fn admit(&self, place: CallSite, now: Instant) -> bool {
         let mut windows = self.windows.lock();
         let fresh = Window {
             since: now,
@@ -60,7 +60,7 @@ impl Repeats {
     }
 
     /// Returns and resets the number of unreported suppressed lines for this call site.
-    pub(super) fn take_untold(&self, metadata: &Metadata<'_>) -> u64 {
+    pub(super) fn take_suppressed(&self, metadata: &Metadata<'_>) -> u64 {
         let Some(place) = place_of(metadata) else {
             return 0;
         };
@@ -73,7 +73,7 @@ impl Repeats {
 
 /// Returns the call site of a warning or error. Other levels are not rate limited, because the
 /// operator chooses whether to enable them.
-fn place_of(metadata: &Metadata<'_>) -> Option<Place> {
+fn place_of(metadata: &Metadata<'_>) -> Option<CallSite> {
     if *metadata.level() > Level::WARN {
         return None;
     }

@@ -8,12 +8,12 @@ use arc_swap::ArcSwapOption;
 use ottla_config::{Config, ListenerName};
 use ottla_security::sasl::{BearerRules, KeySet, Offer, TokenCredentials, Why};
 
+use crate::log_rate_limiter::LogRateLimiter;
 use crate::request_memory::RequestMemory;
-use crate::seldom::Seldom;
 
 /// The memory budget for large requests from all unauthenticated clients. Authenticated clients
 /// have a separate budget.
-const STRANGERS_BYTES_MAX: u64 = 32 << 20;
+const UNAUTHENTICATED_BYTES_MAX: u64 = 32 << 20;
 
 /// The signing keys of one listener's identity provider. Logins never wait for the keys to be
 /// fetched.
@@ -28,7 +28,7 @@ pub struct SigningKeys {
 pub struct Logins {
     pub keys: BTreeMap<ListenerName, Arc<SigningKeys>>,
     pub memory: Arc<RequestMemory>,
-    pub failures: Seldom,
+    pub failures: LogRateLimiter,
     pub(super) tokens: Option<TokenCredentials>,
 }
 
@@ -52,8 +52,8 @@ impl Logins {
         });
         Logins {
             keys: keys.collect(),
-            memory: RequestMemory::new(Some(STRANGERS_BYTES_MAX)),
-            failures: Seldom::default(),
+            memory: RequestMemory::new(Some(UNAUTHENTICATED_BYTES_MAX)),
+            failures: LogRateLimiter::default(),
             tokens: config.tokens.secret_key.clone().map(TokenCredentials::new),
         }
     }

@@ -219,7 +219,7 @@ impl Client {
     }
 
     pub(crate) fn note_software(&self, name: &str, version: &str) {
-        let is_known = known_clients::writes_right(name, version);
+        let is_known = known_clients::is_trusted(name, version);
         self.is_known.store(is_known, Ordering::Relaxed);
         if !name.is_empty() {
             self.software

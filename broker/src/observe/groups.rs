@@ -24,7 +24,7 @@ const STABLE: &str = "Stable";
 const EMPTY: &str = "Empty";
 
 /// A snapshot of one group from its coordinator.
-struct Look {
+struct GroupSnapshot {
     state: &'static str,
     protocol_type: String,
     members: Vec<Member>,
@@ -38,7 +38,7 @@ struct Member {
     assigned: Assignment,
 }
 
-impl Look {
+impl GroupSnapshot {
     /// Returns the partitions that have a committed offset or are assigned to a member.
     fn partitions(&self) -> BTreeSet<(String, i32)> {
         let mut partitions: BTreeSet<(String, i32)> = self.offsets.keys().cloned().collect();
@@ -74,7 +74,7 @@ enum Described {
 
 /// Takes a snapshot of a group. Returns `None` if the group does not exist, and an error if its
 /// coordinator is not on this broker.
-fn look(broker: &Broker, group: &str) -> Result<Option<Look>, ErrorCode> {
+fn look(broker: &Broker, group: &str) -> Result<Option<GroupSnapshot>, ErrorCode> {
     let shard = broker.coordinators.groups.shard_for(group)?;
     let asked = FetchOffsets {
         group: group.to_owned(),
@@ -99,7 +99,7 @@ fn look(broker: &Broker, group: &str) -> Result<Option<Look>, ErrorCode> {
     let offsets = offsets.collect();
     Ok(Some(match described {
         Described::Classic(group) => of_classic(group, offsets),
-        Described::Consumer(consumer) => Look {
+        Described::Consumer(consumer) => GroupSnapshot {
             state: consumer.state,
             protocol_type: CONSUMER.to_owned(),
             members: consumer.members.into_iter().map(consumer_member).collect(),
@@ -108,7 +108,7 @@ fn look(broker: &Broker, group: &str) -> Result<Option<Look>, ErrorCode> {
     }))
 }
 
-fn of_classic(group: DescribedGroup, offsets: BTreeMap<(String, i32), i64>) -> Look {
+fn of_classic(group: DescribedGroup, offsets: BTreeMap<(String, i32), i64>) -> GroupSnapshot {
     let is_consumer = group.protocol_type == CONSUMER;
     let member = |member: DescribedMember| {
         let subscribed = consumer_protocol::subscription(&member.metadata);
@@ -118,7 +118,7 @@ fn of_classic(group: DescribedGroup, offsets: BTreeMap<(String, i32), i64>) -> L
             assigned: assigned.filter(|_| is_consumer).unwrap_or_default(),
         }
     };
-    Look {
+    GroupSnapshot {
         state: group.state,
         protocol_type: group.protocol_type,
         members: group.members.into_iter().map(member).collect(),
@@ -182,11 +182,11 @@ pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
     }
     let series: usize = sample.shown.iter().map(|group| group.offsets.len()).sum();
     sample.in_detail = series <= bounds.offsets;
-    tell_lag(broker, &mut sample);
+    fill_lag(broker, &mut sample);
     sample
 }
 
-fn offsets(look: &Look) -> Vec<OffsetSample> {
+fn offsets(look: &GroupSnapshot) -> Vec<OffsetSample> {
     let sampled = look.partitions().into_iter().map(|key| OffsetSample {
         committed: look.offsets.get(&key).copied().unwrap_or(-1),
         topic: key.0,
@@ -199,7 +199,7 @@ fn offsets(look: &Look) -> Vec<OffsetSample> {
 
 /// Fills in the lag of each offset. Each distinct position is looked up once, however many groups
 /// have committed it.
-fn tell_lag(broker: &Broker, sample: &mut GroupsSample) {
+fn fill_lag(broker: &Broker, sample: &mut GroupsSample) {
     let position = |one: &OffsetSample| (one.topic.clone(), one.partition, one.committed);
     let offsets = sample.shown.iter().flat_map(|group| &group.offsets);
     let committed = offsets.filter(|offset| offset.committed >= 0);

@@ -105,7 +105,7 @@ fn of_replicas(broker: &Broker, now: Instant) -> Vec<Problem> {
         let (topic, index) = (&incident.topic, incident.partition);
         found.push((kind, format!("{topic}-{index}: {}", incident.path)));
     }
-    let damaged = replicas.scrubber.worries().into_iter();
+    let damaged = replicas.scrubber.damage_summaries().into_iter();
     found.extend(damaged.map(|place| (health::SEGMENTS_DAMAGED, place)));
     let strays = replicas.strays.list().into_iter();
     found.extend(strays.map(|stray| (health::STRAY_FOLDERS, stray.folder)));

@@ -40,7 +40,7 @@ impl Unread {
         times: &BatchTimes,
         now: Instant,
     ) -> Option<Unread> {
-        let marks = partition.marks_at(LeaderEpoch::NONE).ok()?;
+        let marks = partition.offsets_at_epoch(LeaderEpoch::NONE).ok()?;
         let (start, end) = (marks.log_start_offset.0, marks.high_watermark.0);
         let mut written_ms = None;
         let has_record = |from| {

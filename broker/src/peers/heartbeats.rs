@@ -52,7 +52,7 @@ pub struct Heartbeat {
 
 /// The quorum state as persisted by this node's controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Office {
+pub(crate) struct QuorumView {
     pub(crate) term: u64,
     pub(crate) leader: Option<BrokerId>,
     pub(crate) voters: Vec<BrokerId>,
@@ -68,11 +68,11 @@ struct Peer {
 }
 
 struct State {
-    office: Office,
+    quorum_view: QuorumView,
     /// The time at which the term or the leader last changed.
-    office_since: Instant,
+    leadership_since: Instant,
     /// Brokers whose fencing has been proposed but not decided yet.
-    condemned: BTreeSet<BrokerId>,
+    pending_fences: BTreeSet<BrokerId>,
     peers: BTreeMap<BrokerId, Peer>,
     lease_end: Instant,
     /// The last time at which the controller had no pending disk writes.
@@ -100,9 +100,9 @@ impl Heartbeats {
             lease: Arc::default(),
             replicas: OnceLock::new(),
             state: Mutex::new(State {
-                office: Office::default(),
-                office_since: now,
-                condemned: BTreeSet::new(),
+                quorum_view: QuorumView::default(),
+                leadership_since: now,
+                pending_fences: BTreeSet::new(),
                 peers: BTreeMap::new(),
                 lease_end: now,
                 progress_at: now,
@@ -180,8 +180,8 @@ impl Heartbeats {
         let missed = peers.filter(|(_, peer)| self.is_over(peer.heard_at, now));
         Heartbeat {
             sent_ms: now.saturating_duration_since(self.began).as_millis() as u64,
-            term: state.office.term,
-            leader: state.office.leader,
+            term: state.quorum_view.term,
+            leader: state.quorum_view.leader,
             echo: peer.map(|peer| (peer.incarnation, peer.said.sent_ms)),
             grants: to.is_some_and(|to| state.grants(to)),
             misses: missed.map(|(node, _)| *node).collect(),
@@ -222,15 +222,17 @@ impl Heartbeats {
 
     /// Updates the quorum state. Must be called before a vote is sent to other nodes. Returns true
     /// if the state changed, which their lease renewals may be waiting for.
-    pub(crate) fn holds_office(&self, office: Office, now: Instant) -> bool {
+    pub(crate) fn update_quorum_view(&self, quorum_view: QuorumView, now: Instant) -> bool {
         let mut state = self.state.lock();
-        if state.office == office {
+        if state.quorum_view == quorum_view {
             return false;
         }
-        if (state.office.term, state.office.leader) != (office.term, office.leader) {
-            state.office_since = now;
+        if (state.quorum_view.term, state.quorum_view.leader)
+            != (quorum_view.term, quorum_view.leader)
+        {
+            state.leadership_since = now;
         }
-        state.office = office;
+        state.quorum_view = quorum_view;
         self.renew(&mut state, now);
         true
     }
@@ -238,7 +240,7 @@ impl Heartbeats {
     /// On the quorum leader, decides whether to propose fencing `broker` now. If so, the broker
     /// gets no lease until [`Heartbeats::judged`] is called. Silence before `awake_since` does not
     /// count, because heartbeats from that time may not have been read yet.
-    pub(crate) fn condemns(
+    pub(crate) fn begin_fencing(
         &self,
         broker: BrokerId,
         has_ended: bool,
@@ -247,25 +249,25 @@ impl Heartbeats {
     ) -> bool {
         let mut state = self.state.lock();
         let heard_at = state.peers.get(&broker).map(|peer| peer.heard_at);
-        let heard_at = heard_at.unwrap_or(state.office_since).max(awake_since);
+        let heard_at = heard_at.unwrap_or(state.leadership_since).max(awake_since);
         let misses = |voter: &&BrokerId| {
             let said = state.peers.get(voter).map(|peer| &peer.said);
-            let said = said.filter(|said| said.term >= state.office.term);
+            let said = said.filter(|said| said.term >= state.quorum_view.term);
             **voter == self.me || said.is_some_and(|said| said.misses.contains(&broker))
         };
-        let voters = &state.office.voters;
+        let voters = &state.quorum_view.voters;
         let is_silent = self.is_over(heard_at, now)
-            && (self.is_over(state.office_since, now)
+            && (self.is_over(state.leadership_since, now)
                 || voters.iter().filter(misses).count() > voters.len() / 2);
-        state.office.leader == Some(self.me)
+        state.quorum_view.leader == Some(self.me)
             && (has_ended || is_silent)
-            && state.condemned.insert(broker)
+            && state.pending_fences.insert(broker)
     }
 
     /// Clears a pending fence once the proposal is decided. The quorum state then shows whether the
     /// broker is fenced.
     pub(crate) fn judged(&self, broker: BrokerId) {
-        self.state.lock().condemned.remove(&broker);
+        self.state.lock().pending_fences.remove(&broker);
     }
 
     /// Whether the session timeout has elapsed since `began`.
@@ -274,7 +276,7 @@ impl Heartbeats {
     }
 
     fn renew(&self, state: &mut State, now: Instant) {
-        if state.office.voters == [self.me] {
+        if state.quorum_view.voters == [self.me] {
             self.lease.lasts_until(None);
             return;
         }
@@ -292,26 +294,27 @@ impl Heartbeats {
         // that it acknowledged.
         let answer = |voter: &BrokerId| {
             if *voter == self.me {
-                return Some((state.office.term, state.grants(self.me), now));
+                return Some((state.quorum_view.term, state.grants(self.me), now));
             }
             let said = &state.peers.get(voter)?.said;
             let (_, sent_ms) = said.echo.filter(|echo| echo.0 == self.incarnation)?;
             let sent = self.began.checked_add(Duration::from_millis(sent_ms))?;
             Some((said.term, said.grants, sent.min(now)))
         };
-        let answers: Vec<_> = state.office.voters.iter().filter_map(answer).collect();
+        let answers: Vec<_> = state.quorum_view.voters.iter().filter_map(answer).collect();
         let (term, _, granted) = answers.iter().filter(|(_, grants, _)| *grants).max()?;
         let loyal = answers.iter().filter(|(known, ..)| known <= term);
         let mut heard: Vec<Instant> = loyal.map(|(.., sent)| *sent).collect();
         heard.sort_unstable_by(|one, other| other.cmp(one));
-        Some(*heard.get(state.office.voters.len() / 2)?.min(granted))
+        Some(*heard.get(state.quorum_view.voters.len() / 2)?.min(granted))
     }
 }
 
 impl State {
     fn grants(&self, broker: BrokerId) -> bool {
-        let fenced = self.office.fenced.as_ref();
-        fenced.is_some_and(|fenced| !fenced.contains(&broker)) && !self.condemned.contains(&broker)
+        let fenced = self.quorum_view.fenced.as_ref();
+        fenced.is_some_and(|fenced| !fenced.contains(&broker))
+            && !self.pending_fences.contains(&broker)
     }
 }
 

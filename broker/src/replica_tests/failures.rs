@@ -10,7 +10,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::types::Offset;
 use ottla_replica::flusher::Job;
-use ottla_replica::housekeeper::Housekeeper;
+use ottla_replica::housekeeper::LogMaintenance;
 use ottla_replica::log_dirs::Room;
 use ottla_replica::partition::{Isolation, PartitionError, ReadFrom};
 use ottla_replica::scope::Scope;
@@ -266,7 +266,7 @@ fn retention_does_not_wait_when_the_disk_runs_full() {
     settle(&test);
     assert!(test.disk.exists(first).unwrap(), "the first check is later");
     let later = |seconds| now + std::time::Duration::from_secs(seconds);
-    let run = |housekeeper: &mut Housekeeper, now: Instant| {
+    let run = |housekeeper: &mut LogMaintenance, now: Instant| {
         run_at(housekeeper, now);
         settle(&test);
     };

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use ottla_protocol::types::BrokerId;
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 use ottla_replica::task::{Executor, Notifier};
-use ottla_state::question::{Reply, Request};
+use ottla_state::query::{Reply, Request};
 use ottla_state::{Brokers, StateError, TopicLayout};
 
 use super::States;

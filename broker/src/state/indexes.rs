@@ -10,7 +10,7 @@ use ottla_protocol::types::Offset;
 use ottla_replica::partition::Partition;
 use ottla_state::Refusal;
 use ottla_state_engine::partition::Index;
-use ottla_storage::image::{Change, ImageError, ImageHome, ImageStore};
+use ottla_storage::image::{Change, ImageError, StateStore, StateStoreHome};
 use parking_lot::{Mutex, RwLock};
 
 use super::{States, at_desk};
@@ -21,9 +21,9 @@ pub(super) const AFTER_FAILURE: Duration = Duration::from_secs(60);
 const CATALOGUE: &str = "catalogue";
 
 pub(super) struct Indexes {
-    home: Option<Arc<dyn ImageHome>>,
+    home: Option<Arc<dyn StateStoreHome>>,
     /// Lock order: this lock before `open`.
-    store: Mutex<Option<Arc<dyn ImageStore>>>,
+    store: Mutex<Option<Arc<dyn StateStore>>>,
     open: RwLock<BTreeMap<String, Index>>,
     /// The time until which each failed index is paused, because every attempt would reread the log
     /// up to the corrupt data.
@@ -34,7 +34,7 @@ pub(super) struct Indexes {
 pub(super) type Wanted = (Arc<Partition>, i32);
 
 impl Indexes {
-    pub(super) fn new(home: Option<Arc<dyn ImageHome>>) -> Indexes {
+    pub(super) fn new(home: Option<Arc<dyn StateStoreHome>>) -> Indexes {
         Indexes {
             home,
             store: Mutex::default(),
@@ -59,7 +59,7 @@ impl Indexes {
 
     pub(super) fn destroy(&self) {
         self.close();
-        if let Some(Err(error)) = self.home.as_deref().map(ImageHome::destroy) {
+        if let Some(Err(error)) = self.home.as_deref().map(StateStoreHome::destroy) {
             tracing::warn!(%error, "the indexes of keys cannot be removed");
         }
     }
@@ -109,7 +109,7 @@ impl Indexes {
 
     fn open_only(
         &self,
-        store: &dyn ImageStore,
+        store: &dyn StateStore,
         wanted: &BTreeMap<String, &Wanted>,
     ) -> Result<(), Refusal> {
         let mut open = self.open.write();

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use ottla_replica::purgatory::Waiter;
 use ottla_state::Refusal;
-use ottla_state::question::{self, Answer, Ask, Edge, Question, Want, Work};
+use ottla_state::query::{self, Answer, Edge, PartitionQuery, Query, Want, Work};
 use parking_lot::Mutex;
 use rand::Rng;
 
@@ -47,15 +47,17 @@ impl Lane {
     ];
 
     /// Returns the lane for a query that no index can answer.
-    fn of(ask: &Ask) -> Lane {
+    fn of(ask: &Query) -> Lane {
         match ask {
             ask if ask.is_for_archive() => Lane::Archive,
-            Ask::State(.., Want::Survey { .. } | Want::Digest) | Ask::TakeSnapshot(_) => Lane::Pass,
-            Ask::State(.., Want::Key(_) | Want::History(_) | Want::Times(_))
-            | Ask::Commits(_)
-            | Ask::Endings(_)
-            | Ask::Stand(Edge::Stamp(_)) => Lane::Search,
-            Ask::Torn(..) | Ask::Decided(_) => Lane::Cluster,
+            Query::State(.., Want::Survey { .. } | Want::Digest) | Query::TakeSnapshot(_) => {
+                Lane::Pass
+            }
+            Query::State(.., Want::Key(_) | Want::History(_) | Want::Times(_))
+            | Query::Commits(_)
+            | Query::Endings(_)
+            | Query::Stand(Edge::Stamp(_)) => Lane::Search,
+            Query::Torn(..) | Query::Decided(_) => Lane::Cluster,
             _ => Lane::Quick,
         }
     }
@@ -81,7 +83,7 @@ struct Inner {
 
 struct Job {
     /// For each lane, the waiting queries with their indexes in the job.
-    waiting: [VecDeque<(usize, Question)>; Lane::ALL.len()],
+    waiting: [VecDeque<(usize, PartitionQuery)>; Lane::ALL.len()],
     /// The progress of each query, in thousandths.
     progress: Vec<u64>,
     answers: BTreeMap<usize, Result<Answer, Refusal>>,
@@ -101,7 +103,7 @@ impl Job {
 }
 
 impl Inner {
-    fn push(&mut self, ticket: u64, lane: Lane, question: (usize, Question)) {
+    fn push(&mut self, ticket: u64, lane: Lane, question: (usize, PartitionQuery)) {
         if let Some(job) = self.by_ticket.get_mut(&ticket) {
             if job.waiting[lane as usize].is_empty() {
                 self.turns[lane as usize].push_back(ticket);
@@ -110,7 +112,7 @@ impl Inner {
         }
     }
 
-    fn pop(&mut self, lane: Lane) -> Option<(u64, (usize, Question))> {
+    fn pop(&mut self, lane: Lane) -> Option<(u64, (usize, PartitionQuery))> {
         loop {
             let ticket = self.turns[lane as usize].pop_front()?;
             if let Some(job) = self.by_ticket.get_mut(&ticket) {
@@ -214,17 +216,17 @@ impl Jobs {
     }
 
     /// Returns a job's progress or its results. The results can be fetched only once.
-    pub(crate) fn look(&self, ticket: u64) -> question::Reply {
+    pub(crate) fn look(&self, ticket: u64) -> query::Reply {
         let mut inner = self.inner.lock();
         if let Some(job) = inner.by_ticket.get(&ticket).filter(|job| !job.is_done()) {
-            return question::Reply::Working {
+            return query::Reply::Working {
                 ticket,
                 done: job.progress.iter().sum(),
             };
         }
         match inner.by_ticket.remove(&ticket) {
-            Some(job) => question::Reply::Done(job.answers.into_values().collect()),
-            None => question::Reply::Refused(not_now("the broker has ended the work")),
+            Some(job) => query::Reply::Done(job.answers.into_values().collect()),
+            None => query::Reply::Refused(not_now("the broker has ended the work")),
         }
     }
 

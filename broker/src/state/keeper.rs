@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ottla_config::TopicConfig;
 use ottla_protocol::types::TopicId;
 use ottla_state::Refusal;
-use ottla_state_engine::partition::Desk;
+use ottla_state_engine::partition::QueryContext;
 
 use super::indexes::{AFTER_FAILURE, Wanted};
 use super::{States, at_desk};
@@ -49,7 +49,7 @@ impl Chosen {
     }
 }
 
-pub(crate) struct IndexKeeper {
+pub(crate) struct IndexMaintainer {
     states: Arc<States>,
     notifier: Arc<Notifier>,
     chosen: Chosen,
@@ -57,7 +57,7 @@ pub(crate) struct IndexKeeper {
     rests_until: Option<Instant>,
 }
 
-impl Task for IndexKeeper {
+impl Task for IndexMaintainer {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         let delay = self.update(executor);
         Some(executor.now() + delay)
@@ -68,11 +68,11 @@ impl Task for IndexKeeper {
     }
 }
 
-impl IndexKeeper {
-    pub(crate) fn new(states: Arc<States>) -> IndexKeeper {
+impl IndexMaintainer {
+    pub(crate) fn new(states: Arc<States>) -> IndexMaintainer {
         let notifier = Arc::<Notifier>::default();
         states.metadata.subscribe(Arc::clone(&notifier));
-        IndexKeeper {
+        IndexMaintainer {
             states,
             notifier,
             chosen: Chosen::default(),
@@ -105,7 +105,7 @@ impl IndexKeeper {
     }
 }
 
-pub(crate) struct SnapshotKeeper {
+pub(crate) struct SnapshotScheduler {
     states: Arc<States>,
     chosen: Chosen,
     /// The time of each partition's last snapshot or attempt.
@@ -113,7 +113,7 @@ pub(crate) struct SnapshotKeeper {
     expired_at: Option<Instant>,
 }
 
-impl Task for SnapshotKeeper {
+impl Task for SnapshotScheduler {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         let delay = self.update(executor);
         Some(executor.now() + delay)
@@ -124,10 +124,10 @@ impl Task for SnapshotKeeper {
     }
 }
 
-impl SnapshotKeeper {
-    pub(crate) fn new(states: Arc<States>) -> SnapshotKeeper {
+impl SnapshotScheduler {
+    pub(crate) fn new(states: Arc<States>) -> SnapshotScheduler {
         states.metadata.subscribe(Arc::clone(&states.jobs.reaper));
-        SnapshotKeeper {
+        SnapshotScheduler {
             states,
             chosen: Chosen::default(),
             turns_ms: BTreeMap::new(),
@@ -183,7 +183,11 @@ impl SnapshotKeeper {
 
 /// Takes a snapshot unless a recent enough one exists, in which case it returns that snapshot's
 /// time.
-fn take_if_due(desk: &Desk<'_>, due_ms: i64, partition_count: i32) -> Result<Option<i64>, Refusal> {
+fn take_if_due(
+    desk: &QueryContext<'_>,
+    due_ms: i64,
+    partition_count: i32,
+) -> Result<Option<i64>, Refusal> {
     match desk.snapshots.expire(desk.replica, desk.expiry)?.pop() {
         Some(newest) if newest.taken_ms > due_ms => Ok(Some(newest.taken_ms)),
         _ => desk.snapshots.take(desk, partition_count).map(|_| None),
@@ -193,7 +197,7 @@ fn take_if_due(desk: &Desk<'_>, due_ms: i64, partition_count: i32) -> Result<Opt
 fn expire_all(states: &States) {
     states.snapshots.close_all();
     for partition in states.partitions.all() {
-        let expire = |desk: &Desk<'_>| desk.snapshots.expire(desk.replica, desk.expiry);
+        let expire = |desk: &QueryContext<'_>| desk.snapshots.expire(desk.replica, desk.expiry);
         if !partition.is_offline()
             && let Err(error @ Refusal::Failed(_)) = at_desk(states, &partition, &|_| true, expire)
         {

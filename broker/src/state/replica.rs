@@ -8,11 +8,11 @@ use bytes::Bytes;
 use ottla_controller::version::Level;
 use ottla_protocol::record::RecordLimits;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
-use ottla_replica::cleaner::Courtesy;
+use ottla_replica::cleaner::YieldPolicy;
 use ottla_replica::log_dirs::Room;
 use ottla_replica::partition::{Isolation, Partition, PartitionError, ReadFrom, Reading};
 use ottla_state::Refusal;
-use ottla_state::question::{Bounds, Edge, Kept};
+use ottla_state::query::{Bounds, Edge, Kept};
 use ottla_state_engine::partition::{Replica, Source};
 use ottla_storage::disk::{Disk, RecordData};
 use ottla_storage::layout::partition_dir;
@@ -31,7 +31,7 @@ pub(super) struct Hosted<'a> {
     pub(super) last_view: Cell<Bytes>,
     /// The log start offset from which the query reads, and the time at which it was last pinned.
     pub(super) pinned: Cell<Option<(Offset, i64)>>,
-    pub(super) courtesy: Courtesy,
+    pub(super) courtesy: YieldPolicy,
 }
 
 impl Source for Hosted<'_> {
@@ -144,7 +144,7 @@ impl Replica for Hosted<'_> {
     fn check_leads(&self) -> Result<(), Refusal> {
         let marks = self
             .partition
-            .marks_at(LeaderEpoch::NONE)
+            .offsets_at_epoch(LeaderEpoch::NONE)
             .map_err(refusal)?;
         match marks.high_watermark >= marks.epoch_start_offset {
             true => Ok(()),

@@ -6,10 +6,10 @@ use std::time::Duration;
 use ottla_replica::clock::{Clock as _, RealClock};
 use ottla_replica::task::Notifier;
 use ottla_state::Offsets;
-use ottla_state::question::{Basis, Edge, Reply, Request, VERSION, Work};
+use ottla_state::query::{Basis, Edge, Reply, Request, VERSION, Work};
 
 use super::jobs::Lane;
-use super::keeper::{IndexKeeper, SnapshotKeeper};
+use super::keeper::{IndexMaintainer, SnapshotScheduler};
 use super::*;
 use crate::handlers::testing::TestBroker;
 
@@ -39,16 +39,16 @@ fn broker() -> TestBroker {
     test
 }
 
-fn question(test: &TestBroker, ask: Ask) -> Question {
+fn question(test: &TestBroker, ask: Query) -> PartitionQuery {
     let topic_id = test.image().topics.by_name("t").unwrap().id;
-    Question {
+    PartitionQuery {
         topic_id,
         partition: 0,
         ask,
     }
 }
 
-fn digest(test: &TestBroker, via: Via) -> Question {
+fn digest(test: &TestBroker, via: Via) -> PartitionQuery {
     let basis = Basis {
         start: 0,
         end: 3,
@@ -57,14 +57,14 @@ fn digest(test: &TestBroker, via: Via) -> Question {
         partition_count: 1,
         ..Basis::default()
     };
-    question(test, Ask::State(basis, via, Want::Digest))
+    question(test, Query::State(basis, via, Want::Digest))
 }
 
 fn call(test: &TestBroker, work: Work) -> Reply {
     Reply::from_wire(&test.call(VERSION, Request { work, wait_ms: 0 }.to_wire())).unwrap()
 }
 
-fn begin(test: &TestBroker, questions: Vec<Question>) -> u64 {
+fn begin(test: &TestBroker, questions: Vec<PartitionQuery>) -> u64 {
     match call(test, Work::New(questions)) {
         Reply::Working { ticket, .. } => ticket,
         other => panic!("{other:?}"),
@@ -92,7 +92,7 @@ fn jobs_take_turns_and_short_questions_pass_long_ones() {
     let test = &broker();
     let large = begin(test, vec![digest(test, Via::Best); 5]);
     let small = begin(test, vec![digest(test, Via::Best)]);
-    let short = begin(test, vec![question(test, Ask::Stand(Edge::Latest))]);
+    let short = begin(test, vec![question(test, Query::Stand(Edge::Latest))]);
     assert_eq!(run(test, Lane::Quick, 99), 7);
     assert!(is_done(test, short) && !is_done(test, small));
     run(test, Lane::Pass, 2);
@@ -133,8 +133,8 @@ fn the_queue_has_an_end_and_work_that_nobody_asks_after_is_not_done() {
 #[test]
 fn index_and_snapshots_come_and_go_with_the_configuration() {
     let test = &broker();
-    let mut indexes = IndexKeeper::new(Arc::clone(&test.broker.states));
-    let mut snapshots = SnapshotKeeper::new(Arc::clone(&test.broker.states));
+    let mut indexes = IndexMaintainer::new(Arc::clone(&test.broker.states));
+    let mut snapshots = SnapshotScheduler::new(Arc::clone(&test.broker.states));
     let mut after = |key: &str, value: &str| {
         test.set_config(TOPIC, "t", key, value);
         for _ in 0..2 {
@@ -152,15 +152,15 @@ fn index_and_snapshots_come_and_go_with_the_configuration() {
     test.append("t", 0, &[b"not due yet"]);
     test.sync("t", 0);
     assert_eq!(after("ottla.state.index", "false"), [false, true]);
-    let listed = answer(&test.broker.states, &question(test, Ask::Snapshots));
+    let listed = answer(&test.broker.states, &question(test, Query::Snapshots));
     assert!(matches!(listed, Ok(Answer::Snapshots(all)) if all.len() == 1));
 }
 
 #[test]
 fn keepers_without_work_sleep_and_are_woken_when_partitions_have_their_configuration() {
     let test = &broker();
-    let mut indexes = IndexKeeper::new(Arc::clone(&test.broker.states));
-    let mut snapshots = SnapshotKeeper::new(Arc::clone(&test.broker.states));
+    let mut indexes = IndexMaintainer::new(Arc::clone(&test.broker.states));
+    let mut snapshots = SnapshotScheduler::new(Arc::clone(&test.broker.states));
     let sleep = indexes
         .update(&At(test.now))
         .min(snapshots.update(&At(test.now)));

@@ -7,9 +7,9 @@ use ottla_protocol::messages::list_offsets_request::ListOffsetsTopic;
 use ottla_protocol::messages::{StrBytes, TopicName};
 use ottla_replica::task::Executor;
 use ottla_state::StateError;
-use ottla_state::topic::Moment;
+use ottla_state::topic::ResolvedCut;
 
-use super::{Keeper, View, Work};
+use super::{StatePermit, View, Work};
 use crate::inter_broker::Channel;
 use crate::state::States;
 use crate::state::client::ClusterClient;
@@ -34,7 +34,7 @@ impl Work {
 
 fn check(states: &States, view: &View, executor: &dyn Executor) {
     announce(states, view, executor);
-    let moment = Moment::at(
+    let moment = ResolvedCut::at(
         &mut ClusterClient::new(states, executor),
         &view.topic,
         &view.at,
@@ -63,7 +63,7 @@ fn announce(states: &States, view: &View, executor: &dyn Executor) {
     }
 }
 
-fn keep(states: &States, keeper: &Keeper, executor: &dyn Executor) {
+fn keep(states: &States, keeper: &StatePermit, executor: &dyn Executor) {
     let view = &keeper.view;
     if let Err(error) = build(states, view, executor) {
         view.fail(&error, executor.now());
@@ -78,7 +78,7 @@ fn keep(states: &States, keeper: &Keeper, executor: &dyn Executor) {
 fn build(states: &States, view: &View, executor: &dyn Executor) -> Result<(), StateError> {
     let is_wanted = || view.is_wanted(UNASKED, executor.now());
     let client = &mut ClusterClient::new(states, executor).while_wanted(is_wanted);
-    let moment = Moment::at(client, &view.topic, &view.at)?;
+    let moment = ResolvedCut::at(client, &view.topic, &view.at)?;
     view.built(moment.state(client, &[])?);
     Ok(())
 }

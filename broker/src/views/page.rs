@@ -13,8 +13,8 @@ use bytes::Bytes;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
-use ottla_replica::partition::{Marks, PartitionRead, ReadFrom};
-use ottla_state::question::Answer;
+use ottla_replica::partition::{PartitionRead, ReadFrom, Watermarks};
+use ottla_state::query::Answer;
 use ottla_state::topic::State;
 use ottla_state::{Refusal, StateError};
 use ottla_storage::disk::RecordData;
@@ -27,7 +27,7 @@ pub(crate) struct Page {
     pub(crate) state: Arc<State>,
     pub(crate) partition: i32,
     /// The view's offsets, with the cut as the high watermark.
-    pub(crate) marks: Marks,
+    pub(crate) marks: Watermarks,
     /// The space left in the whole response.
     pub(crate) room_bytes: u32,
 }
@@ -39,7 +39,7 @@ impl fmt::Debug for Page {
 }
 
 impl Page {
-    pub(crate) fn nothing(marks: Marks, next_offset: Offset) -> PartitionRead {
+    pub(crate) fn nothing(marks: Watermarks, next_offset: Offset) -> PartitionRead {
         PartitionRead {
             marks,
             data: Vec::new(),

@@ -29,11 +29,11 @@ pub struct View {
     pub at: At,
     /// The approximate memory size of the view, excluding its state.
     pub(super) size_bytes: usize,
-    standing: Mutex<Standing>,
+    standing: Mutex<ViewState>,
 }
 
 #[derive(Default, PartialEq)]
-enum Verdict {
+enum CutStatus {
     #[default]
     Unknown,
     Cut(Cut),
@@ -41,8 +41,8 @@ enum Verdict {
 }
 
 #[derive(Default)]
-struct Standing {
-    verdict: Verdict,
+struct ViewState {
+    verdict: CutStatus,
     is_checking: bool,
     checked_at: Option<Instant>,
     state: Option<Arc<State>>,
@@ -69,9 +69,9 @@ impl View {
     /// created after the cut is empty.
     pub fn end(&self, partition: i32) -> Result<Offset, ErrorCode> {
         match &self.standing.lock().verdict {
-            Verdict::Unknown => Err(NOT_YET),
-            Verdict::Refused => Err(REFUSED),
-            Verdict::Cut(cut) => {
+            CutStatus::Unknown => Err(NOT_YET),
+            CutStatus::Refused => Err(REFUSED),
+            CutStatus::Cut(cut) => {
                 let end = usize::try_from(partition).ok().and_then(|at| cut.0.get(at));
                 Ok(Offset(end.copied().unwrap_or(0)))
             }
@@ -79,12 +79,12 @@ impl View {
     }
 
     pub fn is_refused(&self) -> bool {
-        self.standing.lock().verdict == Verdict::Refused
+        self.standing.lock().verdict == CutStatus::Refused
     }
 
     pub(super) fn is_undecided(&self) -> bool {
         let standing = self.standing.lock();
-        standing.is_checking && standing.verdict == Verdict::Unknown
+        standing.is_checking && standing.verdict == CutStatus::Unknown
     }
 
     /// Returns the counter of changes that matter to waiting requests.
@@ -100,7 +100,7 @@ impl View {
         waiters.push(waiter);
     }
 
-    fn change(&self, change: impl FnOnce(&mut Standing)) {
+    fn change(&self, change: impl FnOnce(&mut ViewState)) {
         let mut standing = self.standing.lock();
         change(&mut standing);
         standing.changes += 1;
@@ -117,8 +117,8 @@ impl View {
         if standing.is_checking || standing.checked_at.is_some_and(|at| now < at + CHECK_AGAIN) {
             return false;
         }
-        if standing.verdict == Verdict::Refused {
-            standing.verdict = Verdict::Unknown;
+        if standing.verdict == CutStatus::Refused {
+            standing.verdict = CutStatus::Unknown;
         }
         standing.is_checking = true;
         true
@@ -129,7 +129,7 @@ impl View {
         self.change(|standing| {
             (standing.is_checking, standing.checked_at) = (false, Some(now));
             if let Ok(cut) = cut {
-                standing.verdict = Verdict::Cut(cut);
+                standing.verdict = CutStatus::Cut(cut);
             }
         });
     }
@@ -149,7 +149,7 @@ impl View {
         }
         tracing::warn!(view = %self.name, %error, "a view is refused");
         self.change(|standing| {
-            (standing.verdict, standing.checked_at) = (Verdict::Refused, Some(now));
+            (standing.verdict, standing.checked_at) = (CutStatus::Refused, Some(now));
             standing.state = None;
         });
         REFUSED

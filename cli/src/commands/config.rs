@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use ottla_config::Notice;
-use ottla_config::check::{self, Verdict};
+use ottla_config::check::{self, KeyStatus};
 use serde_json::json;
 
 use crate::fault::{Exit, Fault, Outcome};
@@ -34,11 +34,11 @@ pub(crate) fn run(command: &ConfigCommand, output: OutputFormat) -> Outcome {
     let mut unknown = 0;
     for key in &report.keys {
         let (verdict, mut remarks) = match &key.verdict {
-            Verdict::Used => ("used", Vec::new()),
-            Verdict::WithoutEffect(why) => ("no effect", vec![(*why).to_owned()]),
-            Verdict::Removed(why) => ("removed", vec![(*why).to_owned()]),
-            Verdict::Invalid(error) => ("INVALID", vec![error.problem.to_string()]),
-            Verdict::Unknown { suggestion } => {
+            KeyStatus::Used => ("used", Vec::new()),
+            KeyStatus::WithoutEffect(why) => ("no effect", vec![(*why).to_owned()]),
+            KeyStatus::Removed(why) => ("removed", vec![(*why).to_owned()]),
+            KeyStatus::Invalid(error) => ("INVALID", vec![error.problem.to_string()]),
+            KeyStatus::Unknown { suggestion } => {
                 unknown += 1;
                 (
                     "unknown",

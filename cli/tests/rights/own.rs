@@ -5,7 +5,7 @@ use ottla_protocol::mirror::{MIRROR_ACKS, Order};
 use ottla_protocol::private_tags::ORDERS_TAG;
 use ottla_protocol::types::TopicId;
 use ottla_state::Refusal;
-use ottla_state::question::{Ask, Edge, Question, Reply, Request, Work};
+use ottla_state::query::{Edge, PartitionQuery, Query, Reply, Request, Work};
 use serde_json::{Value, json};
 
 use super::*;
@@ -80,7 +80,7 @@ fn health_cannot_tell_a_user_who_may_not_see_everything() {
 fn who_fills_a_mirror_needs_cluster_action_and_write() {
     let (server, [open, hidden]) = server("");
     let (mut reader, mut orders) = (server.user("reader"), bytes::BytesMut::new());
-    Order::TellEnd.put(&mut orders);
+    Order::GetEnd.put(&mut orders);
     let mut error_of = |topic: Uuid| {
         let request = request!(ProduceRequest: acks = MIRROR_ACKS,
             topic_data[topic_id = topic, partition_data[index = 0]]);
@@ -181,14 +181,14 @@ fn states_and_views_need_the_rights_of_their_topic() {
     let (_, past) = ottla(&server, "state cluster");
     assert!(past.contains("open") && !past.contains("hidden"), "{past}");
     let mut reader = server.user("reader");
-    let committing = Ask::Committing("hidden".into());
+    let committing = Query::Committing("hidden".into());
     for (id, ask) in [
-        (hidden, Ask::Stand(Edge::Latest)),
-        (hidden, Ask::ArchivedCut(ottla_state::At::Time(0))),
+        (hidden, Query::Stand(Edge::Latest)),
+        (hidden, Query::ArchivedCut(ottla_state::At::Time(0))),
         (open, committing),
-        (open, Ask::DeleteSnapshots),
+        (open, Query::DeleteSnapshots),
     ] {
-        let work = Work::New(vec![Question {
+        let work = Work::New(vec![PartitionQuery {
             topic_id: TopicId(id),
             partition: 0,
             ask,

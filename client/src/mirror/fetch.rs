@@ -9,7 +9,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
-use ottla_protocol::private_tags::{HERITAGE_TAG, REMOVALS_TAG, VERBATIM_TAG};
+use ottla_protocol::private_tags::{APPEND_TIMES_TAG, REMOVALS_TAG, VERBATIM_TAG};
 
 use super::{Limits, Stretch, VERSION_MAX, by_broker, named, no_leader};
 use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
@@ -239,7 +239,7 @@ impl Stretch {
             from,
             end,
             batches: records.slice(kept),
-            heritage: data.unknown_tagged_fields.remove(&HERITAGE_TAG),
+            heritage: data.unknown_tagged_fields.remove(&APPEND_TIMES_TAG),
             removals: data.unknown_tagged_fields.remove(&REMOVALS_TAG),
             log_start_offset: data.log_start_offset.max(0),
             high_watermark: data.high_watermark,

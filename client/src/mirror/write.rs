@@ -76,7 +76,7 @@ impl Cluster {
     ) -> BTreeMap<At, Outcome<i64>> {
         let orders = partitions
             .iter()
-            .map(|at| (at, (Order::TellEnd, Bytes::new())));
+            .map(|at| (at, (Order::GetEnd, Bytes::new())));
         let answers = self.order(leaders, orders).into_iter();
         answers
             .map(|(at, one)| (at, one.map(|one| one.base_offset)))
@@ -95,7 +95,7 @@ impl Cluster {
         configuration::change(&Resource::Topic(topic), &without, false, self)?;
         let orders = leaders
             .keys()
-            .map(|at| (at, (Order::TellEndIfReleased, Bytes::new())));
+            .map(|at| (at, (Order::GetEndIfReleased, Bytes::new())));
         let mut faults = self
             .order(&leaders, orders)
             .into_values()

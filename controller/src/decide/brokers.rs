@@ -15,7 +15,7 @@ use ottla_protocol::types::BrokerId;
 use crate::command::{
     BrokerNotRegistered, CommandReply, FencingError, RegisterBroker, RegisterBrokerError,
 };
-use crate::decide::succession::{self, Rules, change};
+use crate::decide::leader_election::{self, ElectionRules, change};
 use crate::decide::{Decision, Limits};
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{BrokerEpoch, BrokerRegistrationRecord, MetadataRecord};
@@ -62,7 +62,7 @@ pub(super) fn register(
         };
         // A broker that is the last live ISR member stays leader, unless its disk was replaced.
         let concerned = |p: &PartitionImage| others(p) || (has_lost && p.replicas.len() > 1);
-        withdraw(
+        remove_from_isrs(
             image,
             limits,
             (broker_id, has_lost),
@@ -70,7 +70,7 @@ pub(super) fn register(
             &mut records,
         );
         records.push(MetadataRecord::LeaderEpochsBumped { broker_id });
-        lead_orphans(image, limits, (broker_id, has_lost), &mut records);
+        elect_for_leaderless(image, limits, (broker_id, has_lost), &mut records);
     }
     Decision {
         records,
@@ -122,7 +122,7 @@ fn check_registration(
 }
 
 /// Elects this broker as leader of the leaderless partitions that it is eligible to lead.
-fn lead_orphans(
+fn elect_for_leaderless(
     image: &MetadataImage,
     limits: &Limits,
     (broker, has_lost): (BrokerId, bool),
@@ -138,10 +138,10 @@ fn lead_orphans(
         p
     };
     for topic in image.topics.iter() {
-        let rules = Rules::of(image, limits, &topic.name);
+        let rules = ElectionRules::of(image, limits, &topic.name);
         for (partition, p) in (0i32..).zip(&topic.partitions) {
             if p.leader == BrokerId::NONE {
-                let next = succession::with_back(&forget(p), broker, alive, rules);
+                let next = leader_election::with_broker_online(&forget(p), broker, alive, rules);
                 records.extend(next.and_then(|next| change(topic.id, partition, p, next)));
             }
         }
@@ -158,7 +158,7 @@ pub(super) fn unregister(image: &MetadataImage, limits: &Limits, broker_id: Brok
         };
     }
     let mut records = vec![MetadataRecord::BrokerUnregistered { broker_id }];
-    withdraw(image, limits, (broker_id, false), |_| true, &mut records);
+    remove_from_isrs(image, limits, (broker_id, false), |_| true, &mut records);
     Decision {
         records,
         reply: CommandReply::BrokerUnregistered(Ok(())),
@@ -177,7 +177,7 @@ pub(super) fn fence(
     if checked.is_ok() && image.brokers.is_alive(broker_id) {
         let fenced = true;
         records.push(MetadataRecord::BrokerFencing { broker_id, fenced });
-        withdraw(image, limits, (broker_id, false), |_| true, &mut records);
+        remove_from_isrs(image, limits, (broker_id, false), |_| true, &mut records);
     }
     let reply = CommandReply::FencingChanged(checked);
     Decision { records, reply }
@@ -195,7 +195,7 @@ pub(super) fn unfence(
     if checked.is_ok() && !image.brokers.is_alive(broker_id) {
         let fenced = false;
         records.push(MetadataRecord::BrokerFencing { broker_id, fenced });
-        lead_orphans(image, limits, (broker_id, false), &mut records);
+        elect_for_leaderless(image, limits, (broker_id, false), &mut records);
     }
     let reply = CommandReply::FencingChanged(checked);
     Decision { records, reply }
@@ -215,7 +215,7 @@ fn check_epoch(
 
 /// Removes the broker from the ISR and elects a replacement leader, for each partition that
 /// `concerned` accepts.
-fn withdraw(
+fn remove_from_isrs(
     image: &MetadataImage,
     limits: &Limits,
     (broker_id, has_lost): (BrokerId, bool),
@@ -224,13 +224,13 @@ fn withdraw(
 ) {
     let alive = |id: BrokerId| image.brokers.is_alive(id);
     for topic in image.topics.iter() {
-        let rules = Rules::of(image, limits, &topic.name);
+        let rules = ElectionRules::of(image, limits, &topic.name);
         for (partition, p) in (0i32..).zip(&topic.partitions) {
             let has_part = p.leader == broker_id
                 || p.isr.contains(&broker_id)
                 || (has_lost && p.elr.contains(&broker_id));
             if has_part && concerned(p) {
-                let next = succession::without(p, broker_id, has_lost, alive, rules);
+                let next = leader_election::without(p, broker_id, has_lost, alive, rules);
                 records.extend(change(topic.id, partition, p, next));
             }
         }

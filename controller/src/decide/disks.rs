@@ -9,8 +9,8 @@ use ottla_protocol::types::{BrokerId, TopicId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::ElectLeaderError;
+use crate::decide::leader_election::LeaderAndIsr;
 use crate::decide::replicas::decide_each;
-use crate::decide::succession::Next;
 use crate::decide::{Decision, Limits};
 use crate::image::MetadataImage;
 
@@ -59,7 +59,7 @@ pub(super) fn hand_over(
             p.isr.contains(id) && image.brokers.is_alive(*id) && !troubles.affect(*id, key)
         };
         let leader = p.replicas.iter().copied().find(can_lead);
-        Ok(Next {
+        Ok(LeaderAndIsr {
             isr: p.isr.clone(),
             elr: p.elr.clone(),
             leader: leader.ok_or(ElectLeaderError::NobodyThere)?,

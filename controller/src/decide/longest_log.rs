@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 
 use crate::command::{ElectLeaderError, LogEnd, LogEnds, ReplicaEnd};
+use crate::decide::leader_election::{self, ElectionRules, LeaderAndIsr};
 use crate::decide::replicas::decide_each;
-use crate::decide::succession::{self, Next, Rules};
 use crate::decide::{Decision, Limits};
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{MetadataRecord, UnsafeElection};
@@ -34,19 +34,22 @@ const INTACT_WAIT: Duration = Duration::from_secs(10);
 /// them until the partition has a leader.
 #[derive(Default)]
 pub struct ReportedEnds {
-    heard: BTreeMap<(TopicId, i32, LeaderEpoch), (Instant, Vec<ReplicaEnd>)>,
+    received: BTreeMap<(TopicId, i32, LeaderEpoch), (Instant, Vec<ReplicaEnd>)>,
 }
 
 impl ReportedEnds {
     /// Stores one broker's reports and extends them with the reports of the other brokers.
     pub fn complete(&mut self, image: &MetadataImage, reports: &mut [LogEnds], now: Instant) {
-        self.heard.retain(|(topic, index, epoch), _| {
+        self.received.retain(|(topic, index, epoch), _| {
             let p = image.topics.by_id(*topic).and_then(|t| t.partition(*index));
             p.is_some_and(|p| p.leader_epoch == *epoch)
         });
         for report in reports {
             let key = (report.topic_id, report.partition, report.leader_epoch);
-            let (since, known) = self.heard.entry(key).or_insert_with(|| (now, Vec::new()));
+            let (since, known) = self
+                .received
+                .entry(key)
+                .or_insert_with(|| (now, Vec::new()));
             for new in &report.replicas {
                 known.retain(|old| old.broker_id != new.broker_id);
                 known.push(*new);
@@ -70,17 +73,17 @@ impl ReportedEnds {
             let Some(p) = p.filter(|p| p.leader == BrokerId::NONE) else {
                 return Vec::new();
             };
-            let heard = self.heard.get(&(*topic, *index, p.leader_epoch));
-            let heard = heard.map_or_else(Vec::new, |(_, ends)| ends.clone());
+            let received = self.received.get(&(*topic, *index, p.leader_epoch));
+            let received = received.map_or_else(Vec::new, |(_, ends)| ends.clone());
             let mut running = p.replicas.iter().filter(|id| image.brokers.is_alive(**id));
-            is_complete &= running.all(|id| report_of(image, &heard, *id).is_some());
-            heard
+            is_complete &= running.all(|id| report_of(image, &received, *id).is_some());
+            received
         });
         (reports.collect(), is_complete)
     }
 }
 
-pub(super) fn doubt(
+pub(super) fn handle_loss_report(
     image: &MetadataImage,
     limits: &Limits,
     (broker, is_intact): (BrokerId, bool),
@@ -89,8 +92,15 @@ pub(super) fn doubt(
     let asked = partitions.iter().map(|key| (*key, ()));
     decide_each(image, limits, asked, |p, rules, ()| {
         let next = match is_intact {
-            true => (p.leader == broker && p.replicas.len() > 1).then(|| succession::compare(p)),
-            false => succession::with_doubt(p, broker, |id| image.brokers.is_alive(id), rules),
+            true => {
+                (p.leader == broker && p.replicas.len() > 1).then(|| leader_election::compare(p))
+            }
+            false => leader_election::with_possible_loss(
+                p,
+                broker,
+                |id| image.brokers.is_alive(id),
+                rules,
+            ),
         };
         next.ok_or(ElectLeaderError::NotNeeded)
     })
@@ -138,7 +148,7 @@ pub(super) fn elect_unclean(
             let mut replicas = p.isr.iter().chain(&p.elr).chain(&p.replicas).copied();
             let leader = replicas.find(|id| alive(*id))?;
             let (isr, elr) = (vec![leader], Vec::new());
-            Some(Next { isr, elr, leader })
+            Some(LeaderAndIsr { isr, elr, leader })
         };
         let next = longest(p, rules, &running_ends(image, p, reports)).or_else(unreported);
         let next = next.ok_or(ElectLeaderError::NobodyThere)?;
@@ -218,7 +228,7 @@ fn intact_logs(image: &MetadataImage, p: &PartitionImage, reports: &[ReplicaEnd]
 }
 
 /// Whether the election must still wait for a replica that has not reported a log.
-fn waits(image: &MetadataImage, p: &PartitionImage, rules: Rules, ends: &LogEnds) -> bool {
+fn waits(image: &MetadataImage, p: &PartitionImage, rules: ElectionRules, ends: &LogEnds) -> bool {
     let intact = intact_logs(image, p, &ends.replicas);
     p.replicas.iter().any(|id| {
         match (report_of(image, &ends.replicas, *id), intact) {
@@ -232,7 +242,11 @@ fn waits(image: &MetadataImage, p: &PartitionImage, rules: Rules, ends: &LogEnds
     })
 }
 
-fn longest(p: &PartitionImage, rules: Rules, ends: &[(BrokerId, LogEnd)]) -> Option<Next> {
+fn longest(
+    p: &PartitionImage,
+    rules: ElectionRules,
+    ends: &[(BrokerId, LogEnd)],
+) -> Option<LeaderAndIsr> {
     // A log emptied by retention has no last epoch, but ranks above every log that ends before its
     // start offset.
     let start = ends.iter().map(|(_, log)| log.start_offset).max()?;
@@ -243,7 +257,7 @@ fn longest(p: &PartitionImage, rules: Rules, ends: &[(BrokerId, LogEnd)]) -> Opt
         .filter(|(_, log)| rank(log) == best)
         .map(|(id, _)| *id);
     let leader = equals.next()?;
-    Some(Next {
+    Some(LeaderAndIsr {
         elr: rules.eligible(p, &[leader], equals.collect()),
         isr: vec![leader],
         leader,

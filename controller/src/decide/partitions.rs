@@ -7,7 +7,7 @@ use ottla_protocol::types::BrokerId;
 use rand::Rng;
 
 use crate::command::{AssignmentError, CommandReply, CreatePartitionsError, MorePartitions};
-use crate::decide::placement::Circle;
+use crate::decide::placement::BrokerRing;
 use crate::decide::topics::{append_partitions, check_partition_limits};
 use crate::decide::{Decision, Limits};
 use crate::image::{BrokersImage, MetadataImage, TopicImage};
@@ -20,7 +20,7 @@ pub(super) fn create(
     validate_only: bool,
     rng: &mut impl Rng,
 ) -> Decision {
-    let circle = Circle::new(&image.brokers);
+    let circle = BrokerRing::new(&image.brokers);
     let mut seen = BTreeMap::<&Arc<str>, usize>::new();
     for topic in topics {
         *seen.entry(&topic.name).or_default() += 1;
@@ -75,7 +75,7 @@ fn check<'a>(
     image: &'a MetadataImage,
     limits: &Limits,
     request: &MorePartitions,
-    circle: &Circle,
+    circle: &BrokerRing,
     used: usize,
 ) -> Result<(&'a TopicImage, usize), CreatePartitionsError> {
     let Some(topic) = image.topics.by_name(&request.name) else {

@@ -17,18 +17,18 @@ use crate::image::BrokersImage;
 
 /// A broker on the ring, with the index of its rack. A broker without a rack gets an index of its
 /// own.
-type Slot = (BrokerId, usize);
+type RackedBroker = (BrokerId, usize);
 
 /// The brokers that may receive replicas, ordered so that adjacent brokers are in different racks
 /// where possible.
-pub(super) struct Circle {
-    slots: Vec<Slot>,
+pub(super) struct BrokerRing {
+    slots: Vec<RackedBroker>,
     racks: usize,
     fenced: Vec<BrokerId>,
 }
 
-impl Circle {
-    pub(super) fn new(brokers: &BrokersImage) -> Circle {
+impl BrokerRing {
+    pub(super) fn new(brokers: &BrokersImage) -> BrokerRing {
         let mut by_rack = BTreeMap::<_, Vec<BrokerId>>::new();
         for broker in brokers.alive() {
             let own = broker.rack.is_none().then_some(broker.id);
@@ -46,7 +46,7 @@ impl Circle {
             }
         }
         let fenced = brokers.iter().filter(|broker| broker.fenced);
-        Circle {
+        BrokerRing {
             slots,
             racks: racks.len(),
             fenced: fenced.map(|broker| broker.id).collect(),
@@ -96,8 +96,9 @@ impl Circle {
         let mut racks = BTreeSet::from([self.slots[leader].1]);
         let followers = || (0..n - 1).map(|i| self.slots[(leader + 1 + (shift + i) % (n - 1)) % n]);
         while chosen.len() < replication_factor {
-            let free = |slot: &Slot| !chosen.contains(&slot.0);
-            let fresh_rack = |slot: &Slot| racks.len() == self.racks || !racks.contains(&slot.1);
+            let free = |slot: &RackedBroker| !chosen.contains(&slot.0);
+            let fresh_rack =
+                |slot: &RackedBroker| racks.len() == self.racks || !racks.contains(&slot.1);
             let next = followers().find(|slot| free(slot) && fresh_rack(slot));
             let Some((broker, rack)) = next.or_else(|| followers().find(free)) else {
                 break;

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use ottla_protocol::types::{BrokerId, TopicId};
 
 use crate::command::{AssignmentError, CommandReply, ReassignError, Reassignment};
-use crate::decide::succession::Rules;
+use crate::decide::leader_election::ElectionRules;
 use crate::decide::{Decision, Limits};
 use crate::elect::elect;
 use crate::image::{MetadataImage, PartitionImage};
@@ -32,7 +32,7 @@ pub(super) fn reassign(
         let topic = image.topics.by_id(wanted.topic_id);
         let found = topic.and_then(|topic| Some((topic, topic.partition(wanted.partition)?)));
         let (topic, p) = found.ok_or(ReassignError::UnknownPartition)?;
-        let rules = Rules::of(image, limits, &topic.name);
+        let rules = ElectionRules::of(image, limits, &topic.name);
         let next = match &wanted.replicas {
             Some(replicas) => begin(image, p, wanted.partition, replicas, may_change_factor)?,
             None => cancel(p, rules)?,
@@ -86,7 +86,7 @@ fn begin(
 
 /// Cancels a reassignment by reassigning to the original replicas, which waits like any other
 /// reassignment.
-fn cancel(p: &PartitionImage, rules: Rules) -> Result<PartitionImage, ReassignError> {
+fn cancel(p: &PartitionImage, rules: ElectionRules) -> Result<PartitionImage, ReassignError> {
     if !p.is_reassigning() {
         return Err(ReassignError::NotUnderWay);
     }
@@ -119,7 +119,7 @@ fn with_target(p: &PartitionImage, target: &[BrokerId]) -> PartitionImage {
 pub(super) fn finished(
     image: &MetadataImage,
     p: &PartitionImage,
-    rules: Rules,
+    rules: ElectionRules,
 ) -> Option<PartitionImage> {
     if !p.is_reassigning() {
         return None;

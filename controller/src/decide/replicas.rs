@@ -6,7 +6,7 @@ use ottla_protocol::types::{BrokerId, TopicId};
 use crate::command::{
     AlterPartitionError, AlterPartitions, CommandReply, ElectLeaderError, IsrChange,
 };
-use crate::decide::succession::{self, Next, Rules, change};
+use crate::decide::leader_election::{self, ElectionRules, LeaderAndIsr, change};
 use crate::decide::{Decision, DiskTroubles, Limits, reassignment};
 use crate::image::{MetadataImage, PartitionImage};
 
@@ -26,8 +26,8 @@ pub(super) fn alter(image: &MetadataImage, limits: &Limits, request: &AlterParti
         let isr = check_isr(image, p, leader, wanted)?;
         let topic = image.topics.by_id(wanted.topic_id);
         let name = topic.map_or("", |topic| &*topic.name);
-        let rules = Rules::of(image, limits, name);
-        let next = succession::with_isr(p, isr, rules);
+        let rules = ElectionRules::of(image, limits, name);
+        let next = leader_election::with_isr(p, isr, rules);
         let altered = PartitionImage {
             isr: next.isr.clone(),
             elr: next.elr.clone(),
@@ -89,7 +89,7 @@ pub(super) fn elect_preferred(
         if troubles.affect(preferred, key) {
             return Err(ElectLeaderError::NotAvailable);
         }
-        Ok(Next {
+        Ok(LeaderAndIsr {
             isr: p.isr.clone(),
             elr: p.elr.clone(),
             leader: preferred,
@@ -102,14 +102,14 @@ pub(super) fn decide_each<T>(
     image: &MetadataImage,
     limits: &Limits,
     asked: impl Iterator<Item = ((TopicId, i32), T)>,
-    mut next: impl FnMut(&PartitionImage, Rules, T) -> Result<Next, ElectLeaderError>,
+    mut next: impl FnMut(&PartitionImage, ElectionRules, T) -> Result<LeaderAndIsr, ElectLeaderError>,
 ) -> Decision {
     let mut records = Vec::new();
     let decided = asked.map(|((topic_id, index), detail)| {
         let topic = image.topics.by_id(topic_id);
         let found = topic.and_then(|topic| Some((topic, topic.partition(index)?)));
         let (topic, p) = found.ok_or(ElectLeaderError::UnknownPartition)?;
-        let next = next(p, Rules::of(image, limits, &topic.name), detail)?;
+        let next = next(p, ElectionRules::of(image, limits, &topic.name), detail)?;
         records.extend(change(topic_id, index, p, next));
         Ok(())
     });

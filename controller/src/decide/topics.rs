@@ -14,7 +14,7 @@ use crate::command::{
 };
 use crate::decide::configs::check_values;
 use crate::decide::partitions::check_replicas;
-use crate::decide::placement::Circle;
+use crate::decide::placement::BrokerRing;
 use crate::decide::{Decision, Limits};
 use crate::elect::elect;
 use crate::image::MetadataImage;
@@ -34,7 +34,7 @@ pub(super) fn create(
     now_ms: i64,
     rng: &mut impl Rng,
 ) -> Decision {
-    let circle = Circle::new(&image.brokers);
+    let circle = BrokerRing::new(&image.brokers);
     let mut seen = BTreeMap::<&str, usize>::new();
     for topic in &request.topics {
         *seen.entry(&topic.name).or_default() += 1;
@@ -90,7 +90,7 @@ fn check(
     limits: &Limits,
     defaults: TopicDefaults,
     topic: &NewTopic,
-    circle: &Circle,
+    circle: &BrokerRing,
     progress: &mut Progress,
 ) -> Result<Shape, CreateTopicError> {
     topic_name::validate(&topic.name)?;
@@ -147,7 +147,7 @@ pub(super) fn check_partition_limits(
 fn counted_shape(
     defaults: TopicDefaults,
     topic: &NewTopic,
-    circle: &Circle,
+    circle: &BrokerRing,
 ) -> Result<Shape, CreateTopicError> {
     let requested = if topic.partitions == -1 {
         defaults.partitions
@@ -220,7 +220,7 @@ fn append_topic(
     topic: &NewTopic,
     topic_id: TopicId,
     shape: &Shape,
-    circle: &Circle,
+    circle: &BrokerRing,
     rng: &mut impl Rng,
     records: &mut Vec<MetadataRecord>,
 ) {

@@ -65,11 +65,11 @@ impl Security {
             let note = "the ACLs protect nothing unless authorizer.class.name is set, as in Kafka";
             adopted.notes.push(note.to_owned());
         }
-        let told = match leave_out {
+        let messages = match leave_out {
             true => &mut adopted.notes,
             false => &mut adopted.refusals,
         };
-        told.extend(self.unserved.iter().cloned());
+        messages.extend(self.unserved.iter().cloned());
     }
 }
 

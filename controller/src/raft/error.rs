@@ -70,7 +70,7 @@ impl ControllerError {
     /// Whether the write may be retried: the disk is full, the process is out of file descriptors,
     /// or the file system is read-only. A sync that started and failed is never retriable, because
     /// it is unknown which data reached the disk.
-    pub(super) fn may_pass(&self) -> bool {
+    pub(super) fn is_retriable(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
         let Some(error) = self.io_error() else {
             return false;
@@ -124,7 +124,7 @@ pub enum StepError {
     #[error("the sender's log contradicts entries that are committed here")]
     ContradictsCommitted,
     #[error("this node has not been added to the quorum yet")]
-    NotTakenIn,
+    NotYetMember,
     #[error("the election waits for a voter that may have a longer log")]
     ElectionWaits,
     #[error("message was dropped")]

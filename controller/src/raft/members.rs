@@ -19,40 +19,40 @@ use super::*;
 
 /// The state that a node has announced about itself.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Newcomer {
+pub(super) struct AnnouncedNode {
     wants_to_vote: bool,
     /// The node has an empty disk and is waiting to be added.
     is_joining: bool,
     /// Identifies the node's process. A node loses no state within one incarnation.
     incarnation: Uuid,
     /// This leader has added that incarnation to the quorum.
-    is_taken_in: bool,
+    is_added: bool,
 }
 
 impl Controller {
     /// Records the role that a node has announced. Call it for every announcement.
     pub fn greeted(&mut self, node: BrokerId, incarnation: Uuid, wants_to_vote: bool, joins: bool) {
-        let known = self.newcomers.get(&raft_id(node));
+        let known = self.announced_nodes.get(&raft_id(node));
         let same = known.filter(|known| known.incarnation == incarnation);
-        let newcomer = Newcomer {
+        let announcement = AnnouncedNode {
             wants_to_vote,
             is_joining: joins,
             incarnation,
-            is_taken_in: same.is_some_and(|known| known.is_taken_in),
+            is_added: same.is_some_and(|known| known.is_added),
         };
-        self.newcomers.insert(raft_id(node), newcomer);
+        self.announced_nodes.insert(raft_id(node), announcement);
     }
 
     /// Handles a heartbeat from a node's process, which names the leader of its term. A controller
     /// that is blocked on its disk sends nothing, so this heartbeat substitutes for Raft's, in both
     /// directions. If the disk blocks for too long, the heartbeat is ignored and an election
     /// follows.
-    pub fn peer_lives(&mut self, node: BrokerId, term: u64, leader: Option<BrokerId>) {
-        let patience = DISK_PATIENCE * self.options.election_ticks as u32;
+    pub fn on_peer_heartbeat(&mut self, node: BrokerId, term: u64, leader: Option<BrokerId>) {
+        let timeout_ticks = DISK_STALL_TIMEOUTS * self.options.election_ticks as u32;
         let (peer, raft) = (raft_id(node), &mut self.node.raft);
         let agrees = raft.term == term && leader.map(raft_id) == Some(raft.leader_id);
         let silent = self.silent.get(&peer);
-        if !agrees || silent.is_none_or(|ticks| *ticks >= patience) {
+        if !agrees || silent.is_none_or(|ticks| *ticks >= timeout_ticks) {
             return;
         }
         if raft.state == StateRole::Follower && raft.leader_id == peer {
@@ -149,7 +149,7 @@ impl Controller {
     /// On the leader, proposes the next membership change towards the roles that the nodes have
     /// announced.
     pub(super) fn change_members(&mut self) {
-        if self.newcomers.is_empty() || self.node.raft.has_pending_conf() {
+        if self.announced_nodes.is_empty() || self.node.raft.has_pending_conf() {
             return;
         }
         let Some((id, change)) = self.next_change() else {
@@ -165,9 +165,9 @@ impl Controller {
         };
         match self.node.propose_conf_change(Vec::new(), change) {
             Ok(()) => {
-                let newcomer = self.newcomers.get_mut(&id);
-                if let Some(newcomer) = newcomer {
-                    newcomer.is_taken_in |= change_type == ConfChangeType::AddLearnerNode as i32;
+                let announcement = self.announced_nodes.get_mut(&id);
+                if let Some(announcement) = announcement {
+                    announcement.is_added |= change_type == ConfChangeType::AddLearnerNode as i32;
                 }
                 tracing::info!(
                     node = broker_id(id).map_or(-1, |id| id.0),
@@ -175,7 +175,9 @@ impl Controller {
                     "the metadata quorum changes"
                 );
             }
-            Err(error) => tracing::debug!(%error, "could not propose a quorum membership change yet"),
+            Err(error) => {
+                tracing::debug!(%error, "could not propose a quorum membership change yet")
+            }
         }
     }
 
@@ -185,7 +187,7 @@ impl Controller {
         let voters = &self.options.voters;
         let configured =
             |id: &u64| voters.is_empty() || voters.iter().any(|node| raft_id(*node) == *id);
-        self.newcomers.iter().find_map(|(id, newcomer)| {
+        self.announced_nodes.iter().find_map(|(id, announcement)| {
             let (votes, learns) = (members.voters.contains(id), members.learners.contains(id));
             if *id == raft.id {
                 return None;
@@ -194,13 +196,14 @@ impl Controller {
                 return Some((*id, ConfChangeType::AddLearnerNode));
             }
             let matched = raft.prs().get(*id).map_or(0, |progress| progress.matched);
-            if newcomer.is_joining && !newcomer.is_taken_in {
+            if announcement.is_joining && !announcement.is_added {
                 // The node has lost entries that it once had, or would be asked for its vote.
                 let forgot = votes || matched > 0;
                 return forgot.then_some((*id, ConfChangeType::RemoveNode));
             }
             let is_ready = matched >= raft.raft_log.committed;
-            let wanted = learns && newcomer.wants_to_vote && !newcomer.is_joining && configured(id);
+            let wanted =
+                learns && announcement.wants_to_vote && !announcement.is_joining && configured(id);
             (wanted && is_ready).then_some((*id, ConfChangeType::AddNode))
         })
     }
@@ -208,7 +211,7 @@ impl Controller {
     /// Rejects messages that a joining node must not act on. It has no state to base a vote on, and
     /// must not accept a snapshot that lists it as a voter, because then the leader does not yet
     /// know that it has lost its state.
-    pub(super) fn check_newcomer(&self, message: &Message) -> Result<(), StepError> {
+    pub(super) fn check_while_joining(&self, message: &Message) -> Result<(), StepError> {
         if !self.is_joining() {
             return Ok(());
         }
@@ -218,10 +221,10 @@ impl Controller {
         let as_voter = members.is_some_and(|members| members.voters.contains(&self.node.raft.id));
         match message.get_msg_type() {
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
-                Err(StepError::NotTakenIn)
+                Err(StepError::NotYetMember)
             }
-            MessageType::MsgTimeoutNow => Err(StepError::NotTakenIn),
-            MessageType::MsgSnapshot if as_voter => Err(StepError::NotTakenIn),
+            MessageType::MsgTimeoutNow => Err(StepError::NotYetMember),
+            MessageType::MsgSnapshot if as_voter => Err(StepError::NotYetMember),
             _ => Ok(()),
         }
     }

@@ -53,7 +53,7 @@ pub struct LogEnd {
     pub applied: u64,
 }
 
-struct Heard {
+struct VoterReport {
     incarnation: Uuid,
     /// `None` if the voter runs release 46b5426, which does not announce its log end.
     log: Option<LogEnd>,
@@ -62,7 +62,7 @@ struct Heard {
 
 /// What this node knows of the logs of the other voters.
 pub(super) struct VoterLogs {
-    heard: BTreeMap<u64, Heard>,
+    reported: BTreeMap<u64, VoterReport>,
     reached: BTreeMap<u64, u64>,
     is_stored: bool,
     store_at: Option<Instant>,
@@ -80,7 +80,7 @@ impl VoterLogs {
             BTreeMap::new()
         });
         VoterLogs {
-            heard: BTreeMap::new(),
+            reported: BTreeMap::new(),
             reached,
             is_stored: true,
             store_at: None,
@@ -98,7 +98,10 @@ impl VoterLogs {
     }
 
     pub(super) fn tick(&mut self) {
-        let silences = self.heard.values_mut().map(|heard| &mut heard.silent_ticks);
+        let silences = self
+            .reported
+            .values_mut()
+            .map(|reported| &mut reported.silent_ticks);
         for ticks in silences.chain(&mut self.grace_ticks) {
             *ticks = ticks.saturating_add(1);
         }
@@ -129,7 +132,7 @@ impl Controller {
         if id == own.0 || !self.node.store().members().voters.contains(&id) {
             return;
         }
-        let before = logs.heard.get(&id);
+        let before = logs.reported.get(&id);
         let before = before.filter(|before| before.incarnation == incarnation);
         if before.is_none() {
             logs.grace_ticks = logs.grace_ticks.map(|_| 0);
@@ -143,12 +146,12 @@ impl Controller {
                 logs.is_stored = false;
             }
         }
-        let heard = Heard {
+        let reported = VoterReport {
             incarnation,
             log,
             silent_ticks: 0,
         };
-        logs.heard.insert(id, heard);
+        logs.reported.insert(id, reported);
     }
 
     pub fn note_wall_time(&mut self, now_ms: i64) {
@@ -168,7 +171,7 @@ impl Controller {
         }
         logs.store_at = Some(now + STORE_INTERVAL);
         match state::store_voter_positions(self.node.store().disk(), &logs.reached) {
-            Err(error) if error.may_pass() => Ok(()),
+            Err(error) if error.is_retriable() => Ok(()),
             stored => stored.map(|()| logs.is_stored = true),
         }
     }
@@ -187,13 +190,14 @@ impl Controller {
         let voters = &self.node.store().members().voters;
         let (mut absent, mut restored, mut is_longest) = (Vec::new(), Vec::new(), true);
         for id in voters.iter().filter(|id| **id != self.node.raft.id) {
-            let heard = logs.heard.get(id);
-            let heard = heard.filter(|heard| heard.silent_ticks < ABSENT_TIMEOUTS * timeout);
-            let Some(heard) = heard else {
+            let reported = logs.reported.get(id);
+            let reported =
+                reported.filter(|reported| reported.silent_ticks < ABSENT_TIMEOUTS * timeout);
+            let Some(reported) = reported else {
                 absent.extend(broker_id(*id).map(|node| node.0));
                 continue;
             };
-            let Some(log) = heard.log else { continue };
+            let Some(log) = reported.log else { continue };
             is_longest &= candidate >= (log.term, log.index);
             if log.index < logs.reached(*id) {
                 restored.extend(broker_id(*id).map(|node| node.0));

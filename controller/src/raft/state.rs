@@ -171,9 +171,13 @@ pub(super) fn load_snapshot(
     let mut body = Reader {
         bytes: unseal(SNAPSHOT_MAGIC, &path, &bytes)?,
     };
-    let metadata = decode_metadata(&mut body).map_err(|_| damaged(&path, "its header is malformed"))?;
+    let metadata =
+        decode_metadata(&mut body).map_err(|_| damaged(&path, "its header is malformed"))?;
     if metadata.index != index || !metadata.conf_state.as_ref().is_some_and(is_simple) {
-        return Err(damaged(&path, "its header is inconsistent or does not match its file name"));
+        return Err(damaged(
+            &path,
+            "its header is inconsistent or does not match its file name",
+        ));
     }
     Ok(StoredSnapshot {
         metadata,

@@ -24,7 +24,7 @@ use super::{
 const BATCH_FORMAT: u8 = 1;
 const RECORD_VERSION: u8 = 1;
 /// The record version for partitions that are being reassigned or have an ELR.
-const PARTITION_IN_MOTION: u8 = 2;
+const PARTITION_EXTENDED: u8 = 2;
 
 const CLUSTER: u8 = 1;
 const FEATURE: u8 = 2;
@@ -160,15 +160,15 @@ fn encode_record(out: &mut Vec<u8>, record: &MetadataRecord) {
 /// Returns the version to encode the record with. A record that an earlier release could not
 /// represent gets a version that such a release rejects.
 fn version(record: &MetadataRecord) -> u8 {
-    let is_in_motion = match record {
+    let is_extended = match record {
         MetadataRecord::Partition(r) => {
             !(r.elr.is_empty() && r.adding.is_empty() && r.removing.is_empty())
         }
         MetadataRecord::PartitionChange(r) => !r.elr.is_empty(),
         _ => false,
     };
-    match is_in_motion {
-        true => PARTITION_IN_MOTION,
+    match is_extended {
+        true => PARTITION_EXTENDED,
         false => RECORD_VERSION,
     }
 }
@@ -178,8 +178,8 @@ fn decode_record(bytes: &[u8]) -> Result<MetadataRecord, RecordError> {
     let version = reader.u8()?;
     let record_type = reader.u8()?;
     let is_partition = matches!(record_type, PARTITION | PARTITION_CHANGE);
-    let is_in_motion = is_partition && version == PARTITION_IN_MOTION;
-    if version != RECORD_VERSION && !is_in_motion {
+    let is_extended = is_partition && version == PARTITION_EXTENDED;
+    if version != RECORD_VERSION && !is_extended {
         return Err(RecordError::UnknownRecord {
             record_type,
             version,
@@ -213,8 +213,8 @@ fn decode_record(bytes: &[u8]) -> Result<MetadataRecord, RecordError> {
         REMOVE_TOPIC => MetadataRecord::RemoveTopic {
             topic_id: r.topic_id()?,
         },
-        PARTITION => MetadataRecord::Partition(decode_partition(r, is_in_motion)?),
-        PARTITION_CHANGE => MetadataRecord::PartitionChange(decode_change(r, is_in_motion)?),
+        PARTITION => MetadataRecord::Partition(decode_partition(r, is_extended)?),
+        PARTITION_CHANGE => MetadataRecord::PartitionChange(decode_change(r, is_extended)?),
         UNSAFE_ELECTION => decode_unsafe_election(r)?,
         CONFIG => MetadataRecord::Config {
             resource: decode_resource(r)?,
@@ -339,10 +339,7 @@ fn encode_partition(out: &mut Vec<u8>, r: &PartitionRecord) {
     }
 }
 
-fn decode_partition(
-    r: &mut Reader<'_>,
-    is_in_motion: bool,
-) -> Result<PartitionRecord, RecordError> {
+fn decode_partition(r: &mut Reader<'_>, is_extended: bool) -> Result<PartitionRecord, RecordError> {
     let mut record = PartitionRecord {
         topic_id: r.topic_id()?,
         partition: r.partition()?,
@@ -355,7 +352,7 @@ fn decode_partition(
         leader_epoch: LeaderEpoch(r.i32()?),
         partition_epoch: PartitionEpoch(r.i32()?),
     };
-    if is_in_motion {
+    if is_extended {
         (record.elr, record.adding, record.removing) = (r.brokers()?, r.brokers()?, r.brokers()?);
     }
     Ok(record)
@@ -376,7 +373,7 @@ fn encode_partition_change(out: &mut Vec<u8>, r: &PartitionChangeRecord) {
 
 fn decode_change(
     r: &mut Reader<'_>,
-    is_in_motion: bool,
+    is_extended: bool,
 ) -> Result<PartitionChangeRecord, RecordError> {
     let mut record = PartitionChangeRecord {
         topic_id: r.topic_id()?,
@@ -387,7 +384,7 @@ fn decode_change(
         leader_epoch: LeaderEpoch(r.i32()?),
         partition_epoch: PartitionEpoch(r.i32()?),
     };
-    if is_in_motion {
+    if is_extended {
         record.elr = r.brokers()?;
     }
     Ok(record)

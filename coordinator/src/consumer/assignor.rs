@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_protocol::types::TopicId;
 
 use super::assignment::Target;
-use crate::turn::ConsumerLimits;
+use crate::context::ConsumerLimits;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Assignor {

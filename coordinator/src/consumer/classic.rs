@@ -41,7 +41,7 @@ impl ConsumerGroup {
         }
         let assignment = assignment_for(member, &told(&member.assigned), topics);
         self.synced(&id);
-        self.hear_of_classic(timers, &id, now_ms);
+        self.renew_classic_session(timers, &id, now_ms);
         SyncReply {
             error: ErrorCode::NONE,
             protocol_type: request.protocol_type.clone(),
@@ -67,7 +67,7 @@ impl ConsumerGroup {
             || (self.target_epoch < self.epoch && self.index.classic_members == self.members.len())
             || member.state == MemberState::Unrevoked
             || (member.state == MemberState::Unreleased && !self.waits_for_others(member));
-        self.hear_of_classic(timers, &id, now_ms);
+        self.renew_classic_session(timers, &id, now_ms);
         if must_join {
             self.expect_join(timers, &id, now_ms);
             return ErrorCode::REBALANCE_IN_PROGRESS;
@@ -75,13 +75,13 @@ impl ConsumerGroup {
         ErrorCode::NONE
     }
 
-    fn hear_of_classic(&mut self, timers: &mut Timers, member_id: &str, now_ms: i64) {
+    fn renew_classic_session(&mut self, timers: &mut Timers, member_id: &str, now_ms: i64) {
         let classic = self
             .members
             .get(member_id)
             .and_then(|member| member.classic.as_ref());
         if let Some(timeout_ms) = classic.map(|classic| classic.session_timeout_ms) {
-            self.hear_of(
+            self.renew_session(
                 timers,
                 member_id,
                 now_ms.saturating_add(i64::from(timeout_ms)),

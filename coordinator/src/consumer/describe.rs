@@ -9,8 +9,8 @@ use super::assignment::partitions;
 use super::assignor::Assignor;
 use super::member::Member;
 use crate::command::{AssignedTopic, DescribedConsumerGroup, DescribedConsumerMember, ListedGroup};
+use crate::context::GroupLimits;
 use crate::topics::Topics;
-use crate::turn::GroupLimits;
 
 impl ConsumerGroup {
     /// Returns Kafka's name for the group's state. This is the only place that calls

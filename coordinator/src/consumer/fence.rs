@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::index::more;
 use super::member::{AWAY_EPOCH, Member, gone};
-use super::{ConsumerGroup, Scene};
+use super::{ConsumerGroup, GroupContext};
 use crate::command::{ConsumerHeartbeat, Refusal};
 use crate::records::{ConsumerRecord, TargetEpochValue};
 
@@ -48,7 +48,7 @@ impl ConsumerGroup {
     /// remaining members.
     pub(crate) fn plan_fence(
         &self,
-        scene: &mut Scene<'_>,
+        group_context: &mut GroupContext<'_>,
         leaving: &BTreeSet<String>,
     ) -> Vec<ConsumerRecord> {
         let members = leaving
@@ -88,7 +88,7 @@ impl ConsumerGroup {
             readers.members > gone_of(&names, name) || readers.regexes > gone_of(&matched, name)
         });
         let names = still_read.map(|(name, _)| name.as_str());
-        let hash = scene.hashes.of_group(scene.topics, names);
+        let hash = group_context.hashes.of_group(group_context.topics, names);
         let epoch = self.epoch.saturating_add(1);
         records.push(self.epoch_record(epoch, hash));
         if members.len() == self.members.len() {

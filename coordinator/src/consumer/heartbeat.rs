@@ -8,7 +8,7 @@ use super::assignment::{holds_all, told};
 use super::member::{AWAY_EPOCH, Member, gone};
 use super::reconcile::Goal;
 use super::subscribe::{Draft, RegexChange};
-use super::{ConsumerGroup, Scene};
+use super::{ConsumerGroup, GroupContext};
 use crate::command::{ConsumerHeartbeat, ConsumerHeartbeatReply, Refusal, TopicPartitions};
 use crate::records::ConsumerRecord;
 use crate::timers::Timers;
@@ -30,29 +30,32 @@ pub(crate) struct Plan {
 impl ConsumerGroup {
     pub(crate) fn plan_heartbeat(
         &self,
-        scene: &mut Scene<'_>,
+        group_context: &mut GroupContext<'_>,
         request: &ConsumerHeartbeat,
         member_id: &str,
     ) -> Result<Plan, Refusal> {
-        self.check_size(scene.limits.consumer.max_size, member_id)?;
+        self.check_size(group_context.limits.consumer.max_size, member_id)?;
         let mut draft = match &request.instance_id {
             None => self.dynamic(request, member_id)?,
             Some(instance_id) => self.fixed(request, member_id, instance_id)?,
         };
-        draft.member.take_words(request);
+        draft.member.update_from_heartbeat(request);
         let names_changed = draft.put_member();
         let regex = draft.put_regex()?;
-        draft.put_epoch(scene, names_changed || regex == RegexChange::Resolved);
-        let (target_epoch, target) = draft.put_target(scene);
+        draft.put_epoch(
+            group_context,
+            names_changed || regex == RegexChange::Resolved,
+        );
+        let (target_epoch, target) = draft.put_target(group_context);
         let goal = Goal {
             epoch: target_epoch,
             target: &target,
             owned: request.owned.as_deref(),
             subscription_changed: names_changed || regex != RegexChange::No,
-            topics: scene.topics,
+            topics: group_context.topics,
         };
         let moved = draft.put_current(&goal)?;
-        Ok(draft.plan(scene, request, moved))
+        Ok(draft.plan(group_context, request, moved))
     }
 
     pub(super) fn check_size(&self, max_size: usize, member_id: &str) -> Result<(), Refusal> {
@@ -159,7 +162,7 @@ impl ConsumerGroup {
             self.watch_revocation(timers, &plan.member_id, now_ms);
         }
         let until_ms = now_ms.saturating_add(i64::from(plan.session_timeout_ms));
-        self.hear_of(timers, &plan.member_id, until_ms);
+        self.renew_session(timers, &plan.member_id, until_ms);
         self.forget_classic(&plan.member_id);
     }
 }
@@ -192,7 +195,7 @@ impl Member {
     }
 
     /// Updates the member from a heartbeat. Fields that the heartbeat omits keep their values.
-    fn take_words(&mut self, request: &ConsumerHeartbeat) {
+    fn update_from_heartbeat(&mut self, request: &ConsumerHeartbeat) {
         if request.instance_id.is_some() {
             self.instance_id.clone_from(&request.instance_id);
         }
@@ -231,27 +234,33 @@ impl Draft<'_> {
         Ok(true)
     }
 
-    fn plan(self, scene: &Scene<'_>, request: &ConsumerHeartbeat, moved: bool) -> Plan {
-        let tells_all = request.rebalance_timeout_ms != -1
+    fn plan(
+        self,
+        group_context: &GroupContext<'_>,
+        request: &ConsumerHeartbeat,
+        moved: bool,
+    ) -> Plan {
+        let is_full_request = request.rebalance_timeout_ms != -1
             && request.owned.is_some()
             && (request.subscribed_topic_names.is_some()
                 || request.subscribed_topic_regex.is_some());
-        let assignment =
-            (request.member_epoch == 0 || tells_all || self.member.assigned != self.base.assigned)
-                .then(|| told(&self.member.assigned));
+        let assignment = (request.member_epoch == 0
+            || is_full_request
+            || self.member.assigned != self.base.assigned)
+            .then(|| told(&self.member.assigned));
         Plan {
             reply: ConsumerHeartbeatReply {
                 error: ErrorCode::NONE,
                 message: None,
                 member_id: Some(self.member.id.to_string()),
                 member_epoch: self.member.epoch,
-                heartbeat_interval_ms: scene.heartbeat_interval_ms(),
+                heartbeat_interval_ms: group_context.heartbeat_interval_ms(),
                 assignment,
             },
             member_id: self.member.id.to_string(),
             moved: moved || self.replaced.is_some(),
-            session_timeout_ms: scene.session_timeout_ms(),
-            compared: self.compared.then(|| scene.topics.version()),
+            session_timeout_ms: group_context.session_timeout_ms(),
+            compared: self.compared.then(|| group_context.topics.version()),
             bumped: (self.epoch != self.group.epoch).then_some(self.epoch),
             records: self.records,
         }

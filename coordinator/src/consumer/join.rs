@@ -7,7 +7,7 @@ use super::embedded::{self, Named};
 use super::member::Member;
 use super::reconcile::Goal;
 use super::subscribe::{Draft, RegexChange};
-use super::{ConsumerGroup, Scene};
+use super::{ConsumerGroup, GroupContext};
 use crate::command::{JoinGroup, JoinReply, TopicPartitions};
 use crate::records::{ClassicValue, ConsumerRecord};
 use crate::timers::Timers;
@@ -39,11 +39,11 @@ impl ConsumerGroup {
     /// Plans a JoinGroup. `member_id` is the id from the request, or a newly generated one.
     pub(crate) fn plan_join(
         &self,
-        scene: &mut Scene<'_>,
+        group_context: &mut GroupContext<'_>,
         request: &JoinGroup,
         member_id: &str,
     ) -> Result<JoinPlan, ErrorCode> {
-        self.check_size(scene.limits.consumer.max_size, member_id)
+        self.check_size(group_context.limits.consumer.max_size, member_id)
             .map_err(|refusal| refusal.error)?;
         let subscription = self.check_protocols(request)?;
         if request.requires_known_member_id
@@ -53,20 +53,20 @@ impl ConsumerGroup {
             return Err(ErrorCode::MEMBER_ID_REQUIRED);
         }
         let mut draft = self.classic_draft(request, member_id)?;
-        draft.member.take_classic_words(request, &subscription);
+        draft.member.update_from_join(request, &subscription);
         let names_changed = draft.put_member();
         let regex = draft.put_regex().map_err(|refusal| refusal.error)?;
         let changed = names_changed || regex != RegexChange::No;
-        draft.put_epoch(scene, changed);
-        let owned = owned_of(&subscription.owned, scene.topics);
+        draft.put_epoch(group_context, changed);
+        let owned = owned_of(&subscription.owned, group_context.topics);
         let replaced = draft.replaced.clone();
-        let downgrade = replaced.filter(|old| self.downgrades_with(scene, old));
+        let downgrade = replaced.filter(|old| self.downgrades_with(group_context, old));
         let (target_epoch, target) = match &downgrade {
             // All members will rejoin, so this member's current assignment does not matter.
             Some(_) if self.target_epoch < draft.epoch => (self.target_epoch, None),
             Some(_) => (self.target_epoch, Some(self.target_of(&draft.member))),
             None => {
-                let (epoch, target) = draft.put_target(scene);
+                let (epoch, target) = draft.put_target(group_context);
                 (epoch, Some(target))
             }
         };
@@ -76,11 +76,11 @@ impl ConsumerGroup {
                 target,
                 owned: Some(&owned),
                 subscription_changed: changed,
-                topics: scene.topics,
+                topics: group_context.topics,
             };
             draft.put_current(&goal).map_err(|refusal| refusal.error)?;
         }
-        Ok(draft.join_plan(scene, request, downgrade))
+        Ok(draft.join_plan(group_context, request, downgrade))
     }
 
     /// Returns the member's subscription, if the member shares a protocol with all classic members
@@ -123,7 +123,7 @@ impl ConsumerGroup {
             self.seen_topics = plan.compared;
         }
         let until_ms = now_ms.saturating_add(i64::from(plan.session_timeout_ms));
-        self.hear_of(timers, &plan.member_id, until_ms);
+        self.renew_session(timers, &plan.member_id, until_ms);
         let wait = (now_ms, plan.rebalance_timeout_ms);
         self.expect_sync(timers, &plan.member_id, wait);
     }
@@ -141,7 +141,7 @@ fn owned_of(named: &Named, topics: &dyn Topics) -> Vec<TopicPartitions> {
 }
 
 impl Member {
-    fn take_classic_words(&mut self, request: &JoinGroup, told: &embedded::Subscription) {
+    fn update_from_join(&mut self, request: &JoinGroup, told: &embedded::Subscription) {
         if request.instance_id.is_some() {
             self.instance_id.clone_from(&request.instance_id);
         }
@@ -165,7 +165,7 @@ impl Member {
 impl Draft<'_> {
     fn join_plan(
         self,
-        scene: &Scene<'_>,
+        group_context: &GroupContext<'_>,
         request: &JoinGroup,
         downgrade: Option<String>,
     ) -> JoinPlan {
@@ -188,7 +188,7 @@ impl Draft<'_> {
             member_id: self.member.id.to_string(),
             session_timeout_ms: request.session_timeout_ms,
             rebalance_timeout_ms: request.rebalance_timeout_ms,
-            compared: self.compared.then(|| scene.topics.version()),
+            compared: self.compared.then(|| group_context.topics.version()),
             bumped: (self.epoch != self.group.epoch).then_some(self.epoch),
             downgrade: downgrade.map(|replaced| Downgrade {
                 replaced,

@@ -13,12 +13,12 @@ use super::classic::named;
 use super::embedded::{self, Named};
 use super::join::Downgrade;
 use super::member::{Member, gone};
-use super::{ConsumerGroup, Scene};
+use super::{ConsumerGroup, GroupContext};
 use crate::command::Refusal;
+use crate::context::GroupLimits;
 use crate::group::{CONSUMER, Group, Migrant};
 use crate::records::{ClassicValue, ConsumerRecord, GroupRecord, TargetEpochValue};
 use crate::topics::Topics;
-use crate::turn::GroupLimits;
 
 /// Builds the error for a group that cannot be upgraded. As in Kafka, the code is
 /// GROUP_ID_NOT_FOUND.
@@ -31,10 +31,10 @@ impl ConsumerGroup {
     /// Converts a classic group to a consumer group. Also returns the records of the conversion.
     pub(crate) fn of_classic(
         classic: &Group,
-        scene: &mut Scene<'_>,
+        group_context: &mut GroupContext<'_>,
     ) -> Result<(ConsumerGroup, Vec<GroupRecord>), Refusal> {
         let id = &*classic.id;
-        let limits = &scene.limits.consumer;
+        let limits = &group_context.limits.consumer;
         if !limits.migration_policy.upgrades() {
             return Err(refused(id, "online upgrade is disabled."));
         }
@@ -53,7 +53,7 @@ impl ConsumerGroup {
                 id,
                 migrant,
                 classic.generation(),
-                scene.topics,
+                group_context.topics,
             )?);
         }
         records.push(ConsumerRecord::TargetEpoch(Some(TargetEpochValue {
@@ -72,7 +72,7 @@ impl ConsumerGroup {
             ));
         }
         let names = group.index.topics.keys().map(String::as_str);
-        let hash = scene.hashes.of_group(scene.topics, names);
+        let hash = group_context.hashes.of_group(group_context.topics, names);
         let epoch = group.epoch_record(classic.generation(), hash);
         group.apply(&epoch);
         records.push(epoch);
@@ -113,12 +113,12 @@ impl ConsumerGroup {
 
     /// Returns true if `replaced`, which a classic member replaces, is the last member of the
     /// consumer protocol, and the configuration allows the downgrade.
-    pub(super) fn downgrades_with(&self, scene: &Scene<'_>, replaced: &str) -> bool {
+    pub(super) fn downgrades_with(&self, group_context: &GroupContext<'_>, replaced: &str) -> bool {
         let replaced = self.members.get(replaced);
         replaced.is_some_and(|member| member.classic.is_none())
             && self.index.classic_members == self.members.len() - 1
-            && scene.limits.consumer.migration_policy.downgrades()
-            && self.members.len() <= scene.limits.max_size
+            && group_context.limits.consumer.migration_policy.downgrades()
+            && self.members.len() <= group_context.limits.max_size
     }
 
     /// Converts the remaining members to a classic group. Also returns the records of the
@@ -141,11 +141,11 @@ impl ConsumerGroup {
             let target = self.handed_over(member_id, joining);
             assignment(&target, metadata, topics)
         });
-        let mut gone_records = self.gone_records();
+        let mut tombstone_records = self.tombstone_records();
         if let Some(downgrade) = joining {
-            gone_records.splice(0..0, gone(&downgrade.joining.id));
+            tombstone_records.splice(0..0, gone(&downgrade.joining.id));
         }
-        let mut records = self.named(gone_records);
+        let mut records = self.named(tombstone_records);
         records.extend(group.snapshot());
         Some((group, records))
     }

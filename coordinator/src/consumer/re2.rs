@@ -143,7 +143,9 @@ impl<'p> Reader<'p> {
 
     fn repeat(&mut self, how: &str, was_repetition: bool) -> Result<bool, NotRe2> {
         if was_repetition || !self.repeatable {
-            return Err(NotRe2("a repetition operator has no operand, or follows another repetition"));
+            return Err(NotRe2(
+                "a repetition operator has no operand, or follows another repetition",
+            ));
         }
         // A non-greedy repetition matches the same whole names, so the `?` is dropped.
         self.skip("?");

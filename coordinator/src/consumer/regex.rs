@@ -15,7 +15,7 @@ use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input};
 
 use super::re2::translated;
-use super::{ConsumerGroup, Scene};
+use super::{ConsumerGroup, GroupContext};
 use crate::command::Refusal;
 use crate::records::{ConsumerRecord, RegexValue};
 use crate::topics::Topics;
@@ -122,15 +122,15 @@ impl ConsumerGroup {
 
     /// Resolves the expressions and returns the records to write, including a group epoch bump if
     /// one is needed. If the topic metadata is unchanged, only new expressions are resolved.
-    pub(crate) fn plan_refresh(&self, scene: &mut Scene<'_>) -> Vec<ConsumerRecord> {
-        let version = scene.topics.version();
+    pub(crate) fn plan_refresh(&self, group_context: &mut GroupContext<'_>) -> Vec<ConsumerRecord> {
+        let version = group_context.topics.version();
         let all = self.refreshed.is_none_or(|(_, seen)| seen != version);
         let (due, known): (Vec<&String>, Vec<&String>) = self
             .index
             .regexes
             .keys()
             .partition(|regex| all || !self.resolved.contains_key(*regex));
-        let found = resolve(scene.topics, due.into_iter());
+        let found = resolve(group_context.topics, due.into_iter());
         let mut records = Vec::new();
         let mut changed = false;
         for (regex, topics) in &found {
@@ -145,7 +145,7 @@ impl ConsumerGroup {
                     value: Some(RegexValue {
                         topics: topics.clone(),
                         version: version.cast_signed(),
-                        timestamp_ms: scene.now_ms,
+                        timestamp_ms: group_context.now_ms,
                     }),
                 });
             }
@@ -161,7 +161,9 @@ impl ConsumerGroup {
             .into_iter()
             .filter_map(|regex| self.resolved.get(regex));
         names.extend(known.flat_map(|value| &value.topics).map(String::as_str));
-        let hash = scene.hashes.of_group(scene.topics, names.into_iter());
+        let hash = group_context
+            .hashes
+            .of_group(group_context.topics, names.into_iter());
         if changed || hash != self.metadata_hash {
             records.push(self.epoch_record(self.epoch.saturating_add(1), hash));
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::member::Member;
 use super::regex::compile;
-use super::{ConsumerGroup, Scene};
+use super::{ConsumerGroup, GroupContext};
 use crate::command::Refusal;
 use crate::records::ConsumerRecord;
 
@@ -88,14 +88,16 @@ impl<'g> Draft<'g> {
 
     /// Bumps the group epoch if `bump` is set or the metadata hash has changed. Without `bump`, the
     /// hash is recomputed only if the metadata version has changed.
-    pub(super) fn put_epoch(&mut self, scene: &mut Scene<'_>, bump: bool) {
-        let version = scene.topics.version();
+    pub(super) fn put_epoch(&mut self, group_context: &mut GroupContext<'_>, bump: bool) {
+        let version = group_context.topics.version();
         if !bump && self.group.seen_topics == Some(version) {
             return;
         }
         self.compared = true;
         let names = self.subscribed();
-        let hash = scene.hashes.of_group(scene.topics, names.into_iter());
+        let hash = group_context
+            .hashes
+            .of_group(group_context.topics, names.into_iter());
         if bump || hash != self.group.metadata_hash {
             self.epoch = self.group.epoch.saturating_add(1);
             self.records.push(self.group.epoch_record(self.epoch, hash));

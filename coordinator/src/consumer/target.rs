@@ -8,7 +8,7 @@ use super::assignor::{Assignor, Reader, Subscription};
 use super::index::{less, more};
 use super::member::Member;
 use super::subscribe::Draft;
-use super::{ConsumerGroup, Scene};
+use super::{ConsumerGroup, GroupContext};
 use crate::records::{ConsumerRecord, TargetEpochValue};
 use crate::topics::Topics;
 
@@ -27,22 +27,22 @@ impl ConsumerGroup {
 
     /// Returns true if the assignment interval has elapsed. Assigning more often would only move
     /// partitions back and forth.
-    fn may_assign(&self, scene: &Scene<'_>) -> bool {
-        let interval_ms = i64::from(scene.assignment_interval_ms());
+    fn may_assign(&self, group_context: &GroupContext<'_>) -> bool {
+        let interval_ms = i64::from(group_context.assignment_interval_ms());
         self.target_timestamp_ms == 0
             || interval_ms == 0
             // The clock was set back. Unlike Kafka, do not wait for it to catch up.
-            || scene.now_ms < self.target_timestamp_ms
-            || scene.now_ms >= self.target_timestamp_ms.saturating_add(interval_ms)
+            || group_context.now_ms < self.target_timestamp_ms
+            || group_context.now_ms >= self.target_timestamp_ms.saturating_add(interval_ms)
     }
 }
 
 impl Draft<'_> {
     /// Recomputes the target assignment if it is due. Returns the resulting target epoch and the
     /// member's target.
-    pub(super) fn put_target(&mut self, scene: &Scene<'_>) -> (i32, Target) {
+    pub(super) fn put_target(&mut self, group_context: &GroupContext<'_>) -> (i32, Target) {
         let group = self.group;
-        if group.target_epoch >= self.epoch || !group.may_assign(scene) {
+        if group.target_epoch >= self.epoch || !group.may_assign(group_context) {
             return (group.target_epoch, group.target_of(&self.member));
         }
         let mut asked = group.index.assignors.clone();
@@ -52,8 +52,8 @@ impl Draft<'_> {
         if let Some(name) = self.member.assignor.clone() {
             more(&mut asked, name);
         }
-        let assignor = Assignor::preferred(&asked, &scene.limits.consumer);
-        let targets = self.assign(assignor, scene.topics);
+        let assignor = Assignor::preferred(&asked, &group_context.limits.consumer);
+        let targets = self.assign(assignor, group_context.topics);
         let mut mine = Target::new();
         for (member_id, target) in targets {
             if *member_id == *self.member.id {
@@ -71,7 +71,7 @@ impl Draft<'_> {
         self.records
             .push(ConsumerRecord::TargetEpoch(Some(TargetEpochValue {
                 epoch: self.epoch,
-                timestamp_ms: scene.now_ms,
+                timestamp_ms: group_context.now_ms,
             })));
         (self.epoch, mine)
     }
@@ -111,13 +111,13 @@ impl Draft<'_> {
 #[derive(Default)]
 struct Subscriptions<'a> {
     all: Vec<Subscription>,
-    by_words: BTreeMap<(&'a std::collections::BTreeSet<String>, &'a str), usize>,
+    by_subscription: BTreeMap<(&'a std::collections::BTreeSet<String>, &'a str), usize>,
 }
 
 impl<'a> Subscriptions<'a> {
     fn of(&mut self, group: &ConsumerGroup, topics: &dyn Topics, member: &'a Member) -> usize {
         let words = (&member.names, member.regex.as_str());
-        if let Some(known) = self.by_words.get(&words) {
+        if let Some(known) = self.by_subscription.get(&words) {
             return *known;
         }
         let resolved = member.regex().and_then(|regex| group.resolved.get(regex));
@@ -132,7 +132,7 @@ impl<'a> Subscriptions<'a> {
             self.all.push(reads);
             self.all.len() - 1
         });
-        self.by_words.insert(words, at);
+        self.by_subscription.insert(words, at);
         at
     }
 }

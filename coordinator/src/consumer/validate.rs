@@ -5,7 +5,7 @@ use ottla_protocol::error::ErrorCode;
 use super::assignor::Assignor;
 use super::member::{AWAY_EPOCH, LEFT_EPOCH};
 use crate::command::{ConsumerHeartbeat, Refusal};
-use crate::turn::ConsumerLimits;
+use crate::context::ConsumerLimits;
 
 /// The maximum length of a string in a record key.
 const KEY_PART_MAX_BYTES: usize = 32_767;

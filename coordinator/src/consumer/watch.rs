@@ -33,7 +33,7 @@ impl Watch {
 }
 
 /// The reasons for removing a member.
-pub(crate) const SILENT: &str = "its session timed out";
+pub(crate) const SESSION_EXPIRED: &str = "its session timed out";
 const UNREVOKED: &str = "it did not revoke its partitions within the rebalance timeout";
 const NOT_JOINED: &str = "it did not join again within the rebalance timeout";
 const NOT_SYNCED: &str = "it joined but did not sync within the rebalance timeout";
@@ -43,7 +43,7 @@ const RETRY_MS: i64 = 500;
 
 impl ConsumerGroup {
     /// Extends the member's session until `until_ms`.
-    pub(crate) fn hear_of(&mut self, timers: &mut Timers, member_id: &str, until_ms: i64) {
+    pub(crate) fn renew_session(&mut self, timers: &mut Timers, member_id: &str, until_ms: i64) {
         let Some((id, _)) = self.members.get_key_value(member_id) else {
             return;
         };
@@ -139,10 +139,10 @@ impl ConsumerGroup {
                 session.armed_ms = None;
                 let until_ms = session.at_ms;
                 if until_ms > now_ms {
-                    self.hear_of(timers, member_id, until_ms);
+                    self.renew_session(timers, member_id, until_ms);
                     return None;
                 }
-                (member_id, SILENT)
+                (member_id, SESSION_EXPIRED)
             }
             Kind::MemberRebalance(member_id) => {
                 let (deadline, epoch) = self.watches.get(member_id.as_str())?.rebalance?;
@@ -168,7 +168,7 @@ impl ConsumerGroup {
     pub(crate) fn try_again(&mut self, timers: &mut Timers, now_ms: i64, kind: Kind) {
         let at_ms = now_ms.saturating_add(RETRY_MS);
         if let Kind::MemberSession(member_id) = &kind {
-            self.hear_of(timers, member_id, at_ms);
+            self.renew_session(timers, member_id, at_ms);
         } else {
             timers.add(at_ms, &self.id, kind);
         }
@@ -185,7 +185,7 @@ impl ConsumerGroup {
         });
         let unwatched: Vec<(Arc<str>, i64)> = unwatched.collect();
         for (id, until_ms) in unwatched {
-            self.hear_of(timers, &id, until_ms);
+            self.renew_session(timers, &id, until_ms);
         }
     }
 
@@ -196,10 +196,10 @@ impl ConsumerGroup {
         timers: &mut Timers,
         (now_ms, session_timeout_ms): (i64, i32),
     ) {
-        self.count_anew();
+        self.rebuild_index();
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
-            self.hear_of(
+            self.renew_session(
                 timers,
                 &id,
                 now_ms.saturating_add(i64::from(session_timeout_ms)),

@@ -12,11 +12,13 @@ use crate::command::{
     ConsumerHeartbeat, ConsumerHeartbeatReply, DescribedConsumerGroup, LeaveGroup, LeftMember,
     Refusal,
 };
-use crate::consumer::{ConsumerGroup, Scene, check_heartbeat};
+use crate::consumer::{ConsumerGroup, GroupContext, check_heartbeat};
+use crate::context::{
+    CommandContext, ConsumerLimits, GroupEvent, GroupLimits, RebalanceCause, RemovalCause,
+};
 use crate::records::{ConsumerRecord, GroupRecord};
 use crate::timers::Kind;
 use crate::topics::Topics;
-use crate::turn::{ConsumerLimits, GroupEvent, GroupLimits, RebalanceCause, RemovalCause, Turn};
 
 /// The epoch of a static member that leaves temporarily.
 const AWAY_EPOCH: i32 = -2;
@@ -64,12 +66,12 @@ impl GroupCoordinator {
     /// an assignment, or leaves.
     pub fn consumer_heartbeat(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         request: ConsumerHeartbeat,
     ) -> ConsumerHeartbeatReply {
-        let reply = match check_heartbeat(&request, &turn.limits.consumer) {
-            Ok(()) if request.member_epoch < 0 => self.consumer_leave(turn, &request),
-            Ok(()) => self.consumer_live(turn, request),
+        let reply = match check_heartbeat(&request, &context.limits.consumer) {
+            Ok(()) if request.member_epoch < 0 => self.consumer_leave(context, &request),
+            Ok(()) => self.consumer_live(context, request),
             Err(refusal) => Err(refusal),
         };
         reply.unwrap_or_else(ConsumerHeartbeatReply::from)
@@ -77,15 +79,15 @@ impl GroupCoordinator {
 
     fn consumer_live(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         request: ConsumerHeartbeat,
     ) -> Result<ConsumerHeartbeatReply, Refusal> {
         let id: Arc<str> = Arc::from(request.group.as_str());
         let member_id = match request.member_id.is_empty() {
-            true => TopicId((turn.new_id)()).to_string(),
+            true => TopicId((context.new_id)()).to_string(),
             false => request.member_id.clone(),
         };
-        let mut scene = Scene::of(turn, &id, &mut self.hashes);
+        let mut group_context = GroupContext::of(context, &id, &mut self.hashes);
         let mut made = None;
         let mut records = Vec::new();
         let group = match self.consumers.get(&id) {
@@ -100,12 +102,12 @@ impl GroupCoordinator {
                 }
                 let (group, conversion) = match classic {
                     Some(classic) if !classic.is_empty() => {
-                        ConsumerGroup::of_classic(classic, &mut scene)?
+                        ConsumerGroup::of_classic(classic, &mut group_context)?
                     }
                     other => (
                         ConsumerGroup::new(Arc::clone(&id)),
                         other
-                            .map(|classic| classic.gone_record())
+                            .map(|classic| classic.tombstone_record())
                             .into_iter()
                             .collect(),
                     ),
@@ -114,12 +116,12 @@ impl GroupCoordinator {
                 made.insert(group)
             }
         };
-        let plan = group.plan_heartbeat(&mut scene, &request, &member_id)?;
+        let plan = group.plan_heartbeat(&mut group_context, &request, &member_id)?;
         records.extend(group.named(plan.records.clone()));
-        self.write_converting(turn, &id, &records)
+        self.write_converting(context, &id, &records)
             .map_err(not_written)?;
         if let Some(group) = self.consumers.get_mut(&id) {
-            group.finish_heartbeat(&mut self.timers, &plan, turn.now_ms);
+            group.finish_heartbeat(&mut self.timers, &plan, context.now_ms);
         }
         if let Some(epoch) = plan.bumped {
             let changed = request.subscribed_topic_names.is_some()
@@ -130,47 +132,47 @@ impl GroupCoordinator {
                 (_, false) => (RebalanceCause::TopicsChanged, SUBSCRIPTION_OR_TOPICS),
             };
             let reason = format!("epoch {epoch}: {member_id} {why}");
-            tell_rebalance(turn, &id, cause, reason);
+            record_rebalance(context, &id, cause, reason);
         }
-        self.refresh_regexes(turn, &id);
+        self.refresh_regexes(context, &id);
         Ok(plan.reply)
     }
 
     /// Resolves the group's regular expressions if that is due. Kafka resolves them asynchronously,
     /// so the heartbeat that adds an expression is answered without the result. Here they are
     /// resolved within the same command, after the reply has been built.
-    fn refresh_regexes(&mut self, turn: &mut Turn<'_>, id: &Arc<str>) {
-        let interval_ms = turn.limits.consumer.regex_refresh_interval_ms;
-        let version = turn.topics.version();
+    fn refresh_regexes(&mut self, context: &mut CommandContext<'_>, id: &Arc<str>) {
+        let interval_ms = context.limits.consumer.regex_refresh_interval_ms;
+        let version = context.topics.version();
         let Some(group) = self.consumers.get(id) else {
             return;
         };
-        if !group.wants_refresh(turn.now_ms, version, interval_ms) {
+        if !group.wants_refresh(context.now_ms, version, interval_ms) {
             return;
         }
-        let mut scene = Scene::of(turn, id, &mut self.hashes);
-        let records = group.plan_refresh(&mut scene);
+        let mut group_context = GroupContext::of(context, id, &mut self.hashes);
+        let records = group.plan_refresh(&mut group_context);
         let bumped = records.iter().find_map(|record| match record {
             ConsumerRecord::GroupEpoch(Some(value)) => Some(value.epoch),
             _ => None,
         });
         let records = group.named(records);
         // If the write fails, the next heartbeat resolves the expressions again.
-        if self.write(turn, &records).is_err() {
+        if self.write(context, &records).is_err() {
             return;
         }
         if let Some(group) = self.consumers.get_mut(id) {
-            group.refreshed(turn.now_ms, version);
+            group.refreshed(context.now_ms, version);
         }
         if let Some(epoch) = bumped {
             let reason = format!("epoch {epoch}: its regular expressions match other topics");
-            tell_rebalance(turn, id, RebalanceCause::TopicsChanged, reason);
+            record_rebalance(context, id, RebalanceCause::TopicsChanged, reason);
         }
     }
 
     fn consumer_leave(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         request: &ConsumerHeartbeat,
     ) -> Result<ConsumerHeartbeatReply, Refusal> {
         let id: Arc<str> = Arc::from(request.group.as_str());
@@ -183,12 +185,17 @@ impl GroupCoordinator {
         let member_id = group.leaving(request)?.to_owned();
         if request.member_epoch == AWAY_EPOCH && request.instance_id.is_some() {
             let records = group.named(group.plan_away(&member_id));
-            self.write(turn, &records).map_err(not_written)?;
+            self.write(context, &records).map_err(not_written)?;
         } else {
             let leaving = BTreeSet::from([member_id.clone()]);
             let reason = format!("{member_id} leaves");
-            self.fence(turn, &id, &leaving, (RebalanceCause::MemberLeft, &reason))
-                .map_err(not_written)?;
+            self.fence(
+                context,
+                &id,
+                &leaving,
+                (RebalanceCause::MemberLeft, &reason),
+            )
+            .map_err(not_written)?;
         }
         Ok(ConsumerHeartbeatReply {
             error: ErrorCode::NONE,
@@ -204,7 +211,7 @@ impl GroupCoordinator {
     /// group.
     pub(super) fn fence(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         id: &Arc<str>,
         leaving: &BTreeSet<String>,
         (cause, reason): (RebalanceCause, &str),
@@ -212,16 +219,17 @@ impl GroupCoordinator {
         let Some(group) = self.consumers.get(id).filter(|_| !leaving.is_empty()) else {
             return Ok(());
         };
-        if group.downgrades_without(turn.limits, leaving)
-            && let Some(converted) = group.to_classic((turn.now_ms, turn.topics), leaving, None)
+        if group.downgrades_without(context.limits, leaving)
+            && let Some(converted) =
+                group.to_classic((context.now_ms, context.topics), leaving, None)
         {
             let reason = format!("it is a classic group again: {reason}");
-            return self.become_classic(turn, id, converted, Some((cause, &reason)));
+            return self.become_classic(context, id, converted, Some((cause, &reason)));
         }
-        let mut scene = Scene::of(turn, id, &mut self.hashes);
-        let records = group.named(group.plan_fence(&mut scene, leaving));
-        self.write(turn, &records)?;
-        tell_rebalance(turn, id, cause, reason.to_owned());
+        let mut group_context = GroupContext::of(context, id, &mut self.hashes);
+        let records = group.named(group.plan_fence(&mut group_context, leaving));
+        self.write(context, &records)?;
+        record_rebalance(context, id, cause, reason.to_owned());
         Ok(())
     }
 
@@ -229,7 +237,7 @@ impl GroupCoordinator {
     /// protocol.
     pub(super) fn leave_consumer(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         request: LeaveGroup,
     ) -> Result<Vec<LeftMember>, ErrorCode> {
         let id: Arc<str> = Arc::from(request.group.as_str());
@@ -239,25 +247,30 @@ impl GroupCoordinator {
         let (left, leaving) = group.leaving_classic(request.members);
         let who: Vec<&str> = leaving.iter().map(String::as_str).collect();
         let reason = format!("{} leaves", who.join(", "));
-        self.fence(turn, &id, &leaving, (RebalanceCause::MemberLeft, &reason))?;
+        self.fence(
+            context,
+            &id,
+            &leaving,
+            (RebalanceCause::MemberLeft, &reason),
+        )?;
         Ok(left)
     }
 
     pub(super) fn consumer_timer_fired(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         id: &Arc<str>,
         at_ms: i64,
         kind: Kind,
     ) {
-        let timeout_ms = Scene::of(turn, id, &mut self.hashes).session_timeout_ms();
+        let timeout_ms = GroupContext::of(context, id, &mut self.hashes).session_timeout_ms();
         let Some(group) = self.consumers.get_mut(id) else {
             return;
         };
         if kind == Kind::Loaded {
-            return group.finish_loading(&mut self.timers, (turn.now_ms, timeout_ms));
+            return group.finish_loading(&mut self.timers, (context.now_ms, timeout_ms));
         }
-        let times = (at_ms, turn.now_ms);
+        let times = (at_ms, context.now_ms);
         let Some((member_id, reason)) = group.overdue(&mut self.timers, times, &kind) else {
             return;
         };
@@ -269,13 +282,13 @@ impl GroupCoordinator {
             _ => RemovalCause::Rebalance,
         };
         let because = (RebalanceCause::MemberRemoved, why.as_str());
-        if self.fence(turn, id, &leaving, because).is_err() {
+        if self.fence(context, id, &leaving, because).is_err() {
             if let Some(group) = self.consumers.get_mut(id) {
-                group.try_again(&mut self.timers, turn.now_ms, kind);
+                group.try_again(&mut self.timers, context.now_ms, kind);
             }
             return;
         }
-        turn.events.push(GroupEvent::MemberExpired {
+        context.events.push(GroupEvent::MemberExpired {
             group: id.to_string(),
             member: member_id,
             cause,
@@ -301,16 +314,21 @@ impl GroupCoordinator {
     }
 
     /// Returns the tombstones for an empty consumer group.
-    pub(super) fn consumer_gone_records(&self, group: &str) -> Vec<GroupRecord> {
+    pub(super) fn consumer_tombstones(&self, group: &str) -> Vec<GroupRecord> {
         let known = self.consumers.get(group);
         known
-            .map(|group| group.named(group.gone_records()))
+            .map(|group| group.named(group.tombstone_records()))
             .unwrap_or_default()
     }
 }
 
-fn tell_rebalance(turn: &mut Turn<'_>, group: &str, cause: RebalanceCause, reason: String) {
-    turn.events.push(GroupEvent::RebalanceStarted {
+fn record_rebalance(
+    context: &mut CommandContext<'_>,
+    group: &str,
+    cause: RebalanceCause,
+    reason: String,
+) {
+    context.events.push(GroupEvent::RebalanceStarted {
         group: group.to_owned(),
         cause,
         reason,

@@ -8,32 +8,32 @@ use ottla_protocol::types::TopicId;
 
 use super::GroupCoordinator;
 use crate::command::{JoinGroup, JoinReply};
-use crate::consumer::Scene;
-use crate::group::{At, Group};
+use crate::consumer::GroupContext;
+use crate::context::{Answer, CommandContext, GroupEvent, RebalanceCause, Token};
+use crate::group::{ClassicContext, Group};
 use crate::records::GroupRecord;
-use crate::turn::{Answer, GroupEvent, RebalanceCause, Token, Turn};
 
 impl GroupCoordinator {
     /// Appends and applies records that may convert a classic group to a consumer group. The
     /// classic group's waiting JoinGroup and SyncGroup requests are answered.
     pub(super) fn write_converting(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         id: &Arc<str>,
         records: &[GroupRecord],
     ) -> Result<(), ErrorCode> {
         if records.is_empty() {
             return Ok(());
         }
-        turn.writer.append(records)?;
+        context.writer.append(records)?;
         if let Some(mut classic) = self.groups.remove(id) {
             let had_members = !classic.is_empty();
-            classic.abandon(&mut At {
-                turn,
+            classic.abandon(&mut ClassicContext {
+                context,
                 timers: &mut self.timers,
             });
             if had_members {
-                turn.events.push(GroupEvent::Converted {
+                context.events.push(GroupEvent::Converted {
                     group: id.to_string(),
                     to: "consumer",
                 });
@@ -43,7 +43,7 @@ impl GroupCoordinator {
             self.replay(record);
         }
         if let Some(group) = self.consumers.get_mut(id) {
-            group.watch_classic(&mut self.timers, turn.now_ms);
+            group.watch_classic(&mut self.timers, context.now_ms);
         }
         Ok(())
     }
@@ -52,23 +52,23 @@ impl GroupCoordinator {
     /// must rejoin.
     pub(super) fn become_classic(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         id: &Arc<str>,
         (mut group, records): (Group, Vec<GroupRecord>),
         rebalance: Option<(RebalanceCause, &str)>,
     ) -> Result<(), ErrorCode> {
-        self.write(turn, &records)?;
-        turn.events.push(GroupEvent::Converted {
+        self.write(context, &records)?;
+        context.events.push(GroupEvent::Converted {
             group: id.to_string(),
             to: "classic",
         });
-        group.finish_loading(turn.now_ms, &mut self.timers);
+        group.finish_loading(context.now_ms, &mut self.timers);
         if let Some((cause, reason)) = rebalance {
-            let mut at = At {
-                turn,
+            let mut at = ClassicContext {
+                context,
                 timers: &mut self.timers,
             };
-            group.begin_anew(&mut at, cause, reason);
+            group.force_rebalance(&mut at, cause, reason);
         }
         // Replace the group that was built from the record, which stores only one protocol per
         // member.
@@ -77,18 +77,26 @@ impl GroupCoordinator {
     }
 
     /// Deletes an empty consumer group so that a classic group can take its id.
-    pub(super) fn make_way(&mut self, turn: &mut Turn<'_>, group: &str) -> Result<(), ErrorCode> {
-        let records = self.consumer_gone_records(group);
-        self.write(turn, &records)
+    pub(super) fn delete_empty_consumer_group(
+        &mut self,
+        context: &mut CommandContext<'_>,
+        group: &str,
+    ) -> Result<(), ErrorCode> {
+        let records = self.consumer_tombstones(group);
+        self.write(context, &records)
     }
 
     /// Handles JoinGroup for a consumer group that has members.
-    pub(super) fn join_consumer(&mut self, turn: &mut Turn<'_>, request: &JoinGroup) -> JoinReply {
+    pub(super) fn join_consumer(
+        &mut self,
+        context: &mut CommandContext<'_>,
+        request: &JoinGroup,
+    ) -> JoinReply {
         let member_id = match request.member_id.is_empty() {
-            true => TopicId((turn.new_id)()).to_string(),
+            true => TopicId((context.new_id)()).to_string(),
             false => request.member_id.clone(),
         };
-        match self.try_join_consumer(turn, request, &member_id) {
+        match self.try_join_consumer(context, request, &member_id) {
             Ok(reply) => reply,
             Err(error) if error == ErrorCode::MEMBER_ID_REQUIRED => {
                 JoinReply::error(error, member_id)
@@ -99,7 +107,7 @@ impl GroupCoordinator {
 
     fn try_join_consumer(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         request: &JoinGroup,
         member_id: &str,
     ) -> Result<JoinReply, ErrorCode> {
@@ -108,12 +116,12 @@ impl GroupCoordinator {
             .consumers
             .get(&id)
             .ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        let mut scene = Scene::of(turn, &id, &mut self.hashes);
-        let plan = group.plan_join(&mut scene, request, member_id)?;
+        let mut group_context = GroupContext::of(context, &id, &mut self.hashes);
+        let plan = group.plan_join(&mut group_context, request, member_id)?;
         let mut records = group.named(plan.records.clone());
         let leaving = BTreeSet::new();
         let converted = plan.downgrade.as_ref().and_then(|downgrade| {
-            let now = (turn.now_ms, turn.topics);
+            let now = (context.now_ms, context.topics);
             let (classic, gone) = group.to_classic(now, &leaving, Some(downgrade))?;
             Some((classic, gone, downgrade.rebalance))
         });
@@ -123,15 +131,15 @@ impl GroupCoordinator {
                 RebalanceCause::SubscriptionChanged,
                 "it is a classic group again, with other topics",
             ));
-            self.become_classic(turn, &id, (classic, records), reason)?;
+            self.become_classic(context, &id, (classic, records), reason)?;
             return Ok(plan.reply);
         }
-        self.write(turn, &records)?;
+        self.write(context, &records)?;
         if let Some(group) = self.consumers.get_mut(&id) {
-            group.finish_join(&mut self.timers, &plan, turn.now_ms);
+            group.finish_join(&mut self.timers, &plan, context.now_ms);
         }
         if let Some(epoch) = plan.bumped {
-            turn.events.push(GroupEvent::RebalanceStarted {
+            context.events.push(GroupEvent::RebalanceStarted {
                 group: id.to_string(),
                 cause: RebalanceCause::MemberJoined,
                 reason: format!("epoch {epoch}: {member_id} joins with the classic protocol"),
@@ -142,11 +150,11 @@ impl GroupCoordinator {
 
     pub(super) fn answer_join_consumer(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         token: Token,
         request: &JoinGroup,
     ) {
-        let reply = self.join_consumer(turn, request);
-        turn.answer(token, Answer::Join(reply));
+        let reply = self.join_consumer(context, request);
+        context.answer(token, Answer::Join(reply));
     }
 }

@@ -6,23 +6,23 @@ use ottla_protocol::types::ProducerId;
 
 use super::GroupCoordinator;
 use crate::command::CommitOffsets;
+use crate::context::CommandContext;
 use crate::records::GroupRecord;
 use crate::transactions::Producer;
-use crate::turn::Turn;
 
 impl GroupCoordinator {
     /// Commits offsets within a transaction. Returns one error code per offset, in request order,
     /// or one error for the whole request.
     pub fn commit_in_transaction(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut CommandContext<'_>,
         producer: Producer,
         request: CommitOffsets,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         // Some clients send only the group id. Their transaction is what entitles them to commit.
-        let allowed = match request.member.is_nobody() && !request.group.is_empty() {
+        let allowed = match request.member.is_anonymous() && !request.group.is_empty() {
             true => vec![ErrorCode::NONE; request.offsets.len()],
-            false => match self.check_commit(turn, &request) {
+            false => match self.check_commit(context, &request) {
                 // Records consumed before the rebalance are part of the transaction, so the commit
                 // is accepted.
                 Err(ErrorCode::REBALANCE_IN_PROGRESS) => {
@@ -31,11 +31,11 @@ impl GroupCoordinator {
                 checked => checked?,
             },
         };
-        self.write_allowed(turn, request, &allowed, |machine, turn, records| {
+        self.write_allowed(context, request, &allowed, |machine, context, records| {
             if records.is_empty() {
                 return Ok(());
             }
-            turn.writer.append_in(producer, records)?;
+            context.writer.append_in(producer, records)?;
             for record in records {
                 machine.replay_in(producer.id, record);
             }

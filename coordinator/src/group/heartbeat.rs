@@ -2,18 +2,22 @@
 
 use ottla_protocol::error::ErrorCode;
 
-use super::{At, Group, State};
+use super::{ClassicContext, Group, State};
 use crate::command::MemberRef;
 
 impl Group {
-    pub(crate) fn heartbeat(&mut self, at: &mut At<'_, '_>, member: &MemberRef) -> ErrorCode {
+    pub(crate) fn heartbeat(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        member: &MemberRef,
+    ) -> ErrorCode {
         if let Err(error) = self.check_generation(member) {
             return error;
         }
         if self.state == State::Empty {
             return ErrorCode::UNKNOWN_MEMBER_ID;
         }
-        self.hear_of(at, &member.member_id);
+        self.renew_session(at, &member.member_id);
         match self.state {
             State::Preparing => ErrorCode::REBALANCE_IN_PROGRESS,
             _ => ErrorCode::NONE,
@@ -21,7 +25,7 @@ impl Group {
     }
 
     /// Restarts the member's session timeout.
-    pub(crate) fn hear_of(&mut self, at: &mut At<'_, '_>, member_id: &str) {
+    pub(crate) fn renew_session(&mut self, at: &mut ClassicContext<'_, '_>, member_id: &str) {
         if let Some(member) = self.members.get_mut(member_id) {
             let deadline_ms = at.now_ms() + i64::from(member.session_timeout_ms);
             member.arm(&self.id, deadline_ms, at.timers);

@@ -2,20 +2,25 @@
 
 use ottla_protocol::error::ErrorCode;
 
-use super::{At, Group, Member, State};
+use super::{ClassicContext, Group, Member, State};
 use crate::command::{JoinGroup, JoinReply};
+use crate::context::{Answer, RebalanceCause, Token};
 use crate::coordinator::PREFIX_MAX_BYTES;
 use crate::timers::Kind;
-use crate::turn::{Answer, RebalanceCause, Token};
 
 /// The timeout for a new member. It may not know its id yet, so it cannot send heartbeats while it
 /// waits.
 pub(super) const NEW_MEMBER_TIMEOUT_MS: i64 = 5 * 60 * 1_000;
 
 impl Group {
-    pub(crate) fn join(&mut self, at: &mut At<'_, '_>, token: Token, request: JoinGroup) {
-        let refused = if !self.accepts(&request.member_id, at.turn.limits.max_size) {
-            self.turn_away(at, &request.member_id);
+    pub(crate) fn join(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        token: Token,
+        request: JoinGroup,
+    ) {
+        let refused = if !self.accepts(&request.member_id, at.context.limits.max_size) {
+            self.reject_member(at, &request.member_id);
             Some(ErrorCode::GROUP_MAX_SIZE_REACHED)
         } else if !self.supports(&request.protocol_type, &request.protocols) {
             Some(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)
@@ -24,7 +29,7 @@ impl Group {
         };
         if let Some(error) = refused {
             let reply = JoinReply::error(error, request.member_id);
-            return at.turn.answer(token, Answer::Join(reply));
+            return at.context.answer(token, Answer::Join(reply));
         }
         if request.member_id.is_empty() {
             self.join_new(at, token, &request);
@@ -48,17 +53,17 @@ impl Group {
 
     /// Removes a member that was rejected because the group is full, so that the join phase no
     /// longer waits for it.
-    fn turn_away(&mut self, at: &mut At<'_, '_>, member_id: &str) {
+    fn reject_member(&mut self, at: &mut ClassicContext<'_, '_>, member_id: &str) {
         self.pending.remove(member_id);
         self.remove(at, member_id);
         self.end_join_phase_if_complete(at);
     }
 
-    fn join_new(&mut self, at: &mut At<'_, '_>, token: Token, request: &JoinGroup) {
+    fn join_new(&mut self, at: &mut ClassicContext<'_, '_>, token: Token, request: &JoinGroup) {
         let name = request.instance_id.as_ref().unwrap_or(&request.client.id);
         let end = name.floor_char_boundary(PREFIX_MAX_BYTES);
         let prefix = &name[..end];
-        let member_id = format!("{prefix}-{}", (at.turn.new_id)());
+        let member_id = format!("{prefix}-{}", (at.context.new_id)());
         if let Some(instance_id) = &request.instance_id {
             return match self.static_members.get(instance_id).cloned() {
                 Some(old_id) => self.replace_static(at, token, request, &old_id, member_id),
@@ -73,10 +78,10 @@ impl Group {
         at.timers
             .add(lapses_ms, &self.id, Kind::Pending(member_id.clone()));
         let reply = JoinReply::error(ErrorCode::MEMBER_ID_REQUIRED, member_id);
-        at.turn.answer(token, Answer::Join(reply));
+        at.context.answer(token, Answer::Join(reply));
     }
 
-    fn join_known(&mut self, at: &mut At<'_, '_>, token: Token, request: &JoinGroup) {
+    fn join_known(&mut self, at: &mut ClassicContext<'_, '_>, token: Token, request: &JoinGroup) {
         let member_id = &request.member_id;
         if self.pending.contains_key(member_id) && request.instance_id.is_none() {
             self.pending.remove(member_id);
@@ -84,7 +89,7 @@ impl Group {
         }
         if let Err(error) = self.check_member(member_id, request.instance_id.as_deref()) {
             let reply = JoinReply::error(error, member_id.clone());
-            return at.turn.answer(token, Answer::Join(reply));
+            return at.context.answer(token, Answer::Join(reply));
         }
         let member = &self.members[member_id];
         let unchanged = member.protocols == request.protocols;
@@ -102,7 +107,7 @@ impl Group {
             }
             State::Completing | State::Stable if unchanged => {
                 let reply = self.join_reply(member_id);
-                at.turn.answer(token, Answer::Join(reply));
+                at.context.answer(token, Answer::Join(reply));
             }
             State::Completing | State::Stable => {
                 self.update(at, token, request);
@@ -111,13 +116,19 @@ impl Group {
             }
             State::Empty => {
                 let reply = JoinReply::error(ErrorCode::UNKNOWN_MEMBER_ID, member_id.clone());
-                at.turn.answer(token, Answer::Join(reply));
+                at.context.answer(token, Answer::Join(reply));
             }
         }
     }
 
     /// Adds a new member, which waits for the next generation.
-    fn add(&mut self, at: &mut At<'_, '_>, token: Token, request: &JoinGroup, member_id: String) {
+    fn add(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        token: Token,
+        request: &JoinGroup,
+        member_id: String,
+    ) {
         if self.members.is_empty() {
             self.protocol_type = Some(request.protocol_type.clone());
         }
@@ -133,7 +144,12 @@ impl Group {
     }
 
     /// Updates a known member from its JoinGroup request. The member waits for the next generation.
-    pub(super) fn update(&mut self, at: &mut At<'_, '_>, token: Token, request: &JoinGroup) {
+    pub(super) fn update(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        token: Token,
+        request: &JoinGroup,
+    ) {
         let Some(mut member) = self.members.remove(&request.member_id) else {
             return;
         };
@@ -148,7 +164,7 @@ impl Group {
             Some(given_up) => {
                 let error = ErrorCode::REBALANCE_IN_PROGRESS;
                 let reply = JoinReply::error(error, member.id.clone());
-                at.turn.answer(given_up, Answer::Join(reply));
+                at.context.answer(given_up, Answer::Join(reply));
             }
         }
         self.members.insert(member.id.clone(), member);

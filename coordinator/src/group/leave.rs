@@ -3,16 +3,16 @@
 
 use ottla_protocol::error::ErrorCode;
 
-use super::{At, Group};
+use super::{ClassicContext, Group};
 use crate::command::{JoinReply, LeavingMember, LeftMember, SyncReply};
-use crate::turn::{Answer, GroupEvent, RebalanceCause, RemovalCause};
+use crate::context::{Answer, GroupEvent, RebalanceCause, RemovalCause};
 
 impl Group {
     /// Handles LeaveGroup. Returns a result for each member, and starts a single rebalance for all
     /// of them.
     pub(crate) fn leave(
         &mut self,
-        at: &mut At<'_, '_>,
+        at: &mut ClassicContext<'_, '_>,
         leaving: Vec<LeavingMember>,
     ) -> Vec<LeftMember> {
         let mut gone = Vec::new();
@@ -43,7 +43,11 @@ impl Group {
         left
     }
 
-    fn leave_one(&mut self, at: &mut At<'_, '_>, leaving: &LeavingMember) -> Result<(), ErrorCode> {
+    fn leave_one(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        leaving: &LeavingMember,
+    ) -> Result<(), ErrorCode> {
         let member_id = match &leaving.instance_id {
             Some(instance_id) if leaving.member_id.is_empty() => self
                 .static_members
@@ -61,14 +65,19 @@ impl Group {
     }
 
     /// Starts a rebalance after members have left, unless the group is Empty.
-    fn changed_by_leaving(&mut self, at: &mut At<'_, '_>, cause: RebalanceCause, reason: &str) {
+    fn changed_by_leaving(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        cause: RebalanceCause,
+        reason: &str,
+    ) {
         if self.state != super::State::Empty {
             self.rebalance(at, cause, reason);
         }
     }
 
     /// Removes a member, and fails its waiting JoinGroup or SyncGroup request.
-    pub(super) fn remove(&mut self, at: &mut At<'_, '_>, member_id: &str) {
+    pub(super) fn remove(&mut self, at: &mut ClassicContext<'_, '_>, member_id: &str) {
         let Some(member) = self.members.remove(member_id) else {
             return;
         };
@@ -85,14 +94,20 @@ impl Group {
         if let Some(token) = member.awaiting_join {
             self.waiting_joins -= 1;
             let reply = JoinReply::error(error, member_id);
-            at.turn.answer(token, Answer::Join(reply));
+            at.context.answer(token, Answer::Join(reply));
         }
         if let Some(token) = member.awaiting_sync {
-            at.turn.answer(token, Answer::Sync(SyncReply::error(error)));
+            at.context
+                .answer(token, Answer::Sync(SyncReply::error(error)));
         }
     }
 
-    pub(crate) fn session_timer_fired(&mut self, at: &mut At<'_, '_>, at_ms: i64, member_id: &str) {
+    pub(crate) fn session_timer_fired(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        at_ms: i64,
+        member_id: &str,
+    ) {
         let times = (at_ms, at.now_ms());
         let lost = self
             .members
@@ -102,7 +117,7 @@ impl Group {
             return;
         }
         self.remove(at, member_id);
-        at.turn.events.push(GroupEvent::MemberExpired {
+        at.context.events.push(GroupEvent::MemberExpired {
             group: self.id.to_string(),
             member: member_id.to_owned(),
             cause: RemovalCause::Session,
@@ -112,7 +127,7 @@ impl Group {
         self.changed_by_leaving(at, RebalanceCause::MemberRemoved, &reason);
     }
 
-    pub(crate) fn pending_timer_fired(&mut self, at: &mut At<'_, '_>, member_id: &str) {
+    pub(crate) fn pending_timer_fired(&mut self, at: &mut ClassicContext<'_, '_>, member_id: &str) {
         let now_ms = at.now_ms();
         if self
             .pending

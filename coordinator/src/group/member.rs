@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::command::{Client, JoinGroup};
+use crate::context::Token;
 use crate::records::MemberValue;
 use crate::timers::{Kind, Timers};
-use crate::turn::Token;
 
 #[derive(Debug)]
 pub(crate) struct Member {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 
-use super::{At, CONSUMER, Group, Member, State};
+use super::{CONSUMER, ClassicContext, Group, Member, State};
 use crate::command::{Client, JoinGroup, JoinReply, SyncReply};
-use crate::turn::{Answer, RebalanceCause, Token};
+use crate::context::{Answer, RebalanceCause, Token};
 
 /// A classic member that is transferred between the two group types.
 pub(crate) struct Migrant {
@@ -46,15 +46,16 @@ impl Group {
 
     /// Fails all waiting requests with REBALANCE_IN_PROGRESS, so that the members rejoin the
     /// converted group.
-    pub(crate) fn abandon(&mut self, at: &mut At<'_, '_>) {
+    pub(crate) fn abandon(&mut self, at: &mut ClassicContext<'_, '_>) {
         let error = ErrorCode::REBALANCE_IN_PROGRESS;
         for member in self.members.values_mut() {
             if let Some(token) = member.awaiting_join.take() {
                 let reply = JoinReply::error(error, member.id.clone());
-                at.turn.answer(token, Answer::Join(reply));
+                at.context.answer(token, Answer::Join(reply));
             }
             if let Some(token) = member.awaiting_sync.take() {
-                at.turn.answer(token, Answer::Sync(SyncReply::error(error)));
+                at.context
+                    .answer(token, Answer::Sync(SyncReply::error(error)));
             }
         }
     }
@@ -105,7 +106,12 @@ impl Group {
     }
 
     /// Starts a rebalance: all members must rejoin.
-    pub(crate) fn begin_anew(&mut self, at: &mut At<'_, '_>, cause: RebalanceCause, reason: &str) {
+    pub(crate) fn force_rebalance(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        cause: RebalanceCause,
+        reason: &str,
+    ) {
         self.rebalance(at, cause, reason);
     }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::error::ErrorCode;
 
-use super::{At, Group, Initial, JoinPhase, State};
+use super::{ClassicContext, Group, Initial, JoinPhase, State};
 use crate::command::{JoinReply, JoinedMember, SyncReply};
+use crate::context::{Answer, GroupEvent, RebalanceCause, RemovalCause};
 use crate::timers::Kind;
-use crate::turn::{Answer, GroupEvent, RebalanceCause, RemovalCause};
 
 /// The minimum wait for absent static members. Clients choose the rebalance timeout and may choose
 /// 0, which must not cause a busy loop when all members are absent.
@@ -16,7 +16,12 @@ const AWAY_WAIT_MIN_MS: i64 = 1_000;
 impl Group {
     /// Starts a rebalance after a change to the group. If the join phase is already running, checks
     /// whether the change completes it.
-    pub(super) fn rebalance(&mut self, at: &mut At<'_, '_>, cause: RebalanceCause, reason: &str) {
+    pub(super) fn rebalance(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        cause: RebalanceCause,
+        reason: &str,
+    ) {
         if self.state == State::Preparing {
             self.end_join_phase_if_complete(at);
         } else {
@@ -24,11 +29,16 @@ impl Group {
         }
     }
 
-    fn begin_join_phase(&mut self, at: &mut At<'_, '_>, cause: RebalanceCause, reason: &str) {
+    fn begin_join_phase(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        cause: RebalanceCause,
+        reason: &str,
+    ) {
         if self.state == State::Completing {
             self.refuse_waiting_syncs(at, ErrorCode::REBALANCE_IN_PROGRESS);
         }
-        at.turn.events.push(GroupEvent::RebalanceStarted {
+        at.context.events.push(GroupEvent::RebalanceStarted {
             group: self.id.to_string(),
             cause,
             reason: reason.to_owned(),
@@ -36,7 +46,7 @@ impl Group {
         self.sync_deadline_ms = None;
         self.pending_sync.clear();
         let timeout_ms = self.rebalance_timeout_ms();
-        let delay_ms = i64::from(at.turn.limits.initial_rebalance_delay_ms.max(0));
+        let delay_ms = i64::from(at.context.limits.initial_rebalance_delay_ms.max(0));
         let initial = (self.state == State::Empty && delay_ms > 0).then(|| Initial {
             remaining_ms: (timeout_ms - delay_ms).max(0),
             new_member: false,
@@ -51,7 +61,12 @@ impl Group {
         self.end_join_phase_if_complete(at);
     }
 
-    fn wait_for_joins(&mut self, at: &mut At<'_, '_>, wait_ms: i64, initial: Option<Initial>) {
+    fn wait_for_joins(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        wait_ms: i64,
+        initial: Option<Initial>,
+    ) {
         let deadline_ms = at.now_ms() + wait_ms;
         self.join_phase = Some(JoinPhase {
             deadline_ms,
@@ -76,7 +91,7 @@ impl Group {
         }
     }
 
-    pub(super) fn end_join_phase_if_complete(&mut self, at: &mut At<'_, '_>) {
+    pub(super) fn end_join_phase_if_complete(&mut self, at: &mut ClassicContext<'_, '_>) {
         let Some(phase) = &self.join_phase else {
             return;
         };
@@ -88,7 +103,7 @@ impl Group {
         }
     }
 
-    pub(crate) fn join_timer_fired(&mut self, at: &mut At<'_, '_>) {
+    pub(crate) fn join_timer_fired(&mut self, at: &mut ClassicContext<'_, '_>) {
         let now_ms = at.now_ms();
         let Some(phase) = self.join_phase.as_mut().filter(|p| p.deadline_ms <= now_ms) else {
             return;
@@ -97,7 +112,7 @@ impl Group {
             && initial.new_member
             && initial.remaining_ms > 0
         {
-            let delay_ms = i64::from(at.turn.limits.initial_rebalance_delay_ms.max(0));
+            let delay_ms = i64::from(at.context.limits.initial_rebalance_delay_ms.max(0));
             let extend_ms = delay_ms.min(initial.remaining_ms);
             let next = Initial {
                 remaining_ms: (initial.remaining_ms - delay_ms).max(0),
@@ -111,9 +126,9 @@ impl Group {
 
     /// Ends the join phase and starts the next generation, without the dynamic members that did not
     /// rejoin.
-    fn end_join_phase(&mut self, at: &mut At<'_, '_>) {
+    fn end_join_phase(&mut self, at: &mut ClassicContext<'_, '_>) {
         self.remove_absent(at);
-        if !self.members.is_empty() && !self.leader_is_here() {
+        if !self.members.is_empty() && !self.ensure_joined_leader() {
             // Only absent static members remain, so keep waiting for them.
             let wait_ms = self.rebalance_timeout_ms().max(AWAY_WAIT_MIN_MS);
             self.wait_for_joins(at, wait_ms, None);
@@ -126,14 +141,14 @@ impl Group {
         } else {
             self.begin_sync_phase(at);
         }
-        at.turn.events.push(GroupEvent::GenerationCompleted {
+        at.context.events.push(GroupEvent::GenerationCompleted {
             group: self.id.to_string(),
             generation: self.generation,
             members: self.members.len(),
         });
     }
 
-    fn remove_absent(&mut self, at: &mut At<'_, '_>) {
+    fn remove_absent(&mut self, at: &mut ClassicContext<'_, '_>) {
         let absent: Vec<String> = self
             .members
             .values()
@@ -142,7 +157,7 @@ impl Group {
             .collect();
         for member_id in absent {
             self.remove(at, &member_id);
-            at.turn.events.push(GroupEvent::MemberExpired {
+            at.context.events.push(GroupEvent::MemberExpired {
                 group: self.id.to_string(),
                 member: member_id,
                 cause: RemovalCause::Rebalance,
@@ -153,7 +168,7 @@ impl Group {
 
     /// Ensures that the leader is a member that has joined, electing a new leader if necessary.
     /// Returns false if no member has joined.
-    fn leader_is_here(&mut self) -> bool {
+    fn ensure_joined_leader(&mut self) -> bool {
         let leader = self.leader.as_ref().and_then(|id| self.members.get(id));
         if leader.is_some_and(|leader| leader.awaiting_join.is_some()) {
             return true;
@@ -169,7 +184,7 @@ impl Group {
         true
     }
 
-    fn become_empty(&mut self, at: &mut At<'_, '_>) {
+    fn become_empty(&mut self, at: &mut ClassicContext<'_, '_>) {
         self.state = State::Empty;
         self.protocol = None;
         self.leader = None;
@@ -177,10 +192,10 @@ impl Group {
         self.state_since_ms = at.now_ms();
         // If the append fails, it is retried at the next offset expiry check. A restart before then
         // loads the previous generation, whose members time out and are removed again.
-        let _ = self.append(at.turn.writer, at.turn.now_ms, &BTreeMap::new());
+        let _ = self.append(at.context.writer, at.context.now_ms, &BTreeMap::new());
     }
 
-    fn begin_sync_phase(&mut self, at: &mut At<'_, '_>) {
+    fn begin_sync_phase(&mut self, at: &mut ClassicContext<'_, '_>) {
         self.state = State::Completing;
         self.protocol = self.choose_protocol();
         self.compute_subscribed();
@@ -198,7 +213,7 @@ impl Group {
             member.is_new = false;
             let deadline_ms = now_ms + i64::from(member.session_timeout_ms);
             member.arm(&self.id, deadline_ms, at.timers);
-            at.turn.answer(token, Answer::Join(reply));
+            at.context.answer(token, Answer::Join(reply));
         }
         self.pending_sync = ids.into_iter().collect();
         let deadline_ms = now_ms + self.rebalance_timeout_ms();
@@ -231,14 +246,19 @@ impl Group {
         }
     }
 
-    pub(super) fn refuse_waiting_syncs(&mut self, at: &mut At<'_, '_>, error: ErrorCode) {
+    pub(super) fn refuse_waiting_syncs(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        error: ErrorCode,
+    ) {
         let now_ms = at.now_ms();
         for member in self.members.values_mut() {
             member.assignment.clear();
             if let Some(token) = member.awaiting_sync.take() {
                 let deadline_ms = now_ms + i64::from(member.session_timeout_ms);
                 member.arm(&self.id, deadline_ms, at.timers);
-                at.turn.answer(token, Answer::Sync(SyncReply::error(error)));
+                at.context
+                    .answer(token, Answer::Sync(SyncReply::error(error)));
             }
         }
     }

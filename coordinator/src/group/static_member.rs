@@ -7,21 +7,21 @@ use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 
 use super::subscription::topics_of_all;
-use super::{At, Group, State};
+use super::{ClassicContext, Group, State};
 use crate::command::{Client, JoinGroup, JoinReply, SyncReply};
-use crate::turn::{Answer, RebalanceCause, Token};
+use crate::context::{Answer, RebalanceCause, Token};
 
 /// The member properties that a JoinGroup request sets.
-struct Terms {
+struct JoinProperties {
     protocols: Vec<(String, Bytes)>,
     client: Client,
     rebalance_timeout_ms: i32,
     session_timeout_ms: i32,
 }
 
-impl Terms {
-    fn of(request: &JoinGroup) -> Terms {
-        Terms {
+impl JoinProperties {
+    fn of(request: &JoinGroup) -> JoinProperties {
+        JoinProperties {
             protocols: request.protocols.clone(),
             client: request.client.clone(),
             rebalance_timeout_ms: request.rebalance_timeout_ms,
@@ -36,13 +36,13 @@ struct Resumed<'a> {
     new_id: &'a str,
     /// The member is the group leader.
     led: bool,
-    before: Terms,
+    before: JoinProperties,
 }
 
 impl Group {
     pub(super) fn replace_static(
         &mut self,
-        at: &mut At<'_, '_>,
+        at: &mut ClassicContext<'_, '_>,
         token: Token,
         request: &JoinGroup,
         old_id: &str,
@@ -51,8 +51,8 @@ impl Group {
         let led = self.leader.as_deref() == Some(old_id);
         self.fence(at, old_id);
         self.rename(old_id, &new_id);
-        let before = self.swap_terms(&new_id, Terms::of(request));
-        if self.state == State::Stable && self.goes_on_with(&new_id, &before) {
+        let before = self.swap_properties(&new_id, JoinProperties::of(request));
+        if self.state == State::Stable && self.can_skip_rebalance(&new_id, &before) {
             let resumed = Resumed {
                 old_id,
                 new_id: &new_id,
@@ -65,7 +65,7 @@ impl Group {
             member_id: new_id.clone(),
             ..request.clone()
         };
-        self.hear_of(at, &new_id);
+        self.renew_session(at, &new_id);
         self.update(at, token, &request);
         let instance = request.instance_id.as_deref().unwrap_or_default();
         self.rebalance(
@@ -78,7 +78,7 @@ impl Group {
     /// Returns true if the current generation is still valid for the member: the same protocol
     /// would be selected, and its subscribed topics are unchanged. The rest of its metadata, such
     /// as its owned partitions, is ignored because it always differs after a restart.
-    fn goes_on_with(&self, member_id: &str, before: &Terms) -> bool {
+    fn can_skip_rebalance(&self, member_id: &str, before: &JoinProperties) -> bool {
         let (Some(protocol), Some(member)) = (&self.protocol, self.members.get(member_id)) else {
             return false;
         };
@@ -97,12 +97,12 @@ impl Group {
     }
 
     /// Replaces the member's properties and returns the old ones.
-    fn swap_terms(&mut self, member_id: &str, terms: Terms) -> Terms {
+    fn swap_properties(&mut self, member_id: &str, terms: JoinProperties) -> JoinProperties {
         let Some(mut member) = self.members.remove(member_id) else {
             return terms;
         };
         self.count_protocols(&member.protocols, false);
-        let before = Terms {
+        let before = JoinProperties {
             protocols: std::mem::replace(&mut member.protocols, terms.protocols),
             client: std::mem::replace(&mut member.client, terms.client),
             rebalance_timeout_ms: member.rebalance_timeout_ms,
@@ -117,7 +117,7 @@ impl Group {
 
     /// Fails the old member id's waiting requests with FENCED_INSTANCE_ID, so that the older of two
     /// processes stops.
-    fn fence(&mut self, at: &mut At<'_, '_>, old_id: &str) {
+    fn fence(&mut self, at: &mut ClassicContext<'_, '_>, old_id: &str) {
         let Some(member) = self.members.get_mut(old_id) else {
             return;
         };
@@ -125,10 +125,11 @@ impl Group {
         if let Some(token) = member.awaiting_join.take() {
             self.waiting_joins -= 1;
             let reply = JoinReply::error(error, old_id);
-            at.turn.answer(token, Answer::Join(reply));
+            at.context.answer(token, Answer::Join(reply));
         }
         if let Some(token) = member.awaiting_sync.take() {
-            at.turn.answer(token, Answer::Sync(SyncReply::error(error)));
+            at.context
+                .answer(token, Answer::Sync(SyncReply::error(error)));
         }
     }
 
@@ -154,7 +155,7 @@ impl Group {
     /// restored.
     fn resume_static(
         &mut self,
-        at: &mut At<'_, '_>,
+        at: &mut ClassicContext<'_, '_>,
         token: Token,
         request: &JoinGroup,
         resumed: Resumed<'_>,
@@ -165,16 +166,16 @@ impl Group {
             led,
             before,
         } = resumed;
-        if let Err(error) = self.append(at.turn.writer, at.turn.now_ms, &BTreeMap::new()) {
-            self.swap_terms(new_id, before);
+        if let Err(error) = self.append(at.context.writer, at.context.now_ms, &BTreeMap::new()) {
+            self.swap_properties(new_id, before);
             self.rename(new_id, old_id);
-            self.hear_of(at, old_id);
+            self.renew_session(at, old_id);
             let reply = JoinReply::error(error, "");
-            return at.turn.answer(token, Answer::Join(reply));
+            return at.context.answer(token, Answer::Join(reply));
         }
         self.state_since_ms = at.now_ms();
         self.compute_subscribed();
-        self.hear_of(at, new_id);
+        self.renew_session(at, new_id);
         let mut reply = self.join_reply(new_id);
         if led && request.supports_skipping_assignment {
             reply.skip_assignment = true;
@@ -184,6 +185,6 @@ impl Group {
             old_id.clone_into(&mut reply.leader);
             reply.members.clear();
         }
-        at.turn.answer(token, Answer::Join(reply));
+        at.context.answer(token, Answer::Join(reply));
     }
 }

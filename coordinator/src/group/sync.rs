@@ -5,12 +5,17 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 
-use super::{At, Group, State};
+use super::{ClassicContext, Group, State};
 use crate::command::{SyncGroup, SyncReply};
-use crate::turn::{Answer, GroupEvent, RebalanceCause, RemovalCause, Token};
+use crate::context::{Answer, GroupEvent, RebalanceCause, RemovalCause, Token};
 
 impl Group {
-    pub(crate) fn sync(&mut self, at: &mut At<'_, '_>, token: Token, request: SyncGroup) {
+    pub(crate) fn sync(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        token: Token,
+        request: SyncGroup,
+    ) {
         let member_id = request.member.member_id.clone();
         let error = match self.check_sync(&request) {
             Err(error) => Some(error),
@@ -21,7 +26,9 @@ impl Group {
             },
         };
         if let Some(error) = error {
-            return at.turn.answer(token, Answer::Sync(SyncReply::error(error)));
+            return at
+                .context
+                .answer(token, Answer::Sync(SyncReply::error(error)));
         }
         self.pending_sync.remove(&member_id);
         if self.state == State::Stable {
@@ -31,7 +38,7 @@ impl Group {
             && let Some(given_up) = member.awaiting_sync.replace(token)
         {
             let reply = SyncReply::error(ErrorCode::REBALANCE_IN_PROGRESS);
-            at.turn.answer(given_up, Answer::Sync(reply));
+            at.context.answer(given_up, Answer::Sync(reply));
         }
         if self.leader.as_ref() == Some(&member_id) {
             self.accept_assignment(at, request.assignments);
@@ -51,12 +58,16 @@ impl Group {
         Ok(())
     }
 
-    fn accept_assignment(&mut self, at: &mut At<'_, '_>, assignments: Vec<(String, Bytes)>) {
+    fn accept_assignment(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        assignments: Vec<(String, Bytes)>,
+    ) {
         let mut assignments: BTreeMap<String, Bytes> = assignments.into_iter().collect();
         for member_id in self.members.keys() {
             assignments.entry(member_id.clone()).or_default();
         }
-        if let Err(error) = self.append(at.turn.writer, at.turn.now_ms, &assignments) {
+        if let Err(error) = self.append(at.context.writer, at.context.now_ms, &assignments) {
             self.refuse_waiting_syncs(at, error);
             return self.rebalance(
                 at,
@@ -78,8 +89,8 @@ impl Group {
         }
     }
 
-    fn hand_out(&mut self, at: &mut At<'_, '_>, member_id: &str, token: Token) {
-        self.hear_of(at, member_id);
+    fn hand_out(&mut self, at: &mut ClassicContext<'_, '_>, member_id: &str, token: Token) {
+        self.renew_session(at, member_id);
         let member = self.members.get(member_id);
         let reply = SyncReply {
             error: ErrorCode::NONE,
@@ -87,12 +98,12 @@ impl Group {
             protocol_name: self.protocol.clone(),
             assignment: member.map(|m| m.assignment.clone()).unwrap_or_default(),
         };
-        at.turn.answer(token, Answer::Sync(reply));
+        at.context.answer(token, Answer::Sync(reply));
     }
 
     /// Removes the members that have not sent SyncGroup by the deadline, because they block the
     /// group.
-    pub(crate) fn sync_timer_fired(&mut self, at: &mut At<'_, '_>) {
+    pub(crate) fn sync_timer_fired(&mut self, at: &mut ClassicContext<'_, '_>) {
         let now_ms = at.now_ms();
         if self
             .sync_deadline_ms
@@ -107,7 +118,7 @@ impl Group {
         }
         for member_id in &missing {
             self.remove(at, member_id);
-            at.turn.events.push(GroupEvent::MemberExpired {
+            at.context.events.push(GroupEvent::MemberExpired {
                 group: self.id.to_string(),
                 member: member_id.clone(),
                 cause: RemovalCause::Sync,

@@ -27,7 +27,7 @@ pub(super) struct Connections {
     /// The connection of the last request that was served.
     current: u64,
     /// The older connections on which a retriable error was returned.
-    told_to_retry: BTreeSet<u64>,
+    awaiting_retry: BTreeSet<u64>,
 }
 
 impl Connections {
@@ -46,14 +46,14 @@ impl Connections {
             self.current = self.current.max(connection);
             return Ok(());
         }
-        if self.told_to_retry.remove(&connection) {
+        if self.awaiting_retry.remove(&connection) {
             self.current = connection;
             return Ok(());
         }
-        if self.told_to_retry.len() >= RETRIES_MAX {
-            self.told_to_retry.pop_first();
+        if self.awaiting_retry.len() >= RETRIES_MAX {
+            self.awaiting_retry.pop_first();
         }
-        self.told_to_retry.insert(connection);
+        self.awaiting_retry.insert(connection);
         Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
     }
 }

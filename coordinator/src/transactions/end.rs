@@ -3,7 +3,7 @@
 use ottla_protocol::error::ErrorCode;
 
 use super::init::new_producer;
-use super::{EPOCH_MAX, Partitions, Producer, Scene, State, TransactionCoordinator};
+use super::{EPOCH_MAX, Partitions, Producer, State, TransactionContext, TransactionCoordinator};
 
 /// The transaction protocol that a client uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,11 +26,11 @@ pub struct EndTransaction {
 
 /// How the epoch of a request relates to the one in the log.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Speaks {
+enum RequestEpoch {
     /// The request has the current producer id and epoch.
-    Now,
+    Current,
     /// The request is a retry from a producer that has not learned of its new epoch yet.
-    Again,
+    Previous,
 }
 
 impl TransactionCoordinator {
@@ -38,16 +38,16 @@ impl TransactionCoordinator {
     /// appended record is committed.
     pub fn end(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut TransactionContext<'_>,
         request: &EndTransaction,
     ) -> Result<Producer, ErrorCode> {
         let id = request.transactional_id.as_str();
-        let speaks = match request.generation {
+        let request_epoch = match request.generation {
             Generation::Explicit => {
                 self.of(id, request.producer)?;
-                Speaks::Now
+                RequestEpoch::Current
             }
-            Generation::Implicit => self.who_speaks(id, request.producer)?,
+            Generation::Implicit => self.classify_epoch(id, request.producer)?,
         };
         let Some(transaction) = self.ids.get(id) else {
             return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
@@ -60,32 +60,39 @@ impl TransactionCoordinator {
             _ => None,
         };
         match state {
-            State::Ongoing => self.prepare(scene, request),
+            State::Ongoing => self.prepare(context, request),
             State::PrepareCommit | State::PrepareAbort => {
                 let is_same = (state == State::PrepareCommit) == request.commit;
-                Err(match (is_same, is_implicit && speaks == Speaks::Now) {
-                    (_, true) => ErrorCode::PRODUCER_FENCED,
-                    (true, _) => ErrorCode::CONCURRENT_TRANSACTIONS,
-                    (false, _) => ErrorCode::INVALID_TXN_STATE,
-                })
+                Err(
+                    match (
+                        is_same,
+                        is_implicit && request_epoch == RequestEpoch::Current,
+                    ) {
+                        (_, true) => ErrorCode::PRODUCER_FENCED,
+                        (true, _) => ErrorCode::CONCURRENT_TRANSACTIONS,
+                        (false, _) => ErrorCode::INVALID_TXN_STATE,
+                    },
+                )
             }
-            _ if is_implicit && speaks == Speaks::Now && !request.commit => {
-                self.abort_nothing(scene, id)
+            _ if is_implicit && request_epoch == RequestEpoch::Current && !request.commit => {
+                self.abort_empty(context, id)
             }
-            _ if is_implicit && speaks == Speaks::Now => Err(ErrorCode::INVALID_TXN_STATE),
+            _ if is_implicit && request_epoch == RequestEpoch::Current => {
+                Err(ErrorCode::INVALID_TXN_STATE)
+            }
             State::Empty if is_implicit => Err(ErrorCode::PRODUCER_FENCED),
             _ if done == Some(request.commit) => Ok(current),
             _ => Err(ErrorCode::INVALID_TXN_STATE),
         }
     }
 
-    fn who_speaks(&self, id: &str, producer: Producer) -> Result<Speaks, ErrorCode> {
+    fn classify_epoch(&self, id: &str, producer: Producer) -> Result<RequestEpoch, ErrorCode> {
         let found = self.ids.get(id);
         let found = found.ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
         let value = &found.value;
         let current = value.producer;
         if producer == current {
-            return Ok(Speaks::Now);
+            return Ok(RequestEpoch::Current);
         }
         let is_before =
             producer.id == current.id && producer.epoch.checked_add(1) == Some(current.epoch);
@@ -96,7 +103,7 @@ impl TransactionCoordinator {
             && current.epoch == 0;
         let may_repeat = value.state != State::Ongoing;
         if may_repeat && (is_before || had_last_of_id) {
-            return Ok(Speaks::Again);
+            return Ok(RequestEpoch::Previous);
         }
         match producer.id == current.id || producer.id == value.previous_producer_id {
             true => Err(ErrorCode::PRODUCER_FENCED),
@@ -106,7 +113,7 @@ impl TransactionCoordinator {
 
     fn prepare(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut TransactionContext<'_>,
         request: &EndTransaction,
     ) -> Result<Producer, ErrorCode> {
         let id = request.transactional_id.as_str();
@@ -122,30 +129,34 @@ impl TransactionCoordinator {
         next.generation = request.generation;
         if request.generation == Generation::Explicit {
             let producer = next.producer;
-            self.write(scene, id, next)?;
+            self.write(context, id, next)?;
             return Ok(producer);
         }
         next.producer.epoch = last_epoch.saturating_add(1);
-        let mut goes_on_as = next.producer;
+        let mut next_producer = next.producer;
         if last_epoch >= EPOCH_MAX {
-            goes_on_as = new_producer(scene)?;
-            next.next_producer_id = goes_on_as.id;
+            next_producer = new_producer(context)?;
+            next.next_producer_id = next_producer.id;
         }
-        self.write(scene, id, next)?;
-        self.remember(id, Some(last_epoch));
-        Ok(goes_on_as)
+        self.write(context, id, next)?;
+        self.set_last_epoch(id, Some(last_epoch));
+        Ok(next_producer)
     }
 
     /// Aborts when no transaction is open. A write from the producer may still be in flight, so the
     /// epoch is bumped to fence it.
-    fn abort_nothing(&mut self, scene: &mut Scene<'_>, id: &str) -> Result<Producer, ErrorCode> {
+    fn abort_empty(
+        &mut self,
+        context: &mut TransactionContext<'_>,
+        id: &str,
+    ) -> Result<Producer, ErrorCode> {
         let Some(transaction) = self.ids.get(id) else {
             return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
         };
         let mut next = transaction.value.clone();
         let last = next.producer;
         if last.epoch >= EPOCH_MAX {
-            next.producer = new_producer(scene)?;
+            next.producer = new_producer(context)?;
             next.previous_producer_id = last.id;
         } else {
             next.producer.epoch += 1;
@@ -153,8 +164,8 @@ impl TransactionCoordinator {
         let producer = next.producer;
         next.state = State::CompleteAbort;
         next.partitions = Partitions::default();
-        self.write(scene, id, next)?;
-        self.remember(id, Some(last.epoch));
+        self.write(context, id, next)?;
+        self.set_last_epoch(id, Some(last.epoch));
         Ok(producer)
     }
 }

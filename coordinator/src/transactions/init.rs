@@ -5,7 +5,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::ProducerId;
 
 use super::{
-    EPOCH_MAX, Generation, NAME_MAX_BYTES, Partitions, Producer, Scene, State,
+    EPOCH_MAX, Generation, NAME_MAX_BYTES, Partitions, Producer, State, TransactionContext,
     TransactionCoordinator, TransactionValue,
 };
 
@@ -23,19 +23,19 @@ impl TransactionCoordinator {
     /// transaction is still being completed.
     pub fn init_producer(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut TransactionContext<'_>,
         request: &InitProducer,
     ) -> Result<Producer, ErrorCode> {
         let id = request.transactional_id.as_str();
         if !(1..=NAME_MAX_BYTES).contains(&id.len()) {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        if !(1..=scene.limits.max_timeout_ms).contains(&request.timeout_ms) {
+        if !(1..=context.limits.max_timeout_ms).contains(&request.timeout_ms) {
             return Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT);
         }
         let Some(transaction) = self.ids.get(id) else {
-            let first = new_producer(scene)?;
-            return self.begin_anew(scene, request, first, (ProducerId::NONE, None));
+            let first = new_producer(context)?;
+            return self.start_epoch(context, request, first, (ProducerId::NONE, None));
         };
         let (value, last_epoch) = (&transaction.value, transaction.last_epoch);
         let (state, current) = (value.state, value.producer);
@@ -54,14 +54,14 @@ impl TransactionCoordinator {
             }
             State::Ongoing if is_retry => return Err(ErrorCode::PRODUCER_FENCED),
             State::Ongoing => {
-                self.lock_out(scene, id)?;
+                self.abort_and_fence(context, id)?;
                 return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
             }
             State::Empty | State::CompleteCommit | State::CompleteAbort | State::Dead => {}
         }
         if current.epoch >= EPOCH_MAX {
-            let first = new_producer(scene)?;
-            return self.begin_anew(scene, request, first, (current.id, None));
+            let first = new_producer(context)?;
+            return self.start_epoch(context, request, first, (current.id, None));
         }
         if is_retry {
             return Ok(current);
@@ -71,12 +71,12 @@ impl TransactionCoordinator {
             ..current
         };
         let last_epoch = request.had.map(|had| had.epoch);
-        self.begin_anew(scene, request, next, (previous, last_epoch))
+        self.start_epoch(context, request, next, (previous, last_epoch))
     }
 
-    fn begin_anew(
+    fn start_epoch(
         &mut self,
-        scene: &mut Scene<'_>,
+        context: &mut TransactionContext<'_>,
         request: &InitProducer,
         producer: Producer,
         (previous_producer_id, last_epoch): (ProducerId, Option<i16>),
@@ -89,17 +89,21 @@ impl TransactionCoordinator {
             timeout_ms: request.timeout_ms,
             state: State::Empty,
             partitions: Partitions::default(),
-            updated_ms: scene.now_ms,
+            updated_ms: context.now_ms,
             started_ms: -1,
             generation: Generation::Explicit,
         };
-        self.write(scene, id, value)?;
-        self.remember(id, last_epoch);
+        self.write(context, id, value)?;
+        self.set_last_epoch(id, last_epoch);
         Ok(producer)
     }
 
     /// Aborts the open transaction of `id` and bumps the epoch, which fences its producer.
-    pub(super) fn lock_out(&mut self, scene: &mut Scene<'_>, id: &str) -> Result<(), ErrorCode> {
+    pub(super) fn abort_and_fence(
+        &mut self,
+        context: &mut TransactionContext<'_>,
+        id: &str,
+    ) -> Result<(), ErrorCode> {
         let Some(transaction) = self.ids.get(id) else {
             return Ok(());
         };
@@ -107,13 +111,13 @@ impl TransactionCoordinator {
         let last_epoch = next.producer.epoch;
         next.state = State::PrepareAbort;
         next.producer.epoch = last_epoch.saturating_add(1);
-        self.write(scene, id, next)?;
-        self.remember(id, Some(last_epoch));
+        self.write(context, id, next)?;
+        self.set_last_epoch(id, Some(last_epoch));
         Ok(())
     }
 }
 
-pub(super) fn new_producer(scene: &mut Scene<'_>) -> Result<Producer, ErrorCode> {
-    let id = (scene.new_producer_id)().ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?;
+pub(super) fn new_producer(context: &mut TransactionContext<'_>) -> Result<Producer, ErrorCode> {
+    let id = (context.new_producer_id)().ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?;
     Ok(Producer { id, epoch: 0 })
 }

@@ -49,14 +49,14 @@ impl Story {
 
     fn run<T>(
         &mut self,
-        command: impl FnOnce(&mut TransactionCoordinator, &mut Scene<'_>) -> T,
+        command: impl FnOnce(&mut TransactionCoordinator, &mut TransactionContext<'_>) -> T,
     ) -> T {
         let next_id = &mut self.next_id;
         let mut new_producer_id = || {
             *next_id += 1;
             Some(ProducerId(*next_id - 1))
         };
-        let mut scene = Scene {
+        let mut context = TransactionContext {
             now_ms: self.now_ms,
             wall_ms: self.now_ms,
             limits: TransactionLimits {
@@ -66,7 +66,7 @@ impl Story {
             writer: &mut self.log,
             new_producer_id: &mut new_producer_id,
         };
-        let result = command(&mut self.machine, &mut scene);
+        let result = command(&mut self.machine, &mut context);
         self.check_log();
         result
     }
@@ -87,13 +87,13 @@ impl Story {
             timeout_ms: 60_000,
             had,
         };
-        self.run(|machine, scene| machine.init_producer(scene, &request))
+        self.run(|machine, context| machine.init_producer(context, &request))
     }
 
     fn add(&mut self, producer: Producer, generation: Generation) -> Result<(), ErrorCode> {
         let partitions = Partitions::one("t", 0);
-        self.run(|machine, scene| {
-            machine.add_partitions(scene, ID, producer, (generation, &partitions))
+        self.run(|machine, context| {
+            machine.add_partitions(context, ID, producer, (generation, &partitions))
         })
     }
 
@@ -109,13 +109,13 @@ impl Story {
             commit,
             generation,
         };
-        self.run(|machine, scene| machine.end(scene, &request))
+        self.run(|machine, context| machine.end(context, &request))
     }
 
     /// Completes the transaction, as if all its markers had been written.
     fn told(&mut self) {
         let ending = self.machine.ending(ID).unwrap();
-        let ended = self.run(|machine, scene| machine.ended(scene, ID, ending.producer));
+        let ended = self.run(|machine, context| machine.ended(context, ID, ending.producer));
         assert_eq!(ended, Ok(true));
     }
 
@@ -251,13 +251,21 @@ fn a_transaction_that_is_open_for_too_long_is_aborted_and_its_producer_may_go_on
     let due = story.machine.next_deadline_ms().unwrap();
     assert_eq!(due, 61_000);
     story.now_ms = due - 1;
-    assert!(story.run(|machine, scene| machine.tick(scene)).is_empty());
+    assert!(
+        story
+            .run(|machine, context| machine.tick(context))
+            .is_empty()
+    );
     story.now_ms = due;
     story.log.fails = true;
-    assert!(story.run(|machine, scene| machine.tick(scene)).is_empty());
+    assert!(
+        story
+            .run(|machine, context| machine.tick(context))
+            .is_empty()
+    );
     story.log.fails = false;
     story.now_ms += 1_000;
-    let aborted = story.run(|machine, scene| machine.tick(scene));
+    let aborted = story.run(|machine, context| machine.tick(context));
     assert_eq!(aborted, [Arc::from(ID)]);
     assert_eq!(story.end(first, true, OLD), Err(ErrorCode::PRODUCER_FENCED));
     story.told();
@@ -274,7 +282,7 @@ fn a_producer_id_whose_epochs_are_used_up_gives_way_to_another() {
     value.producer.epoch = EPOCH_MAX;
     current.epoch = EPOCH_MAX;
     story
-        .run(|machine, scene| machine.write(scene, ID, value))
+        .run(|machine, context| machine.write(context, ID, value))
         .unwrap();
     story.add(current, NEW).unwrap();
     let next = story.end(current, true, NEW).unwrap();
@@ -318,14 +326,14 @@ fn ids_are_forgotten_when_nothing_is_open_and_their_time_is_over() {
         timeout_ms: 900_000,
         had: None,
     };
-    let opened = story.run(|machine, scene| machine.init_producer(scene, &open));
+    let opened = story.run(|machine, context| machine.init_producer(context, &open));
     story.now_ms += 7 * 24 * 3_600_000;
     let partitions = Partitions::one("t", 0);
     let wanted = (OLD, &partitions);
     story
-        .run(|machine, scene| machine.add_partitions(scene, "open", opened.unwrap(), wanted))
+        .run(|machine, context| machine.add_partitions(context, "open", opened.unwrap(), wanted))
         .unwrap();
-    story.run(|machine, scene| machine.tick(scene));
+    story.run(|machine, context| machine.tick(context));
     assert!(story.machine.describe(ID).is_none());
     assert!(story.machine.describe("open").is_some());
 }
@@ -344,7 +352,7 @@ fn what_no_producer_may_ask_for_is_refused() {
             timeout_ms,
             had: None,
         };
-        let answer = story.run(|machine, scene| machine.init_producer(scene, &request));
+        let answer = story.run(|machine, context| machine.init_producer(context, &request));
         assert_eq!(answer, Err(error));
     }
     assert!(story.log.records.is_empty());
@@ -410,11 +418,11 @@ fn a_clock_that_was_ahead_keeps_no_transaction_open() {
     story.machine.finish_loading(story.now_ms);
     let partitions = Partitions::one("t", 1);
     story
-        .run(|machine, scene| machine.add_partitions(scene, ID, first, (NEW, &partitions)))
+        .run(|machine, context| machine.add_partitions(context, ID, first, (NEW, &partitions)))
         .unwrap();
     assert_eq!(story.machine.next_deadline_ms(), Some(65_000));
     story.now_ms = 65_000;
-    assert_eq!(story.run(|machine, scene| machine.tick(scene)).len(), 1);
+    assert_eq!(story.run(|machine, context| machine.tick(context)).len(), 1);
 }
 
 #[test]

@@ -5,8 +5,8 @@ use ottla_coordinator::Answer;
 use ottla_coordinator::command::{
     DescribedGroup, FetchedOffset, JoinReply, LeftMember, ListedGroup, SyncReply,
 };
+use ottla_coordinator::context::GroupEvent;
 use ottla_coordinator::records::{GroupRecord, GroupValue};
-use ottla_coordinator::turn::GroupEvent;
 use ottla_protocol::error::ErrorCode;
 
 /// Shortens member ids by removing the zeros of the UUID.

@@ -25,7 +25,7 @@ use super::{Address, Config, TopicConfig, Voter, keys};
 
 /// Inputs to the configuration that are not configuration values.
 #[derive(Clone, Debug)]
-pub(super) struct Surroundings {
+pub(super) struct BuildOptions {
     /// `--insecure`: allows unauthenticated listeners on any address.
     pub insecure: bool,
     /// The host name to advertise for a listener that binds all interfaces and has no advertised
@@ -33,9 +33,9 @@ pub(super) struct Surroundings {
     pub hostname: String,
 }
 
-impl Default for Surroundings {
-    fn default() -> Surroundings {
-        Surroundings {
+impl Default for BuildOptions {
+    fn default() -> BuildOptions {
+        BuildOptions {
             insecure: false,
             hostname: "localhost".to_owned(),
         }
@@ -61,8 +61,10 @@ pub enum Problem {
     NoClassicGroups,
     #[error("node.id is {node_id} and broker.id is {broker_id}; set only node.id")]
     TwoIds { node_id: i32, broker_id: i32 },
-    #[error("must contain controller, or controller.quorum.voters must name nodes that are \
-         controllers")]
+    #[error(
+        "must contain controller, or controller.quorum.voters must name nodes that are \
+         controllers"
+    )]
     NoController,
     #[error("names this node, which is no controller by process.roles")]
     VoterWithoutRole,
@@ -144,20 +146,20 @@ pub(super) struct Examined {
 
 pub(super) fn build(
     values: StaticValues,
-    surroundings: &Surroundings,
+    build_options: &BuildOptions,
 ) -> Result<(Config, Vec<Notice>), ConfigErrors> {
-    let examined = examine(values, surroundings);
+    let examined = examine(values, build_options);
     match examined.config {
         Some(config) => Ok((config, examined.notices)),
         None => Err(ConfigErrors(examined.errors)),
     }
 }
 
-pub(super) fn examine(mut values: StaticValues, surroundings: &Surroundings) -> Examined {
+pub(super) fn examine(mut values: StaticValues, build_options: &BuildOptions) -> Examined {
     complete_identity(&mut values);
     let mut builder = Builder {
         values,
-        surroundings,
+        build_options,
         errors: Vec::new(),
         notices: Vec::new(),
     };
@@ -196,7 +198,7 @@ fn complete_identity(values: &mut StaticValues) {
 
 struct Builder<'a> {
     values: StaticValues,
-    surroundings: &'a Surroundings,
+    build_options: &'a BuildOptions,
     errors: Vec<ConfigError>,
     notices: Vec<Notice>,
 }
@@ -385,7 +387,7 @@ impl Builder<'_> {
             "localhost",
             "127.0.0.1",
             "::1",
-            &*self.surroundings.hostname,
+            &*self.build_options.hostname,
         ];
         let own = |listener: &Listener| {
             let host = address.host.eq_ignore_ascii_case(&listener.host);
@@ -400,7 +402,7 @@ impl Builder<'_> {
 
     /// Decides whether this node runs alone, accepts joining nodes, or has peers. Its own listeners
     /// must already be resolved.
-    fn company(&mut self, config: &mut Config) {
+    fn resolve_peers(&mut self, config: &mut Config) {
         let is_alone = match &config.replication.bootstrap[..] {
             [only] => {
                 config.replication.is_broker
@@ -418,7 +420,7 @@ impl Builder<'_> {
         if matches!(&config.replication.voters[..], [only] if only.id.0 == config.node_id) {
             config.replication.is_open = !config.controller_listeners.is_empty();
         }
-        if !config.replication.is_controller || !config.has_company() {
+        if !config.replication.is_controller || !config.is_clustered() {
             return;
         }
         let key = match config.replication.bootstrap.is_empty() {
@@ -540,7 +542,7 @@ impl Builder<'_> {
         for listener in &config.listeners {
             self.check_open(source, listener, config);
         }
-        self.company(config);
+        self.resolve_peers(config);
         self.security_between_nodes(config);
     }
 
@@ -569,7 +571,7 @@ impl Builder<'_> {
             let why = "Java classes cannot be loaded, and without it users would have other names";
             self.refuse(builder, Problem::Security(why.to_owned()));
         }
-        let is_alone = config.replication.is_open || !config.has_company();
+        let is_alone = config.replication.is_open || !config.is_clustered();
         if !(is_alone && is_plain && config.replication.is_broker) {
             unspoken
                 .into_iter()
@@ -705,13 +707,13 @@ impl Builder<'_> {
     fn may_open(&self, listener: &Listener, config: &Config) -> bool {
         let strict = self.text("ottla.unauthenticated.listeners").as_deref() == Some("refuse");
         let is_safe = listener.is_loopback() || listener.authenticates(config);
-        is_safe || self.surroundings.insecure || !strict
+        is_safe || self.build_options.insecure || !strict
     }
 
     /// Checks an unauthenticated address that other machines can reach. It is rejected unless the
     /// operator configured it explicitly or passed `--insecure`.
     fn check_open_address(&mut self, key: &'static str, listener: String) {
-        if self.surroundings.insecure {
+        if self.build_options.insecure {
             return;
         }
         let strict = self.text("ottla.unauthenticated.listeners").as_deref() == Some("refuse");
@@ -755,7 +757,7 @@ impl Builder<'_> {
             let source = if chosen.is_some() { name } else { "listeners" };
             let mut chosen = chosen.unwrap_or(listener).clone();
             if chosen.host.is_empty() {
-                chosen.host.clone_from(&self.surroundings.hostname);
+                chosen.host.clone_from(&self.build_options.hostname);
             }
             if chosen.is_wildcard() {
                 let (name, port) = (chosen.name.clone(), chosen.port);

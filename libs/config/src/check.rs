@@ -13,7 +13,7 @@ use super::source::Origin;
 
 /// How Ottla treats one key of the file.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Verdict {
+pub enum KeyStatus {
     Used,
     WithoutEffect(&'static str),
     Unknown { suggestion: Option<&'static str> },
@@ -28,7 +28,7 @@ pub struct CheckedKey {
     pub value: Option<String>,
     /// The line number in the file, or 0 for a problem with a key that is not in the file.
     pub line: u32,
-    pub verdict: Verdict,
+    pub verdict: KeyStatus,
     /// Warnings and explanations for this key, one sentence each.
     pub remarks: Vec<Notice>,
 }
@@ -45,7 +45,7 @@ impl Report {
         !self
             .keys
             .iter()
-            .any(|key| matches!(key.verdict, Verdict::Invalid(_)))
+            .any(|key| matches!(key.verdict, KeyStatus::Invalid(_)))
     }
 }
 
@@ -69,7 +69,7 @@ pub fn report_text(name: &str, text: &[u8]) -> Result<Report, LoadError> {
         let error = examined.errors.iter().find(|error| error.key == key);
         let notices = || examined.notices.iter().filter(|notice| notice.key() == key);
         let verdict = match error {
-            Some(error) => Verdict::Invalid(error.clone()),
+            Some(error) => KeyStatus::Invalid(error.clone()),
             None => verdict(key, notices()),
         };
         let remarks = notices()
@@ -90,7 +90,7 @@ pub fn report_text(name: &str, text: &[u8]) -> Result<Report, LoadError> {
         .iter()
         .filter(|error| values.get(&error.key).is_none())
     {
-        let (key, verdict) = (error.key.clone(), Verdict::Invalid(error.clone()));
+        let (key, verdict) = (error.key.clone(), KeyStatus::Invalid(error.clone()));
         keys.push(CheckedKey {
             key,
             value: None,
@@ -103,27 +103,27 @@ pub fn report_text(name: &str, text: &[u8]) -> Result<Report, LoadError> {
     Ok(Report { keys })
 }
 
-fn verdict<'a>(key: &str, mut notices: impl Iterator<Item = &'a Notice>) -> Verdict {
+fn verdict<'a>(key: &str, mut notices: impl Iterator<Item = &'a Notice>) -> KeyStatus {
     let of_notice = notices.find_map(|notice| match notice {
-        Notice::UnknownKey { suggestion, .. } => Some(Verdict::Unknown {
+        Notice::UnknownKey { suggestion, .. } => Some(KeyStatus::Unknown {
             suggestion: *suggestion,
         }),
-        Notice::RemovedKey { why, .. } => Some(Verdict::Removed(why)),
+        Notice::RemovedKey { why, .. } => Some(KeyStatus::Removed(why)),
         _ => None,
     });
     let without_effect = || {
         let known = keys::broker_key(key).or_else(|| keys::listener_specific(key));
-        known.and_then(why_idle).map(Verdict::WithoutEffect)
+        known.and_then(why_idle).map(KeyStatus::WithoutEffect)
     };
-    of_notice.or_else(without_effect).unwrap_or(Verdict::Used)
+    of_notice.or_else(without_effect).unwrap_or(KeyStatus::Used)
 }
 
 /// Returns true if the key's value must be hidden, because users share the report when they ask for
 /// help. An unknown key may hold a secret too: it belongs to a plug-in or is misspelled.
-fn may_be_secret(key: &str, verdict: &Verdict) -> bool {
+fn may_be_secret(key: &str, verdict: &KeyStatus) -> bool {
     let meant = match verdict {
-        Verdict::Removed(_) => return key.ends_with("password"),
-        Verdict::Unknown { suggestion } => suggestion.and_then(keys::broker_key),
+        KeyStatus::Removed(_) => return key.ends_with("password"),
+        KeyStatus::Unknown { suggestion } => suggestion.and_then(keys::broker_key),
         _ => keys::broker_key(key).or_else(|| keys::listener_specific(key)),
     };
     meant.is_none_or(super::Key::is_sensitive)
@@ -136,19 +136,19 @@ fn is_remark(notice: &Notice) -> bool {
     )
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for KeyStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Verdict::Used => f.write_str("used"),
-            Verdict::WithoutEffect(why) => write!(f, "accepted without effect: {why}"),
-            Verdict::Unknown {
+            KeyStatus::Used => f.write_str("used"),
+            KeyStatus::WithoutEffect(why) => write!(f, "accepted without effect: {why}"),
+            KeyStatus::Unknown {
                 suggestion: Some(name),
             } => {
                 write!(f, "unknown, ignored; did you mean {name}?")
             }
-            Verdict::Unknown { suggestion: None } => f.write_str("unknown, ignored"),
-            Verdict::Removed(why) => write!(f, "gone since Kafka 4, ignored: {why}"),
-            Verdict::Invalid(error) => write!(f, "refused: {}", error.problem),
+            KeyStatus::Unknown { suggestion: None } => f.write_str("unknown, ignored"),
+            KeyStatus::Removed(why) => write!(f, "gone since Kafka 4, ignored: {why}"),
+            KeyStatus::Invalid(error) => write!(f, "refused: {}", error.problem),
         }
     }
 }

@@ -47,9 +47,9 @@ impl Subscription {
     }
 
     /// Returns true if every pattern matches the client whose attributes `attribute` returns.
-    pub fn matches(&self, tell: impl Fn(Selector) -> String) -> bool {
+    pub fn matches(&self, attribute: impl Fn(Selector) -> String) -> bool {
         let mut patterns = self.patterns.iter();
-        patterns.all(|(selector, pattern)| pattern.is_match(&tell(*selector)))
+        patterns.all(|(selector, pattern)| pattern.is_match(&attribute(*selector)))
     }
 }
 

@@ -16,7 +16,7 @@ impl Config {
 
     /// Returns true if the caller's identity matters: a listener authenticates clients, or an
     /// authorizer is configured.
-    pub fn tells_users_apart(&self) -> bool {
+    pub fn distinguishes_users(&self) -> bool {
         self.has_logins() || self.rights.has_authorizer
     }
 

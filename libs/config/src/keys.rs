@@ -61,10 +61,13 @@ mod why {
     pub(super) const THROTTLES: &str = "replication is not throttled yet";
     pub(super) const IN_SYNC: &str = "an out-of-sync replica is never elected leader";
     pub(super) const SHUTDOWN: &str = "a broker always transfers leadership before it stops";
-    pub(super) const VOTERS: &str = "the nodes listed in controller.quorum.voters join automatically";
+    pub(super) const VOTERS: &str =
+        "the nodes listed in controller.quorum.voters join automatically";
     pub(super) const FAILED_DIRS: &str = "a broker keeps running when a log directory fails";
-    pub(super) const COMMITS: &str = "an offset commit waits for the replicas for as long as its client waits";
-    pub(super) const LINGER: &str = "the coordinator appends immediately, and disk syncs are batched";
+    pub(super) const COMMITS: &str =
+        "an offset commit waits for the replicas for as long as its client waits";
+    pub(super) const LINGER: &str =
+        "the coordinator appends immediately, and disk syncs are batched";
     pub(super) const BUFFERS: &str = "Ottla has no buffer that this key would size";
     pub(super) const EXPIRY: &str = "expired offsets are checked for every ten minutes";
     pub(super) const OFFSETS_CODEC: &str = "group and offset records are not compressed";
@@ -73,7 +76,8 @@ mod why {
     pub(super) const TRANSACTION_WAITS: &str =
         "the partition leader waits for the coordinator's response instead of retrying";
     pub(super) const TRANSACTION_TIMERS: &str = "each transaction has its own timer";
-    pub(super) const TRANSACTION_EXPIRY: &str = "expired transactional ids are checked for once an hour";
+    pub(super) const TRANSACTION_EXPIRY: &str =
+        "expired transactional ids are checked for once an hour";
     pub(super) const TRANSACTION_LOADING: &str = "the log is always read in chunks of one megabyte";
     pub(super) const TWO_PHASE_COMMIT: &str = "two-phase commit is not supported yet";
     pub(super) const NEW_NAMES: &str = "a new certificate may always have different names";
@@ -92,7 +96,8 @@ mod why {
     pub(super) const RAFT: &str = "the metadata log uses built-in timeouts and sizes";
     pub(super) const METRICS: &str = "metrics are served at /metrics and not sampled in windows";
     pub(super) const JITTER: &str = "segment roll jitter is not supported yet";
-    pub(super) const CHECKPOINTS: &str = "log start offsets are written together with the recovery points";
+    pub(super) const CHECKPOINTS: &str =
+        "log start offsets are written together with the recovery points";
     pub(super) const DECOMPRESSED: &str =
         "there is no limit per record; ottla.decompression.max.bytes limits the whole batch";
 }
@@ -238,10 +243,10 @@ pub(super) fn java_class_meaning(class: &str) -> &'static str {
 /// `ottla config check` and logged at startup.
 pub(super) fn danger_of(name: &str, value: &str) -> Option<&'static str> {
     match (name, value.to_ascii_lowercase().as_str()) {
-        ("unclean.leader.election.enable", "true") => {
-            Some("a replica that lacks acknowledged records may become leader, and those records \
-                 are then lost")
-        }
+        ("unclean.leader.election.enable", "true") => Some(
+            "a replica that lacks acknowledged records may become leader, and those records \
+                 are then lost",
+        ),
         ("ottla.durability", "memory") => {
             Some("acknowledged records that are not on disk yet are lost in a power cut")
         }

@@ -317,7 +317,7 @@ impl Config {
     }
 
     /// Returns true if the cluster has other nodes, or if other nodes may join.
-    pub fn has_company(&self) -> bool {
+    pub fn is_clustered(&self) -> bool {
         let own = BrokerId(self.node_id);
         let others = self.replication.voters.iter().any(|voter| voter.id != own);
         others || !self.replication.bootstrap.is_empty() || self.replication.is_open
@@ -331,7 +331,7 @@ impl Config {
         for (name, text) in pairs {
             values.set(name, text, Origin::Override);
         }
-        build::build(values, &build::Surroundings::default()).map(|(config, _)| config)
+        build::build(values, &build::BuildOptions::default()).map(|(config, _)| config)
     }
 
     /// Returns this configuration with the dynamic configs of the metadata log applied. Read-only

@@ -19,7 +19,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::build::{Examined, Surroundings, examine};
+use super::build::{BuildOptions, Examined, examine};
 use super::notice::Notice;
 use super::source::{Origin, StaticValues};
 use super::{Config, ConfigErrors, LogFormat, keys};
@@ -148,11 +148,11 @@ impl Sources {
     /// Like [`Sources::load`], but returns the notices even if there are errors, and also the
     /// values before placeholders are filled.
     pub(super) fn examine(self) -> Result<(Examined, StaticValues), LoadError> {
-        let (surroundings, environment) = (self.surroundings(), self.environment.clone());
+        let (build_options, environment) = (self.build_options(), self.environment.clone());
         let (written, mut notices) = self.merge()?;
         let mut values = written.clone();
         let mut errors = placeholders::fill(&mut values, &environment, &mut notices);
-        let mut examined = examine(values, &surroundings);
+        let mut examined = examine(values, &build_options);
         notices.append(&mut examined.notices);
         examined.notices = notices;
         if !errors.is_empty() {
@@ -164,11 +164,11 @@ impl Sources {
         Ok((examined, written))
     }
 
-    fn surroundings(&self) -> Surroundings {
+    fn build_options(&self) -> BuildOptions {
         let hostname = self.hostname.clone();
-        Surroundings {
+        BuildOptions {
             insecure: self.insecure,
-            hostname: hostname.unwrap_or_else(|| Surroundings::default().hostname),
+            hostname: hostname.unwrap_or_else(|| BuildOptions::default().hostname),
         }
     }
 

@@ -11,7 +11,7 @@ fn build(pairs: &[(&str, &str)]) -> (Config, Vec<Notice>) {
     for (name, text) in pairs {
         values.set(*name, *text, Origin::Override);
     }
-    build::build(values, &build::Surroundings::default()).unwrap()
+    build::build(values, &build::BuildOptions::default()).unwrap()
 }
 
 fn errors(pairs: &[(&str, &str)]) -> Vec<String> {
@@ -216,11 +216,11 @@ fn an_address_nobody_can_connect_to_is_not_advertised() {
     assert!(error.contains("set advertised.listeners"), "{error}");
     let mut values = StaticValues::default();
     values.set("listeners", "PLAINTEXT://:9092", Origin::Override);
-    let surroundings = build::Surroundings {
+    let build_options = build::BuildOptions {
         insecure: false,
         hostname: "broker-7".to_owned(),
     };
-    let (config, _) = build::build(values, &surroundings).unwrap();
+    let (config, _) = build::build(values, &build_options).unwrap();
     assert_eq!(config.advertised_listeners[0].host, "broker-7");
 }
 
@@ -240,9 +240,9 @@ fn a_named_open_listener_starts_with_a_warning_and_an_unnamed_one_needs_insecure
 
     let mut values = StaticValues::default();
     values.set("listeners", "PLAINTEXT://:9092", Origin::Default);
-    let strict = build::Surroundings::default();
+    let strict = build::BuildOptions::default();
     assert!(build::build(values.clone(), &strict).is_err());
-    let insecure = build::Surroundings {
+    let insecure = build::BuildOptions {
         insecure: true,
         ..strict
     };
@@ -390,7 +390,7 @@ fn a_lone_plain_broker_starts_whatever_is_said_of_security_between_nodes_and_let
             ("super.users", "admin"),
             said,
         ]);
-        assert!(!config.has_company() && !config.http_needs_login());
+        assert!(!config.is_clustered() && !config.http_needs_login());
         assert!(config.tls.listeners.is_empty());
         assert!(
             notices

@@ -109,7 +109,7 @@ impl Gathered<'_> {
     /// Returns true if this node reports the partition's cluster-wide metrics: if it is the leader,
     /// or the active controller when there is no leader. A sum over all nodes then counts the
     /// partition once.
-    pub(super) fn speaks_for(&self, partition: &PartitionSample) -> bool {
+    pub(super) fn reports_for(&self, partition: &PartitionSample) -> bool {
         match partition.leader {
             ..0 => self.observation.is_active_controller,
             leader => leader == self.observation.node_id,

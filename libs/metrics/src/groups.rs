@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ottla_coordinator::turn::{GroupEvent, RebalanceCause, RemovalCause};
+use ottla_coordinator::context::{GroupEvent, RebalanceCause, RemovalCause};
 use parking_lot::Mutex;
 
 use super::histogram::{Histogram, HistogramSnapshot};

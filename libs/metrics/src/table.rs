@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_coordinator::turn::{RebalanceCause, RemovalCause};
+use ottla_coordinator::context::{RebalanceCause, RemovalCause};
 use ottla_protocol::health::NODE_KINDS;
 use ottla_storage::log::Reason;
 
@@ -178,7 +178,7 @@ fn per_led_partition(
     value: fn(&PartitionSample) -> Option<f64>,
 ) {
     per_partition(gathered, samples, |one| {
-        value(one).filter(|_| gathered.speaks_for(one))
+        value(one).filter(|_| gathered.reports_for(one))
     });
 }
 
@@ -558,7 +558,7 @@ pub const METRICS: &[Metric] = &[
         NONE,
         "Partitions led by this broker with replicas that are not in sync.",
         |gathered, samples| {
-            let under = |one: &_| gathered.speaks_for(one) && is_under_replicated(one);
+            let under = |one: &_| gathered.reports_for(one) && is_under_replicated(one);
             samples.add(&[], partitions_where(gathered, under));
         },
     ),
@@ -570,7 +570,7 @@ pub const METRICS: &[Metric] = &[
         "Partitions led by this broker with fewer in-sync replicas than min.insync.replicas.",
         |gathered, samples| {
             let under = |one: &PartitionSample| {
-                gathered.speaks_for(one) && one.in_sync_replicas < one.min_insync_replicas
+                gathered.reports_for(one) && one.in_sync_replicas < one.min_insync_replicas
             };
             samples.add(&[], partitions_where(gathered, under));
         },

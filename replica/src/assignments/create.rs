@@ -14,23 +14,23 @@ use ottla_storage::layout;
 use ottla_storage::log::{Log, LogError};
 
 use super::{log_config, new_log, set_aside};
-use crate::log_dirs::{LogDir, Seat};
+use crate::log_dirs::{DirAssignment, LogDir};
 use crate::manager::ReplicaManager;
 
 /// A log, or the error from creating it, and its directory assignment.
-type Placed = (Result<Log, LogError>, Seat);
+type Placed = (Result<Log, LogError>, DirAssignment);
 
 /// One directory's part of a topic creation. It checks `all` names for stray folders and creates
 /// the logs in `here`.
 struct Share {
-    topic: Told,
+    topic: LogParams,
     all: Vec<TopicPartition>,
     here: Vec<TopicPartition>,
 }
 
 /// The topic properties that are needed to create a log.
 #[derive(Clone)]
-struct Told {
+struct LogParams {
     id: ottla_protocol::types::TopicId,
     is_replicated: bool,
     config: ottla_storage::log::LogConfig,
@@ -45,7 +45,7 @@ pub(super) fn logs(
     config: &TopicConfig,
 ) -> Vec<(i32, Placed)> {
     let name = |index: &i32| TopicPartition::new(Arc::clone(&topic.name), *index);
-    let parts = Told {
+    let parts = LogParams {
         id: topic.id,
         is_replicated: topic.partitions.iter().any(|one| one.replicas.len() > 1),
         config: log_config(replicas, config),
@@ -98,7 +98,7 @@ fn place(
     replicas: &ReplicaManager,
     indexes: Vec<i32>,
     made: &mut Vec<(i32, Placed)>,
-) -> Vec<(i32, Seat)> {
+) -> Vec<(i32, DirAssignment)> {
     let mut placed = Vec::with_capacity(indexes.len());
     for index in indexes {
         match replicas.log_dirs.place() {
@@ -140,7 +140,7 @@ impl Share {
             }
             place.errands.step();
         }
-        let Told {
+        let LogParams {
             id,
             is_replicated,
             config,

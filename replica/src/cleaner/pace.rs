@@ -41,11 +41,11 @@ impl Throttle {
 /// steps. But each yield gives up a slice, and with all cores busy compaction would get a fifth of
 /// its share. After a yield, the thread therefore works for half as long as it had to wait.
 #[derive(Default)]
-pub struct Courtesy {
+pub struct YieldPolicy {
     works_until: Cell<Option<Instant>>,
 }
 
-impl Courtesy {
+impl YieldPolicy {
     pub fn let_others_run(&self, clock: &dyn Clock) {
         self.step(|| clock.now(), std::thread::yield_now);
     }
@@ -67,7 +67,8 @@ mod tests {
     #[test]
     fn each_step_yields_unless_that_took_long() {
         let yields_of_100_steps = |waits_us| {
-            let (now, courtesy, mut yields) = (Cell::new(Instant::now()), Courtesy::default(), 0);
+            let (now, courtesy, mut yields) =
+                (Cell::new(Instant::now()), YieldPolicy::default(), 0);
             let pass = |us| now.set(now.get() + Duration::from_micros(us));
             for _ in 0..100 {
                 let yield_core = || {

@@ -16,7 +16,7 @@ pub struct FlushTask {
 impl Task for FlushTask {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         // Whichever thread is woken checks the timers, so that none sleeps past one.
-        let next_timer = self.flush.ring_timers_of(self.queue, executor.now());
+        let next_timer = self.flush.fire_timers_of(self.queue, executor.now());
         while self.flush.run_one_of(self.queue) {}
         next_timer
     }

@@ -223,9 +223,9 @@ fn commits_keep_the_configured_interval() {
         partition.is_committed(end).unwrap()
     });
     assert_eq!(committed, [true, false]);
-    let at = flush.ring_timers_of(0, test.now).unwrap();
+    let at = flush.fire_timers_of(0, test.now).unwrap();
     std::thread::sleep(at.saturating_duration_since(Instant::now()));
-    assert_eq!(flush.ring_timers_of(0, at), None);
+    assert_eq!(flush.fire_timers_of(0, at), None);
     test.settle();
     assert!(test.partition("t", 1).is_committed(end).unwrap());
 }

@@ -20,7 +20,7 @@ const PIECES: u32 = 10;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-pub struct Errands {
+pub struct DiskTaskQueue {
     jobs: Mutex<VecDeque<Job>>,
     is_served: AtomicBool,
     notifier: Arc<Notifier>,
@@ -30,9 +30,9 @@ pub struct Errands {
     patience: Duration,
 }
 
-impl Default for Errands {
-    fn default() -> Errands {
-        Errands {
+impl Default for DiskTaskQueue {
+    fn default() -> DiskTaskQueue {
+        DiskTaskQueue {
             jobs: Mutex::default(),
             is_served: AtomicBool::new(false),
             notifier: Arc::default(),
@@ -61,8 +61,8 @@ enum State<T> {
     GivenUp,
 }
 
-impl Errands {
-    /// From now on one task calls [`Errands::run_one`] when the returned notifier is notified.
+impl DiskTaskQueue {
+    /// From now on one task calls [`DiskTaskQueue::run_one`] when the returned notifier is notified.
     pub fn serve(&self) -> Arc<Notifier> {
         self.is_served.store(true, Ordering::Release);
         Arc::clone(&self.notifier)
@@ -155,7 +155,7 @@ impl<T> Awaited<T> {
         self.done.notify_one();
     }
 
-    fn wait(&self, errands: &Errands) -> Option<T> {
+    fn wait(&self, errands: &DiskTaskQueue) -> Option<T> {
         let mut state = self.state.lock();
         let (mut steps, mut idle) = (errands.steps.load(Ordering::Relaxed), 0);
         let waits = |state: &mut State<T>| matches!(state, State::Waiting);
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn an_errand_that_nobody_serves_is_done_at_once() {
-        let errands = Errands::default();
+        let errands = DiskTaskQueue::default();
         let done = errands.send(|| 7, (Late::Drop, |_| {}), false);
         assert_eq!((done, errands.send_and_wait(|| 8)), (Some(7), 8));
         assert!(!errands.run_one());
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_result_that_comes_too_late_is_somebody_elses_business() {
-        let errands = Arc::new(Errands::default());
+        let errands = Arc::new(DiskTaskQueue::default());
         errands.serve();
         let late = Arc::new(AtomicUsize::new(0));
         let told = Arc::clone(&late);
@@ -221,10 +221,10 @@ mod tests {
         });
     }
 
-    fn impatient() -> Arc<Errands> {
-        let errands = Errands {
+    fn impatient() -> Arc<DiskTaskQueue> {
+        let errands = DiskTaskQueue {
             patience: Duration::from_millis(400),
-            ..Errands::default()
+            ..DiskTaskQueue::default()
         };
         errands.serve();
         Arc::new(errands)
@@ -245,7 +245,7 @@ mod tests {
 
     /// Executes up to `left` tasks as they arrive.
     #[allow(clippy::disallowed_methods)] // simulates the directory's thread
-    fn serve(errands: &Errands, mut left: u32) {
+    fn serve(errands: &DiskTaskQueue, mut left: u32) {
         for _ in 0..1_000 {
             left -= u32::from(left > 0 && errands.run_one());
             std::thread::sleep(Duration::from_millis(5));
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[allow(clippy::disallowed_methods)] // simulates a slow disk
-    fn slow(errands: &Arc<Errands>, steps: bool) -> impl FnOnce() + Send + 'static {
+    fn slow(errands: &Arc<DiskTaskQueue>, steps: bool) -> impl FnOnce() + Send + 'static {
         let errands = Arc::clone(errands);
         move || {
             for _ in 0..8 {

@@ -2,9 +2,9 @@
 //!
 //! A write to a stalled disk cannot be cancelled; the thread returns only when the disk does. With
 //! several directories, a semaphore therefore admits fewer threads to one directory than there are
-//! network threads ([`Hang::bound`]). A thread that gets no permit, or finds a partition locked,
+//! network threads ([`StallDetector::bound`]). A thread that gets no permit, or finds a partition locked,
 //! waits with a timeout. After a timeout the directory counts as stalled: its requests are rejected
-//! immediately, without accessing the disk, until a probe write completes ([`Hang::is_over`]). With
+//! immediately, without accessing the disk, until a probe write completes ([`StallDetector::is_over`]). With
 //! a single directory there is no limit, because there is nothing else to serve.
 //!
 //! This module has no threads. The reaction to a stall is in `crate::failures`.
@@ -22,7 +22,7 @@ const PAUSES_OF_A_SPIN: u32 = 128;
 const PIECE: Duration = Duration::from_millis(10);
 
 /// Whether this directory's disk is stalled, and how many threads are blocked on it.
-pub struct Hang {
+pub struct StallDetector {
     /// The timeout as a number of wait slices; 0 means no timeout.
     patience: AtomicU32,
     inside: AtomicUsize,
@@ -34,9 +34,9 @@ pub struct Hang {
     opened: Condvar,
 }
 
-impl Default for Hang {
-    fn default() -> Hang {
-        Hang {
+impl Default for StallDetector {
+    fn default() -> StallDetector {
+        StallDetector {
             patience: AtomicU32::new(0),
             inside: AtomicUsize::new(0),
             inside_max: AtomicUsize::new(usize::MAX),
@@ -49,9 +49,9 @@ impl Default for Hang {
 }
 
 /// A permit to block on the disk, released on drop. Permits are not counted while no limit is set.
-pub struct Inside<'a>(Option<&'a Hang>);
+pub struct DiskPermit<'a>(Option<&'a StallDetector>);
 
-impl Hang {
+impl StallDetector {
     /// Sets how many threads may block on the disk at once, and the timeout for the others.
     pub fn bound(&self, inside_max: usize, patience: Duration) {
         let pieces = patience.as_millis() / PIECE.as_millis();
@@ -81,9 +81,9 @@ impl Hang {
     }
 
     /// Acquires a permit. Returns `None` if the disk is stalled.
-    pub(super) fn enter(&self) -> Option<Inside<'_>> {
+    pub(super) fn enter(&self) -> Option<DiskPermit<'_>> {
         if !self.is_bounded() {
-            return Some(Inside(None));
+            return Some(DiskPermit(None));
         }
         if self.hangs() {
             return None;
@@ -91,10 +91,10 @@ impl Hang {
         self.try_enter().or_else(|| self.wait_to_enter())
     }
 
-    fn try_enter(&self) -> Option<Inside<'_>> {
+    fn try_enter(&self) -> Option<DiskPermit<'_>> {
         let before = self.inside.fetch_add(1, SeqCst);
         if before < self.inside_max.load(SeqCst) {
-            return Some(Inside(Some(self)));
+            return Some(DiskPermit(Some(self)));
         }
         self.leave();
         None
@@ -111,7 +111,7 @@ impl Hang {
     }
 
     #[cold]
-    fn wait_to_enter(&self) -> Option<Inside<'_>> {
+    fn wait_to_enter(&self) -> Option<DiskPermit<'_>> {
         self.waiting.fetch_add(1, SeqCst);
         let (mut entered, mut pieces) = (None, 0);
         let mut door = self.door.lock();
@@ -135,7 +135,7 @@ impl Hang {
     /// attempt is made with the mutex unlocked. The faster thread may release its permit before the
     /// mutex is locked again, and that notification would be lost, so the count is checked again
     /// before sleeping.
-    fn enter_through(&self, door: &mut MutexGuard<'_, ()>) -> Option<Inside<'_>> {
+    fn enter_through(&self, door: &mut MutexGuard<'_, ()>) -> Option<DiskPermit<'_>> {
         while self.inside.load(SeqCst) < self.inside_max.load(SeqCst) {
             let entered = MutexGuard::unlocked(door, || self.try_enter());
             if entered.is_some() {
@@ -172,7 +172,7 @@ impl Hang {
     }
 }
 
-impl Drop for Inside<'_> {
+impl Drop for DiskPermit<'_> {
     fn drop(&mut self) {
         if let Some(hang) = self.0 {
             hang.leave();
@@ -180,7 +180,7 @@ impl Drop for Inside<'_> {
     }
 }
 
-impl std::fmt::Debug for Hang {
+impl std::fmt::Debug for StallDetector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (hangs, inside) = (self.hangs(), self.inside.load(SeqCst));
         write!(f, "Hang(hangs: {hangs}, inside: {inside})")
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn without_a_bound_everybody_waits_as_long_as_it_takes() {
-        let hang = Hang::default();
+        let hang = StallDetector::default();
         let all: Vec<_> = (0..100).map(|_| hang.enter().unwrap()).collect();
         drop(all);
         let lock = Mutex::new(());
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn who_comes_when_all_places_are_taken_gives_up_in_time() {
-        let hang = Hang::default();
+        let hang = StallDetector::default();
         hang.bound(2, PATIENCE);
         let (first, second) = (hang.enter().unwrap(), hang.enter().unwrap());
         assert!(hang.enter().is_none());
@@ -225,7 +225,7 @@ mod tests {
     // simulates other threads that acquire and release for a while
     #[allow(clippy::disallowed_methods)]
     fn who_finds_others_quicker_again_and_again_does_not_take_the_disk_for_hung() {
-        let hang = Hang::default();
+        let hang = StallDetector::default();
         hang.bound(1, Duration::from_millis(500));
         let inside = hang.enter().unwrap();
         std::thread::scope(|scope| {
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_place_that_becomes_free_is_taken_at_once() {
-        let hang = Hang::default();
+        let hang = StallDetector::default();
         hang.bound(1, Duration::from_secs(60));
         std::thread::scope(|scope| {
             for _ in 0..4 {
@@ -263,7 +263,7 @@ mod tests {
     #[test]
     fn under_any_schedule_nobody_sleeps_beside_a_free_place() {
         explore(|| {
-            let hang = Arc::new(Hang::default());
+            let hang = Arc::new(StallDetector::default());
             hang.bound(1, Duration::from_secs(60));
             let come_and_go = |_| {
                 let hang = Arc::clone(&hang);
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn a_lock_whose_holder_does_not_come_back_is_given_up() {
-        let hang = Hang::default();
+        let hang = StallDetector::default();
         hang.bound(1, PATIENCE);
         let lock = Mutex::new(());
         let held = lock.lock();

@@ -83,7 +83,7 @@ impl Partition {
     /// Handles a follower that has committed records from `offset` on which this leader of `epoch`
     /// lacks. Returns true if the leader resigns, in which case it blocks on disk I/O.
     pub fn resign(&self, epoch: LeaderEpoch, offset: Offset) -> Result<bool, PartitionError> {
-        self.with_soon(|inner, effects| {
+        self.with_lock_timeout(|inner, effects| {
             inner.check_leads()?;
             inner.check_not_held()?;
             let (state, began) = (&inner.state, inner.state.epoch_start_offset());
@@ -109,7 +109,7 @@ impl Partition {
 
     /// Returns the trust in this replica's log. It counts as suspect while its disk is stalled.
     pub fn trust(&self) -> Trust {
-        let trust = self.with_soon(|inner, effects| {
+        let trust = self.with_lock_timeout(|inner, effects| {
             effects.found_nothing = true;
             Ok(inner.state.insync.assignment().trust)
         });
@@ -119,7 +119,7 @@ impl Partition {
     /// Returns the trust level to report to the controller, if the controller relies on this
     /// replica more than its log justifies. An offline log is suspect.
     pub(crate) fn doubt(&self) -> Option<Trust> {
-        let doubt = self.with_soon(|inner, effects| {
+        let doubt = self.with_lock_timeout(|inner, effects| {
             effects.found_nothing = true;
             let assignment = inner.state.insync.assignment();
             Ok(match inner.log() {

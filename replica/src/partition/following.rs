@@ -9,7 +9,7 @@ use std::time::Instant;
 use ottla_config::Durability;
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_storage::log::{AppendAt, Edge, Heritage, Origin, Removals};
+use ottla_storage::log::{AppendAt, AppendTimeMetadata, Edge, Origin, Removals};
 
 use super::state::FlushDue;
 use super::{Effects, Inner, Partition, PartitionError, PartitionWriteBack};
@@ -29,15 +29,15 @@ pub struct FollowFrom {
 
 /// The leader's offsets and metadata from a Fetch response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeaderMarks {
+pub struct LeaderOffsets {
     pub high_watermark: Offset,
     pub log_start_offset: Offset,
     /// The append-time metadata of the fetched batches. A leader of an earlier release sends none.
-    pub heritage: Option<Heritage>,
+    pub heritage: Option<AppendTimeMetadata>,
     pub removals: Option<Removals>,
 }
 
-impl LeaderMarks {
+impl LeaderOffsets {
     /// Returns how far the leader has compacted the batches after `end`. If the leader sends no
     /// such metadata, it is inferred from gaps in the offsets.
     pub(super) fn compaction(&self, mut end: Offset, batches: &[RecordBatch], now_ms: i64) -> Edge {
@@ -73,7 +73,7 @@ impl Partition {
     /// Returns the next fetch position, or `None` if this replica is the leader or its log is
     /// unavailable.
     pub fn follow_from(&self) -> Option<FollowFrom> {
-        let from = self.with_soon(|inner, _| {
+        let from = self.with_lock_timeout(|inner, _| {
             let log = inner.log()?;
             let (offset, epochs) = (log.log_end_offset(), log.leader_epochs());
             let last = Offset(offset.0 - 1);
@@ -95,14 +95,14 @@ impl Partition {
         &self,
         epoch: LeaderEpoch,
         batches: Vec<RecordBatch>,
-        leader: LeaderMarks,
+        leader: LeaderOffsets,
         (now, now_ms): (Instant, i64),
     ) -> Result<Replicated, PartitionError> {
         let end = self.marks()?.log_end_offset;
         let compaction = leader.compaction(end, &batches, now_ms);
         let purged_below = leader.removals.as_ref().map(|told| told.purged_below);
         self.inherit_compaction(compaction, purged_below.unwrap_or(compaction.below))?;
-        let (done, is_crowded) = self.with_soon(|inner, effects| {
+        let (done, is_crowded) = self.with_lock_timeout(|inner, effects| {
             inner.check_follows(epoch)?;
             inner.check_not_held()?;
             if batches
@@ -191,7 +191,7 @@ impl Partition {
     fn learn(
         &self,
         inner: &mut Inner,
-        leader: &LeaderMarks,
+        leader: &LeaderOffsets,
         effects: &mut Effects,
     ) -> Result<(), PartitionError> {
         let before = inner.state.high_watermark();
@@ -218,7 +218,7 @@ impl Partition {
     /// older than `delete.retention.ms`. Blocks on disk I/O.
     pub fn may_miss_deletions(
         &self,
-        leader: &LeaderMarks,
+        leader: &LeaderOffsets,
         now_ms: i64,
     ) -> Result<bool, PartitionError> {
         let compacted_to = leader.heritage.as_ref().map(|one| one.compaction.below);

@@ -32,7 +32,7 @@ impl Partition {
     /// after the last committed record is rejected until the followers have fetched again.
     pub fn offset_at(&self, time_ms: i64) -> Result<(Offset, bool), PartitionError> {
         let found = self.find_offset_at(time_ms)?;
-        self.with_soon(|inner, _| {
+        self.with_lock_timeout(|inner, _| {
             let is_last = inner.state.is_led_here() && found.0 >= inner.state.high_watermark();
             match is_last && self.may_have_been_replaced(inner, time_ms) {
                 true => Err(PartitionError::Unconfirmed),
@@ -64,7 +64,7 @@ impl Partition {
     }
 
     pub(super) fn reached(&self, time_ms: i64) -> Result<Reached, PartitionError> {
-        let log = self.with_soon(|inner, _| {
+        let log = self.with_lock_timeout(|inner, _| {
             let log = inner.log()?;
             Ok(log.readable_from()..log.log_end_offset())
         })?;
@@ -78,7 +78,7 @@ impl Partition {
 
     /// Returns the range of cuts that can be rebuilt. Does no disk I/O.
     pub fn history(&self, now_ms: i64) -> Result<History, PartitionError> {
-        self.with_soon(|inner, _| {
+        self.with_lock_timeout(|inner, _| {
             let stable_end = inner.stable_end()?;
             let mut history = inner.log()?.history(stable_end, now_ms);
             if inner.state.is_led_here() {
@@ -96,7 +96,7 @@ impl Partition {
     /// Like [`Partition::history`], but includes the expired records that are retained for state
     /// reads.
     pub fn kept(&self, now_ms: i64) -> Result<Kept, PartitionError> {
-        self.with_soon(|inner, _| {
+        self.with_lock_timeout(|inner, _| {
             let stable_end = inner.stable_end()?;
             let mut kept = inner.log()?.kept(stable_end, now_ms);
             if inner.state.is_led_here() {
@@ -112,13 +112,13 @@ impl Partition {
         &self,
         has_happened: impl Fn(&Edge) -> bool,
     ) -> Result<Offset, PartitionError> {
-        self.with_soon(|inner, _| Ok(inner.log()?.start_after(has_happened)))
+        self.with_lock_timeout(|inner, _| Ok(inner.log()?.start_after(has_happened)))
     }
 
     /// Pins the records from `start` on for a state reader, so that retention keeps them for a
     /// while.
     pub fn pin(&self, start: Offset, now_ms: i64) -> Result<(), PartitionError> {
-        self.with_soon(|inner, _| {
+        self.with_lock_timeout(|inner, _| {
             let for_ms = inner.config.file_delete_delay_ms.max(PIN_MIN_MS);
             inner.log()?.pin(start, now_ms.saturating_add(for_ms));
             Ok(())
@@ -147,7 +147,7 @@ impl Partition {
     }
 
     pub(crate) fn timeline(&self) -> Result<Arc<Timeline>, PartitionError> {
-        self.with_soon(|inner, _| Ok(Arc::clone(inner.log()?.timeline())))
+        self.with_lock_timeout(|inner, _| Ok(Arc::clone(inner.log()?.timeline())))
     }
 
     /// Sets the clock that timestamps deletions. Only the first call has an effect.
@@ -192,7 +192,7 @@ impl Partition {
         if edge == Edge::default() {
             return Ok(());
         }
-        self.with_soon(|inner, _| Ok(inner.log_mut()?.create_now()?))?;
+        self.with_lock_timeout(|inner, _| Ok(inner.log_mut()?.create_now()?))?;
         Ok(self.timeline()?.note_compaction(edge, purged_below)?)
     }
 

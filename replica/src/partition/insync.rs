@@ -97,7 +97,7 @@ impl Assignment {
 /// The replica lag limits: how long a follower may stop fetching, and how long it may lag, before
 /// it is removed from the ISR.
 #[derive(Debug, Clone, Copy)]
-pub struct Patience {
+pub struct LagLimits {
     pub silent: Duration,
     pub behind: Duration,
 }
@@ -339,7 +339,7 @@ impl InSync {
         partition: i32,
         (high_watermark, began): (Offset, Offset),
         registrations: &BTreeMap<BrokerId, BrokerEpoch>,
-        patience: Patience,
+        lag_limits: LagLimits,
         now: Instant,
     ) -> Option<IsrChange> {
         if self.proposed.is_some() || !self.assignment.is_led_here() || !self.is_replicated() {
@@ -359,14 +359,14 @@ impl InSync {
             // require a recent fetch.
             let is_there = |known: &Known| {
                 Some(&known.epoch) == registrations.get(id)
-                    && now.saturating_duration_since(known.fetched_at) < patience.silent
+                    && now.saturating_duration_since(known.fetched_at) < lag_limits.silent
             };
             self.can_expand_isr(*id, high_watermark, began)
                 && self.followers.get(id).is_some_and(is_there)
         };
         let replicas = self.assignment.replicas.iter().copied();
         let isr: Vec<BrokerId> = replicas
-            .filter(|id| (is_in(id) && self.is_in_sync(*id, patience, now)) || joins(id))
+            .filter(|id| (is_in(id) && self.is_in_sync(*id, lag_limits, now)) || joins(id))
             .collect();
         debug_assert!(isr.contains(me), "a leader never proposes to remove itself");
         if self.is_settled(&isr) {
@@ -389,17 +389,17 @@ impl InSync {
         Some(change)
     }
 
-    fn is_in_sync(&self, id: BrokerId, patience: Patience, now: Instant) -> bool {
+    fn is_in_sync(&self, id: BrokerId, lag_limits: LagLimits, now: Instant) -> bool {
         let since = |at: Instant| now.saturating_duration_since(at);
         match self.followers.get(&id) {
             _ if id == self.assignment.me => true,
             Some(known) => {
-                since(known.fetched_at) < patience.silent
-                    && since(known.caught_up_at) < patience.behind
+                since(known.fetched_at) < lag_limits.silent
+                    && since(known.caught_up_at) < lag_limits.behind
             }
             None => self
                 .led_since
-                .is_none_or(|began| since(began) < patience.silent),
+                .is_none_or(|began| since(began) < lag_limits.silent),
         }
     }
 
@@ -441,7 +441,7 @@ impl InSync {
     }
 
     /// Whether an in-sync follower has stopped fetching from this leader.
-    pub(super) fn is_deserted(&self, now: Instant) -> bool {
+    pub(super) fn has_silent_follower(&self, now: Instant) -> bool {
         !self.is_followed_within(4 * SILENCE, now)
     }
 

@@ -10,11 +10,11 @@ use std::time::Instant;
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::mirror::Placement;
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_storage::log::{BadStretch, Edge, Heritage, Origin, Stretch};
+use ottla_storage::log::{AppendTimeMetadata, BadBatchRange, BatchRange, Edge, Origin};
 
 use super::state::FlushDue;
 use super::{
-    Appended, Effects, Inner, LeaderMarks, Partition, PartitionError, Promise, Replicated,
+    Appended, CommitCondition, Effects, Inner, LeaderOffsets, Partition, PartitionError, Replicated,
 };
 
 /// The lock is released after about this many bytes, to let consumers and followers in.
@@ -23,22 +23,22 @@ const STEP_BYTES: usize = 1 << 20;
 impl Partition {
     /// Blocks on the disk. After an error a part may be appended. True when the log start rose,
     /// which the caller has to make durable. `arrange` gets the disk work of each step.
-    pub fn append_stretch(
+    pub fn append_batch_range(
         &self,
-        Stretch {
+        BatchRange {
             at,
             batches,
             heritage,
-        }: Stretch,
+        }: BatchRange,
         arrange: impl Fn(Replicated),
         times: (Instant, i64),
     ) -> Result<(Appended, bool), PartitionError> {
-        let (epoch, batches) = self.with_soon(|inner, _| {
+        let (epoch, batches) = self.with_lock_timeout(|inner, _| {
             let epoch = inner.state.leader_epoch();
             inner.check_mirrors(epoch, at.from)?;
             Ok((epoch, inner.log()?.fit(&at, batches, epoch)?))
         })?;
-        let source = LeaderMarks {
+        let source = LeaderOffsets {
             high_watermark: at.high_watermark.max(at.end),
             log_start_offset: at.log_start_offset,
             heritage,
@@ -49,7 +49,7 @@ impl Partition {
         let (mut rest, mut end) = (batches.into_iter(), at.from);
         while let Some(step) = next_step(&mut rest) {
             let mut done = Replicated::default();
-            let stepped = self.with_soon(|inner, effects| {
+            let stepped = self.with_lock_timeout(|inner, effects| {
                 inner.check_mirrors(epoch, end)?;
                 inner.check_enough()?;
                 inner
@@ -68,10 +68,10 @@ impl Partition {
             self.write_history();
             end = stepped?;
         }
-        self.with_soon(|inner, effects| {
+        self.with_lock_timeout(|inner, effects| {
             inner.check_mirrors(epoch, end)?;
             let has_risen = self.follow_start(inner, &at, source.heritage.as_ref(), effects)?;
-            let mut appended = inner.promise_end()?;
+            let mut appended = inner.end_with_condition()?;
             appended.slow = inner.is_to_be_slowed(Origin::Client);
             if appended.slow && inner.state.hurry() {
                 appended.flush = FlushDue::Now;
@@ -89,7 +89,7 @@ impl Partition {
         done: &mut Replicated,
     ) -> Result<(), PartitionError> {
         let dir = self.place.load();
-        let _inside = dir.enter().ok_or(PartitionError::Hangs)?;
+        let _inside = dir.enter().ok_or(PartitionError::DiskStalled)?;
         let (before, start) = (inner.state.log_end(), inner.log()?.log_start_offset());
         let records = batches
             .iter()
@@ -119,7 +119,7 @@ impl Partition {
         &self,
         inner: &mut Inner,
         at: &Placement,
-        heritage: Option<&Heritage>,
+        heritage: Option<&AppendTimeMetadata>,
         effects: &mut Effects,
     ) -> Result<bool, PartitionError> {
         let start = at.log_start_offset.min(inner.state.high_watermark());
@@ -147,10 +147,10 @@ impl Partition {
     }
 
     /// Returns an empty append at the log end offset, whose commit condition covers the whole log.
-    pub fn promise_end(&self, if_released: bool) -> Result<Appended, PartitionError> {
-        self.with_soon(|inner, _| match if_released && !inner.takes_producers() {
+    pub fn end_with_condition(&self, if_released: bool) -> Result<Appended, PartitionError> {
+        self.with_lock_timeout(|inner, _| match if_released && !inner.takes_producers() {
             true => Err(PartitionError::Unreleased),
-            false => inner.promise_end(),
+            false => inner.end_with_condition(),
         })
     }
 
@@ -159,7 +159,7 @@ impl Partition {
     #[must_use = "the flush queue must arrange the disk work"]
     pub fn abort_foreign_transactions(&self, times: (Instant, i64)) -> Replicated {
         let mut done = Replicated::default();
-        let aborted = self.with_soon(|inner, effects| {
+        let aborted = self.with_lock_timeout(|inner, effects| {
             if !inner.owes_aborts {
                 effects.found_nothing = true;
                 return Ok(());
@@ -169,7 +169,7 @@ impl Partition {
             let markers = inner
                 .log()?
                 .foreign_aborts(epoch)
-                .map_err(BadStretch::from)?;
+                .map_err(BadBatchRange::from)?;
             self.lead_with((inner, effects), markers, times, &mut done)?;
             inner.log_mut()?.note_appended(from, times.1);
             inner.owes_aborts = false;
@@ -183,7 +183,7 @@ impl Partition {
 }
 
 /// Returns the window start that results from offsets without records.
-fn gaps(at: &Placement, source: &LeaderMarks, batches: &[RecordBatch], now_ms: i64) -> Edge {
+fn gaps(at: &Placement, source: &LeaderOffsets, batches: &[RecordBatch], now_ms: i64) -> Edge {
     if at.end <= at.from.max(at.log_start_offset) {
         return Edge::default();
     }
@@ -246,12 +246,12 @@ impl Inner {
         }
     }
 
-    fn promise_end(&self) -> Result<Appended, PartitionError> {
+    fn end_with_condition(&self) -> Result<Appended, PartitionError> {
         self.check_leads()?;
         let marks = self.marks()?;
         Ok(Appended {
             base_offset: marks.log_end_offset,
-            promise: Promise {
+            promise: CommitCondition {
                 end: marks.log_end_offset,
                 leader_epoch: marks.leader_epoch,
                 by_all: true,

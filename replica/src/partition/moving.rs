@@ -13,11 +13,11 @@ use ottla_storage::log::Log;
 
 use super::{Inner, LogSlot, Partition, PartitionError};
 use crate::dirty::DirtyShare;
-use crate::log_dirs::{LogDir, Seat};
+use crate::log_dirs::{DirAssignment, LogDir};
 
 /// The target and progress of a move.
 pub(super) struct Moving {
-    to: Seat,
+    to: DirAssignment,
     /// Distinguishes this move from other moves of the same partition.
     number: u64,
     /// The log end offset of the copy.
@@ -45,7 +45,7 @@ impl Partition {
     /// Sets `dir` as the partition's target directory, cancelling any move elsewhere. Returns the
     /// number of the new move, or `None` if no new move is needed.
     pub fn move_to(&self, dir: &Arc<LogDir>, number: u64) -> Result<Option<u64>, PartitionError> {
-        self.with_soon(|inner, _| {
+        self.with_lock_timeout(|inner, _| {
             inner.log()?;
             if let Some(moving) = &inner.moving
                 && Arc::ptr_eq(moving.to.dir(), dir)
@@ -92,7 +92,7 @@ impl Partition {
         if !bound_for.as_ref().is_some_and(|to| Arc::ptr_eq(to, dir)) {
             return None;
         }
-        let sampled = self.with_soon(|inner, _| {
+        let sampled = self.with_lock_timeout(|inner, _| {
             let here = |moving: &&Moving| Arc::ptr_eq(moving.to.dir(), dir);
             let Some(moving) = inner.moving.as_ref().filter(here) else {
                 return Ok(None);

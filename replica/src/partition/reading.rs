@@ -13,8 +13,8 @@ use ottla_controller::record::BrokerEpoch;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId};
 use ottla_storage::disk::RecordData;
 use ottla_storage::log::{
-    AbortedTransaction, ByTime, ColdRead, Heritage, Log, LogRead, ProducerEntry, ReadError,
-    Resident, Stamp, TimeSearch, Timeline, TimestampOffset,
+    AbortedTransaction, AppendTimeMetadata, ByTime, ColdRead, Log, LogRead, ProducerEntry,
+    ReadError, Resident, Stamp, TimeSearch, Timeline, TimestampOffset,
 };
 
 use super::{DiskTrouble, Effects, Inner, Partition, PartitionError, Suspicion, copy_of};
@@ -68,7 +68,7 @@ pub struct ReadFrom {
 
 /// A partition's offsets and watermarks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Marks {
+pub struct Watermarks {
     pub log_start_offset: Offset,
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
@@ -79,7 +79,7 @@ pub struct Marks {
     pub epoch_start_offset: Offset,
 }
 
-impl Marks {
+impl Watermarks {
     /// The first offset that readers of that isolation may not see.
     pub fn upper(&self, isolation: Isolation) -> Offset {
         match isolation {
@@ -96,7 +96,7 @@ impl Marks {
 /// The result of a read.
 #[derive(Debug)]
 pub struct PartitionRead {
-    pub marks: Marks,
+    pub marks: Watermarks,
     pub data: Vec<RecordData>,
     pub size_bytes: u64,
     /// The offset to read from next; the requested offset if nothing was found.
@@ -108,7 +108,7 @@ pub struct PartitionRead {
     pub aborted: Vec<AbortedTransaction>,
     /// Set if the reader's log diverges from this one: it must truncate to this epoch and offset.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// For a follower or a verbatim copy: the [`Heritage`] of the records, encoded.
+    /// For a follower or a verbatim copy: the [`AppendTimeMetadata`] of the records, encoded.
     pub heritage: Option<Bytes>,
     /// Sent with the append-time metadata: the encoded [`ottla_storage::log::Removals`], if there
     /// are any. Boxed because it is rare, and a fetch moves this struct for each partition.
@@ -156,7 +156,7 @@ impl Warmed {
 
 impl PartitionRead {
     fn nothing(
-        marks: Marks,
+        marks: Watermarks,
         offset: Offset,
         diverging: Option<(LeaderEpoch, Offset)>,
     ) -> PartitionRead {
@@ -176,7 +176,7 @@ impl PartitionRead {
 
 impl Partition {
     pub fn read(&self, from: &ReadFrom) -> Result<PartitionRead, PartitionError> {
-        self.with_soon(|inner, effects| {
+        self.with_lock_timeout(|inner, effects| {
             let read = self.read_from((inner, effects), from, |log, upper| {
                 found_by_waiting(log, from, upper).map(Ok::<_, Infallible>)
             });
@@ -192,7 +192,7 @@ impl Partition {
         from: &ReadFrom,
         warmed: Option<Warmed>,
     ) -> Result<Reading, PartitionError> {
-        self.with_soon(|inner, effects| {
+        self.with_lock_timeout(|inner, effects| {
             let read = self.read_from((inner, effects), from, |log, upper| {
                 found_in_memory(log, from, upper, warmed)
             });
@@ -221,7 +221,7 @@ impl Partition {
         let (read, stamp) = (work.run(), work.stamp().clone());
         // The next attempt detects whether the log has changed. If the lock's holder is blocked on
         // a stalled disk, the loaded data is not cached.
-        let _ = self.with_soon(|inner, _| Ok(inner.log_mut()?.adopt(*work)));
+        let _ = self.with_lock_timeout(|inner, _| Ok(inner.log_mut()?.adopt(*work)));
         let read = read.map(|read| read.or(found));
         Warmed {
             read,
@@ -262,7 +262,7 @@ impl Partition {
     }
 
     #[cold]
-    fn out_of_range(&self, inner: &Inner, from: &ReadFrom, marks: &Marks) -> PartitionError {
+    fn out_of_range(&self, inner: &Inner, from: &ReadFrom, marks: &Watermarks) -> PartitionError {
         let is_consumer = matches!(
             from.isolation,
             Isolation::ReadUncommitted | Isolation::ReadCommitted
@@ -362,8 +362,8 @@ impl Partition {
         swapped.is_ok()
     }
 
-    pub fn marks(&self) -> Result<Marks, PartitionError> {
-        self.with_soon(|inner, _| inner.marks())
+    pub fn marks(&self) -> Result<Watermarks, PartitionError> {
+        self.with_lock_timeout(|inner, _| inner.marks())
     }
 
     /// Maps the log's producer state entries, in order of producer id.
@@ -371,7 +371,7 @@ impl Partition {
         &self,
         tell: impl Fn(ProducerId, &ProducerEntry) -> T,
     ) -> Result<Vec<T>, PartitionError> {
-        self.with_soon(|inner, _| {
+        self.with_lock_timeout(|inner, _| {
             let producers = inner.log()?.producers().iter();
             Ok(producers.map(|(id, entry)| tell(id, entry)).collect())
         })
@@ -379,8 +379,8 @@ impl Partition {
 
     /// Like [`Partition::marks`], but fails unless this replica is the leader in the caller's
     /// epoch.
-    pub fn marks_at(&self, epoch: LeaderEpoch) -> Result<Marks, PartitionError> {
-        self.with_soon(|inner, _| {
+    pub fn offsets_at_epoch(&self, epoch: LeaderEpoch) -> Result<Watermarks, PartitionError> {
+        self.with_lock_timeout(|inner, _| {
             inner.check_epoch(epoch)?;
             inner.marks()
         })
@@ -403,17 +403,18 @@ impl Partition {
         begin: impl Fn(&mut Inner) -> Result<(TimeSearch, Offset), PartitionError>,
     ) -> Result<Option<TimestampOffset>, PartitionError> {
         for _ in 0..SEARCHES_MAX {
-            let (search, upper) = self.with_soon(|inner, _| begin(inner))?;
+            let (search, upper) = self.with_lock_timeout(|inner, _| begin(inner))?;
             let found = search.run();
-            let counts = self.with_soon(|inner, _| Ok(inner.log()?.adopt_search(search)))?;
+            let counts =
+                self.with_lock_timeout(|inner, _| Ok(inner.log()?.adopt_search(search)))?;
             if counts {
                 return self.found_by_time(found, upper);
             }
         }
         // The log keeps changing, so search once more while holding the lock.
-        let (found, upper) = self.with_soon(|inner, _| {
+        let (found, upper) = self.with_lock_timeout(|inner, _| {
             let (search, upper) = begin(inner)?;
-            let _inside = inner.seat.enter().ok_or(PartitionError::Hangs)?;
+            let _inside = inner.seat.enter().ok_or(PartitionError::DiskStalled)?;
             Ok((search.run(), upper))
         })?;
         self.found_by_time(found, upper)
@@ -430,7 +431,7 @@ impl Partition {
     /// Returns the leader epoch of the record at `offset`, or the current epoch for the log end
     /// offset.
     pub fn epoch_at(&self, offset: Offset) -> Result<LeaderEpoch, PartitionError> {
-        self.with_soon(|inner, _| {
+        self.with_lock_timeout(|inner, _| {
             let current = inner.state.leader_epoch();
             Ok(inner
                 .log()?
@@ -447,7 +448,7 @@ impl Partition {
         current_leader_epoch: LeaderEpoch,
         epoch: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, PartitionError> {
-        self.with_soon(|inner, _| {
+        self.with_lock_timeout(|inner, _| {
             inner.check_epoch(current_leader_epoch)?;
             if epoch == inner.state.leader_epoch() {
                 return Ok(Some((epoch, inner.log()?.log_end_offset())));
@@ -490,7 +491,7 @@ impl Partition {
     /// Whether a follower outside the ISR has caught up, so that the leader should propose an ISR
     /// expansion.
     pub fn can_expand_isr(&self, follower: BrokerId) -> bool {
-        let may = self.with_soon(|inner, _| {
+        let may = self.with_lock_timeout(|inner, _| {
             let state = &inner.state;
             let marks = (state.high_watermark(), state.epoch_start_offset());
             Ok(state.insync.can_expand_isr(follower, marks.0, marks.1))
@@ -521,7 +522,7 @@ fn removals(log: &Log, from: &ReadFrom) -> Option<Box<Bytes>> {
     )
 }
 
-fn with_heritage(
+fn with_append_times(
     log: &Log,
     from: Offset,
     read: LogRead,
@@ -530,9 +531,9 @@ fn with_heritage(
     let (timeline, offsets) = (log.timeline(), from..read.next_offset);
     let resident = || {
         timeline
-            .heritage_resident(&offsets)
+            .append_times_resident(&offsets)
             .as_ref()
-            .map(Heritage::encode)
+            .map(AppendTimeMetadata::encode)
     };
     match warmed.or_else(resident) {
         Some(heritage) => Ok((read, Vec::new(), Some(heritage))),
@@ -600,7 +601,7 @@ fn found_in_memory(
         },
     };
     if let Isolation::Follower(_) | Isolation::Verbatim = from.isolation {
-        return Ok(with_heritage(log, offset, read, heritage));
+        return Ok(with_append_times(log, offset, read, heritage));
     }
     if from.isolation != Isolation::ReadCommitted {
         return Ok(Ok((read, Vec::new(), None)));
@@ -633,7 +634,7 @@ impl Inner {
         Ok((self.log()?.search_by_time(by, below), upper))
     }
 
-    pub(super) fn marks(&self) -> Result<Marks, PartitionError> {
+    pub(super) fn marks(&self) -> Result<Watermarks, PartitionError> {
         let log = self.log()?;
         let high_watermark = self.state.high_watermark();
         let last_stable_offset = log.last_stable_offset(high_watermark);
@@ -643,7 +644,7 @@ impl Inner {
             (lowest..=high_watermark).contains(&last_stable_offset),
             "the last stable offset is between the log start and the high watermark"
         );
-        Ok(Marks {
+        Ok(Watermarks {
             log_start_offset: log.log_start_offset(),
             high_watermark,
             last_stable_offset,

@@ -98,7 +98,7 @@ impl Partition {
             // archive.
             let held_from = held_from.map(|from| from.max(log.log_start_offset()));
             let end = held_from.map_or(high_watermark, |from| from.min(high_watermark));
-            let doubt = log.age_in_doubt(&retention, end, now_ms)?;
+            let doubt = log.pending_age_check(&retention, end, now_ms)?;
             let mut expired = log.expired(&retention, end, now_ms)?;
             let wanted = expired.as_ref().map(|expired| expired.log_start_offset);
             let cleared_to = cleared_to.map(|to| to.max(log.log_start_offset()));

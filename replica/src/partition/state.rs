@@ -293,7 +293,7 @@ impl PartitionState {
 
     /// Handles the expiry of a [`FlushDue::At`] timer. Returns true if the caller must queue the
     /// partition.
-    pub fn timer_rang(&mut self) -> bool {
+    pub fn on_timer(&mut self) -> bool {
         self.timer_set = false;
         self.flushed != self.log_end && self.want_flush()
     }

@@ -166,7 +166,7 @@ fn a_flush_that_finds_no_descriptor_is_tried_again_and_acknowledges_nothing_befo
             assert!(matches!(due, FlushDue::At(at) if at > world.now), "{due:?}");
             assert!(!world.partition.is_offline());
             assert!(!world.partition.is_committed(Offset(1)).unwrap());
-            assert!(world.partition.flush_timer_rang());
+            assert!(world.partition.on_flush_timer());
             assert!(!world.flush());
             assert!(world.partition.is_committed(Offset(1)).unwrap());
         }

@@ -13,12 +13,12 @@ use ottla_protocol::types::{Offset, ProducerId};
 use ottla_storage::log::{Marker, Origin, ProducerEntry};
 
 use super::refused::check_first_sequence;
-use super::{Appended, Inner, Partition, PartitionError, Promise};
+use super::{Appended, CommitCondition, Inner, Partition, PartitionError};
 use crate::purgatory::LazyWait;
 
 /// Whether a producer has a transaction open in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum TransactionStatus {
     Open,
     /// The producer's next batch begins a transaction. Holds the offset of its last marker, which
     /// must not change until then.
@@ -56,8 +56,12 @@ impl Guard {
 }
 
 impl Partition {
-    pub fn standing(&self, producer: ProducerId, epoch: i16) -> Result<Standing, PartitionError> {
-        self.with_soon(|inner, _| {
+    pub fn standing(
+        &self,
+        producer: ProducerId,
+        epoch: i16,
+    ) -> Result<TransactionStatus, PartitionError> {
+        self.with_lock_timeout(|inner, _| {
             inner.check_leads()?;
             inner.standing(producer, epoch)
         })
@@ -65,7 +69,7 @@ impl Partition {
 
     /// Returns the offset of the producer's last transaction marker in this partition, if known.
     pub fn last_marker(&self, producer: ProducerId) -> Result<Option<Offset>, PartitionError> {
-        self.with_soon(|inner, _| {
+        self.with_lock_timeout(|inner, _| {
             let entry = inner.producer(producer)?;
             Ok(entry.as_deref().and_then(ProducerEntry::last_marker))
         })
@@ -82,7 +86,7 @@ impl Partition {
         let header = *batch.header();
         self.append_from(Origin::Participant, batch, times, wait, |inner| {
             match inner.standing(header.producer_id, header.producer_epoch)? {
-                Standing::Begins(last_marker) if guard.is_late(last_marker) => {
+                TransactionStatus::Begins(last_marker) if guard.is_late(last_marker) => {
                     Err(PartitionError::TransactionEnded)
                 }
                 // Each transaction has a new epoch, which begins with sequence 0. The log checks
@@ -104,9 +108,9 @@ impl Partition {
         marker: &Marker,
         epochs: Epochs,
         times: (Instant, i64),
-    ) -> Result<(Option<Appended>, Promise), PartitionError> {
+    ) -> Result<(Option<Appended>, CommitCondition), PartitionError> {
         let mut marker = *marker;
-        let known = self.with_soon(|inner, _| {
+        let known = self.with_lock_timeout(|inner, _| {
             inner.check_leads()?;
             let entry = inner.producer(marker.producer_id)?;
             // A mirror accepts no markers. A marker for records from before the topic became a
@@ -129,7 +133,7 @@ impl Partition {
                         number.is_some_and(|number| entry.last_ended() >= number)
                     }
                 });
-            Ok(known.then_some(Promise {
+            Ok(known.then_some(CommitCondition {
                 end: inner.log()?.log_end_offset(),
                 leader_epoch: inner.state.leader_epoch(),
                 by_all: true,
@@ -144,7 +148,7 @@ impl Partition {
         })?;
         let appended = self.append_own(batch, times)?;
         if let Epochs::Shared(Some(number)) = epochs {
-            self.with_soon(|inner, _| {
+            self.with_lock_timeout(|inner, _| {
                 inner.log_mut()?.note_ended(marker.producer_id, number);
                 Ok(())
             })?;
@@ -164,15 +168,19 @@ impl Inner {
 
     /// An open transaction of an earlier epoch counts as a different one, whose marker is still to
     /// come.
-    fn standing(&self, producer: ProducerId, epoch: i16) -> Result<Standing, PartitionError> {
+    fn standing(
+        &self,
+        producer: ProducerId,
+        epoch: i16,
+    ) -> Result<TransactionStatus, PartitionError> {
         let entry = self.producer(producer)?;
         let entry = entry.as_deref();
         let open = entry.is_some_and(|entry| {
             entry.current_transaction_first_offset.is_some() && entry.epoch == epoch
         });
         Ok(match open {
-            true => Standing::Open,
-            false => Standing::Begins(entry.and_then(ProducerEntry::last_marker)),
+            true => TransactionStatus::Open,
+            false => TransactionStatus::Begins(entry.and_then(ProducerEntry::last_marker)),
         })
     }
 }

@@ -12,12 +12,14 @@ use ottla_protocol::batch::{BatchHeader, RecordBatch};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::journal::{Committed, Journal};
 use ottla_storage::log::{
-    AppendAt, AppendError, FlushWork, Log, LogError, Origin, ReadError, RecordWork, WriteBack,
+    AppendAt, AppendError, FlushWork, Log, LogError, Origin, ReadError, RecordValidator, WriteBack,
 };
 
 use super::refused::{is_out_of_order, is_sent_again};
 use super::state::{FlushDue, FlushPolicy, Position};
-use super::{DiskTrouble, Effects, Inner, LogSlot, Partition, PartitionError, Promise, copy_of};
+use super::{
+    CommitCondition, DiskTrouble, Effects, Inner, LogSlot, Partition, PartitionError, copy_of,
+};
 use crate::log_dirs::LogDir;
 use crate::purgatory::{LazyWait, ProduceWait};
 
@@ -26,7 +28,7 @@ use crate::purgatory::{LazyWait, ProduceWait};
 pub struct Appended {
     pub base_offset: Offset,
     /// The condition that must hold before the append is acknowledged.
-    pub promise: Promise,
+    pub promise: CommitCondition,
     /// -1 on topics whose timestamps come from the producer.
     pub log_append_time_ms: i64,
     pub log_start_offset: Offset,
@@ -108,11 +110,11 @@ pub fn flush_policy(topic: &TopicConfig, config: &Config) -> FlushPolicy {
 impl Partition {
     /// Returns the log validation and recompression to apply to a client's batch before it is
     /// appended.
-    pub fn record_work(&self) -> Guard<Arc<RecordWork>> {
-        self.record_work.load()
+    pub fn record_validator(&self) -> Guard<Arc<RecordValidator>> {
+        self.record_validator.load()
     }
 
-    /// Appends, as leader, one batch that [`Partition::record_work`] has validated. If the batch is
+    /// Appends, as leader, one batch that [`Partition::record_validator`] has validated. If the batch is
     /// not committed immediately, `wait` is completed once it is committed or has failed.
     pub fn append(
         &self,
@@ -148,7 +150,7 @@ impl Partition {
     /// Notes a rejected batch that its client will retry, so that the next batch cannot overtake
     /// it.
     pub fn put_off(&self, header: &BatchHeader) {
-        let noted = self.with_soon(|inner, _| {
+        let noted = self.with_lock_timeout(|inner, _| {
             inner.refuse(header, Origin::Client);
             Ok(())
         });
@@ -157,7 +159,7 @@ impl Partition {
         }
     }
 
-    /// Appends a batch that the broker itself has produced; see [`Partition::watch_promise`].
+    /// Appends a batch that the broker itself has produced; see [`Partition::watch_commit`].
     pub fn append_own(
         &self,
         batch: RecordBatch,
@@ -183,11 +185,11 @@ impl Partition {
 
     /// Registers `wait`, to be completed when the commit condition holds or has failed. Returns
     /// false if there is nothing to wait for.
-    pub fn watch_promise(&self, promise: Promise, wait: &Arc<ProduceWait>) -> bool {
-        let watched = self.with_soon(|inner, _| {
+    pub fn watch_commit(&self, promise: CommitCondition, wait: &Arc<ProduceWait>) -> bool {
+        let watched = self.with_lock_timeout(|inner, _| {
             let pending = matches!(inner.is_kept(promise), Ok(false));
             if pending {
-                inner.await_promise(promise, Arc::clone(wait));
+                inner.await_commit(promise, Arc::clone(wait));
             }
             Ok(pending)
         });
@@ -208,12 +210,12 @@ impl Partition {
             true => (times.0, self.ordered_ms(&batch, times.1)),
             false => times,
         };
-        let appended = self.with_soon(|inner, effects| {
+        let appended = self.with_lock_timeout(|inner, effects| {
             self.note_refused(inner);
             let dir = self.place.load();
             let Some(_inside) = dir.enter() else {
                 inner.refuse(&header, origin);
-                return Ok(Err(PartitionError::Hangs));
+                return Ok(Err(PartitionError::DiskStalled));
             };
             if let Err(error) = check(inner) {
                 inner.refuse(&header, origin);
@@ -257,14 +259,14 @@ impl Partition {
         let ordered_ms = |now_ms, batch| self.ordered_ms(batch, now_ms);
         let times = (times.0, batches.iter().fold(times.1, ordered_ms));
         let headers: Vec<_> = batches.iter().map(|batch| *batch.header()).collect();
-        let appended = self.with_soon(|inner, effects| {
+        let appended = self.with_lock_timeout(|inner, effects| {
             self.note_refused(inner);
             let dir = self.place.load();
             let Some(_inside) = dir.enter() else {
                 headers
                     .iter()
                     .for_each(|header| inner.refuse(header, origin));
-                let refused = headers.iter().map(|_| Err(PartitionError::Hangs));
+                let refused = headers.iter().map(|_| Err(PartitionError::DiskStalled));
                 return Ok(refused.collect());
             };
             let by_all = waits.iter().any(LazyWait::is_for_all);
@@ -285,7 +287,10 @@ impl Partition {
         });
         appended.unwrap_or_else(|_| {
             self.refused_without_lock(headers.iter().copied(), origin);
-            headers.iter().map(|_| Err(PartitionError::Hangs)).collect()
+            headers
+                .iter()
+                .map(|_| Err(PartitionError::DiskStalled))
+                .collect()
         })
     }
 
@@ -376,14 +381,14 @@ impl Partition {
             self.note_append(written.1, effects);
             self.became_readable(inner, readable, effects);
         }
-        let promise = Promise {
+        let promise = CommitCondition {
             end: end_offset,
             leader_epoch: at.leader_epoch,
             by_all,
         };
         let kept = matches!(inner.is_kept(promise), Ok(true));
         if let (false, Some(wait)) = (kept, wait) {
-            inner.await_promise(promise, wait.add_one());
+            inner.await_commit(promise, wait.add_one());
         }
         Ok(Appended {
             base_offset: done.base_offset,
@@ -425,7 +430,7 @@ impl Partition {
     /// (DeleteRecords). It never decreases. Readers lose the earlier records immediately; the
     /// caller must make the change durable.
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
-        self.with_soon(|inner, effects| {
+        self.with_lock_timeout(|inner, effects| {
             inner.check_not_held()?;
             inner.check_leads()?;
             let marks = inner.marks()?;
@@ -477,14 +482,14 @@ impl Partition {
 
     /// Returns whether the commit condition holds, or an error if this replica can no longer
     /// guarantee it.
-    pub fn is_kept(&self, promise: Promise) -> Result<bool, PartitionError> {
-        self.with_soon(|inner, _| inner.is_kept(promise))
+    pub fn is_kept(&self, promise: CommitCondition) -> Result<bool, PartitionError> {
+        self.with_lock_timeout(|inner, _| inner.is_kept(promise))
     }
 
     /// Registers `wait`, to be completed when all records before `end_offset` are flushed or the
     /// flush has failed. Returns false if there is nothing to wait for.
     pub fn watch_flush(&self, end_offset: Offset, wait: &Arc<ProduceWait>) -> bool {
-        let watched = self.with_soon(|inner, _| {
+        let watched = self.with_lock_timeout(|inner, _| {
             let pending = inner.log().is_ok() && !inner.state.is_flushed(end_offset);
             if pending {
                 insert(&mut inner.slowed, end_offset, Arc::clone(wait));
@@ -496,7 +501,7 @@ impl Partition {
 
     /// Whether everything before `end_offset` is on the disk.
     pub fn is_flushed(&self, end_offset: Offset) -> Result<bool, PartitionError> {
-        self.with_soon(|inner, _| {
+        self.with_lock_timeout(|inner, _| {
             inner.log()?;
             Ok(inner.state.is_flushed(end_offset))
         })
@@ -549,7 +554,7 @@ impl Partition {
             let Ok(log) = inner.log_mut() else {
                 return FlushDue::No;
             };
-            let was_cut = log.was_cut_since(&flush.work);
+            let was_cut = log.was_truncated_since(&flush.work);
             log.finish_flush(flush.work, result);
             if log.poisoned() {
                 self.leave(inner, LogSlot::Offline, effects);
@@ -593,13 +598,13 @@ impl Partition {
     /// Defers the flush that an append requested, instead of queueing it. The next append or a
     /// short timer requests it again.
     pub fn put_off_flush(&self, now: Instant) -> FlushDue {
-        let due = self.with_soon(|inner, _| Ok(inner.state.flush_put_off(now)));
+        let due = self.with_lock_timeout(|inner, _| Ok(inner.state.flush_put_off(now)));
         due.unwrap_or(FlushDue::Now)
     }
 
     /// Handles the expiry of the flush timer. Returns true if the caller must queue the partition.
-    pub fn flush_timer_rang(&self) -> bool {
-        self.with(|inner, _| inner.log().is_ok() && inner.state.timer_rang())
+    pub fn on_flush_timer(&self) -> bool {
+        self.with(|inner, _| inner.log().is_ok() && inner.state.on_timer())
     }
 
     /// Starts a flush that also writes the checkpoint's files. It may run concurrently with an
@@ -725,7 +730,7 @@ impl Inner {
 
     /// Checks a commit condition. It fails once its leader epoch has ended, because the new leader
     /// may have other records at those offsets.
-    fn is_kept(&self, promise: Promise) -> Result<bool, PartitionError> {
+    fn is_kept(&self, promise: CommitCondition) -> Result<bool, PartitionError> {
         self.log()?;
         self.check_leads()?;
         if promise.leader_epoch != self.state.leader_epoch() {
@@ -746,7 +751,7 @@ impl Inner {
 
     /// Registers `wait` for the high watermark, or for the flush if only the leader must have the
     /// records.
-    fn await_promise(&mut self, promise: Promise, wait: Arc<ProduceWait>) {
+    fn await_commit(&mut self, promise: CommitCondition, wait: Arc<ProduceWait>) {
         let waits = match promise.by_all {
             true => &mut self.produces,
             false => &mut self.slowed,

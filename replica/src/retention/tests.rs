@@ -14,7 +14,7 @@ use crate::testing::TestReplicas;
 
 struct World {
     test: TestReplicas,
-    keeper: Keeper,
+    keeper: RetentionRunner,
     now: Instant,
 }
 
@@ -26,7 +26,7 @@ fn world() -> World {
         test.append("t", 0, &[b"value"]);
     }
     let now = test.replicas.clock.now();
-    let keeper = Keeper::new(
+    let keeper = RetentionRunner::new(
         test.replicas.keeper_parts(Scope::All),
         &test.replicas.config,
         now,

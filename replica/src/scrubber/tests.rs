@@ -122,10 +122,10 @@ fn damage_is_counted_once_and_shown_until_it_is_gone() {
         let sample = test.replicas.scrubber.sample();
         assert_eq!((sample.errors, sample.damaged), (1, 1));
     }
-    let worries = test.replicas.scrubber.worries();
+    let damage_summaries = test.replicas.scrubber.damage_summaries();
     assert!(
-        worries.len() == 1 && worries[0].contains(path),
-        "{worries:?}"
+        damage_summaries.len() == 1 && damage_summaries[0].contains(path),
+        "{damage_summaries:?}"
     );
     partition
         .with_log(|log| log.truncate_to(Offset(1)).unwrap())

@@ -87,7 +87,7 @@ pub(super) async fn serve(
         let _ = tokio::time::timeout(REFUSAL_READ_MAX, client_ended(&socket)).await;
     }
     if let Some(tls) = &mut tls {
-        tls.say_goodbye(&socket);
+        tls.send_close(&socket);
     }
     reason
 }

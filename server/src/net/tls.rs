@@ -202,7 +202,7 @@ impl Tls {
 
     /// Sends `close_notify` without blocking. OpenSSL clients report an error if the connection
     /// ends without it.
-    pub(super) fn say_goodbye(&mut self, socket: &TcpStream) {
+    pub(super) fn send_close(&mut self, socket: &TcpStream) {
         self.records.send_close_notify();
         let _ = self.flush(socket);
     }

@@ -15,9 +15,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::Network;
-use super::entry::{Stream, send};
-use ottla_broker::controller_driver::News;
-use ottla_broker::peers::{Frame, FrameError, Greeting, Word, heartbeats, next_frame};
+use super::authentication::{Stream, send};
+use ottla_broker::controller_driver::ControllerEvent;
+use ottla_broker::peers::{Frame, FrameError, Greeting, PeerMessage, heartbeats, next_frame};
 
 /// The pause before reconnecting after a rejection. A connection that lasts less than this may have
 /// been rejected.
@@ -92,7 +92,7 @@ async fn admit(network: Arc<Network>, socket: TcpStream, peer: SocketAddr) {
     match timeout(SILENCE_MAX, entry.admit(socket, peer)).await {
         Ok(Ok(stream)) => {
             tokio::spawn(async move {
-                let end = converse(&network, stream, None).await;
+                let end = run_connection(&network, stream, None).await;
                 tracing::debug!(%peer, why = %end, "a connection of another node ended");
             });
         }
@@ -117,7 +117,7 @@ async fn keep(network: Arc<Network>, number: usize) {
             Ok(Ok(socket)) => {
                 let began = Instant::now();
                 let why = match timeout(SILENCE_MAX, entry.enter(socket, address.0)).await {
-                    Ok(Ok(stream)) => converse(&network, stream, Some(number)).await,
+                    Ok(Ok(stream)) => run_connection(&network, stream, Some(number)).await,
                     Ok(Err(error)) => End::Io(error),
                     Err(_) => End::Silent,
                 };
@@ -144,7 +144,7 @@ async fn keep(network: Arc<Network>, number: usize) {
             }
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 if let Some(node) = place.node.get() {
-                    network.is_not_there(*node);
+                    network.report_exited(*node);
                 }
             }
             Ok(Err(error)) => tracing::trace!(?address, %error, "cannot connect"),
@@ -168,7 +168,7 @@ async fn look_for(network: Arc<Network>, lost: Greeting) {
         let connected = timeout(CONNECT_MAX, TcpStream::connect((host.as_str(), port))).await;
         match connected {
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                network.is_not_there(lost.node);
+                network.report_exited(lost.node);
                 return;
             }
             // Try again, because an exiting process closes its sockets one after another.
@@ -179,7 +179,7 @@ async fn look_for(network: Arc<Network>, lost: Greeting) {
 
 /// Runs a connection until it ends. For an outgoing connection, `place` is the index of the
 /// controller's address.
-async fn converse(network: &Arc<Network>, stream: Stream, place: Option<usize>) -> End {
+async fn run_connection(network: &Arc<Network>, stream: Stream, place: Option<usize>) -> End {
     let link = network.next_number();
     let (mut reader, writer) = tokio::io::split(stream);
     let (frames, queue) = mpsc::channel(FRAMES_MAX);
@@ -187,7 +187,7 @@ async fn converse(network: &Arc<Network>, stream: Stream, place: Option<usize>) 
     let mut input = BytesMut::new();
     let mut from = None;
     let end = loop {
-        match hear(network, (link, place), &mut input, &mut from, &frames) {
+        match handle_frames(network, (link, place), &mut input, &mut from, &frames) {
             Ok(()) => {}
             Err(end) => break end,
         }
@@ -202,7 +202,7 @@ async fn converse(network: &Arc<Network>, stream: Stream, place: Option<usize>) 
         tokio::spawn(look_for(Arc::clone(network), lost));
     }
     if let End::Unwanted(why) = &end {
-        let _ = frames.try_send(Word::Refused { why: why.clone() }.frame());
+        let _ = frames.try_send(PeerMessage::Refused { why: why.clone() }.frame());
     }
     // Flush the queued frames, with a timeout in case the peer is not reading.
     drop(frames);
@@ -212,7 +212,7 @@ async fn converse(network: &Arc<Network>, stream: Stream, place: Option<usize>) 
 }
 
 /// Handles every complete frame in `input`.
-fn hear(
+fn handle_frames(
     network: &Arc<Network>,
     (link, place): (u64, Option<usize>),
     input: &mut BytesMut,
@@ -221,7 +221,7 @@ fn hear(
 ) -> Result<(), End> {
     while let Some(frame) = next_frame(input, from.is_some())? {
         match (frame, *from) {
-            (Frame::Word(Word::Greeting(greeting)), _) => {
+            (Frame::PeerMessage(PeerMessage::Greeting(greeting)), _) => {
                 *from = Some(greeting.node);
                 if let Some(place) = place {
                     network.answers_at(place, &greeting);
@@ -233,18 +233,18 @@ fn hear(
                     .greeted(link, *greeting, frames, Instant::now())
                     .map_err(End::Unwanted)?;
             }
-            (Frame::Word(Word::Refused { why }), _) => {
+            (Frame::PeerMessage(PeerMessage::Refused { why }), _) => {
                 network.refused(why);
                 return Err(End::Refused);
             }
             (Frame::Raft(message), Some(from)) => {
-                if let Some(mailbox) = network.mailbox.get() {
-                    mailbox.tell(News::Raft { from, message });
+                if let Some(event_queue) = network.event_queue.get() {
+                    event_queue.notify(ControllerEvent::Raft { from, message });
                 }
             }
-            (Frame::Word(word), Some(from)) => network.heard(from, link, word, frames),
-            (Frame::Unknown(unknown), Some(from)) => network.heard_unknown(from, &unknown, frames),
-            (_, None) => return Err(FrameError::Stranger.into()),
+            (Frame::PeerMessage(word), Some(from)) => network.heard(from, link, word, frames),
+            (Frame::Unknown(unknown), Some(from)) => network.handle_unknown(from, &unknown, frames),
+            (_, None) => return Err(FrameError::WrongProtocol.into()),
         }
     }
     Ok(())

@@ -14,17 +14,17 @@ use ottla_config::Config;
 use ottla_replica::log_dirs::LogDir;
 use ottla_storage::disk::{Budget, Disk, MemoryDisk};
 use ottla_storage::layout::{
-    self, DirectoryId, KnownDirectory, LayoutError, NewIds, OpenError, Wanted, is_somebodys,
+    self, DirectoryId, KnownDirectory, LayoutError, NewIds, OpenError, Wanted, has_identity,
 };
 use rand::rngs::StdRng;
 use uuid::Uuid;
 
 use super::{Images, MAPS_MAX, StartError, Storage, descriptors};
-use ottla_broker::boot::{self, Home};
+use ottla_broker::boot::{self, NodeDirectories};
 
 /// The opened directories, or their in-memory substitute.
 pub(super) struct Directories {
-    pub(super) home: Home,
+    pub(super) home: NodeDirectories,
     /// The open-file budget. Present only for directories on disk.
     pub(super) budget: Option<Arc<Budget>>,
     pub(super) locked: Vec<layout::LogDir>,
@@ -35,26 +35,26 @@ impl Directories {
         config: &Config,
         storage: Storage,
         images: Images,
-        (cluster_id, chance): (Option<String>, &mut StdRng),
+        (cluster_id, rng): (Option<String>, &mut StdRng),
     ) -> Result<Directories, StartError> {
         let mut wanted = boot::wanted(config);
         wanted.cluster_id = cluster_id.or(wanted.cluster_id);
         match storage {
             Storage::Memory => {
                 let disk = Arc::new(MemoryDisk::volatile());
-                let new = boot::new_ids(chance);
+                let new = boot::new_ids(rng);
                 let (identity, _) = layout::prepare(&*disk, &wanted, &new)?;
                 Ok(Directories {
-                    home: Home {
+                    home: NodeDirectories {
                         images,
                         memory_bytes: super::memory::limit_bytes(),
-                        ..Home::single("memory", disk, &identity)
+                        ..NodeDirectories::single("memory", disk, &identity)
                     },
                     budget: None,
                     locked: Vec::new(),
                 })
             }
-            Storage::Disk => on_disk(config, wanted, images, chance),
+            Storage::Disk => on_disk(config, wanted, images, rng),
         }
     }
 }
@@ -63,7 +63,7 @@ fn on_disk(
     config: &Config,
     mut wanted: Wanted,
     images: Images,
-    chance: &mut StdRng,
+    rng: &mut StdRng,
 ) -> Result<Directories, StartError> {
     let budget = Budget::new(descriptors::files_max(config), MAPS_MAX);
     let metadata_path = config.metadata_dir().ok_or(StartError::NoLogDir)?;
@@ -72,9 +72,9 @@ fn on_disk(
     let elsewhere = config
         .log_dirs
         .iter()
-        .find(|dir| *dir != metadata_path && is_somebodys(dir));
+        .find(|dir| *dir != metadata_path && has_identity(dir));
     wanted.may_be_new = elsewhere.is_none();
-    let metadata = layout::open(metadata_path, &budget, &wanted, &boot::new_ids(chance));
+    let metadata = layout::open(metadata_path, &budget, &wanted, &boot::new_ids(rng));
     let metadata = metadata.map_err(|error| match (&error.source, elsewhere) {
         (LayoutError::Empty, Some(other)) => StartError::MetadataElsewhere {
             metadata: metadata_path.clone(),
@@ -98,12 +98,12 @@ fn on_disk(
         if path == metadata_path {
             opened.add(path, &metadata).set_has_metadata();
         } else {
-            opened.open(path, &boot::new_ids(chance))?;
+            opened.open(path, &boot::new_ids(rng))?;
         }
     }
     opened.remember(&metadata)?;
     let is_dropped = |known: &KnownDirectory| opened.log_dirs.iter().all(|dir| dir.id != known.id);
-    let home = Home {
+    let home = NodeDirectories {
         has_dropped_dir: opened.known.iter().any(is_dropped),
         metadata: Arc::clone(&metadata.disk) as Arc<dyn Disk>,
         cluster_id: metadata.identity.cluster_id.clone(),

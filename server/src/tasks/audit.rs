@@ -23,7 +23,7 @@ use ottla_broker::controller_handle::ControllerHandle;
 use ottla_broker::handlers::topics::metadata::creation;
 use ottla_broker::handlers::wire::wire_name;
 use ottla_broker::inter_broker::{Channel, InterBroker};
-use ottla_broker::seldom::Seldom;
+use ottla_broker::log_rate_limiter::LogRateLimiter;
 use ottla_broker::tasks::{Tasks, one};
 use ottla_config::Config;
 use ottla_metrics::Metrics;
@@ -46,7 +46,7 @@ pub(crate) struct AuditWriter {
     audit: Arc<Audit>,
     metrics: Arc<Metrics>,
     backlog: Mutex<VecDeque<String>>,
-    warnings: Seldom,
+    warnings: LogRateLimiter,
 }
 
 /// Writes the audit file, and queues the lines for the topic. The last lines are written on drop.
@@ -110,7 +110,7 @@ impl AuditWriter {
             audit: Arc::clone(&broker.audit),
             metrics: Arc::clone(&broker.metrics),
             backlog: Mutex::default(),
-            warnings: Seldom::default(),
+            warnings: LogRateLimiter::default(),
         }))
     }
 

@@ -216,18 +216,19 @@ impl Follower {
         let response = client.call(FETCH_VERSION, request)?;
         let times = (self.replicas.clock.now(), self.replicas.clock.wall_ms());
         let lost = self.fetcher.received(&self.replicas, response, times);
-        lost.into_iter().try_for_each(|key| self.begin_anew(key))
+        lost.into_iter()
+            .try_for_each(|key| self.restart_at_leader_start(key))
     }
 
     /// Restarts a replica at the leader's log start offset, because the leader has none of the
     /// replica's records any more.
-    fn begin_anew(&mut self, key: Key) -> Result<(), CallError> {
+    fn restart_at_leader_start(&mut self, key: Key) -> Result<(), CallError> {
         let me = self.replicas.node_id;
-        let Some(request) = self.fetcher.ask_where_it_begins(&key, me) else {
+        let Some(request) = self.fetcher.log_start_request(&key, me) else {
             return Ok(());
         };
         let response = self.client()?.call(LIST_OFFSETS_VERSION, &request)?;
-        self.fetcher.it_begins(key, response);
+        self.fetcher.on_log_start_response(key, response);
         Ok(())
     }
 
@@ -241,10 +242,10 @@ impl Follower {
 
     fn connect(&self) -> Result<Client, CallError> {
         let wait_max = self.replicas.live_config().replication.fetch_wait_max_ms;
-        let patience = Duration::from_millis(wait_max) + ANSWER_MAX;
+        let timeout = Duration::from_millis(wait_max) + ANSWER_MAX;
         let client_id = format!("broker-{}-follower", self.replicas.node_id);
         let client = self.connector.connect(self.leader, &client_id)?;
-        client.set_patience(patience)?;
+        client.set_patience(timeout)?;
         *self.connection.0.lock() = Some(client.hang_up()?);
         Ok(client)
     }

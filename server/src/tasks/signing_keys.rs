@@ -21,7 +21,7 @@ const STEP: Duration = Duration::from_secs(1);
 /// The minimum interval between requests to a provider, however many tokens use unknown keys.
 const PAUSE: Duration = Duration::from_secs(10);
 
-impl Task for Keeper {
+impl Task for JwksRefresher {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         if self.is_due() {
             self.note(&self.fetch());
@@ -31,25 +31,25 @@ impl Task for Keeper {
 }
 
 #[derive(Clone)]
-pub(crate) struct Keeper {
+pub(crate) struct JwksRefresher {
     keys: Arc<SigningKeys>,
     asked: Instant,
     is_failing: bool,
 }
 
-impl Keeper {
+impl JwksRefresher {
     /// Reads the keys for the first time. Only a file that cannot be read is an error.
-    pub(crate) fn load(keys: &Arc<SigningKeys>) -> Result<Keeper, (PathBuf, io::Error)> {
-        let mut keeper = Keeper {
+    pub(crate) fn load(keys: &Arc<SigningKeys>) -> Result<JwksRefresher, (PathBuf, io::Error)> {
+        let mut refresher = JwksRefresher {
             keys: Arc::clone(keys),
             asked: RealClock.now(),
             is_failing: false,
         };
-        match (keeper.fetch(), &keys.rules.keys) {
+        match (refresher.fetch(), &keys.rules.keys) {
             (Err(error), Place::File(path)) => return Err((path.clone(), error)),
-            (fetched, _) => keeper.note(&fetched),
+            (fetched, _) => refresher.note(&fetched),
         }
-        Ok(keeper)
+        Ok(refresher)
     }
 
     fn is_due(&self) -> bool {

@@ -20,8 +20,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::TopicId;
-use ottla_state::question::Basis;
-use ottla_state::topic::{Moment, Window};
+use ottla_state::query::Basis;
+use ottla_state::topic::{ResolvedCut, Window};
 use ottla_state::{At, StateError};
 
 use crate::catalog::{Catalog, Pruned};
@@ -79,10 +79,10 @@ impl Archived {
 
     /// `latest` is the topic's last backup, and an age is by this machine's clock. Its questions go
     /// to [`Archived::brokers`].
-    pub fn moment(&self, name: &str, at: &At) -> Result<Moment, StateError> {
+    pub fn moment(&self, name: &str, at: &At) -> Result<ResolvedCut, StateError> {
         let topic = self.named(name, at).ok_or_else(|| self.no_topic(name))?;
         let cut = Cutter::new(self, topic, &|_| true).exact(at)?;
-        Ok(Moment::archived(reading::layout(topic), cut))
+        Ok(ResolvedCut::archived(reading::layout(topic), cut))
     }
 
     /// The oldest and the newest exact cut of the last topic of that name.

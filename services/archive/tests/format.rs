@@ -8,7 +8,7 @@ use ottla_archive::format::{
 use ottla_archive::store::Store;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_storage::log::{Heritage, Span};
+use ottla_storage::log::{AppendTimeMetadata, Span};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
@@ -36,9 +36,9 @@ fn pieces() -> impl Strategy<Value = Vec<Piece>> {
             Piece {
                 offsets,
                 log_start: gap,
-                heritage: has_times.then(|| Heritage {
+                heritage: has_times.then(|| AppendTimeMetadata {
                     spans,
-                    ..Heritage::default()
+                    ..AppendTimeMetadata::default()
                 }),
                 batches: batch.build().unwrap().freeze(),
             }

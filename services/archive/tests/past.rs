@@ -13,7 +13,7 @@ use ottla_archive::store::Store;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
 use ottla_state::{At, Cut, StateError};
-use ottla_storage::log::{Edge, Heritage, Marker, Span};
+use ottla_storage::log::{AppendTimeMetadata, Edge, Marker, Span};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tempfile::TempDir;
@@ -133,10 +133,10 @@ impl Log {
         });
         Piece {
             offsets: from..end,
-            heritage: Some(Heritage {
+            heritage: Some(AppendTimeMetadata {
                 compaction: self.compaction,
                 spans: spans.collect(),
-                ..Heritage::default()
+                ..AppendTimeMetadata::default()
             }),
             batches: left.flat_map(|(at, one)| one.batch(at)).collect(),
             ..Piece::default()

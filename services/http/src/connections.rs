@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
-use ottla_broker::strangers::Stranger;
+use ottla_broker::protocol_mismatch::ProtocolMismatch;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio::sync::OwnedSemaphorePermit;
@@ -147,10 +147,10 @@ impl AsyncRead for Connection {
             .poll(context, |stream, context| stream.poll_read(context, buffer));
         let came = &buffer.filled()[before..];
         if let Some((state, peer)) = self.greeting.take_if(|_| !came.is_empty())
-            && let Some(stranger) = Stranger::at_http(came)
+            && let Some(mismatch) = ProtocolMismatch::at_http(came)
         {
             let now = Instant::now().into_std();
-            state.strangers.note(stranger, &peer, now);
+            state.protocol_mismatch.note(mismatch, &peer, now);
         }
         self.watch(context, result)
     }

@@ -66,7 +66,7 @@ pub(crate) async fn identify(
     header: Option<HeaderValue>,
     host: IpAddr,
 ) -> Answer<Option<Identity>> {
-    if !node.config.tells_users_apart() {
+    if !node.config.distinguishes_users() {
         return Ok(None);
     }
     node.must_be_ready()?;

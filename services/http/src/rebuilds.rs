@@ -10,7 +10,7 @@ use futures_util::{StreamExt as _, stream};
 use ottla_client::cluster::Cluster;
 use ottla_client::state::Remote;
 use ottla_security::Principal;
-use ottla_state::topic::{Moment, State};
+use ottla_state::topic::{ResolvedCut, State};
 use ottla_state::{At, Brokers, StateError};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -71,7 +71,7 @@ impl Rebuilds {
         kept.push_front((listing, state));
     }
 
-    fn kept(&self, moment: &Moment, listing: &Listing) -> Option<State> {
+    fn kept(&self, moment: &ResolvedCut, listing: &Listing) -> Option<State> {
         let kept = self.kept.lock();
         let found = kept
             .iter()
@@ -125,18 +125,18 @@ impl Rebuild {
         topic: &str,
         at: At,
         allows_partial: bool,
-    ) -> Answer<Moment> {
+    ) -> Answer<ResolvedCut> {
         let topic = topic.to_owned();
         let cut = if allows_partial {
-            Moment::partial_at
+            ResolvedCut::partial_at
         } else {
-            Moment::at
+            ResolvedCut::at
         };
         self.step(Step::Short, move |brokers| cut(brokers, &topic, &at))
             .await
     }
 
-    pub(crate) async fn state(&mut self, moment: &Moment, prefix: &[u8]) -> Answer<State> {
+    pub(crate) async fn state(&mut self, moment: &ResolvedCut, prefix: &[u8]) -> Answer<State> {
         if let Some(state) = self
             .rebuilds
             .kept(moment, &(self.node.principal(), prefix.to_vec()))

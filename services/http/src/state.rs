@@ -12,8 +12,8 @@ use ottla_broker::broker::Broker;
 use ottla_broker::certificates::Certificates;
 use ottla_broker::observe::observe;
 use ottla_broker::panics;
+use ottla_broker::protocol_mismatch::MismatchLog;
 use ottla_broker::schemas::Catalog;
-use ottla_broker::strangers::Strangers;
 use ottla_client::cluster::{Access, ClientOptions, Cluster};
 use ottla_config::Config;
 use ottla_metrics::{Metrics, Observation};
@@ -56,7 +56,7 @@ pub(crate) struct Node {
     pub(crate) config: Arc<Config>,
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) strangers: Strangers,
+    pub(crate) protocol_mismatch: MismatchLog,
     pub(crate) connections: Arc<Semaphore>,
     pub(crate) streams: Arc<Semaphore>,
     pub(crate) large_bodies: Arc<Semaphore>,
@@ -75,7 +75,7 @@ impl Node {
             config: Arc::clone(&parts.config),
             readiness: Arc::clone(&parts.readiness),
             metrics: Arc::clone(&parts.metrics),
-            strangers: Strangers::default(),
+            protocol_mismatch: MismatchLog::default(),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_BYTES)),

@@ -1,7 +1,7 @@
 //! The interface through which a broker asks its archive for states.
 
 use ottla_state::Refusal;
-use ottla_state::question::{Answer, Question};
+use ottla_state::query::{Answer, PartitionQuery};
 
 use crate::partition::Limits;
 
@@ -12,7 +12,7 @@ pub trait Archive: Send + Sync {
     fn answer(
         &self,
         topic: &str,
-        question: &Question,
+        question: &PartitionQuery,
         limits: Limits,
         watch: &dyn Fn(i64) -> bool,
     ) -> Result<Answer, Refusal>;

@@ -4,7 +4,7 @@
 //! Snapshots and indexes are only optimizations. If one is unusable for any reason, the query is
 //! answered from the log.
 
-mod footing;
+mod covered_range;
 mod index;
 mod markers;
 mod newest;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use ottla_protocol::types::TopicId;
 use ottla_state::Refusal;
-use ottla_state::question::{Answer, Ask, Basis, Bounds, Edge};
+use ottla_state::query::{Answer, Basis, Bounds, Edge, Query};
 use ottla_storage::disk::Disk;
 
 pub use index::Index;
@@ -57,7 +57,7 @@ pub trait Replica: Source {
 
 /// A replica together with the snapshots, index and limits that are used to answer its queries.
 #[derive(Clone, Copy)]
-pub struct Desk<'a> {
+pub struct QueryContext<'a> {
     pub replica: &'a dyn Replica,
     pub snapshots: &'a Snapshots,
     /// Set only for queries that use the index, because it must not be held during a long scan.
@@ -66,7 +66,7 @@ pub struct Desk<'a> {
     pub expiry: Expiry,
 }
 
-impl Desk<'_> {
+impl QueryContext<'_> {
     fn surveyor(&self, partition_count: i32) -> survey::Surveyor<'static> {
         survey::Surveyor {
             limits: self.limits,
@@ -76,23 +76,27 @@ impl Desk<'_> {
         }
     }
 
-    pub fn answer(&self, ask: &Ask) -> Result<Answer, Refusal> {
+    pub fn answer(&self, ask: &Query) -> Result<Answer, Refusal> {
         let (replica, snapshots) = (self.replica, self.snapshots);
         Ok(match ask {
-            Ask::Stand(edge) => Answer::Stand(stand::at(replica, *edge)?),
-            Ask::Commits(stamps) => Answer::Commits(stand::commits(replica, stamps)?),
-            Ask::Endings(times_ms) => Answer::Endings(markers::foreign_endings(replica, times_ms)?),
-            Ask::Committing(_) | Ask::Torn(..) | Ask::Decided(_) => {
-                return Err(Refusal::Failed("only a transaction coordinator can answer this query".to_owned()));
+            Query::Stand(edge) => Answer::Stand(stand::at(replica, *edge)?),
+            Query::Commits(stamps) => Answer::Commits(stand::commits(replica, stamps)?),
+            Query::Endings(times_ms) => {
+                Answer::Endings(markers::foreign_endings(replica, times_ms)?)
             }
-            Ask::ArchivedCut(_) => return Err(Refusal::NoShortcut),
-            Ask::State(basis, via, want) => rebuild::answer(self, basis, *via, want)?,
-            Ask::Snapshots => Answer::Snapshots(snapshots.expire(replica, self.expiry)?),
-            Ask::TakeSnapshot(basis) => {
+            Query::Committing(_) | Query::Torn(..) | Query::Decided(_) => {
+                return Err(Refusal::Failed(
+                    "only a transaction coordinator can answer this query".to_owned(),
+                ));
+            }
+            Query::ArchivedCut(_) => return Err(Refusal::NoShortcut),
+            Query::State(basis, via, want) => rebuild::answer(self, basis, *via, want)?,
+            Query::Snapshots => Answer::Snapshots(snapshots.expire(replica, self.expiry)?),
+            Query::TakeSnapshot(basis) => {
                 check_reached(&replica.bounds()?, basis)?;
                 Answer::Snapshots(Vec::from_iter(snapshots.take(self, basis.partition_count)?))
             }
-            Ask::DeleteSnapshots => Answer::Snapshots(snapshots.delete(replica)?),
+            Query::DeleteSnapshots => Answer::Snapshots(snapshots.delete(replica)?),
         })
     }
 }

@@ -5,9 +5,9 @@ mod world;
 
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::TopicId;
-use ottla_state::question::{Ask, Edge, Question, Via, Want, decode, encode};
+use ottla_state::query::{Edge, PartitionQuery, Query, Via, Want, decode, encode};
 use ottla_state::topic::{
-    Entries, Entry, Moment, Verdict, delete_snapshots, snapshots, take_snapshots,
+    CheckResult, Entries, Entry, ResolvedCut, delete_snapshots, snapshots, take_snapshots,
 };
 use ottla_state::{At, Cut, Digest, Refusal, StateError};
 use ottla_storage::disk::memory::Crash;
@@ -22,7 +22,7 @@ fn all(mut entries: Entries, world: &mut World) -> Vec<Entry> {
 }
 
 /// Asserts the state, both by reading it in pages and by its digest.
-fn assert_state(world: &mut World, moment: &Moment) {
+fn assert_state(world: &mut World, moment: &ResolvedCut) {
     let mut expected: Vec<Entry> = world.map(moment).into_values().collect();
     expected.sort_by_key(|entry| (entry.partition, entry.record.offset));
     let (state, mut found, mut after) = (moment.state(world, b"").unwrap(), Vec::new(), None);
@@ -83,7 +83,7 @@ fn a_transfer_counts_in_both_partitions_or_in_neither() {
         (by_offsets("0:2,1:2"), 2, 2),
     ];
     for (at, keys, resume) in cuts {
-        let state = Moment::at(world, TOPIC, &at)
+        let state = ResolvedCut::at(world, TOPIC, &at)
             .unwrap()
             .state(world, b"")
             .unwrap();
@@ -119,10 +119,10 @@ fn cuts_that_are_not_there_are_refused_with_those_that_are() {
         (At::Time(i64::MAX), "lies in the future"),
     ];
     for (at, words) in refusals {
-        let said = Moment::at(world, TOPIC, &at).unwrap_err().to_string();
+        let said = ResolvedCut::at(world, TOPIC, &at).unwrap_err().to_string();
         assert!(said.contains(words), "{said}");
     }
-    let soon = Moment::at(world, TOPIC, &At::Time(500)).unwrap();
+    let soon = ResolvedCut::at(world, TOPIC, &At::Time(500)).unwrap();
     assert!(world.now_ms > 500 && soon.cut() == world.ends());
 }
 
@@ -156,7 +156,7 @@ fn a_broker_that_is_away_is_waited_for_but_not_for_ever() {
     world.outage = 20;
     assert_latest(world);
     world.outage = usize::MAX;
-    let said = Moment::at(world, TOPIC, &At::Latest)
+    let said = ResolvedCut::at(world, TOPIC, &At::Latest)
         .unwrap_err()
         .to_string();
     assert_eq!(said, "partition 0 of \"accounts\": nobody listens");
@@ -222,7 +222,7 @@ fn a_power_cut_at_any_step_leaves_a_whole_snapshot_or_none() {
         assert!(
             checks
                 .iter()
-                .all(|check| matches!(check.verdict, Verdict::Equal(_))),
+                .all(|check| matches!(check.verdict, CheckResult::Equal(_))),
             "{checks:?}"
         );
         assert_eq!(take_snapshots(world, TOPIC).unwrap().len(), 1);
@@ -261,12 +261,12 @@ fn the_proof_names_the_first_key_that_differs_and_what_is_damaged() {
     let check = world.latest().verify(world).unwrap().pop().unwrap();
     assert_eq!(
         (check.via, check.verdict),
-        (Via::Snapshot, Verdict::Differs(Some("k5".into())))
+        (Via::Snapshot, CheckResult::Differs(Some("k5".into())))
     );
     let keys = "log/state-snapshots/00000000000000000009/keys";
     world.logs[0].disk.corrupt(keys, 0, b"damage").unwrap();
     let check = world.latest().verify(world).unwrap().pop().unwrap();
-    assert!(matches!(check.verdict, Verdict::Damaged(why) if why.contains("keys")));
+    assert!(matches!(check.verdict, CheckResult::Damaged(why) if why.contains("keys")));
     assert!(snapshot_offsets(world).is_empty());
 }
 
@@ -340,13 +340,13 @@ fn garbled_questions_are_answered_or_refused() {
         .unwrap()
         .question(0, 2, 100)
         .ask;
-    let Ask::State(basis, ..) = page.clone() else {
+    let Query::State(basis, ..) = page.clone() else {
         panic!("{page:?}")
     };
     let mut asks = vec![
         page,
-        Ask::Commits(i64::MIN..=i64::MAX),
-        Ask::Stand(Edge::Offset(i64::MIN)),
+        Query::Commits(i64::MIN..=i64::MAX),
+        Query::Stand(Edge::Offset(i64::MIN)),
     ];
     for want in [
         Want::Digest,
@@ -354,13 +354,13 @@ fn garbled_questions_are_answered_or_refused() {
         Want::Keys((0..8).collect()),
     ] {
         asks.extend(
-            [Via::Best, Via::Index].map(|via| Ask::State(basis.clone(), via, want.clone())),
+            [Via::Best, Via::Index].map(|via| Query::State(basis.clone(), via, want.clone())),
         );
     }
     let mut answered = 0;
     for ask in asks.into_iter().cycle().take(20_000) {
         let mut bytes = encode(
-            &Question {
+            &PartitionQuery {
                 topic_id: TopicId::ZERO,
                 partition: 0,
                 ask,
@@ -372,8 +372,9 @@ fn garbled_questions_are_answered_or_refused() {
         let number =
             [i64::MIN, i64::MAX, -1, 0, chance.random_range(0..128)][chance.random_range(0..5)];
         bytes.splice(at..=at, encode(&number, 0));
-        let question = decode::<Question>(&bytes);
-        answered += usize::from(question.is_ok_and(|one| world.desk(0).answer(&one.ask).is_ok()));
+        let question = decode::<PartitionQuery>(&bytes);
+        answered +=
+            usize::from(question.is_ok_and(|one| world.context(0).answer(&one.ask).is_ok()));
     }
     assert!(answered > 100);
     assert_latest(world);

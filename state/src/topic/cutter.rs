@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::moment::{Moment, find, of_each};
+use super::resolved_cut::{ResolvedCut, find, of_each};
 use super::window::{Window, check};
 use super::{decided, foreign, torn};
-use crate::brokers::{Leaders, Patience};
-use crate::question::{Ask, Basis, Bounds, Edge, Stand};
+use crate::brokers::{Backoff, Leaders};
+use crate::query::{Basis, Bounds, Edge, Query, Stand};
 use crate::{At, Brokers, Cut, Refusal, StateError, TopicLayout};
 
 /// How long a cut waits for slower clocks, and for a link to catch up.
@@ -42,7 +42,7 @@ impl<'a> Cutter<'a> {
         &mut self,
         edge: impl Fn(usize) -> Edge,
     ) -> Result<Vec<Stand>, StateError> {
-        let questions = of_each(&self.layout, |at| Ask::Stand(edge(at)));
+        let questions = of_each(&self.layout, |at| Query::Stand(edge(at)));
         let stands: Vec<Stand> = self.leaders.ask(self.brokers, &questions)?;
         let counts = stands.iter().map(|one| one.bounds.partition_count);
         self.partition_count = counts.fold(self.partition_count, usize::max);
@@ -51,14 +51,14 @@ impl<'a> Cutter<'a> {
 
     /// Resolves a cut. It retries if partitions were added meanwhile, because they may have records
     /// of the cut's transactions.
-    pub(super) fn at(&mut self, at: &At) -> Result<Moment, StateError> {
-        let mut patience = Patience::default();
+    pub(super) fn at(&mut self, at: &At) -> Result<ResolvedCut, StateError> {
+        let mut backoff = Backoff::default();
         loop {
             let moment = self.in_known_partitions(at);
             if self.partition_count <= self.layout.partitions.len() {
                 return moment;
             }
-            if !patience.wait(self.brokers)? {
+            if !backoff.wait(self.brokers)? {
                 let why = "a broker does not know all partitions of the topic yet";
                 return Err(StateError::Unreachable(why.to_owned()));
             }
@@ -67,7 +67,7 @@ impl<'a> Cutter<'a> {
         }
     }
 
-    fn in_known_partitions(&mut self, at: &At) -> Result<Moment, StateError> {
+    fn in_known_partitions(&mut self, at: &At) -> Result<ResolvedCut, StateError> {
         match at {
             At::Latest => self.latest(),
             At::Time(time_ms) => self.by_time(*time_ms),
@@ -92,7 +92,7 @@ impl<'a> Cutter<'a> {
     /// Resolves the latest cut. It is the high watermarks if they all held at one instant without
     /// an open transaction. Otherwise, or if retention may change the state that they identify, the
     /// cut is by the current time.
-    fn latest(&mut self) -> Result<Moment, StateError> {
+    fn latest(&mut self) -> Result<ResolvedCut, StateError> {
         let first = self.stands(|_| Edge::Latest)?;
         let needs_time = !is_mirror(&first) && first.iter().any(|one| one.bounds.keeps_expired);
         if !(has_transactions(&first) || needs_time) || !by_stamps(&first) {
@@ -110,13 +110,13 @@ impl<'a> Cutter<'a> {
                 return Ok(moment);
             }
         }
-        let (until, mut patience) = (self.brokers.now() + CATCH_UP, Patience::default());
+        let (until, mut backoff) = (self.brokers.now() + CATCH_UP, Backoff::default());
         while self.brokers.now() < until {
             let clocks = self.stands(|_| Edge::Latest)?.into_iter();
             match self.by_time(clocks.map(|one| one.bounds.now_ms).max().unwrap_or(0)) {
                 Ok(moment) if moment.has_all_below(&first) => return Ok(moment),
                 // A decision timestamp or a deletion is later than that time.
-                Ok(_) | Err(StateError::OutsideWindow { .. }) => patience.wait(self.brokers)?,
+                Ok(_) | Err(StateError::OutsideWindow { .. }) => backoff.wait(self.brokers)?,
                 Err(StateError::Future { .. }) => break,
                 Err(error) => return Err(error),
             };
@@ -125,7 +125,7 @@ impl<'a> Cutter<'a> {
         self.by_markers(&first, None)
     }
 
-    pub(super) fn by_time(&mut self, mut time_ms: i64) -> Result<Moment, StateError> {
+    pub(super) fn by_time(&mut self, mut time_ms: i64) -> Result<ResolvedCut, StateError> {
         let stands = self.caught_up_stands(time_ms)?;
         if !by_stamps(&stands) {
             return self.by_markers(&stands, Some(time_ms));
@@ -164,7 +164,7 @@ impl<'a> Cutter<'a> {
                 && time_ms < bounds.now_ms
                 && (is_behind || may_lack_partitions || *offset > bounds.last_stable)
         };
-        let (until, mut patience) = (self.brokers.now() + CATCH_UP, Patience::default());
+        let (until, mut backoff) = (self.brokers.now() + CATCH_UP, Backoff::default());
         loop {
             let stands = self.stands(|_| Edge::Time(time_ms))?;
             let Some(at) = stands.iter().position(lags) else {
@@ -178,17 +178,17 @@ impl<'a> Cutter<'a> {
                     refusal: Refusal::Failed(MIRROR_LAGS.to_owned()),
                 });
             }
-            patience.wait(self.brokers)?;
+            backoff.wait(self.brokers)?;
         }
     }
 
     /// Queries leaders that are confirmed to have all markers written before this call.
     fn confirmed_stands(&mut self, edge: Edge) -> Result<Vec<Stand>, StateError> {
-        let mut patience = Patience::default();
+        let mut backoff = Backoff::default();
         loop {
             let before = self.leaders.changes();
             if self.layout.partitions.iter().any(|one| one.all.len() > 1) {
-                let latest = of_each(&self.layout, |_| Ask::Stand(Edge::Latest));
+                let latest = of_each(&self.layout, |_| Query::Stand(Edge::Latest));
                 decided::confirm(self.brokers, &self.leaders, latest)?;
             }
             let stands = self.stands(|_| edge)?;
@@ -197,7 +197,7 @@ impl<'a> Cutter<'a> {
             if self.leaders.changes() == before {
                 return Ok(stands);
             }
-            if !patience.wait(self.brokers)? {
+            if !backoff.wait(self.brokers)? {
                 return Err(StateError::Unreachable("leaders keep changing".to_owned()));
             }
         }
@@ -208,7 +208,7 @@ impl<'a> Cutter<'a> {
         &mut self,
         stands: &[Stand],
         time_ms: Option<i64>,
-    ) -> Result<Moment, StateError> {
+    ) -> Result<ResolvedCut, StateError> {
         let mut bases = bases_of(stands);
         let moment = self.moment(stands, time_ms, bases.clone())?;
         if stands.iter().all(|one| one.bounds.marker_skew_ms.is_none()) {
@@ -223,14 +223,14 @@ impl<'a> Cutter<'a> {
         stands: &[Stand],
         time_ms: Option<i64>,
         mut bases: Vec<Basis>,
-    ) -> Result<Moment, StateError> {
+    ) -> Result<ResolvedCut, StateError> {
         match check(&self.layout.name, stands, time_ms, &bases) {
             Err(StateError::OutsideWindow { .. }) if self.allows_partial && by_stamps(stands) => {
                 bases.iter_mut().for_each(|basis| basis.is_partial = true);
             }
             checked => checked?,
         }
-        Ok(Moment {
+        Ok(ResolvedCut {
             topic: self.layout.name.clone(),
             topic_id: self.layout.id,
             time_ms,
@@ -246,7 +246,7 @@ impl<'a> Cutter<'a> {
     }
 }
 
-impl Moment {
+impl ResolvedCut {
     pub(super) fn has_all_below(&self, stands: &[Stand]) -> bool {
         let mut pairs = self.bases.iter().zip(stands);
         pairs.all(|(basis, stand)| basis.whole_to() >= stand.offset)

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use super::moment::of_each;
-use crate::brokers::{Addressed, Leaders, Patience};
-use crate::question::{Ask, Commit, Edge, Question, Stand};
+use super::resolved_cut::of_each;
+use crate::brokers::{Addressed, Backoff, Leaders};
+use crate::query::{Commit, Edge, PartitionQuery, Query, Stand};
 use crate::{Brokers, Refusal, StateError, TopicLayout};
 
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
@@ -21,7 +21,7 @@ pub fn wait(
     time_ms: i64,
 ) -> Result<i64, StateError> {
     if brokers.may_hide_topics()
-        && let Some(now_ms) = by_broker(brokers, topic, Ask::Decided(time_ms))?
+        && let Some(now_ms) = by_broker(brokers, topic, Query::Decided(time_ms))?
     {
         return Ok(now_ms);
     }
@@ -30,7 +30,7 @@ pub fn wait(
     let Some(coordinators) = topics.iter().find(|one| one.name == TRANSACTIONS_TOPIC) else {
         return Ok(i64::MAX);
     };
-    let passed = of_each(coordinators, |_| Ask::Stand(Edge::Time(time_ms)));
+    let passed = of_each(coordinators, |_| Query::Stand(Edge::Time(time_ms)));
     let stands: Vec<Stand> = leaders.ask(brokers, &passed)?;
     let clocks = stands.iter().map(|stand| stand.bounds.now_ms);
     let now_ms = clocks.min().unwrap_or(i64::MAX);
@@ -42,12 +42,12 @@ pub fn wait(
 
 /// Delegates a query to a broker, which sees all topics, so that a cut has the same state for every
 /// user. Returns `None` if the broker has no authorizer and therefore hides nothing.
-pub(super) fn by_broker<T: crate::question::Expected>(
+pub(super) fn by_broker<T: crate::query::Expected>(
     brokers: &mut dyn Brokers,
     topic: &TopicLayout,
-    ask: Ask,
+    ask: Query,
 ) -> Result<Option<T>, StateError> {
-    let question = Question {
+    let question = PartitionQuery {
         topic_id: topic.id,
         partition: 0,
         ask,
@@ -71,14 +71,14 @@ pub(super) fn await_markers(
     coordinators: &TopicLayout,
     (topic, time_ms): (&str, i64),
 ) -> Result<(), StateError> {
-    let questions = of_each(coordinators, |_| Ask::Committing(topic.to_owned()));
+    let questions = of_each(coordinators, |_| Query::Committing(topic.to_owned()));
     let mut awaited: Vec<Vec<Commit>> = leaders.ask(brokers, &questions)?;
     for commits in &mut awaited {
         commits.retain(|commit| commit.stamp_ms <= time_ms);
     }
-    let mut patience = Patience::default();
+    let mut backoff = Backoff::default();
     while let Some(at) = awaited.iter().position(|commits| !commits.is_empty()) {
-        if !patience.wait(brokers)? {
+        if !backoff.wait(brokers)? {
             let id = awaited[at][0].producer_id;
             let why = format!("a commit of producer {id} has not reached all its partitions");
             return Err(leaders.refused(&questions[at].1, Refusal::NotNow(why)));
@@ -102,7 +102,7 @@ pub(super) fn confirm(
     brokers.pause(Duration::from_millis(2));
     let stands: Vec<Stand> = leaders.ask(brokers, &questions)?;
     for ((_, question), stand) in questions.iter_mut().zip(stands) {
-        question.ask = Ask::Stand(Edge::Time(stand.bounds.now_ms.saturating_sub(1)));
+        question.ask = Query::Stand(Edge::Time(stand.bounds.now_ms.saturating_sub(1)));
     }
     leaders.ask::<Stand>(brokers, &questions).map(drop)
 }

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, DefaultHasher};
 
-use super::{Entries, Entry, Moment, Pages, Place, Share, State};
+use super::{Entries, Entry, Pages, RecordPosition, ResolvedCut, Share, State};
 use crate::{Brokers, Digest, Offsets, StateError};
 
 /// The read-ahead limit. It is no more than the memory that the preceding comparison of keys uses.
@@ -23,7 +23,7 @@ pub struct Diff {
     pub added: u64,
     pub changed: u64,
     pub removed: u64,
-    from: Moment,
+    from: ResolvedCut,
     /// The new records of added and changed keys.
     afters: Entries,
     /// The positions of the changed keys' records, in the order of `afters`.
@@ -34,8 +34,8 @@ pub struct Diff {
 }
 
 struct Pair {
-    after: Place,
-    before: Place,
+    after: RecordPosition,
+    before: RecordPosition,
     before_bytes: usize,
 }
 
@@ -105,7 +105,7 @@ impl Diff {
         if self.befores.is_empty() {
             self.read_ahead(brokers)?;
         }
-        let place = Place {
+        let place = RecordPosition {
             partition: after.partition,
             offset: after.record.offset.0,
         };

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::decided::TRANSACTIONS_TOPIC;
-use super::moment::of_each;
+use super::resolved_cut::of_each;
 use crate::brokers::Leaders;
-use crate::question::{Ask, Ending, MARKER_SPREAD_MS};
+use crate::query::{Ending, MARKER_SPREAD_MS, Query};
 use crate::{Brokers, Refusal, StateError, TopicLayout};
 
 /// Markers further apart than this do not form a tight group.
@@ -36,7 +36,7 @@ pub fn unambiguous(
     let oldest_ms = time_ms.saturating_sub(MARKER_SPREAD_MS);
     let near =
         oldest_ms.saturating_sub(MARKER_SPREAD_MS)..=time_ms.saturating_add(MARKER_SPREAD_MS);
-    let ask = |topic: &TopicLayout| of_each(topic, |_| Ask::Endings(near.clone()));
+    let ask = |topic: &TopicLayout| of_each(topic, |_| Query::Endings(near.clone()));
     let (own, questions) = (
         Leaders::new(Some(&topic.name), vec![topic.clone()]),
         ask(topic),

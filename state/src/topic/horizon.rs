@@ -7,9 +7,9 @@ use ottla_protocol::types::{BrokerId, TopicId};
 
 use super::cutter::{CATCH_UP, is_following};
 use super::decided::{TRANSACTIONS_TOPIC, await_markers};
-use super::moment::of_each;
-use crate::brokers::{Leaders, Patience};
-use crate::question::{Ask, Bounds, Edge, Stand};
+use super::resolved_cut::of_each;
+use crate::brokers::{Backoff, Leaders};
+use crate::query::{Bounds, Edge, Query, Stand};
 use crate::{Brokers, Refusal, StateError, TopicLayout};
 
 /// The maximum time to wait for the slowest clock to reach the time of the fastest.
@@ -95,11 +95,11 @@ impl Horizon {
         brokers: &mut dyn Brokers,
         leaders: &Leaders,
     ) -> Result<(), StateError> {
-        let (until, mut patience) = (brokers.now() + CATCH_UP, Patience::default());
+        let (until, mut backoff) = (brokers.now() + CATCH_UP, Backoff::default());
         let time_ms = self.time_ms;
         let lags = |one: &Bounds| is_following(one) && one.copied_ms < time_ms;
         while self.topics.iter().flat_map(|(_, all)| all).any(lags) && brokers.now() < until {
-            patience.wait(brokers)?;
+            backoff.wait(brokers)?;
             self.look(brokers, leaders, Edge::Latest)?;
         }
         Ok(())
@@ -119,7 +119,7 @@ impl Horizon {
         let Some(time_ms) = self.time_ms.filter(|_| has_markers) else {
             return Ok(());
         };
-        let mut questions = of_each(coordinators, |_| Ask::Stand(Edge::Time(time_ms)));
+        let mut questions = of_each(coordinators, |_| Query::Stand(Edge::Time(time_ms)));
         let mut replicas = coordinators.partitions.iter();
         questions.retain(|_| {
             replicas
@@ -139,7 +139,7 @@ impl Horizon {
         let topics = std::mem::take(&mut self.topics);
         let questions = topics
             .iter()
-            .flat_map(|(topic, _)| of_each(topic, |_| Ask::Stand(edge)));
+            .flat_map(|(topic, _)| of_each(topic, |_| Query::Stand(edge)));
         let mut answers = leaders
             .ask_each::<Stand>(brokers, &Vec::from_iter(questions))?
             .into_iter();

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::pages::page_of;
-use super::{Entries, Entry, Moment, Pages, Place};
-use crate::question::{Via, Want};
+use super::{Entries, Entry, Pages, RecordPosition, ResolvedCut};
+use crate::query::{Via, Want};
 use crate::{Brokers, Offsets, StateError};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,14 +12,14 @@ pub struct Found {
     /// `None` if the key is absent at the cut.
     pub entry: Option<Entry>,
     /// The key's last records in other partitions, which were appended no later than `entry`.
-    pub others: Vec<Place>,
+    pub others: Vec<RecordPosition>,
     /// The last of `others` has the same append time as the winning record.
     pub is_tied: bool,
 }
 
 /// A key's committed records that the log still has, oldest first, with tombstones.
 pub struct History {
-    moment: Moment,
+    moment: ResolvedCut,
     entries: Entries,
     /// By partition: all offsets of the key, and the cached times of one page of them.
     times: BTreeMap<i32, (Offsets, BTreeMap<i64, Option<i64>>)>,
@@ -59,7 +59,7 @@ struct Appends {
     ends_in_tie: bool,
 }
 
-impl Moment {
+impl ResolvedCut {
     /// Returns a key's value at the cut. `keys` holds the bytes of one key, or several equivalent
     /// encodings of it, such as those of two schema versions.
     pub fn get(&self, brokers: &mut dyn Brokers, keys: &[&[u8]]) -> Result<Found, StateError> {
@@ -72,7 +72,7 @@ impl Moment {
             .entries()
             .next(brokers)?;
         let place = |(partition, offsets): (i32, Offsets)| {
-            Some(Place {
+            Some(RecordPosition {
                 partition,
                 offset: offsets.last()?,
             })
@@ -128,7 +128,7 @@ impl Moment {
                 ends_in_tie: false,
             });
         }
-        let mut appends: Vec<(i64, Place)> = Vec::new();
+        let mut appends: Vec<(i64, RecordPosition)> = Vec::new();
         Pages::new(self, found)
             .keys_only()
             .visit(brokers, |place, record| {
@@ -142,7 +142,7 @@ impl Moment {
             })?;
         appends.sort_unstable();
         let runs = appends.chunk_by(|one, next| one.1.partition == next.1.partition);
-        let run = |run: &[(i64, Place)]| {
+        let run = |run: &[(i64, RecordPosition)]| {
             (
                 run[0].1.partition,
                 run.iter().map(|one| one.1.offset).collect(),

@@ -2,10 +2,10 @@
 //! valid state exists only up to the time that its link has reported as complete.
 
 use super::cutter::{CATCH_UP, Cutter, is_following};
-use super::moment::Moment;
+use super::resolved_cut::ResolvedCut;
 use super::window::Window;
-use crate::brokers::Patience;
-use crate::question::{Edge, Stand};
+use crate::brokers::Backoff;
+use crate::query::{Edge, Stand};
 use crate::{Refusal, StateError};
 
 /// The search for open transactions goes back at most this far.
@@ -20,13 +20,13 @@ impl Cutter<'_> {
     pub(super) fn latest_of_mirror(
         &mut self,
         mut stands: Vec<Stand>,
-    ) -> Result<Moment, StateError> {
-        let (until, mut patience) = (self.brokers.now() + CATCH_UP, Patience::default());
+    ) -> Result<ResolvedCut, StateError> {
+        let (until, mut backoff) = (self.brokers.now() + CATCH_UP, Backoff::default());
         // A single partition is consistent by itself, unless the link finds that the source has
         // more partitions.
         let is_alone = |all: &[Stand]| matches!(all, [only] if only.bounds.counted_ms.is_none());
         while !is_alone(&stands) && copied_ms(&stands).is_none() && self.brokers.now() < until {
-            patience.wait(self.brokers)?;
+            backoff.wait(self.brokers)?;
             stands = self.stands(|_| Edge::Latest)?;
         }
         let window = Window::of(&stands);
@@ -63,7 +63,7 @@ impl Cutter<'_> {
         })
     }
 
-    fn if_copied(&mut self, time_ms: i64) -> Result<Option<Moment>, StateError> {
+    fn if_copied(&mut self, time_ms: i64) -> Result<Option<ResolvedCut>, StateError> {
         match self.by_time(time_ms) {
             Err(StateError::OutsideWindow { .. } | StateError::Future { .. })
             | Err(StateError::Refused {
@@ -76,12 +76,12 @@ impl Cutter<'_> {
 
     /// Resolves the cut at `time_ms` without the records that retention has removed since, which
     /// are not part of the latest state anyway. Returns `None` if compaction has passed the cut.
-    fn without_expired(&mut self, time_ms: i64) -> Result<Option<Moment>, StateError> {
+    fn without_expired(&mut self, time_ms: i64) -> Result<Option<ResolvedCut>, StateError> {
         let allowed = std::mem::replace(&mut self.allows_partial, true);
         let moment = self.if_copied(time_ms);
         self.allows_partial = allowed;
         let (moment, stands) = (moment?, self.stands(|_| Edge::Latest)?);
-        let is_exact = |moment: &Moment| {
+        let is_exact = |moment: &ResolvedCut| {
             let mut pairs = moment.bases.iter().zip(&stands);
             pairs.all(|(basis, stand)| {
                 basis.end == 0 || stand.bounds.kept().exact_from <= basis.whole_to()

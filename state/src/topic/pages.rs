@@ -9,9 +9,9 @@ use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{RecordLimits, RecordRef, Records};
 use ottla_protocol::types::BrokerId;
 
-use super::{Entry, Moment, Place};
-use crate::brokers::{Addressed, Begun, go_on};
-use crate::question::{Batches, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, Via, Want};
+use super::{Entry, RecordPosition, ResolvedCut};
+use crate::brokers::{Addressed, PendingQuery, report_progress};
+use crate::query::{Batches, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, Via, Want};
 use crate::{Brokers, Offsets, StateError};
 
 pub struct Page {
@@ -43,12 +43,12 @@ impl Page {
 }
 
 pub struct Pages {
-    moment: Moment,
+    moment: ResolvedCut,
     /// Partitions and their offsets, in the order in which they are read.
     parts: VecDeque<(i32, Offsets)>,
     next_offset: i64,
     /// The prefetch of the page at `next_offset`.
-    ahead: Option<Begun>,
+    ahead: Option<PendingQuery>,
     keys_only: bool,
     replica: Option<BrokerId>,
     via: Via,
@@ -57,7 +57,10 @@ pub struct Pages {
 }
 
 impl Pages {
-    pub(super) fn new(moment: &Moment, parts: impl IntoIterator<Item = (i32, Offsets)>) -> Pages {
+    pub(super) fn new(
+        moment: &ResolvedCut,
+        parts: impl IntoIterator<Item = (i32, Offsets)>,
+    ) -> Pages {
         let parts: VecDeque<_> = parts.into_iter().collect();
         Pages {
             moment: moment.clone(),
@@ -73,7 +76,7 @@ impl Pages {
     }
 
     /// Reads `offsets`, which is indexed by partition.
-    pub(super) fn of(moment: &Moment, offsets: &[Offsets]) -> Pages {
+    pub(super) fn of(moment: &ResolvedCut, offsets: &[Offsets]) -> Pages {
         Pages::new(moment, (0..).zip(offsets.iter().cloned()))
     }
 
@@ -97,7 +100,7 @@ impl Pages {
         let Some(first) = self.seek() else {
             return Ok(None);
         };
-        go_on(brokers, self.done, self.total)?;
+        report_progress(brokers, self.done, self.total)?;
         let page: Option<Batches> = match self.ahead.take().and_then(|one| one.answer(brokers)) {
             None => self.moment.ask(brokers, &[self.question(first)])?.pop(),
             page => page,
@@ -116,18 +119,18 @@ impl Pages {
     }
 
     /// Returns the position at which the next page starts, and drops the finished parts before it.
-    fn seek(&mut self) -> Option<Place> {
+    fn seek(&mut self) -> Option<RecordPosition> {
         loop {
             let &(partition, ref offsets) = self.parts.front()?;
             if let Some(offset) = offsets.iter_from(self.next_offset).next() {
-                return Some(Place { partition, offset });
+                return Some(RecordPosition { partition, offset });
             }
             self.parts.pop_front();
             self.next_offset = 0;
         }
     }
 
-    fn question(&self, first: Place) -> Addressed {
+    fn question(&self, first: RecordPosition) -> Addressed {
         let offsets = page_of(&self.parts[0].1, first.offset);
         let want = match self.keys_only {
             true => Want::Keys(offsets),
@@ -145,12 +148,12 @@ impl Pages {
     pub(super) fn visit(
         mut self,
         brokers: &mut dyn Brokers,
-        mut visit: impl FnMut(Place, &RecordRef<'_>),
+        mut visit: impl FnMut(RecordPosition, &RecordRef<'_>),
     ) -> Result<(), StateError> {
         while let Some(page) = self.next(brokers)? {
             page.each(|record| {
                 visit(
-                    Place {
+                    RecordPosition {
                         partition: page.partition,
                         offset: record.offset.0,
                     },

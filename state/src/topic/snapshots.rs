@@ -3,9 +3,9 @@
 
 use ottla_protocol::types::BrokerId;
 
-use super::Moment;
-use super::moment::{find, of_each};
-use crate::question::{Ask, SnapshotInfo};
+use super::ResolvedCut;
+use super::resolved_cut::{find, of_each};
+use crate::query::{Query, SnapshotInfo};
 use crate::{At, Brokers, StateError};
 
 #[derive(Clone, Debug)]
@@ -20,17 +20,17 @@ pub fn take_snapshots(
     brokers: &mut dyn Brokers,
     topic: &str,
 ) -> Result<Vec<SnapshotOn>, StateError> {
-    let bases = Moment::at(brokers, topic, &At::Latest)?.bases;
+    let bases = ResolvedCut::at(brokers, topic, &At::Latest)?.bases;
     of_replicas(brokers, topic, |at| {
         bases
             .get(at)
             .cloned()
-            .map_or(Ask::Snapshots, Ask::TakeSnapshot)
+            .map_or(Query::Snapshots, Query::TakeSnapshot)
     })
 }
 
 pub fn snapshots(brokers: &mut dyn Brokers, topic: &str) -> Result<Vec<SnapshotOn>, StateError> {
-    of_replicas(brokers, topic, |_| Ask::Snapshots)
+    of_replicas(brokers, topic, |_| Query::Snapshots)
 }
 
 /// Deletes the topic's snapshots and returns the deleted ones.
@@ -38,13 +38,13 @@ pub fn delete_snapshots(
     brokers: &mut dyn Brokers,
     topic: &str,
 ) -> Result<Vec<SnapshotOn>, StateError> {
-    of_replicas(brokers, topic, |_| Ask::DeleteSnapshots)
+    of_replicas(brokers, topic, |_| Query::DeleteSnapshots)
 }
 
 fn of_replicas(
     brokers: &mut dyn Brokers,
     topic: &str,
-    ask: impl Fn(usize) -> Ask,
+    ask: impl Fn(usize) -> Query,
 ) -> Result<Vec<SnapshotOn>, StateError> {
     let (leaders, layout) = find(brokers, topic)?;
     let (mut questions, mut asked) = (Vec::new(), Vec::new());

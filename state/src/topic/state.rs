@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::pages::page_of;
-use super::{Moment, Pages, Place, Share};
+use super::{Pages, RecordPosition, ResolvedCut, Share};
 use crate::placement::Placements;
-use crate::question::{Question, Survey, Via, Want};
+use crate::query::{PartitionQuery, Survey, Via, Want};
 use crate::{Brokers, Cut, Digest, Offsets, StateError};
 
 /// The set of records that make up a state. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct State {
-    pub moment: Moment,
+    pub moment: ResolvedCut,
     /// The number of records without a key, which belong to no state.
     pub keyless: u64,
     /// The number of values that are omitted because their key has a later record in another
@@ -37,7 +37,7 @@ struct Scattered {
     tied: u64,
 }
 
-impl Moment {
+impl ResolvedCut {
     /// Returns the state of the keys that start with `prefix`.
     pub fn state(&self, brokers: &mut dyn Brokers, prefix: &[u8]) -> Result<State, StateError> {
         let surveys: Vec<Survey> = self.ask_all(
@@ -122,7 +122,7 @@ impl Moment {
                     for place in [place, known.1] {
                         found.lasts[place.partition as usize].insert(place.offset);
                     }
-                    let (_, Place { partition, offset }) = this.min(*known);
+                    let (_, RecordPosition { partition, offset }) = this.min(*known);
                     if surveys[partition as usize].values.contains(offset) {
                         found.shadowed[partition as usize].insert(offset);
                     }
@@ -139,7 +139,7 @@ impl Moment {
 
 impl State {
     /// Returns true if the record at this position is its key's value in the state.
-    pub fn has(&self, Place { partition, offset }: Place) -> bool {
+    pub fn has(&self, RecordPosition { partition, offset }: RecordPosition) -> bool {
         self.values
             .get(partition as usize)
             .is_some_and(|values| values.contains(offset))
@@ -186,7 +186,11 @@ impl State {
 
     /// Returns the first `limit` records after `after`, and the position of the last of them if
     /// more follow.
-    pub fn page(&self, after: Option<Place>, limit: u64) -> (State, Option<Place>) {
+    pub fn page(
+        &self,
+        after: Option<RecordPosition>,
+        limit: u64,
+    ) -> (State, Option<RecordPosition>) {
         let mut places = (0..).zip(&*self.values).flat_map(|(partition, offsets)| {
             let first = match after {
                 Some(after) if partition < after.partition => i64::MAX,
@@ -195,7 +199,7 @@ impl State {
             };
             offsets
                 .iter_from(first)
-                .map(move |offset| Place { partition, offset })
+                .map(move |offset| RecordPosition { partition, offset })
         });
         let (mut values, mut last) = (vec![Offsets::default(); self.values.len()], after);
         for place in places.by_ref().take(limit as usize) {
@@ -217,7 +221,7 @@ impl State {
     }
 
     /// Builds the query for one page of records, starting at offset `first`.
-    pub fn question(&self, partition: i32, first: i64, max_bytes: u32) -> Question {
+    pub fn question(&self, partition: i32, first: i64, max_bytes: u32) -> PartitionQuery {
         let offsets = page_of(self.offsets(partition), first);
         self.moment
             .question(partition, Via::Best, Want::Records { offsets, max_bytes })

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use super::cutter::Cutter;
-use super::{Moment, Place};
-use crate::question::{Basis, Edge};
+use super::{RecordPosition, ResolvedCut};
+use crate::query::{Basis, Edge};
 use crate::{At, Brokers, Offsets, StateError};
 
 /// The tombstones of one partition that no state needs.
@@ -23,7 +23,7 @@ pub struct Expendable {
 struct Key {
     may_have_value: bool,
     has_hidden_value: bool,
-    tombstones: Vec<Place>,
+    tombstones: Vec<RecordPosition>,
 }
 
 /// Returns the expendable tombstones of each partition.
@@ -32,7 +32,7 @@ pub fn expendable_tombstones(
     topic: &str,
 ) -> Result<Vec<Expendable>, StateError> {
     let stands = Cutter::new(brokers, topic)?.stands(|_| Edge::Latest)?;
-    let state = Moment::at(brokers, topic, &At::Latest)?.state(brokers, &[])?;
+    let state = ResolvedCut::at(brokers, topic, &At::Latest)?.state(brokers, &[])?;
     let mut keys = BTreeMap::<u128, Key>::new();
     state.scattered().visit(brokers, |place, record| {
         let key = crate::digest::fingerprint(record.key().unwrap_or_default());
@@ -52,7 +52,7 @@ pub fn expendable_tombstones(
         *cleared_to = undecided.min(*cleared_to);
     }
     for key in keys.into_values().filter(|key| key.may_have_value) {
-        for Place { partition, offset } in key.tombstones {
+        for RecordPosition { partition, offset } in key.tombstones {
             let at = partition as usize;
             needed[at].insert(offset);
             if key.has_hidden_value {

@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use super::decided::{TRANSACTIONS_TOPIC, await_markers, by_broker, confirm};
-use super::moment::of_each;
-use crate::brokers::{Addressed, Leaders, Patience};
-use crate::question::{Ask, Basis, Commit, Edge, Question, Stand};
+use super::resolved_cut::of_each;
+use crate::brokers::{Addressed, Backoff, Leaders};
+use crate::query::{Basis, Commit, Edge, PartitionQuery, Query, Stand};
 use crate::{Brokers, StateError, TopicLayout};
 
 /// Records the markers of torn transactions in `bases`.
@@ -28,7 +28,7 @@ pub fn find(
     }
     if brokers.may_hide_topics()
         && let Some(told) =
-            by_broker::<Vec<Basis>>(brokers, topic, Ask::Torn(time_ms, bases.to_vec()))?
+            by_broker::<Vec<Basis>>(brokers, topic, Query::Torn(time_ms, bases.to_vec()))?
     {
         for (basis, told) in bases.iter_mut().zip(told) {
             basis.torn = told.torn;
@@ -39,7 +39,7 @@ pub fn find(
         Some(_) => Leaders::of(brokers, None)?,
         None => Leaders::with_coordinators(brokers, &topic.name)?,
     };
-    let mut patience = Patience::default();
+    let mut backoff = Backoff::default();
     loop {
         let before = leaders.changes();
         match attempt(brokers, &leaders, topic, time_ms, bases) {
@@ -52,7 +52,7 @@ pub fn find(
             Ok(()) if leaders.changes() != before => {}
             done => return done,
         }
-        if !patience.wait(brokers)? {
+        if !backoff.wait(brokers)? {
             return Err(StateError::Unreachable("leaders keep changing".to_owned()));
         }
     }
@@ -66,24 +66,24 @@ fn attempt(
     bases: &mut [Basis],
 ) -> Result<(), StateError> {
     let topics = leaders.topics();
-    let latest = |topic| of_each(topic, |_| Ask::Stand(Edge::Latest));
+    let latest = |topic| of_each(topic, |_| Query::Stand(Edge::Latest));
     let mut witnesses = Vec::new();
     if let Some(coordinators) = topics.iter().find(|one| one.name == TRANSACTIONS_TOPIC) {
         await_markers(brokers, leaders, coordinators, (&topic.name, i64::MAX))?;
         witnesses = latest(coordinators);
     }
-    let mut questions = of_each(topic, |at| Ask::Stand(Edge::Offset(bases[at].end)));
+    let mut questions = of_each(topic, |at| Query::Stand(Edge::Offset(bases[at].end)));
     if let Some(time_ms) = time_ms {
         let others = topics.iter().filter(|other| other.id != topic.id);
         let (others, _) = with_transactions(brokers, leaders, others.flat_map(latest).collect())?;
-        questions.extend(again(&others, &Ask::Stand(Edge::Time(time_ms))));
+        questions.extend(again(&others, &Query::Stand(Edge::Time(time_ms))));
     }
     if topics
         .iter()
         .flat_map(|one| &one.partitions)
         .any(|one| one.all.len() > 1)
     {
-        witnesses.extend(again(&questions, &Ask::Stand(Edge::Latest)));
+        witnesses.extend(again(&questions, &Query::Stand(Edge::Latest)));
         confirm(brokers, leaders, witnesses)?;
     }
     let (partitions, stands) = with_transactions(brokers, leaders, questions)?;
@@ -91,7 +91,7 @@ fn attempt(
         return Ok(());
     };
     let markers: Vec<Vec<(Commit, i64)>> =
-        leaders.ask(brokers, &again(&partitions, &Ask::Commits(stamps)))?;
+        leaders.ask(brokers, &again(&partitions, &Query::Commits(stamps)))?;
     // A marker may have been written twice. The first copy ended the transaction.
     let firsts = |all: Vec<_>| all.into_iter().rev().collect();
     let markers: Vec<BTreeMap<Commit, i64>> = markers.into_iter().map(firsts).collect();
@@ -130,8 +130,8 @@ fn with_transactions(
 }
 
 /// Builds the query `ask` for the same partitions as `questions`.
-fn again(questions: &[Addressed], ask: &Ask) -> Vec<Addressed> {
-    let other = |question: &Question| Question {
+fn again(questions: &[Addressed], ask: &Query) -> Vec<Addressed> {
+    let other = |question: &PartitionQuery| PartitionQuery {
         ask: ask.clone(),
         ..*question
     };

@@ -4,9 +4,9 @@
 use bytes::Bytes;
 use ottla_protocol::types::BrokerId;
 
-use super::{Entries, Moment, Pages};
+use super::{Entries, Pages, ResolvedCut};
 use crate::placement::Placements;
-use crate::question::{Survey, Via, Want};
+use crate::query::{Survey, Via, Want};
 use crate::{Brokers, Digest, Refusal, StateError};
 
 /// The result of computing one partition's state from one source. A partition's first check is its
@@ -16,11 +16,11 @@ pub struct Check {
     pub partition: i32,
     pub broker: BrokerId,
     pub via: Via,
-    pub verdict: Verdict,
+    pub verdict: CheckResult,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum CheckResult {
     Equal(Digest),
     /// The state differs, with the first differing key. An index stores no keys, so it gives
     /// `None`.
@@ -31,7 +31,7 @@ pub enum Verdict {
     Unchecked(String),
 }
 
-impl Moment {
+impl ResolvedCut {
     /// Runs all checks. Snapshots and indexes that do not exist for this cut are omitted.
     pub fn verify(&self, brokers: &mut dyn Brokers) -> Result<Vec<Check>, StateError> {
         let replay = |partition| (None, self.question(partition, Via::Log, Want::Digest));
@@ -51,16 +51,19 @@ impl Moment {
                 via,
                 verdict,
             };
-            checks.push(check(replicas.leader, Via::Log, Verdict::Equal(digest)));
+            checks.push(check(replicas.leader, Via::Log, CheckResult::Equal(digest)));
             for broker in replicas.all {
                 if !replicas.in_sync.contains(&broker) {
                     let why = "the replica is not in sync".to_owned();
-                    checks.push(check(broker, Via::Log, Verdict::Unchecked(why)));
+                    checks.push(check(broker, Via::Log, CheckResult::Unchecked(why)));
                     continue;
                 }
                 let all = [Via::Log, Via::Snapshot, Via::Index].into_iter();
                 for via in all.filter(|via| (broker, *via) != (replicas.leader, Via::Log)) {
-                    ways.push((replicas.leader, check(broker, via, Verdict::Equal(digest))));
+                    ways.push((
+                        replicas.leader,
+                        check(broker, via, CheckResult::Equal(digest)),
+                    ));
                     questions.push((Some(broker), self.question(partition, via, Want::Digest)));
                 }
             }
@@ -71,13 +74,13 @@ impl Moment {
         for ((leader, mut check), answer) in ways.into_iter().zip(answers) {
             check.verdict = match answer {
                 Ok((digest, _)) if digest == own[check.partition as usize].0 => check.verdict,
-                Ok(_) => Verdict::Differs(self.first_difference(brokers, leader, &check)?),
+                Ok(_) => CheckResult::Differs(self.first_difference(brokers, leader, &check)?),
                 Err(Refusal::NoShortcut) => continue,
                 Err(Refusal::NotNow(_) | Refusal::Removed) if check.via != Via::Log => continue,
                 Err(why @ (Refusal::NotNow(_) | Refusal::Removed)) => {
-                    Verdict::Unchecked(why.to_string())
+                    CheckResult::Unchecked(why.to_string())
                 }
-                Err(why) => Verdict::Damaged(why.to_string()),
+                Err(why) => CheckResult::Damaged(why.to_string()),
             };
             checks.push(check);
         }

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::cutter::Cutter;
-use crate::question::{Basis, Bounds, Edge, Stand};
+use crate::query::{Basis, Bounds, Edge, Stand};
 use crate::{Brokers, Cut, StateError};
 
 /// The cuts that can be rebuilt exactly, by offsets and by time.

@@ -44,7 +44,7 @@ struct Shared {
     /// If false, nothing is recorded for crashes and no fault can be injected.
     tracked: bool,
     resident: AtomicBool,
-    coldness: Coldness,
+    cache_misses: CacheMisses,
     /// Incremented by each crash; a handle of an older generation is dead.
     generation: AtomicU64,
     state: Mutex<State>,
@@ -55,14 +55,14 @@ struct Shared {
 
 /// The simulation of page cache misses.
 #[derive(Default)]
-struct Coldness {
+struct CacheMisses {
     every: AtomicU64,
     drawn: AtomicU64,
     waiting_reads: AtomicU64,
 }
 
-impl Coldness {
-    fn strikes(&self) -> bool {
+impl CacheMisses {
+    fn is_miss(&self) -> bool {
         let every = self.every.load(Relaxed);
         if every == 0 {
             return false;
@@ -128,7 +128,7 @@ impl MemoryDisk {
             shared: Arc::new(Shared {
                 tracked,
                 resident: AtomicBool::new(true),
-                coldness: Coldness::default(),
+                cache_misses: CacheMisses::default(),
                 generation: AtomicU64::new(0),
                 state: Mutex::new(state),
                 hangs: Mutex::new(false),
@@ -205,14 +205,14 @@ impl MemoryDisk {
 
     /// Makes one in `every` non-blocking reads miss the cache, chosen by `seed`. 0 disables this.
     pub fn set_cold_every(&self, every: u64, seed: u64) {
-        self.shared.coldness.drawn.store(seed, Relaxed);
-        self.shared.coldness.every.store(every, Relaxed);
+        self.shared.cache_misses.drawn.store(seed, Relaxed);
+        self.shared.cache_misses.every.store(every, Relaxed);
     }
 
     /// Returns the number of blocking reads so far, which would have waited for a real disk if
     /// nothing was cached.
     pub fn waiting_reads(&self) -> u64 {
-        self.shared.coldness.waiting_reads.load(Relaxed)
+        self.shared.cache_misses.waiting_reads.load(Relaxed)
     }
 
     /// Silently changes bytes, both synced and unsynced, to simulate bit rot or a misdirected
@@ -422,13 +422,13 @@ impl DiskFile for MemoryFile {
 
     fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
         self.begin_read()?;
-        self.shared.coldness.waiting_reads.fetch_add(1, Relaxed);
+        self.shared.cache_misses.waiting_reads.fetch_add(1, Relaxed);
         Ok(self.content.lock().read(position, into))
     }
 
     fn read_at_if_resident(&self, position: u64, into: &mut [u8]) -> io::Result<Option<usize>> {
         self.check_alive()?;
-        if !self.shared.resident.load(Relaxed) || self.shared.coldness.strikes() {
+        if !self.shared.resident.load(Relaxed) || self.shared.cache_misses.is_miss() {
             return Ok(None);
         }
         self.begin_read()?;

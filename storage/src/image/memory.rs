@@ -12,7 +12,9 @@ use bytes::Bytes;
 use ottla_protocol::types::Offset;
 use parking_lot::Mutex;
 
-use super::{Change, Image, ImageError, ImageHome, ImageStore, Visit, assert_forward, assert_name};
+use super::{
+    Change, Image, ImageError, StateStore, StateStoreHome, Visit, assert_forward, assert_name,
+};
 
 /// A store in memory. Clones share the content.
 #[derive(Clone, Default)]
@@ -65,8 +67,8 @@ impl MemoryStore {
     }
 }
 
-impl ImageHome for MemoryStore {
-    fn open(&self) -> Result<Arc<dyn ImageStore>, ImageError> {
+impl StateStoreHome for MemoryStore {
+    fn open(&self) -> Result<Arc<dyn StateStore>, ImageError> {
         Ok(Arc::new(self.clone()))
     }
 
@@ -75,7 +77,7 @@ impl ImageHome for MemoryStore {
         Ok(())
     }
 
-    fn for_keys(&self) -> Option<Arc<dyn ImageHome>> {
+    fn for_keys(&self) -> Option<Arc<dyn StateStoreHome>> {
         let state = Arc::clone(&self.of_keys);
         Some(Arc::new(MemoryStore {
             state,
@@ -84,7 +86,7 @@ impl ImageHome for MemoryStore {
     }
 }
 
-impl ImageStore for MemoryStore {
+impl StateStore for MemoryStore {
     fn image(&self, name: &str) -> Result<Box<dyn Image>, ImageError> {
         assert_name(name);
         let fresh = self.state.lock().held.insert(name.to_owned());

@@ -21,7 +21,9 @@ use rocksdb::{
     LogLevel, Options, ReadOptions, WriteBatch,
 };
 
-use super::{Change, Image, ImageError, ImageHome, ImageStore, Visit, assert_forward, assert_name};
+use super::{
+    Change, Image, ImageError, StateStore, StateStoreHome, Visit, assert_forward, assert_name,
+};
 use crate::layout::KEYS_DIR;
 
 /// The version of the keys and values below.
@@ -49,8 +51,8 @@ impl RocksHome {
     }
 }
 
-impl ImageHome for RocksHome {
-    fn open(&self) -> Result<Arc<dyn ImageStore>, ImageError> {
+impl StateStoreHome for RocksHome {
+    fn open(&self) -> Result<Arc<dyn StateStore>, ImageError> {
         Ok(Arc::new(RocksStore::open(&self.path)?))
     }
 
@@ -58,7 +60,7 @@ impl ImageHome for RocksHome {
         RocksStore::destroy(&self.path)
     }
 
-    fn for_keys(&self) -> Option<Arc<dyn ImageHome>> {
+    fn for_keys(&self) -> Option<Arc<dyn StateStoreHome>> {
         Some(Arc::new(RocksHome::new(self.path.with_file_name(KEYS_DIR))))
     }
 }
@@ -90,7 +92,7 @@ enum FormatError {
 
 impl RocksStore {
     /// Opens the store in a directory, creating it if it is missing; the parent must exist.
-    /// [`ImageHome::open_or_replace`] recovers from [`ImageError::Damaged`].
+    /// [`StateStoreHome::open_or_replace`] recovers from [`ImageError::Damaged`].
     pub fn open(path: &Path) -> Result<RocksStore, ImageError> {
         let db = DB::open(&options(), path).map_err(open_error)?;
         match db.get_pinned(FORMAT_KEY).map_err(error)?.as_deref() {
@@ -152,7 +154,7 @@ fn options() -> Options {
     options
 }
 
-impl ImageStore for RocksStore {
+impl StateStore for RocksStore {
     fn image(&self, name: &str) -> Result<Box<dyn Image>, ImageError> {
         assert_name(name);
         let fresh = self.shared.held.lock().insert(name.to_owned());

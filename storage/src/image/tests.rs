@@ -9,7 +9,7 @@ use super::*;
 #[cfg(feature = "rocksdb")]
 mod rocks;
 
-type Story = fn(&dyn Fn() -> Box<dyn ImageStore>);
+type Story = fn(&dyn Fn() -> Box<dyn StateStore>);
 
 /// All conformance scenarios by name. Each gets a function that reopens the same store.
 const STORIES: &[(&str, Story)] = &[
@@ -31,7 +31,7 @@ const STORIES: &[(&str, Story)] = &[
     ("values may be empty or large", values_may_be_empty_or_large),
 ];
 
-fn run_all(open_new: impl Fn() -> Box<dyn Fn() -> Box<dyn ImageStore>>) {
+fn run_all(open_new: impl Fn() -> Box<dyn Fn() -> Box<dyn StateStore>>) {
     for (name, story) in STORIES {
         println!("{name}");
         story(&*open_new());
@@ -67,14 +67,14 @@ fn panics(f: impl FnOnce()) -> bool {
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(f)).is_err()
 }
 
-fn a_new_image_is_empty(open: &dyn Fn() -> Box<dyn ImageStore>) {
+fn a_new_image_is_empty(open: &dyn Fn() -> Box<dyn StateStore>) {
     let image = open().image("a").unwrap();
     assert_eq!(image.applied_to(), None);
     assert_eq!(image.get(b"x").unwrap(), None);
     assert!(contents(&*image, b"").is_empty());
 }
 
-fn changes_apply_in_order(open: &dyn Fn() -> Box<dyn ImageStore>) {
+fn changes_apply_in_order(open: &dyn Fn() -> Box<dyn StateStore>) {
     let mut image = open().image("a").unwrap();
     let changes = [
         Change::put("x", "1"),
@@ -91,7 +91,7 @@ fn changes_apply_in_order(open: &dyn Fn() -> Box<dyn ImageStore>) {
     assert_eq!(image.get(b"x").unwrap().unwrap(), "2");
 }
 
-fn what_was_written_is_found_again(open: &dyn Fn() -> Box<dyn ImageStore>) {
+fn what_was_written_is_found_again(open: &dyn Fn() -> Box<dyn StateStore>) {
     {
         let store = open();
         store
@@ -116,7 +116,7 @@ fn what_was_written_is_found_again(open: &dyn Fn() -> Box<dyn ImageStore>) {
     );
 }
 
-fn scans_visit_one_prefix_in_order(open: &dyn Fn() -> Box<dyn ImageStore>) {
+fn scans_visit_one_prefix_in_order(open: &dyn Fn() -> Box<dyn StateStore>) {
     let mut image = open().image("a").unwrap();
     let all: [&[u8]; 8] = [
         b"",
@@ -137,7 +137,7 @@ fn scans_visit_one_prefix_in_order(open: &dyn Fn() -> Box<dyn ImageStore>) {
     assert!(keys(&*image, b"c").is_empty());
 }
 
-fn scans_stop_when_told(open: &dyn Fn() -> Box<dyn ImageStore>) {
+fn scans_stop_when_told(open: &dyn Fn() -> Box<dyn StateStore>) {
     let mut image = open().image("a").unwrap();
     let changes: Vec<_> = (0..10u8).map(|key| Change::put(vec![key], "v")).collect();
     image.write(&changes, Offset(1)).unwrap();
@@ -154,7 +154,7 @@ fn scans_stop_when_told(open: &dyn Fn() -> Box<dyn ImageStore>) {
     assert_eq!(seen, 3);
 }
 
-fn images_do_not_see_each_other(open: &dyn Fn() -> Box<dyn ImageStore>) {
+fn images_do_not_see_each_other(open: &dyn Fn() -> Box<dyn StateStore>) {
     let store = open();
     // Names that are prefixes of each other, and keys that look like the rest of a name.
     let names = ["a", "a\u{1}", "aa", "b", &"x".repeat(255)];
@@ -178,7 +178,7 @@ fn images_do_not_see_each_other(open: &dyn Fn() -> Box<dyn ImageStore>) {
     }
 }
 
-fn removed_images_start_over(open: &dyn Fn() -> Box<dyn ImageStore>) {
+fn removed_images_start_over(open: &dyn Fn() -> Box<dyn StateStore>) {
     let store = open();
     for name in ["a", "aa"] {
         store
@@ -196,7 +196,7 @@ fn removed_images_start_over(open: &dyn Fn() -> Box<dyn ImageStore>) {
     assert_eq!(store.image("aa").unwrap().get(b"x").unwrap().unwrap(), "1");
 }
 
-fn an_image_has_one_holder(open: &dyn Fn() -> Box<dyn ImageStore>) {
+fn an_image_has_one_holder(open: &dyn Fn() -> Box<dyn StateStore>) {
     let store = open();
     let image = store.image("a").unwrap();
     assert!(panics(|| drop(store.image("a"))));
@@ -207,7 +207,7 @@ fn an_image_has_one_holder(open: &dyn Fn() -> Box<dyn ImageStore>) {
     assert!(panics(|| drop(store.image(&"x".repeat(256)))));
 }
 
-fn an_image_never_goes_back(open: &dyn Fn() -> Box<dyn ImageStore>) {
+fn an_image_never_goes_back(open: &dyn Fn() -> Box<dyn StateStore>) {
     let store = open();
     let mut image = store.image("a").unwrap();
     image.write(&[], Offset(5)).unwrap();
@@ -217,7 +217,7 @@ fn an_image_never_goes_back(open: &dyn Fn() -> Box<dyn ImageStore>) {
     assert_eq!(image.get(b"x").unwrap(), None);
 }
 
-fn values_may_be_empty_or_large(open: &dyn Fn() -> Box<dyn ImageStore>) {
+fn values_may_be_empty_or_large(open: &dyn Fn() -> Box<dyn StateStore>) {
     let store = open();
     let mut image = store.image("a").unwrap();
     let large = vec![7; 3 << 20];
@@ -257,7 +257,7 @@ fn a_power_cut_goes_back_to_the_last_sync() {
 }
 
 /// Checks an arbitrary sequence of writes against a plain map. Used for both stores.
-fn history_is_a_map(store: &dyn ImageStore, writes: &[Vec<(u8, Option<u8>)>]) {
+fn history_is_a_map(store: &dyn StateStore, writes: &[Vec<(u8, Option<u8>)>]) {
     let mut model = std::collections::BTreeMap::new();
     let mut image = store.image("a").unwrap();
     for (offset, write) in (1..).zip(writes) {

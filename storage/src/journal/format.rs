@@ -28,7 +28,7 @@ pub(super) struct Identity {
 
 /// The location in a segment to which journaled batches belong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place<'a> {
+pub struct SegmentPosition<'a> {
     pub folder: &'a str,
     pub topic_id: TopicId,
     /// The segment's base offset.
@@ -84,7 +84,7 @@ impl Block {
     /// false, the block is left unchanged.
     pub(super) fn push_append(
         &mut self,
-        place: &Place<'_>,
+        place: &SegmentPosition<'_>,
         len: usize,
         fill: impl FnOnce(&mut [u8]) -> bool,
     ) -> bool {
@@ -155,7 +155,7 @@ fn parse_record<'a>(rest: &mut &'a [u8]) -> Option<Record<'a>> {
     }
     match tag {
         APPEND => {
-            let place = Place {
+            let place = SegmentPosition {
                 folder,
                 topic_id: TopicId(Uuid::from_u128(rest.try_get_u128().ok()?)),
                 base_offset: Offset(rest.try_get_i64().ok().filter(|base| *base >= 0)?),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ottla_protocol::types::Offset;
 
 use super::FILES;
-use super::format::{self, HEADER_BYTES, Identity, PAGE_BYTES, Place};
+use super::format::{self, HEADER_BYTES, Identity, PAGE_BYTES, SegmentPosition};
 use crate::disk::{Disk, DiskFile};
 
 /// The size of one read.
@@ -19,14 +19,11 @@ const READ_BYTES: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Record<'a> {
     Append {
-        place: Place<'a>,
+        place: SegmentPosition<'a>,
         batches: &'a [u8],
     },
     /// Earlier appends to the folder's segments with a base offset below `below` are void.
-    Release {
-        folder: &'a str,
-        below: Offset,
-    },
+    Release { folder: &'a str, below: Offset },
 }
 
 /// Bytes of a journal's file that were synced and cannot be read.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use ottla_protocol::types::Offset;
 
 use super::covered::Covered;
-use super::format::Place;
+use super::format::SegmentPosition;
 use super::read::{DamagedBlock, Record, at_path, files_in_order, records};
 use super::{FILES, file};
 use crate::disk::{Disk, DiskFile, OverlayDisk};
@@ -119,7 +119,7 @@ impl Releases {
         Ok(releases)
     }
 
-    fn voids(&self, number: u64, place: &Place<'_>) -> bool {
+    fn voids(&self, number: u64, place: &SegmentPosition<'_>) -> bool {
         let mut releases = self.by_folder.get(place.folder).into_iter().flatten();
         releases.any(|(later, below)| *later > number && place.base_offset < *below)
     }
@@ -164,7 +164,12 @@ impl<'a> Replay<'a> {
 
     /// Writes the batches to their segment if they differ. Without `may_overwrite`, only zeros and
     /// the end of the file are filled in.
-    fn apply(&mut self, place: &Place<'_>, batches: &[u8], may_overwrite: bool) -> io::Result<()> {
+    fn apply(
+        &mut self,
+        place: &SegmentPosition<'_>,
+        batches: &[u8],
+        may_overwrite: bool,
+    ) -> io::Result<()> {
         let (position, folder) = (u64::from(place.position), place.folder);
         let Some(file) = self.segment(place)? else {
             return Ok(());
@@ -194,7 +199,7 @@ impl<'a> Replay<'a> {
 
     /// Opens or creates the segment. Returns `None` if the folder belongs to another topic, or if
     /// the file is missing and the journal lacks its first batches.
-    fn segment(&mut self, place: &Place<'_>) -> io::Result<Option<Arc<dyn DiskFile>>> {
+    fn segment(&mut self, place: &SegmentPosition<'_>) -> io::Result<Option<Arc<dyn DiskFile>>> {
         let (disk, folder, base) = (self.disk, place.folder, place.base_offset);
         if let Some(file) = self.covered.segment(folder, base) {
             return Ok(Some(Arc::clone(file)));

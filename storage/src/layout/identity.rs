@@ -166,7 +166,7 @@ fn check(found: &Identity, wanted: &Wanted) -> Result<(), LayoutError> {
 
 /// Whether a directory already has an identity. Creates and locks nothing. An unreadable directory
 /// counts as having none.
-pub fn is_somebodys(path: &Path) -> bool {
+pub fn has_identity(path: &Path) -> bool {
     path.join(META_PROPERTIES).exists()
 }
 

@@ -39,13 +39,13 @@ impl Log {
     /// between.
     pub fn write_ahead(&mut self, batches: &mut [RecordBatch], at: &AppendAt) {
         self.end_ahead();
-        let foreseen = self.foresee(batches, at);
-        if foreseen.len() < 2 {
+        let predicted = self.predict(batches, at);
+        if predicted.len() < 2 {
             return;
         }
-        let batches = &mut batches[..foreseen.len()];
-        let mut stamps = Vec::with_capacity(foreseen.len());
-        for (batch, header) in batches.iter_mut().zip(&foreseen) {
+        let batches = &mut batches[..predicted.len()];
+        let mut stamps = Vec::with_capacity(predicted.len());
+        for (batch, header) in batches.iter_mut().zip(&predicted) {
             stamps.push((batch.header().base_offset, batch.header().leader_epoch));
             batch.stamp(header.base_offset, header.leader_epoch);
         }
@@ -54,7 +54,7 @@ impl Log {
             batch.stamp(offset, epoch);
         }
         if written.is_ok() {
-            self.ahead.headers = foreseen;
+            self.ahead.headers = predicted;
         }
     }
 
@@ -82,8 +82,8 @@ impl Log {
 
     /// Predicts the headers of the leading batches that will certainly be accepted in order into
     /// the active segment.
-    fn foresee(&mut self, batches: &[RecordBatch], at: &AppendAt) -> VecDeque<BatchHeader> {
-        let mut foreseen = VecDeque::new();
+    fn predict(&mut self, batches: &[RecordBatch], at: &AppendAt) -> VecDeque<BatchHeader> {
+        let mut predicted = VecDeque::new();
         let plain = at.origin == Origin::Replica
             || (at.origin.is_client() && self.config.timestamp_type == TimestampType::CreateTime);
         let ready = plain
@@ -93,7 +93,7 @@ impl Log {
             && self.load_active().is_ok()
             && self.cut_leftovers().is_ok();
         if !ready || !self.index_has_room(batches.len()) {
-            return foreseen;
+            return predicted;
         }
         let mut size_bytes = 0;
         for batch in batches {
@@ -103,13 +103,13 @@ impl Log {
             if !self.idle_producers.is_empty() && id.is_some() && self.producers.get(id).is_none() {
                 break;
             }
-            let Some(header) = self.foresee_one(batch, at, foreseen.back(), size_bytes) else {
+            let Some(header) = self.predict_one(batch, at, predicted.back(), size_bytes) else {
                 break;
             };
             size_bytes += header.size_bytes() as u64;
-            foreseen.push_back(header);
+            predicted.push_back(header);
         }
-        foreseen
+        predicted
     }
 
     /// Whether this many batches fit into the active segment's index without forcing a roll.
@@ -120,7 +120,7 @@ impl Log {
         index.is_some_and(|index| !index.is_full(limit))
     }
 
-    fn foresee_one(
+    fn predict_one(
         &mut self,
         batch: &RecordBatch,
         at: &AppendAt,

@@ -271,7 +271,7 @@ impl Log {
 
     /// Whether the log was truncated since the work was prepared, which makes the work's offsets
     /// meaningless.
-    pub fn was_cut_since(&self, work: &FlushWork) -> bool {
+    pub fn was_truncated_since(&self, work: &FlushWork) -> bool {
         work.truncations != self.truncations
     }
 
@@ -378,7 +378,7 @@ impl Log {
             Err(error) if is_out_of_descriptors(&error) => return,
             Err(_) => self.poisoned = true,
         }
-        if self.poisoned || self.was_cut_since(&work) {
+        if self.poisoned || self.was_truncated_since(&work) {
             return;
         }
         self.durable = self.durable.max(work.end);

@@ -14,10 +14,10 @@ use ottla_protocol::types::Offset;
 use super::Log;
 use super::error::ReadError;
 use super::index::AbortedTransaction;
-use super::read::{LogRead, Place, Reader};
+use super::read::{LogRead, Reader, SegmentRef};
 use super::recover::aborted_in_last;
 use super::scan::Waits;
-use super::scrub::DamagedPlace;
+use super::scrub::DamagedRange;
 use super::segment::Segment;
 use crate::disk::Disk;
 use crate::sync::Mutex;
@@ -49,7 +49,7 @@ pub struct ColdRead {
     disk: Arc<dyn Disk>,
     dir: Arc<str>,
     interval_bytes: u32,
-    holes: Vec<DamagedPlace>,
+    holes: Vec<DamagedRange>,
     sparse_to: Offset,
     record_limits: RecordLimits,
     stamp: Stamp,
@@ -93,7 +93,7 @@ impl<T> Resident<T> {
 
 impl ColdRead {
     pub(super) fn of_records(log: &Log, wanted: Wanted) -> ColdRead {
-        let excerpt = |place: Place<'_>| Excerpt {
+        let excerpt = |place: SegmentRef<'_>| Excerpt {
             segment: place
                 .segment
                 .excerpt(wanted.from, u64::from(wanted.max_bytes)),
@@ -125,7 +125,7 @@ impl ColdRead {
     }
 
     fn new(log: &Log, segments: Vec<Excerpt>, wanted: Option<Wanted>) -> ColdRead {
-        let here = |place: &&DamagedPlace| {
+        let here = |place: &&DamagedRange| {
             let base = |excerpt: &Excerpt| excerpt.segment.base_offset == place.base_offset;
             segments.iter().any(base)
         };
@@ -176,7 +176,7 @@ impl ColdRead {
             record_limits: self.record_limits,
             waits: Waits::ForDisk,
         };
-        let places = self.segments.iter().map(|excerpt| Place {
+        let places = self.segments.iter().map(|excerpt| SegmentRef {
             segment: &excerpt.segment,
             end: excerpt.end,
         });

@@ -21,9 +21,9 @@
 mod drive;
 mod offset_map;
 mod plan;
+mod read_buffer;
 mod rewrite;
 mod round;
-mod stretch;
 mod swap;
 mod transactions;
 

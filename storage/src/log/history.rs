@@ -30,7 +30,7 @@ mod window;
 mod tests;
 
 pub use expired::Kept;
-pub use ottla_protocol::append_times::{Edge, Heritage, Removals, Span};
+pub use ottla_protocol::append_times::{AppendTimeMetadata, Edge, Removals, Span};
 pub use shrink::Shrinking;
 pub use timeline::{Reached, Timeline};
 pub(super) use window::{close_window, compacted_below};
@@ -127,7 +127,7 @@ impl Log {
 
     /// Applies the append-time metadata of another log's batches after they were appended. Its
     /// compaction edge must be applied beforehand, with [`Timeline::note_compaction`].
-    pub fn inherit(&mut self, heritage: &Heritage) {
+    pub fn inherit(&mut self, heritage: &AppendTimeMetadata) {
         self.inherit_times(heritage);
         let mut memory = self.timeline().memory.lock();
         if std::mem::replace(&mut memory.deletion, heritage.deletion) != heritage.deletion {
@@ -144,7 +144,7 @@ impl Log {
     }
 
     /// Like [`Log::inherit`], for a mirror, whose log start offset may differ from its source's.
-    pub fn inherit_times(&mut self, heritage: &Heritage) {
+    pub fn inherit_times(&mut self, heritage: &AppendTimeMetadata) {
         let mut memory = self.timeline().memory.lock();
         memory.copied(&heritage.spans, self.log_end_offset);
         memory.copied_untimed(self.log_end_offset);

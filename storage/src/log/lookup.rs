@@ -59,7 +59,7 @@ pub struct TimeSearch {
 struct Excerpt {
     /// The segment, without an index unless the search loads one.
     segment: Segment,
-    known: Known,
+    known: IndexHint,
 }
 
 /// The largest timestamp of a segment.
@@ -72,7 +72,7 @@ enum Largest<'a> {
 
 /// The information that the log's in-memory index has on a segment.
 #[derive(Clone, Copy)]
-enum Known {
+enum IndexHint {
     Nothing,
     /// The segment's largest timestamp.
     Largest(i64),
@@ -81,20 +81,22 @@ enum Known {
     NoTime,
 }
 
-impl Known {
-    fn of(segment: &Segment, by: ByTime) -> Known {
+impl IndexHint {
+    fn of(segment: &Segment, by: ByTime) -> IndexHint {
         let Some(index) = segment.loaded_index() else {
             let largest = segment.known_largest();
-            return largest.map_or(Known::Nothing, |entry| Known::Largest(entry.timestamp));
+            return largest.map_or(IndexHint::Nothing, |entry| {
+                IndexHint::Largest(entry.timestamp)
+            });
         };
         match index.largest {
-            None => Known::NoTime,
+            None => IndexHint::NoTime,
             Some(largest) => {
                 let wanted = match by {
                     ByTime::AtLeast(timestamp) => timestamp,
                     ByTime::Youngest => largest.timestamp,
                 };
-                Known::Place(largest.timestamp, place(index, wanted))
+                IndexHint::Place(largest.timestamp, place(index, wanted))
             }
         }
     }
@@ -154,7 +156,7 @@ impl Log {
             segments: below
                 .map(|segment| Excerpt {
                     segment: segment.without_index(),
-                    known: Known::of(segment, by),
+                    known: IndexHint::of(segment, by),
                 })
                 .collect(),
         }
@@ -255,9 +257,9 @@ impl TimeSearch {
     /// The largest timestamp of a segment, if any record has one.
     fn largest(&self, excerpt: &Excerpt) -> Result<Option<i64>, LogError> {
         match excerpt.known {
-            Known::NoTime => Ok(None),
-            Known::Largest(largest) | Known::Place(largest, _) => Ok(Some(largest)),
-            Known::Nothing => {
+            IndexHint::NoTime => Ok(None),
+            IndexHint::Largest(largest) | IndexHint::Place(largest, _) => Ok(Some(largest)),
+            IndexHint::Nothing => {
                 let largest = self.index(excerpt)?.largest;
                 Ok(largest.map(|entry| entry.timestamp))
             }
@@ -278,7 +280,7 @@ impl TimeSearch {
         let segment = &excerpt.segment;
         let file = segment.file(&*self.disk, &self.dir)?;
         let entry = match excerpt.known {
-            Known::Place(_, entry) => entry,
+            IndexHint::Place(_, entry) => entry,
             _ => place(self.index(excerpt)?, timestamp),
         };
         let mut buffer = [0; LOOKUP_BYTES];

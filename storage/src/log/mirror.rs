@@ -11,7 +11,7 @@ use ottla_protocol::record::{RecordError, Records};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::producers::FOREIGN;
-use super::{Heritage, Log, Marker, control};
+use super::{AppendTimeMetadata, Log, Marker, control};
 
 /// The maximum lead of an append time. Append times never decrease, so a later one would freeze the
 /// partition's clock for long.
@@ -21,7 +21,7 @@ const END_MAX: Offset = Offset(1 << 62);
 
 /// The reason why a whole batch range was rejected.
 #[derive(Debug, thiserror::Error)]
-pub enum BadStretch {
+pub enum BadBatchRange {
     #[error("it does not consist of whole batches: {0}")]
     Framing(#[from] BatchError),
     #[error("its batch at offset {0} {1}")]
@@ -40,24 +40,28 @@ pub enum BadStretch {
 
 /// A batch range that has passed the checks which do not need the log.
 #[derive(Debug)]
-pub struct Stretch {
+pub struct BatchRange {
     pub at: Placement,
     pub batches: Vec<RecordBatch>,
-    pub heritage: Option<Heritage>,
+    pub heritage: Option<AppendTimeMetadata>,
 }
 
-impl Stretch {
+impl BatchRange {
     /// Validates `bytes` and splits them into batches without copying.
-    pub fn check(at: Placement, mut bytes: BytesMut, now_ms: i64) -> Result<Stretch, BadStretch> {
+    pub fn check(
+        at: Placement,
+        mut bytes: BytesMut,
+        now_ms: i64,
+    ) -> Result<BatchRange, BadBatchRange> {
         let is_ordered = Offset::ZERO <= at.from && at.from <= at.end && at.end <= END_MAX;
         if !is_ordered || (at.is_lost && !bytes.is_empty()) {
-            return Err(BadStretch::Offsets);
+            return Err(BadBatchRange::Offsets);
         }
         let (mut batches, mut end) = (Vec::new(), Offset::ZERO);
         while !bytes.is_empty() {
             let view = RecordBatchView::parse(&bytes)?;
             if let Some(fault) = fault_of(view, end, at.end) {
-                return Err(BadStretch::Batch(view.base_offset(), fault));
+                return Err(BadBatchRange::Batch(view.base_offset(), fault));
             }
             end = view.last_offset().next();
             let size_bytes = view.size_bytes();
@@ -68,7 +72,7 @@ impl Stretch {
             .heritage
             .as_deref()
             .map(|bytes| heritage(bytes, &at, now_ms));
-        Ok(Stretch {
+        Ok(BatchRange {
             heritage: heritage.transpose()?,
             at,
             batches,
@@ -101,15 +105,19 @@ fn fault_of(view: RecordBatchView<'_>, least: Offset, end: Offset) -> Option<&'s
     })
 }
 
-fn heritage(bytes: &[u8], at: &Placement, now_ms: i64) -> Result<Heritage, BadStretch> {
-    let mut heritage = Heritage::decode(bytes).ok_or(BadStretch::Times)?;
+fn heritage(
+    bytes: &[u8],
+    at: &Placement,
+    now_ms: i64,
+) -> Result<AppendTimeMetadata, BadBatchRange> {
+    let mut heritage = AppendTimeMetadata::decode(bytes).ok_or(BadBatchRange::Times)?;
     heritage.spans.retain(|span| span.from < at.end);
     let last_ms = heritage.spans.last().map(|span| span.time_ms);
     let latest_ms = last_ms
         .max(heritage.deletion.time_ms)
         .max(heritage.compaction.time_ms);
     match latest_ms > Some(now_ms.saturating_add(AHEAD_MAX_MS)) {
-        true => Err(BadStretch::TimesAhead),
+        true => Err(BadBatchRange::TimesAhead),
         false => Ok(heritage),
     }
 }
@@ -129,14 +137,14 @@ impl Log {
         at: &Placement,
         mut batches: Vec<RecordBatch>,
         epoch: LeaderEpoch,
-    ) -> Result<Vec<RecordBatch>, BadStretch> {
+    ) -> Result<Vec<RecordBatch>, BadBatchRange> {
         let mut end = self.log_end_offset;
         if at.is_lost {
             // Abort the open transactions: their markers may be lost too, and a producer's next
             // commit would otherwise commit them.
             batches = self.foreign_aborts(epoch)?;
             if at.end > end.max(at.log_start_offset) && batches.len() as i64 > at.end - end {
-                return Err(BadStretch::TooFewLost);
+                return Err(BadBatchRange::TooFewLost);
             }
             batches.retain(|marker| marker.header().base_offset < at.end);
         } else if let Some(first) = batches.first_mut()
@@ -169,11 +177,11 @@ impl Log {
     /// Removes the records below the log end from a batch, because a source's log start offset may
     /// lie inside one. If the mirror ends with anything but the gap up to that start, the overlap
     /// shows that the two logs differ.
-    fn without_head(&self, view: RecordBatchView<'_>) -> Result<RecordBatch, BadStretch> {
+    fn without_head(&self, view: RecordBatchView<'_>) -> Result<RecordBatch, BadBatchRange> {
         let (header, end) = (view.header(), self.log_end_offset);
         if self.timeline().compaction().below < end || header.is_control() {
             let fault = "overlaps what the mirror has: the two logs differ";
-            return Err(BadStretch::Batch(header.base_offset, fault));
+            return Err(BadBatchRange::Batch(header.base_offset, fault));
         }
         let dropped = (end - header.base_offset) as i32;
         let mut rest = BatchBuilder::like(header)?

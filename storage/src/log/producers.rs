@@ -36,7 +36,7 @@ mod tests;
 pub(crate) const RING_BATCHES: usize = 5;
 
 /// For [`Producers::replay`]: the batch's write time is unknown.
-pub(crate) const SOME_TIME: i64 = i64::MAX;
+pub(crate) const UNKNOWN_TIME: i64 = i64::MAX;
 
 /// A special coordinator epoch for a foreign producer's entry, and for the marker with which this
 /// cluster aborts its transaction.
@@ -68,7 +68,7 @@ pub struct ProducerEntry {
     pub coordinator_epoch: i32,
     pub last_timestamp: i64,
     pub current_transaction_first_offset: Option<Offset>,
-    /// The time of its last write by the broker's clock, or [`SOME_TIME`].
+    /// The time of its last write by the broker's clock, or [`UNKNOWN_TIME`].
     written_ms: i64,
     /// The offset of its last transaction marker, if known since the log was opened.
     last_marker: Option<Offset>,
@@ -99,7 +99,7 @@ impl ProducerEntry {
             coordinator_epoch: -1,
             last_timestamp: -1,
             current_transaction_first_offset: None,
-            written_ms: SOME_TIME,
+            written_ms: UNKNOWN_TIME,
             last_marker: None,
             last_ended: -1,
             ring: [ProducerBatch::default(); RING_BATCHES],
@@ -414,7 +414,7 @@ impl Producers {
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
         let before = self.entries.len();
         self.entries.retain(|_, entry| {
-            if entry.written_ms == SOME_TIME {
+            if entry.written_ms == UNKNOWN_TIME {
                 entry.written_ms = now_ms;
             }
             entry.current_transaction_first_offset.is_some()

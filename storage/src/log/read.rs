@@ -24,7 +24,7 @@ use super::control::MARKER_BYTES_MAX;
 use super::error::{LogError, ReadError};
 use super::index::{AbortedTransaction, SegmentIndex};
 use super::scan::{Found, LOOKUP_BYTES, Scan, ScanError, Waits, cold};
-use super::scrub::{DamagedPlace, obstacles};
+use super::scrub::{DamagedRange, readable_range};
 use super::segment::Segment;
 use super::tail::TAIL_BYTES_MAX;
 use crate::disk::{Disk, DiskFile, FileRange, RecordData};
@@ -66,7 +66,7 @@ enum Passed {
 }
 
 /// Whole batches of one segment.
-struct Stretch {
+struct SegmentRange {
     start: u64,
     end: u64,
     next_offset: Offset,
@@ -86,7 +86,7 @@ pub(super) struct Reader<'a> {
     pub(super) disk: &'a dyn Disk,
     pub(super) dir: &'a str,
     pub(super) interval_bytes: u32,
-    pub(super) holes: &'a [DamagedPlace],
+    pub(super) holes: &'a [DamagedRange],
     /// Below this offset there may be empty batches.
     pub(super) sparse_to: Offset,
     pub(super) record_limits: RecordLimits,
@@ -95,7 +95,7 @@ pub(super) struct Reader<'a> {
 
 /// A segment with the offset where it ends.
 #[derive(Clone, Copy)]
-pub(super) struct Place<'a> {
+pub(super) struct SegmentRef<'a> {
     pub(super) segment: &'a Segment,
     pub(super) end: Offset,
 }
@@ -198,9 +198,9 @@ impl Log {
     }
 
     /// The segments that one read from an offset may span.
-    pub(super) fn places(&self, from: Offset) -> impl Iterator<Item = Place<'_>> {
+    pub(super) fn places(&self, from: Offset) -> impl Iterator<Item = SegmentRef<'_>> {
         let (mut left, mut sparse_bytes) = (SEGMENTS_MAX, 0);
-        let places = (self.segment_of(from)..self.segments.len()).map(|at| Place {
+        let places = (self.segment_of(from)..self.segments.len()).map(|at| SegmentRef {
             segment: &self.segments[at],
             end: self.segment_end(at),
         });
@@ -319,7 +319,7 @@ impl Reader<'_> {
     /// Reads from consecutive segments, starting at the first.
     pub(super) fn read<'a>(
         &self,
-        places: impl Iterator<Item = Place<'a>>,
+        places: impl Iterator<Item = SegmentRef<'a>>,
         wanted: &Wanted,
     ) -> Result<LogRead, ReadError> {
         let mut read = LogRead {
@@ -367,12 +367,12 @@ impl Reader<'_> {
 
     fn read_segment(
         &self,
-        Place { segment, end }: Place<'_>,
+        SegmentRef { segment, end }: SegmentRef<'_>,
         from: Offset,
         limits: Limits,
     ) -> Result<Piece, ReadError> {
         let (file, index) = self.open(segment)?;
-        let clear = obstacles(self.holes, segment, from)?;
+        let clear = readable_range(self.holes, segment, from)?;
         let found = segment
             .locate_from(&**file, index, (from, clear.floor), self.waits)
             .map_err(|error| fault(self.dir, segment, error))?;
@@ -385,9 +385,9 @@ impl Reader<'_> {
             upper: limits.upper.min(end),
             ..limits
         };
-        let range = |stretch: &Stretch| {
-            let len_bytes = (stretch.end - stretch.start) as u32;
-            let range = FileRange::new(file, stretch.start, len_bytes);
+        let range = |batch_range: &SegmentRange| {
+            let len_bytes = (batch_range.end - batch_range.start) as u32;
+            let range = FileRange::new(file, batch_range.start, len_bytes);
             range.map_err(|error| LogError::io(segment.path(self.dir), error))
         };
         let passes = limits.for_client
@@ -402,19 +402,22 @@ impl Reader<'_> {
             match passed.map_err(|error| fault(self.dir, segment, error))? {
                 Passed::Records(next) => first = next,
                 Passed::Nothing(last, next_offset) => {
-                    return Ok(Piece::Empty(range(&Stretch::of(&last))?, next_offset));
+                    return Ok(Piece::Empty(range(&SegmentRange::of(&last))?, next_offset));
                 }
             }
         }
-        let mut stretch = self
-            .stretch((segment, &**file, index), &first, limits, (size, end))
+        let mut batch_range = self
+            .batch_range((segment, &**file, index), &first, limits, (size, end))
             .map_err(|error| fault(self.dir, segment, error))?;
-        if let Some(stretch) = stretch.as_mut().filter(|_| limits.for_client) {
-            self.end_before_two_empty((segment, &**file), &first, stretch)
+        if let Some(batch_range) = batch_range.as_mut().filter(|_| limits.for_client) {
+            self.end_before_two_empty((segment, &**file), &first, batch_range)
                 .map_err(|error| fault(self.dir, segment, error))?;
         }
-        match stretch {
-            Some(stretch) => Ok(Piece::Records(range(&stretch)?, stretch.next_offset)),
+        match batch_range {
+            Some(batch_range) => Ok(Piece::Records(
+                range(&batch_range)?,
+                batch_range.next_offset,
+            )),
             None => Ok(Piece::Enough),
         }
     }
@@ -465,9 +468,11 @@ impl Reader<'_> {
         &self,
         (segment, file): (&Segment, &dyn DiskFile),
         first: &Found,
-        stretch: &mut Stretch,
+        batch_range: &mut SegmentRange,
     ) -> Result<(), ScanError> {
-        if first.header.base_offset >= self.sparse_to || segment.is_looked_through(stretch.end) {
+        if first.header.base_offset >= self.sparse_to
+            || segment.are_empties_checked(batch_range.end)
+        {
             return Ok(());
         }
         // With large batches, read little more than the headers.
@@ -476,34 +481,34 @@ impl Reader<'_> {
             true => MARKER_BYTES_MAX,
             false => LOOKUP_BYTES,
         };
-        let scan = segment.scan(file, stretch.start, &mut buffer[..bytes]);
+        let scan = segment.scan(file, batch_range.start, &mut buffer[..bytes]);
         let mut scan = scan.that(self.waits);
         let mut empty: Option<Found> = None;
-        while scan.position < stretch.end
+        while scan.position < batch_range.end
             && let Some(found) = scan.next()?
             && found.header.base_offset < self.sparse_to
         {
             match empty.filter(|_| found.is_empty()) {
                 Some(first) => {
-                    stretch.end = first.position;
-                    stretch.next_offset = first.header.base_offset;
+                    batch_range.end = first.position;
+                    batch_range.next_offset = first.header.base_offset;
                     break;
                 }
                 None => empty = found.is_empty().then_some(found),
             }
         }
-        segment.looked_through(stretch.start..stretch.end);
+        segment.set_empties_checked(batch_range.start..batch_range.end);
         Ok(())
     }
 
     /// Returns as many whole batches from `first` on as the limits allow.
-    fn stretch(
+    fn batch_range(
         &self,
         (segment, file, index): (&Segment, &dyn DiskFile, &SegmentIndex),
         first: &Found,
         limits: Limits,
         (size, segment_end): (u64, Offset),
-    ) -> Result<Option<Stretch>, ScanError> {
+    ) -> Result<Option<SegmentRange>, ScanError> {
         let first_size = first.end() - first.position;
         let fits = first_size <= limits.max_bytes || limits.at_least_one;
         if first.header.last_offset() >= limits.upper || !fits {
@@ -512,35 +517,35 @@ impl Reader<'_> {
         let limit = first.position + limits.max_bytes.max(first_size);
         if limit >= size && limits.upper >= segment_end {
             let start = first.position;
-            return Ok(Some(Stretch {
+            return Ok(Some(SegmentRange {
                 start,
                 end: size,
                 next_offset: segment_end,
             }));
         }
-        let mut stretch = Stretch::of(first);
+        let mut batch_range = SegmentRange::of(first);
         // Skip to the last index entry that is certainly inside, and walk from there.
         let upper = (limits.upper.0 - segment.base_offset.0).max(0) as u64;
         let mut buffer = [0; LOOKUP_BYTES];
         let mut scan = segment.scan(file, 0, &mut buffer).that(self.waits);
         let skip_to = index.entry_before(limit, upper);
-        let skip_to = skip_to.filter(|entry| u64::from(entry.position) > stretch.start);
-        scan.position = segment.verified(&mut scan, skip_to)?.max(stretch.start);
+        let skip_to = skip_to.filter(|entry| u64::from(entry.position) > batch_range.start);
+        scan.position = segment.verified(&mut scan, skip_to)?.max(batch_range.start);
         while scan.position < size
             && let Some(found) = scan.next()?
         {
             if found.end() > limit || found.header.last_offset() >= limits.upper {
                 // Everything before the entry that was skipped to is inside, whatever comes after.
-                if found.position > stretch.end {
-                    stretch.end = found.position;
-                    stretch.next_offset = found.header.base_offset;
+                if found.position > batch_range.end {
+                    batch_range.end = found.position;
+                    batch_range.next_offset = found.header.base_offset;
                 }
                 break;
             }
-            stretch.end = found.end();
-            stretch.next_offset = found.header.last_offset().next();
+            batch_range.end = found.end();
+            batch_range.next_offset = found.header.last_offset().next();
         }
-        Ok(Some(stretch))
+        Ok(Some(batch_range))
     }
 }
 
@@ -564,10 +569,10 @@ fn pass(
     Ok(Passed::Nothing(last, segment_end))
 }
 
-impl Stretch {
+impl SegmentRange {
     /// Returns the range of a single batch.
-    fn of(found: &Found) -> Stretch {
-        Stretch {
+    fn of(found: &Found) -> SegmentRange {
+        SegmentRange {
             start: found.position,
             end: found.end(),
             next_offset: found.header.last_offset().next(),

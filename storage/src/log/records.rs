@@ -31,7 +31,7 @@ const WALKED_BYTES: usize = 2 << 20;
 /// Snappy and LZ4 batches up to this size decompress in about a millisecond, because a byte expands
 /// to at most 22 and 255 bytes respectively. Other codecs have no such bound. Handing a batch to
 /// another thread costs several times more than decompressing one of this size.
-const SHORT_OPENED_BYTES: usize = 16 << 10;
+const SHORT_COMPRESSED_BYTES: usize = 16 << 10;
 /// Higher levels are many times slower than the default levels.
 const SHORT_ZSTD_LEVEL_MAX: i32 = 9;
 
@@ -45,8 +45,8 @@ pub struct Sender {
 
 impl LogConfig {
     /// Returns the validator that client batches must pass before they are appended.
-    pub fn record_work(&self) -> RecordWork {
-        RecordWork {
+    pub fn record_validator(&self) -> RecordValidator {
+        RecordValidator {
             config: self.clone(),
         }
     }
@@ -54,11 +54,11 @@ impl LogConfig {
 
 /// Validates, and if necessary recompresses, the records of a batch.
 #[derive(Debug)]
-pub struct RecordWork {
+pub struct RecordValidator {
     config: LogConfig,
 }
 
-impl RecordWork {
+impl RecordValidator {
     /// The codec to recompress the batch with, if any.
     fn target(&self, header: &BatchHeader) -> Option<Codec> {
         let source = header.compression();
@@ -68,12 +68,12 @@ impl RecordWork {
     }
 
     /// Whether the batch is appended as received, without decompressing its records.
-    fn stays_closed(&self, header: &BatchHeader, from: Sender) -> bool {
-        from.known && !self.asks_more() && header.compression() != Ok(Compression::None)
+    fn skips_records(&self, header: &BatchHeader, from: Sender) -> bool {
+        from.known && !self.needs_records() && header.compression() != Ok(Compression::None)
     }
 
     /// Whether the topic has rules that cannot be checked from the batch header alone.
-    fn asks_more(&self) -> bool {
+    fn needs_records(&self) -> bool {
         let config = &self.config;
         let limits_age = config.timestamp_type == TimestampType::CreateTime
             && config.timestamp_before_max_ms != i64::MAX;
@@ -88,8 +88,8 @@ impl RecordWork {
                 Ok(Compression::None) => {
                     header.record_count > WALKED_RECORDS || size_bytes > WALKED_BYTES
                 }
-                _ if self.stays_closed(header, from) => false,
-                Ok(Compression::Snappy | Compression::Lz4) => size_bytes > SHORT_OPENED_BYTES,
+                _ if self.skips_records(header, from) => false,
+                Ok(Compression::Snappy | Compression::Lz4) => size_bytes > SHORT_COMPRESSED_BYTES,
                 _ => true,
             };
         };
@@ -123,13 +123,13 @@ impl RecordWork {
         let header = *batch.header();
         let mut target = self.target(&header);
         if target.is_none() {
-            if self.stays_closed(&header, from) {
+            if self.skips_records(&header, from) {
                 validate::check_timestamps(&header, config, now_ms)?;
                 return Ok(batch);
             }
             let mut rules = Rules::new(&header, config, now_ms);
             let passed = inspect(batch.view(), config.record_limits, |head| rules.see(head));
-            let ((), walked) = rules.verdict(passed)?;
+            let ((), walked) = rules.finish(passed)?;
             let codec = header.compression();
             let is_common = codec.is_ok_and(|codec| is_common(codec, batch.view().records()));
             if walked.is_dense && is_common {
@@ -150,7 +150,7 @@ impl RecordWork {
         let rewritten = rewrite(batch.view(), limits, codec, max_bytes, |head| {
             rules.see(head);
         });
-        rules.verdict(rewritten).map(|(new, _)| new)
+        rules.finish(rewritten).map(|(new, _)| new)
     }
 }
 

@@ -30,11 +30,11 @@ use super::epochs::EpochHistory;
 use super::error::{Fault, LogError};
 use super::index::SegmentIndex;
 use super::open::OpenLog;
-use super::producers::{Producers, SOME_TIME, snapshot};
+use super::producers::{Producers, UNKNOWN_TIME, snapshot};
 use super::report::{Damage, DamageKind, RecoveryReport};
 use super::scan::{Found, Scan, ScanError, WALK_BYTES};
 use super::segment::{Segment, path};
-use super::{DamagedPlace, Log, control::EndTransaction};
+use super::{DamagedRange, Log, control::EndTransaction};
 use crate::checkpoint::{LEADER_EPOCHS, parse_leader_epochs};
 use crate::disk::{is_out_of_descriptors, parent, read_file};
 use crate::layout::SegmentFile;
@@ -312,7 +312,7 @@ impl Log {
             match self.walk_segment(walk, next)? {
                 Ended::AtEnd => {}
                 Ended::AtZeros { position } => {
-                    self.cut_last(position)?;
+                    self.truncate_last(position)?;
                 }
                 Ended::Cut { position, fault } => {
                     let path = path(&self.dir, base, SegmentFile::Log);
@@ -437,7 +437,7 @@ impl Log {
         // Without a following batch, the lost offsets are unknown; reads will report the
         // corruption.
         if let Ok(next) = scan.parse(until)? {
-            self.holes.push(DamagedPlace {
+            self.holes.push(DamagedRange {
                 path: path.to_owned(),
                 base_offset,
                 bytes: (position, until),
@@ -494,7 +494,7 @@ impl Log {
         let folder = (&*self.disk, &*self.dir);
         self.idle_producers
             .retrace(folder, &mut self.producers, &found.header)?;
-        self.replay(&found.header, marker, Some(SOME_TIME));
+        self.replay(&found.header, marker, Some(UNKNOWN_TIME));
         self.move_idle_producers();
         Ok(())
     }

@@ -124,15 +124,15 @@ impl std::fmt::Debug for OldFiles {
 }
 
 /// The index, reason and size in bytes of each expired segment, oldest first.
-type Going = Vec<(usize, Reason, u64)>;
+type ExpiredSegments = Vec<(usize, Reason, u64)>;
 
 /// The retention decision for a segment.
-enum Verdict {
-    Goes(Reason),
-    Stays,
+enum Decision {
+    Delete(Reason),
+    Keep,
     /// The segment has expired if the records of the segment with this index are as old as their
     /// batch headers claim.
-    Doubtful(usize),
+    VerifyAge(usize),
 }
 
 impl Log {
@@ -144,7 +144,7 @@ impl Log {
         high_watermark: Offset,
         now_ms: i64,
     ) -> Result<Option<Expired>, LogError> {
-        let (going, _) = self.judge(retention, high_watermark, now_ms)?;
+        let (going, _) = self.find_expired(retention, high_watermark, now_ms)?;
         let Some(&(last, ..)) = going.last() else {
             return Ok(None);
         };
@@ -162,24 +162,24 @@ impl Log {
 
     /// Returns a check of the first segment after the expired ones, if it is kept only because its
     /// age is unverified. The caller runs the check and passes it to [`Log::note_age`].
-    pub fn age_in_doubt(
+    pub fn pending_age_check(
         &mut self,
         retention: &Retention,
         high_watermark: Offset,
         now_ms: i64,
     ) -> Result<Option<AgeCheck>, LogError> {
-        let (_, doubtful) = self.judge(retention, high_watermark, now_ms)?;
+        let (_, doubtful) = self.find_expired(retention, high_watermark, now_ms)?;
         Ok(doubtful.map(|at| self.age_check(at)))
     }
 
     /// Returns the expired segments, oldest first, and the next segment if its age must be
     /// verified.
-    fn judge(
+    fn find_expired(
         &mut self,
         retention: &Retention,
         high_watermark: Offset,
         now_ms: i64,
-    ) -> Result<(Going, Option<usize>), LogError> {
+    ) -> Result<(ExpiredSegments, Option<usize>), LogError> {
         self.check_usable()?;
         let mut segments = Vec::new();
         let mut left_bytes = self.size_bytes;
@@ -196,10 +196,10 @@ impl Log {
                 left_bytes -= size_bytes;
                 continue;
             }
-            let reason = match self.verdict(at, retention, left_bytes, now_ms)? {
-                Verdict::Goes(reason) => reason,
-                Verdict::Stays => break,
-                Verdict::Doubtful(at) => return Ok((segments, Some(at))),
+            let reason = match self.decide(at, retention, left_bytes, now_ms)? {
+                Decision::Delete(reason) => reason,
+                Decision::Keep => break,
+                Decision::VerifyAge(at) => return Ok((segments, Some(at))),
             };
             left_bytes -= size_bytes;
             segments.push((at, reason, size_bytes));
@@ -207,45 +207,45 @@ impl Log {
         Ok((segments, None))
     }
 
-    fn verdict(
+    fn decide(
         &mut self,
         at: usize,
         retention: &Retention,
         left_bytes: u64,
         now_ms: i64,
-    ) -> Result<Verdict, LogError> {
+    ) -> Result<Decision, LogError> {
         let is_active = at + 1 == self.segments.len();
         if !is_active && self.segment_end(at) <= self.log_start_offset {
-            return Ok(Verdict::Goes(Reason::LogStart));
+            return Ok(Decision::Delete(Reason::LogStart));
         }
         // A segment emptied by compaction expires with the next non-empty one.
         let holds = |at: &usize| self.segments[*at].size_bytes > 0;
         let Some(at) = (at..self.segments.len()).find(holds) else {
-            return Ok(Verdict::Stays);
+            return Ok(Decision::Keep);
         };
         let size_bytes = u64::from(self.segments[at].size_bytes);
         let excess = retention
             .max_bytes
             .map(|most| left_bytes.saturating_sub(most));
         if excess.is_some_and(|excess| excess >= size_bytes) {
-            return Ok(Verdict::Goes(Reason::Size));
+            return Ok(Decision::Delete(Reason::Size));
         }
         let Some(max_age_ms) = retention.max_age_ms else {
-            return Ok(Verdict::Stays);
+            return Ok(Decision::Keep);
         };
         let is_old = |time_ms: i64| now_ms.saturating_sub(time_ms) > max_age_ms;
-        let walked = self.segments[at].walked_largest;
+        let walked = self.segments[at].scanned_largest;
         let youngest = self.largest_timestamp(at)?.max(walked.unwrap_or(-1));
         if youngest >= 0 && !is_old(youngest) {
-            return Ok(Verdict::Stays);
+            return Ok(Decision::Keep);
         }
         // Records without a timestamp are as old as their file, and no record is newer than its
         // file.
         Ok(match is_old(self.modified_ms(at)?) {
-            true => Verdict::Goes(Reason::Age),
-            false if youngest < 0 => Verdict::Stays,
-            false if walked.is_some() => Verdict::Goes(Reason::Age),
-            false => Verdict::Doubtful(at),
+            true => Decision::Delete(Reason::Age),
+            false if youngest < 0 => Decision::Keep,
+            false if walked.is_some() => Decision::Delete(Reason::Age),
+            false => Decision::VerifyAge(at),
         })
     }
 

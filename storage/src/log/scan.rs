@@ -178,7 +178,7 @@ impl<'a> Scan<'a> {
 
     /// Drops the mapped range and the buffered bytes, so that the kernel can evict the file's
     /// pages.
-    pub(crate) fn let_go(&mut self) {
+    pub(crate) fn release_view(&mut self) {
         self.view = None;
         self.len = 0;
     }

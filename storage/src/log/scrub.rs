@@ -23,7 +23,7 @@ const STEP_BYTES: u64 = 1 << 20;
 
 /// A corrupt range of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DamagedPlace {
+pub struct DamagedRange {
     /// Relative to the log directory.
     pub path: String,
     pub base_offset: Offset,
@@ -49,7 +49,7 @@ pub struct ScrubWork {
 pub struct Scrubbed {
     pub bytes: u64,
     pub batches: u64,
-    pub damaged: Vec<DamagedPlace>,
+    pub damaged: Vec<DamagedRange>,
     /// False if `pace` stopped the scrub.
     pub finished: bool,
 }
@@ -77,19 +77,19 @@ impl Log {
 
     /// Records the corrupt ranges found, and returns the new ones. The result is ignored if the
     /// log's files have been replaced since the work was prepared; they will be scrubbed again.
-    pub fn note_scrubbed(&mut self, work: &ScrubWork, found: &Scrubbed) -> Vec<DamagedPlace> {
+    pub fn note_scrubbed(&mut self, work: &ScrubWork, found: &Scrubbed) -> Vec<DamagedRange> {
         if work.generation != self.generation || found.damaged.is_empty() {
             return Vec::new();
         }
-        let known = |place: &&DamagedPlace| !self.holes.contains(place);
-        let new: Vec<DamagedPlace> = found.damaged.iter().filter(known).cloned().collect();
+        let known = |place: &&DamagedRange| !self.holes.contains(place);
+        let new: Vec<DamagedRange> = found.damaged.iter().filter(known).cloned().collect();
         self.holes.extend(new.iter().cloned());
         self.holes.sort_by_key(|place| place.offsets.0);
         new
     }
 
     /// The known corrupt ranges, in offset order.
-    pub fn damaged(&self) -> &[DamagedPlace] {
+    pub fn damaged(&self) -> &[DamagedRange] {
         &self.holes
     }
 
@@ -101,16 +101,16 @@ impl Log {
 
 /// Returns the uncorrupted range of a segment around `from`, or an error if `from` is in a corrupt
 /// range.
-pub(super) fn obstacles(
-    holes: &[DamagedPlace],
+pub(super) fn readable_range(
+    holes: &[DamagedRange],
     segment: &Segment,
     from: Offset,
-) -> Result<Clear, LogError> {
-    let mut clear = Clear {
+) -> Result<ReadableRange, LogError> {
+    let mut clear = ReadableRange {
         floor: 0,
         until: None,
     };
-    let here = |place: &&DamagedPlace| place.base_offset == segment.base_offset;
+    let here = |place: &&DamagedRange| place.base_offset == segment.base_offset;
     for place in holes.iter().filter(here) {
         let (start, end) = place.offsets;
         if (start..end).contains(&from) {
@@ -133,7 +133,7 @@ pub(super) fn obstacles(
 
 /// The range of a segment that a read may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Clear {
+pub(super) struct ReadableRange {
     /// The position at which the previous corrupt range ends.
     pub(super) floor: u64,
     /// The position and first offset of the next corrupt range.
@@ -170,7 +170,7 @@ impl ScrubWork {
         let mut step = Step::default();
         loop {
             if scan.position >= step.until && scan.position < size {
-                scan.let_go();
+                scan.release_view();
                 self.leave(&step)?;
                 step = self.enter(scan.position);
                 if !pace(step.until - scan.position) {
@@ -195,7 +195,7 @@ impl ScrubWork {
             let next = scan.find_valid(position + 1)?;
             let until = next.map_or(size, |batch| batch.position);
             let end = next.map_or(self.end, |batch| batch.header.base_offset);
-            found.damaged.push(DamagedPlace {
+            found.damaged.push(DamagedRange {
                 path: self.path.clone(),
                 base_offset: self.base_offset,
                 bytes: (position, until),
@@ -204,7 +204,7 @@ impl ScrubWork {
             });
             (scan.position, scan.expected) = (until, end);
         }
-        scan.let_go();
+        scan.release_view();
         self.leave(&step)?;
         found.bytes = size;
         found.finished = true;

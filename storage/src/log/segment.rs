@@ -51,7 +51,7 @@ pub(crate) struct Segment {
     /// The cached largest timestamp of a sealed segment; -1 if no record has a timestamp.
     sealed_largest: Option<i64>,
     /// The largest record timestamp, if the records have been scanned for it; see `youngest.rs`.
-    pub(crate) walked_largest: Option<i64>,
+    pub(crate) scanned_largest: Option<i64>,
     /// The index's largest timestamp when it was released. The active segment's index files may not
     /// have it yet.
     released_largest: Option<TimeEntry>,
@@ -65,7 +65,7 @@ pub(crate) struct Segment {
     /// Caches whether a sealed segment has no aborted transactions.
     without_aborted: OnceLock<bool>,
     /// Reads have verified that there are no two consecutive empty batches up to this position.
-    looked_through_to: AtomicU64,
+    empties_checked_to: AtomicU64,
     file: OnceLock<Arc<dyn DiskFile>>,
     // Boxed to keep `Segment` small, since a log may have many sealed segments.
     index: OnceLock<Box<SegmentIndex>>,
@@ -80,14 +80,14 @@ impl Segment {
             created_ms: now_ms,
             first_timestamp: None,
             sealed_largest: None,
-            walked_largest: None,
+            scanned_largest: None,
             released_largest: None,
             reserved_bytes: 0,
             zeros_end: 0,
             in_swap: false,
             unwritten: false,
             without_aborted: OnceLock::new(),
-            looked_through_to: AtomicU64::new(0),
+            empties_checked_to: AtomicU64::new(0),
             file: OnceLock::new(),
             index: OnceLock::new(),
         }
@@ -142,7 +142,7 @@ impl Segment {
             in_swap: self.in_swap,
             unwritten: self.unwritten,
             released_largest: self.released_largest,
-            looked_through_to: AtomicU64::new(self.looked_through_to.load(Relaxed)),
+            empties_checked_to: AtomicU64::new(self.empties_checked_to.load(Relaxed)),
             file: self
                 .file
                 .get()
@@ -162,11 +162,11 @@ impl Segment {
             file,
             index,
             without_aborted,
-            looked_through_to,
+            empties_checked_to,
             ..
         } = excerpt;
-        self.looked_through_to
-            .fetch_max(looked_through_to.into_inner(), Relaxed);
+        self.empties_checked_to
+            .fetch_max(empties_checked_to.into_inner(), Relaxed);
         if let Some(file) = file.into_inner() {
             let _ = self.file.set(file);
         }
@@ -450,21 +450,21 @@ impl Segment {
     /// Clears the values cached for a sealed segment, because it becomes active again.
     pub(crate) fn forget_sealed(&mut self) {
         self.sealed_largest = None;
-        self.walked_largest = None;
+        self.scanned_largest = None;
         self.without_aborted = OnceLock::new();
-        self.looked_through_to = AtomicU64::new(0);
+        self.empties_checked_to = AtomicU64::new(0);
     }
 
     /// Whether the segment is known to have no two consecutive empty batches before `end`.
-    pub(crate) fn is_looked_through(&self, end: u64) -> bool {
-        end <= self.looked_through_to.load(Relaxed)
+    pub(crate) fn are_empties_checked(&self, end: u64) -> bool {
+        end <= self.empties_checked_to.load(Relaxed)
     }
 
     /// Records that a range, which starts with a non-empty batch, has no two consecutive empty
     /// batches.
-    pub(crate) fn looked_through(&self, range: Range<u64>) {
-        if range.start <= self.looked_through_to.load(Relaxed) {
-            self.looked_through_to.fetch_max(range.end, Relaxed);
+    pub(crate) fn set_empties_checked(&self, range: Range<u64>) {
+        if range.start <= self.empties_checked_to.load(Relaxed) {
+            self.empties_checked_to.fetch_max(range.end, Relaxed);
         }
     }
 

@@ -25,7 +25,7 @@ use crate::disk::DiskFile;
 use crate::layout::SegmentFile;
 
 /// A prepared truncation: the target, and the resources needed to perform it.
-struct Cut {
+struct Truncation {
     /// The index of the segment, and its new size.
     at: usize,
     position: u32,
@@ -52,7 +52,7 @@ impl Log {
             return self.truncate_fully_and_start_at(offset);
         }
         self.leave_journal()?;
-        let cut = self.prepare_cut(offset)?;
+        let cut = self.prepare_truncation(offset)?;
         self.timeline().truncate(cut.end)?;
         let result = self.truncate_files(cut);
         if result.is_err() {
@@ -111,7 +111,7 @@ impl Log {
     }
 
     /// Finds the truncation point, and opens and reads everything that the truncation needs.
-    fn prepare_cut(&mut self, offset: Offset) -> Result<Cut, LogError> {
+    fn prepare_truncation(&mut self, offset: Offset) -> Result<Truncation, LogError> {
         let at = self.segment_of(offset);
         let index = self.index(at)?;
         let segment = &self.segments[at];
@@ -122,7 +122,7 @@ impl Log {
             Some(found) => (found.position as u32, offset.min(found.header.base_offset)),
             None => (segment.size_bytes, offset),
         };
-        Ok(Cut {
+        Ok(Truncation {
             at,
             position,
             end,
@@ -142,8 +142,8 @@ impl Log {
         Ok(self.generation)
     }
 
-    fn truncate_files(&mut self, cut: Cut) -> Result<(), LogError> {
-        let Cut { at, end, .. } = cut;
+    fn truncate_files(&mut self, cut: Truncation) -> Result<(), LogError> {
+        let Truncation { at, end, .. } = cut;
         let writer = Arc::clone(&self.writer);
         let mut writer = writer.lock();
         *writer = self.begin_truncation()?;
@@ -209,7 +209,10 @@ impl Log {
             let last = &self.segments[self.segments.len() - 1];
             self.remove_segment_files(last.base_offset)?;
             self.sync_directory()?;
-            let removed = self.segments.pop().expect("the loop condition ensures a segment");
+            let removed = self
+                .segments
+                .pop()
+                .expect("the loop condition ensures a segment");
             self.size_bytes -= u64::from(removed.size_bytes);
         }
         Ok(())

@@ -21,7 +21,7 @@ const ZSTD_PRODUCE_VERSION: i16 = 7;
 
 /// The facts collected while scanning the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Walked {
+pub(crate) struct RecordSummary {
     pub(crate) max_timestamp: i64,
     /// Each record's offset delta equals its index in the batch.
     pub(crate) is_dense: bool,
@@ -140,7 +140,7 @@ pub(crate) struct Rules {
     claimed: bool,
     /// The allowed timestamp range; `None` if the broker assigns timestamps.
     timestamps: Option<(i64, i64)>,
-    walked: Walked,
+    walked: RecordSummary,
     bad: BadRecords,
 }
 
@@ -151,7 +151,7 @@ impl Rules {
             compacted: config.compacted,
             claimed: header.timestamp_type() == TimestampType::LogAppendTime,
             timestamps: create_time.then(|| bounds(config, now_ms)),
-            walked: Walked {
+            walked: RecordSummary {
                 max_timestamp: NO_TIMESTAMP,
                 is_dense: true,
             },
@@ -203,10 +203,10 @@ impl Rules {
     }
 
     /// Returns the result of validation, after the records have been read as far as possible.
-    pub(crate) fn verdict<T>(
+    pub(crate) fn finish<T>(
         self,
         passed: Result<T, RewriteError>,
-    ) -> Result<(T, Walked), AppendError> {
+    ) -> Result<(T, RecordSummary), AppendError> {
         match passed {
             // The batch cannot be read to its end, so its contents are unknown.
             Err(RewriteError::Record { index, error }) => {

@@ -49,7 +49,7 @@ impl Log {
             self.is_at(&check.stamp),
             self.segment_at(check.segment.base_offset),
         ) {
-            self.segments[at].walked_largest = Some(check.largest);
+            self.segments[at].scanned_largest = Some(check.largest);
         }
     }
 }

@@ -131,7 +131,7 @@ impl Log {
             return None;
         }
         let active = self.segments.last_mut()?;
-        let (start, end) = next_stretch(&self.config, active.size_bytes, active.zeros_end())?;
+        let (start, end) = next_range(&self.config, active.size_bytes, active.zeros_end())?;
         let file = Arc::clone(active.open_file()?);
         if self.zeros.barred == Some(active.base_offset) {
             return None;
@@ -196,7 +196,7 @@ impl Log {
 
 /// Returns the next range to fill with zeros. The file ends at `ahead`, and the data at
 /// `size_bytes`.
-fn next_stretch(config: &LogConfig, size_bytes: u32, ahead: u64) -> Option<(u64, u64)> {
+fn next_range(config: &LogConfig, size_bytes: u32, ahead: u64) -> Option<(u64, u64)> {
     let (size, from) = (u64::from(size_bytes), config.zeros_from_bytes);
     if size_bytes < from {
         return None;
@@ -236,15 +236,15 @@ mod tests {
             ..LogConfig::default()
         };
         let from = config.zeros_from_bytes;
-        assert_eq!(next_stretch(&config, from - 1, u64::from(from - 1)), None);
+        assert_eq!(next_range(&config, from - 1, u64::from(from - 1)), None);
         let (small, large) = (u64::from(from), 1_u64 << 20);
-        let first = next_stretch(&config, from, small);
+        let first = next_range(&config, from, small);
         assert_eq!(first, Some((small, 2 * small)));
-        assert_eq!(next_stretch(&config, from, 2 * small), None, "enough left");
-        let later = next_stretch(&config, 1 << 20, large);
+        assert_eq!(next_range(&config, from, 2 * small), None, "enough left");
+        let later = next_range(&config, 1 << 20, large);
         assert_eq!(later, Some((large, large + 8 * small)));
         let end = 4 << 20;
-        assert_eq!(next_stretch(&config, end - 10, u64::from(end)), None);
+        assert_eq!(next_range(&config, end - 10, u64::from(end)), None);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use ottla_protocol::wire::Reader;
 use ottla_protocol::{BatchBuilder, LeaderEpoch, Offset, ProducerId, RecordBatch};
 use ottla_storage::disk::memory::{Crash, MemoryDisk};
 use ottla_storage::log::{
-    AppendAt, Heritage, Log, LogConfig, Marker, OpenLog, Origin, Span, Stretch,
+    AppendAt, AppendTimeMetadata, BatchRange, Log, LogConfig, Marker, OpenLog, Origin, Span,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -103,7 +103,7 @@ fn copy_and_release(log: &mut Log, synced: &mut Offset) -> Option<()> {
             ..Placement::default()
         };
         if at.from < at.end {
-            let stretch = Stretch::check(at, batches, 0).unwrap();
+            let stretch = BatchRange::check(at, batches, 0).unwrap();
             append(log, log.fit(&stretch.at, stretch.batches, MIRROR).unwrap())?;
             log.begin_flush().run().ok()?;
             *synced = Offset(end);
@@ -172,13 +172,13 @@ fn after_a_crash_anywhere_a_mirror_goes_on_and_its_release_frees_all_producer_id
 #[test]
 fn a_damaged_stretch_is_refused_or_leaves_a_log_that_opens_whole() {
     let (from, end) = (Offset::ZERO, Offset(20));
-    let heritage = Heritage {
+    let heritage = AppendTimeMetadata {
         spans: vec![Span {
             from,
             end,
             time_ms: 5,
         }],
-        ..Heritage::default()
+        ..AppendTimeMetadata::default()
     };
     let (mut sound, heritage) = (BytesMut::new(), Some(heritage.encode()));
     Order::Append(Placement {
@@ -205,7 +205,7 @@ fn a_damaged_stretch_is_refused_or_leaves_a_log_that_opens_whole() {
         let Some(Order::Append(at)) = Order::read(&mut Reader::new(&parts[0])) else {
             continue;
         };
-        let Ok(stretch) = Stretch::check(at, parts[1..].iter().flatten().collect(), 0) else {
+        let Ok(stretch) = BatchRange::check(at, parts[1..].iter().flatten().collect(), 0) else {
             continue;
         };
         let disk = MemoryDisk::new();

@@ -69,7 +69,7 @@ fn checkpoint(log: &mut Log) {
 /// Runs retention as a broker does, except for writing the checkpoint file.
 fn retain(log: &mut Log, retention: Retention, high_watermark: i64, now_ms: i64) -> Vec<Reason> {
     while let Some(mut check) = log
-        .age_in_doubt(&retention, Offset(high_watermark), now_ms)
+        .pending_age_check(&retention, Offset(high_watermark), now_ms)
         .unwrap()
     {
         while !check.step(1).unwrap() {}
@@ -143,7 +143,9 @@ fn what_is_younger_than_its_header_claims_stays() {
         assert_eq!(log.log_start_offset(), Offset(4));
         assert_eq!(retain(&mut log, by_age(100), 7, 1_050), []);
         // The result is cached, so the segment is not scanned again.
-        let again = log.age_in_doubt(&by_age(100), Offset(7), 1_050).unwrap();
+        let again = log
+            .pending_age_check(&by_age(100), Offset(7), 1_050)
+            .unwrap();
         assert!(again.is_none());
         assert_eq!(retain(&mut log, by_age(100), 7, 1_051), wanted);
     }
@@ -299,7 +301,10 @@ fn a_young_record_is_found_behind_damage_longer_than_a_step() {
     let path = format!("{DIR}/00000000000000000000.log");
     let damage = vec![0; size_bytes as usize];
     disk.corrupt(&path, size_bytes, &damage).unwrap();
-    let look = |log: &mut Log| log.age_in_doubt(&by_age(100), Offset(3), 1_000).unwrap();
+    let look = |log: &mut Log| {
+        log.pending_age_check(&by_age(100), Offset(3), 1_000)
+            .unwrap()
+    };
     let mut check = look(&mut log).expect("the headers say that all is old");
     let steps = (0..10).take_while(|_| !check.step(1).unwrap());
     assert!(steps.count() < 10, "it gets to the end");
@@ -323,7 +328,9 @@ fn batches_that_are_larger_than_a_buffer_are_walked() {
         append_batch(&mut log, builder.build().unwrap());
     }
     checkpoint(&mut log);
-    let doubt = log.age_in_doubt(&by_age(100), Offset(3), 1_000).unwrap();
+    let doubt = log
+        .pending_age_check(&by_age(100), Offset(3), 1_000)
+        .unwrap();
     assert!(doubt.is_some());
     assert_eq!(retain(&mut log, by_age(100), 3, 1_000), [Reason::Age]);
 }

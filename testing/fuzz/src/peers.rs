@@ -13,14 +13,14 @@ pub(crate) fn frames(data: &[u8]) {
     let has_greeted = flag % 2 == 1;
     let _ = next_frame(&mut BytesMut::from(body), has_greeted);
     let framed = [&(body.len() as u32).to_be_bytes(), body].concat();
-    if let Ok(Some(Frame::Word(word))) = next_frame(&mut framed[..].into(), has_greeted) {
+    if let Ok(Some(Frame::PeerMessage(word))) = next_frame(&mut framed[..].into(), has_greeted) {
         let again = next_frame(&mut word.frame().into(), true);
-        assert!(matches!(again, Ok(Some(Frame::Word(_)))), "{word:?}");
+        assert!(matches!(again, Ok(Some(Frame::PeerMessage(_)))), "{word:?}");
     }
 }
 
 pub(crate) fn frame_seeds() -> Vec<Vec<u8>> {
-    let lines = include_str!("../../../broker/src/peers/word/golden.txt").lines();
+    let lines = include_str!("../../../broker/src/peers/message/golden.txt").lines();
     let messages = lines.filter_map(|line| Some(line.split_once(' ')?.1));
     let after_a_greeting = |json: &str| [&[1, 2], json.as_bytes()].concat();
     messages.map(after_a_greeting).collect()

@@ -337,8 +337,8 @@ impl World {
         let answered = Arc::clone(&created);
         let done = move |reply| *answered.lock() = Some(reply);
         let command = Command::CreateTopics(wanted);
-        if let Some(mailbox) = self.seats[0].mailbox() {
-            mailbox.submit(command, Box::new(done));
+        if let Some(event_queue) = self.seats[0].event_queue() {
+            event_queue.submit(command, Box::new(done));
         }
         self.run_until("topics", |_| created.lock().is_some())?;
         let reply = created.lock().take();
@@ -450,7 +450,7 @@ impl World {
             }
             // A frozen process reads it later: its mailbox waits.
             self.wires
-                .deliver(letter, seat.and_then(|seat| seat.mailbox()));
+                .deliver(letter, seat.and_then(|seat| seat.event_queue()));
         }
     }
 
@@ -572,7 +572,7 @@ impl World {
                 Process::Arriving(..) => "arriving",
                 Process::Up(_) => "up",
             };
-            let quorum = seat.mailbox().map(|mailbox| mailbox.quorum());
+            let quorum = seat.event_queue().map(|event_queue| event_queue.quorum());
             let leader = quorum.and_then(|quorum| quorum.leader);
             let mut partitions = Vec::new();
             for partition in seat

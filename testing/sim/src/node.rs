@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use ottla_broker::boot::{self, Home};
+use ottla_broker::boot::{self, NodeDirectories};
 use ottla_broker::broker::Broker;
 use ottla_broker::controller_driver::ControllerDriver;
 use ottla_config::Config;
@@ -18,7 +18,7 @@ use ottla_replica::clock::Clock;
 use ottla_replica::recovery::Recovery;
 use ottla_replica::shutdown;
 use ottla_storage::disk::Disk;
-use ottla_storage::image::ImageHome;
+use ottla_storage::image::StateStoreHome;
 use ottla_storage::layout;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -69,7 +69,7 @@ const STEPPED_ROWS: [&str; 4] = ["controller", "metadata", "flush", "cold-read"]
 /// What a broker is put on.
 pub(crate) struct Seams {
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) images: Arc<dyn ImageHome>,
+    pub(crate) images: Arc<dyn StateStoreHome>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) zeros_from_bytes: u32,
 }
@@ -91,9 +91,9 @@ impl Node {
         let (wanted, new) = (boot::wanted(config), boot::new_ids(rng));
         let (identity, _) =
             layout::prepare(&*seams.disk, &wanted, &new).map_err(|error| error.to_string())?;
-        let home = Home {
+        let home = NodeDirectories {
             images: Some(seams.images),
-            ..Home::single("simulated", seams.disk, &identity)
+            ..NodeDirectories::single("simulated", seams.disk, &identity)
         };
         let (broker, driver) = boot::boot(
             config,
@@ -198,7 +198,7 @@ impl Node {
     /// Runs the tasks that are due or were notified, in an order that follows from the seed.
     pub(crate) fn tick(&mut self) {
         let now = self.broker.clock.now();
-        self.broker.replicas.flush.ring_timers(now);
+        self.broker.replicas.flush.fire_timers(now);
         let mut ready = Vec::new();
         for scheduled in self
             .tasks

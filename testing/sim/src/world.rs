@@ -15,7 +15,7 @@ use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_metrics::Metrics;
 use ottla_replica::clock::Clock;
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, MemoryDisk, Operation};
-use ottla_storage::image::{ImageStore as _, MemoryStore};
+use ottla_storage::image::{MemoryStore, StateStore as _};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 

@@ -18,12 +18,15 @@ fn wire_of_topic(keys: &[(&str, &str)]) -> Wire {
 
 /// From here on, validation jobs stay queued until the test runs them.
 fn by_hand(wire: &Wire) {
-    let is_queued = &wire.world.broker.openers.is_queued;
+    let is_queued = &wire.world.broker.validation_pool.is_queued;
     is_queued.store(true, std::sync::atomic::Ordering::Relaxed);
 }
 
 fn open(wire: &mut Wire) {
-    assert!(wire.world.broker.openers.run_one(), "work was queued");
+    assert!(
+        wire.world.broker.validation_pool.run_one(),
+        "work was queued"
+    );
     wire.work();
 }
 
@@ -258,7 +261,7 @@ fn an_opened_batch_of_a_client_that_has_gone_is_forgotten() {
     let long = batch(&["gone"]).compression(Compression::Lz4);
     wire.send(9, &produce(-1, 0, &long));
     wire.connection = connect(&wire.world);
-    assert!(wire.world.broker.openers.run_one());
+    assert!(wire.world.broker.validation_pool.run_one());
     assert_eq!(wire.produce(0, &batch(&["y"])), (0, 0));
 }
 
@@ -356,7 +359,7 @@ fn what_nobody_can_read_is_refused_and_the_cause_is_named() {
     );
     // The first rejection was logged, and the others were only counted.
     let broker = &wire.world.broker;
-    let later = broker.clock.now() + crate::seldom::INTERVAL;
+    let later = broker.clock.now() + crate::log_rate_limiter::INTERVAL;
     assert_eq!(broker.refused.admit(later), Some(4));
 }
 

@@ -125,7 +125,7 @@ fn a_schema_that_another_node_has_just_registered_is_waited_for_in_order() {
     let first = wire.send(9, &produce(-1, 0, &batch(&[JUST_REGISTERED])));
     let second = wire.send(9, &produce(-1, 0, &batch(&[OF_VALUES])));
     assert!(wire.frame().is_none());
-    wire.world.broker.schemas.settle_doubts();
+    wire.world.broker.schemas.complete_lookups();
     wire.work();
     assert_eq!(result(&mut wire, first), (0, 0));
     assert_eq!(result(&mut wire, second), (0, 1));

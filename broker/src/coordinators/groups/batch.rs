@@ -72,10 +72,7 @@ impl WrittenBatch {
     pub(super) fn watch_commit(mut self, shard: &GroupShard) {
         let slots = std::mem::take(&mut self.slots);
         let wait = callback(move || slots.iter().for_each(|slot| slot.wake()));
-        if !shard
-            .partition
-            .watch_promise(shard.promise(self.end), &wait)
-        {
+        if !shard.partition.watch_commit(shard.promise(self.end), &wait) {
             wait.complete_one();
         }
     }
@@ -118,7 +115,7 @@ impl GroupRuntime {
         if state.pending.batch.is_none() {
             let promise = shard.promise(state.end);
             if !matches!(partition.is_kept(promise), Ok(false))
-                || !partition.watch_promise(promise, &self.batch_trigger(shard))
+                || !partition.watch_commit(promise, &self.batch_trigger(shard))
             {
                 return Some(command);
             }

@@ -1,6 +1,6 @@
 //! Reports the events of groups in the log and in the metrics.
 
-use ottla_coordinator::turn::GroupEvent;
+use ottla_coordinator::context::GroupEvent;
 
 use crate::coordinators::runtime::Resources;
 

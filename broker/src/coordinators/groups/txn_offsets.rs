@@ -7,7 +7,9 @@ use ottla_coordinator::command::CommitOffsets;
 use ottla_coordinator::transactions::Producer;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
-use ottla_replica::partition::{Appended, Epochs, Guard, Partition, PartitionError, Promise};
+use ottla_replica::partition::{
+    Appended, CommitCondition, Epochs, Guard, Partition, PartitionError,
+};
 use ottla_storage::log::Marker;
 
 use super::{Committed, GroupRuntime, GroupService, GroupShard};
@@ -40,7 +42,7 @@ impl GroupRuntime {
         marker: &Marker,
         epochs: Epochs,
         times: (Instant, i64),
-    ) -> Result<(Option<Appended>, Promise), PartitionError> {
+    ) -> Result<(Option<Appended>, CommitCondition), PartitionError> {
         // A partition that is led here has no shard while it is being loaded.
         let shard = self.shard_on(partition).ok_or(PartitionError::NotLeader)?;
         let ended = self.with_shard(&shard, times.0, |operation| {

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
-use ottla_replica::partition::{Partition, PartitionError, Promise};
+use ottla_replica::partition::{CommitCondition, Partition, PartitionError};
 use ottla_replica::purgatory::{ConnectionSignal, LOOK_AGAIN, ProduceWait, Waiter};
 use parking_lot::Mutex;
 
@@ -18,11 +18,11 @@ use crate::reply::{Parked, Reply};
 /// fulfilled or has failed.
 pub(crate) fn poll_commit(
     partition: &Partition,
-    promise: Promise,
+    promise: CommitCondition,
     waiter: impl FnOnce() -> Arc<Waiter>,
 ) -> Result<bool, PartitionError> {
     match partition.is_kept(promise) {
-        Ok(false) if !partition.watch_promise(promise, &ProduceWait::new(waiter())) => {
+        Ok(false) if !partition.watch_commit(promise, &ProduceWait::new(waiter())) => {
             partition.is_kept(promise)
         }
         state => state,
@@ -59,7 +59,7 @@ impl<A> ResponseSlot<A> {
     pub(crate) fn complete<C: Coordinator>(&self, response: A, end: Offset, shard: &Shard<C>) {
         self.set(response, end);
         let wait = ProduceWait::new(Arc::clone(&self.waiter));
-        if !shard.partition.watch_promise(shard.promise(end), &wait) {
+        if !shard.partition.watch_commit(shard.promise(end), &wait) {
             self.waiter.fire();
         }
     }
@@ -136,7 +136,7 @@ where
 pub fn await_commits<T: Send + 'static>(
     signal: &Arc<ConnectionSignal>,
     now: Instant,
-    promises: Vec<(Arc<Partition>, Promise)>,
+    promises: Vec<(Arc<Partition>, CommitCondition)>,
     value: T,
     lost: impl FnOnce(T, ErrorCode) -> T + Send + 'static,
 ) -> Reply<T> {
@@ -144,7 +144,7 @@ pub fn await_commits<T: Send + 'static>(
     let mut pending = false;
     for (partition, promise) in &promises {
         wait.add_one();
-        if partition.watch_promise(*promise, &wait) {
+        if partition.watch_commit(*promise, &wait) {
             pending = true;
         } else {
             wait.complete_one();
@@ -164,7 +164,7 @@ pub fn await_commits<T: Send + 'static>(
 }
 
 struct AwaitCommits<T, F> {
-    promises: Vec<(Arc<Partition>, Promise)>,
+    promises: Vec<(Arc<Partition>, CommitCondition)>,
     wait: Arc<ProduceWait>,
     value: Option<(T, F)>,
     poll_at: Option<Instant>,

@@ -12,7 +12,7 @@ use ottla_replica::partition::Partition;
 
 use super::replay::{Entry, to_log_end};
 use super::shard::ShardState;
-use super::{Coordinator, CoordinatorRuntime, StateStore};
+use super::{Coordinator, CoordinatorRuntime, StoreUpdater};
 
 /// Totals over the shards that were loaded together.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// Builds a state machine from the whole log, without the state store.
     pub(crate) fn replay_log(&self, partition: &Arc<Partition>) -> Option<C::Machine> {
         let replayed = self.replay(
-            &StateStore::new(None),
+            &StoreUpdater::new(None),
             partition,
             &mut LoadSummary::default(),
         );
@@ -56,7 +56,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// Returns the state machine and the offset up to which it reflects the log.
     pub(super) fn replay(
         &self,
-        state_store: &StateStore,
+        state_store: &StoreUpdater,
         partition: &Arc<Partition>,
         summary: &mut LoadSummary,
     ) -> Option<(C::Machine, Offset)> {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_replica::partition::{Partition, Promise};
+use ottla_replica::partition::{CommitCondition, Partition};
 use ottla_replica::sync::{Mutex, MutexGuard};
 
 use super::{Coordinator, CoordinatorRuntime, LoadSummary};
@@ -61,8 +61,8 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// The condition under which the records below `end` are committed.
-    pub(crate) fn promise(&self, end: Offset) -> Promise {
-        Promise {
+    pub(crate) fn promise(&self, end: Offset) -> CommitCondition {
+        CommitCondition {
             end,
             leader_epoch: self.leader_epoch,
             by_all: true,

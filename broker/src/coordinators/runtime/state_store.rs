@@ -11,7 +11,7 @@
 //! otherwise. A corrupt store is deleted as a whole. The lock in this file is held across reads of
 //! the log and writes to the store. No shard is locked under it, and requests never take it.
 //!
-//! The store is optional: without an [`ImageHome`], this type does nothing.
+//! The store is optional: without an [`StateStoreHome`], this type does nothing.
 
 mod stamp;
 mod task;
@@ -23,9 +23,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_protocol::types::Offset;
-use ottla_replica::partition::{Isolation, Marks, Partition, PartitionError};
+use ottla_replica::partition::{Isolation, Partition, PartitionError, Watermarks};
 use ottla_replica::task::Notifier;
-use ottla_storage::image::{Change, Image, ImageError, ImageHome, ImageStore};
+use ottla_storage::image::{Change, Image, ImageError, StateStore, StateStoreHome};
 use ottla_storage::log::ReadError;
 use parking_lot::Mutex;
 
@@ -39,8 +39,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// The prefix of every record's key, which separates the records from the stamp.
 const RECORD: u8 = 1;
 
-pub(super) struct StateStore {
-    home: Option<Arc<dyn ImageHome>>,
+pub(super) struct StoreUpdater {
+    home: Option<Arc<dyn StateStoreHome>>,
     inner: Mutex<Inner>,
     /// Whether a log has grown since the store was last updated.
     changed: AtomicBool,
@@ -52,7 +52,7 @@ pub(super) struct StateStore {
 
 #[derive(Default)]
 struct Inner {
-    store: Option<Arc<dyn ImageStore>>,
+    store: Option<Arc<dyn StateStore>>,
     held: BTreeMap<i32, Held>,
     due: Option<Instant>,
     retry_at: Option<Instant>,
@@ -88,9 +88,9 @@ impl From<ReplayError> for UpdateError {
     }
 }
 
-impl StateStore {
-    pub(super) fn new(home: Option<Arc<dyn ImageHome>>) -> StateStore {
-        StateStore {
+impl StoreUpdater {
+    pub(super) fn new(home: Option<Arc<dyn StateStoreHome>>) -> StoreUpdater {
+        StoreUpdater {
             home,
             inner: Mutex::default(),
             changed: AtomicBool::new(false),
@@ -223,7 +223,7 @@ impl StateStore {
     fn apply(
         &self,
         inner: &mut Inner,
-        home: &dyn ImageHome,
+        home: &dyn StateStoreHome,
         partition: &Arc<Partition>,
         now_ms: i64,
     ) -> Result<bool, UpdateError> {
@@ -274,7 +274,7 @@ impl StateStore {
             return;
         }
         tracing::warn!(%error, "rebuilding the coordinator state store from the logs");
-        match self.home.as_deref().map(ImageHome::destroy) {
+        match self.home.as_deref().map(StateStoreHome::destroy) {
             Some(Err(error)) => tracing::warn!(%error, "could not delete the corrupt state store"),
             _ => inner.retry_at = None,
         }
@@ -306,7 +306,7 @@ impl Inner {
         self.store = None;
     }
 
-    fn store(&mut self, home: &dyn ImageHome) -> Result<Arc<dyn ImageStore>, ImageError> {
+    fn store(&mut self, home: &dyn StateStoreHome) -> Result<Arc<dyn StateStore>, ImageError> {
         if let Some(store) = &self.store {
             return Ok(Arc::clone(store));
         }
@@ -320,7 +320,7 @@ impl Inner {
 
     fn read(
         &mut self,
-        home: &dyn ImageHome,
+        home: &dyn StateStoreHome,
         partition: &Arc<Partition>,
         now_ms: i64,
         visit: &mut dyn FnMut(&[u8], &[u8]),
@@ -339,7 +339,7 @@ impl Inner {
     /// Returns the stored state of a partition, and opens it if necessary.
     fn hold(
         &mut self,
-        home: &dyn ImageHome,
+        home: &dyn StateStoreHome,
         partition: &Arc<Partition>,
         now_ms: i64,
     ) -> Result<&mut Held, ImageError> {
@@ -366,7 +366,7 @@ impl Inner {
 
 impl Held {
     /// Applies the next committed records. Returns false if there were none.
-    fn apply_next(&mut self, marks: &Marks, now_ms: i64) -> Result<bool, UpdateError> {
+    fn apply_next(&mut self, marks: &Watermarks, now_ms: i64) -> Result<bool, UpdateError> {
         let from = self.image.applied_to().unwrap_or(marks.log_start_offset);
         // Records of an open transaction may still be aborted.
         if from >= marks.last_stable_offset {
@@ -406,7 +406,7 @@ impl Held {
 
 /// Opens the stored state of a partition, and empties it if it does not match the log.
 fn open(
-    store: &dyn ImageStore,
+    store: &dyn StateStore,
     partition: &Partition,
     now_ms: i64,
 ) -> Result<Box<dyn Image>, ImageError> {

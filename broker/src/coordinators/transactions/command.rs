@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_coordinator::TransactionCoordinator;
-use ottla_coordinator::transactions::Scene;
+use ottla_coordinator::transactions::TransactionContext;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
 use ottla_replica::purgatory::{LOOK_AGAIN, Waiter};
@@ -42,7 +42,7 @@ impl TransactionRuntime {
     ) -> Reply<Result<T, ErrorCode>>
     where
         T: Send + 'static,
-        F: FnMut(&mut TransactionCoordinator, &mut Scene<'_>) -> Result<T, ErrorCode>,
+        F: FnMut(&mut TransactionCoordinator, &mut TransactionContext<'_>) -> Result<T, ErrorCode>,
         F: Send + 'static,
     {
         let mut running = Command {
@@ -84,7 +84,7 @@ struct Command<T, F> {
 
 impl<T, F> Command<T, F>
 where
-    F: FnMut(&mut TransactionCoordinator, &mut Scene<'_>) -> Result<T, ErrorCode>,
+    F: FnMut(&mut TransactionCoordinator, &mut TransactionContext<'_>) -> Result<T, ErrorCode>,
 {
     /// Returns `NotRun` if the previous transaction of the id must complete first.
     fn run(&mut self, now: Instant) -> Result<Stage<T>, ErrorCode> {
@@ -138,7 +138,8 @@ where
 impl<T, F> Parked<Result<T, ErrorCode>> for Command<T, F>
 where
     T: Send,
-    F: FnMut(&mut TransactionCoordinator, &mut Scene<'_>) -> Result<T, ErrorCode> + Send,
+    F: FnMut(&mut TransactionCoordinator, &mut TransactionContext<'_>) -> Result<T, ErrorCode>
+        + Send,
 {
     fn waiter(&self) -> &Arc<Waiter> {
         &self.waiter

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_coordinator::transactions::{Ending, Generation, Producer};
+use ottla_coordinator::transactions::{Generation, PendingMarkers as Decision, Producer};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{BrokerId, Offset};
-use ottla_replica::partition::{Epochs, Partition, PartitionError, Promise};
+use ottla_replica::partition::{CommitCondition, Epochs, Partition, PartitionError};
 use ottla_replica::purgatory::LOOK_AGAIN;
 use ottla_storage::log::Marker;
 
@@ -33,7 +33,7 @@ type TransactionOperation<'a> = Operation<'a, TransactionService>;
 
 /// The markers of one transaction that are not committed yet.
 pub(super) struct PendingMarkers {
-    ending: Ending,
+    ending: Decision,
     /// The decision is final when the coordinator's log is committed up to this offset.
     decision_end: Offset,
     is_decided: bool,
@@ -44,7 +44,7 @@ enum Progress {
     Due,
     RetryAt(Instant),
     /// The marker was appended on this broker and waits for its commit.
-    Written(Arc<Partition>, Promise),
+    Written(Arc<Partition>, CommitCondition),
     /// The marker was sent to the leader of the partition.
     Sent,
 }
@@ -127,7 +127,7 @@ impl TransactionOperation<'_> {
     fn is_committed(
         &self,
         partition: &Partition,
-        promise: Promise,
+        promise: CommitCondition,
     ) -> Result<bool, PartitionError> {
         let is_committed = poll_commit(partition, promise, || self.runtime.timer.waiter())?;
         if !is_committed {
@@ -138,7 +138,7 @@ impl TransactionOperation<'_> {
 }
 
 impl PendingMarkers {
-    pub(super) fn new(ending: Ending, decision_end: Offset) -> PendingMarkers {
+    pub(super) fn new(ending: Decision, decision_end: Offset) -> PendingMarkers {
         let partitions = ending.partitions.iter();
         let remaining = partitions.map(|(topic, index)| ((topic.to_owned(), index), Progress::Due));
         PendingMarkers {

@@ -27,7 +27,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::private_tags::{NUMBER_TAG, OWN_EPOCH_TAG, STAMP_TAG};
 use ottla_protocol::types::{BrokerId, ProducerId};
-use ottla_replica::partition::{Epochs, Partition, Promise};
+use ottla_replica::partition::{CommitCondition, Epochs, Partition};
 use ottla_replica::purgatory::Waiter;
 use ottla_storage::log::Marker;
 use parking_lot::Mutex;
@@ -39,7 +39,7 @@ use crate::errors::ToErrorCode;
 use crate::reply::Reply;
 
 /// The timeout for a response from another broker.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The partitions led by this broker to which a producer is about to write in a transaction.
 #[derive(Clone, Debug)]
@@ -82,7 +82,7 @@ impl TransactionRuntime {
                 joining.wire(),
                 Box::new(on_response),
             );
-            return Reply::when(Arc::clone(waiter), now + PATIENCE, move |is_late| {
+            return Reply::when(Arc::clone(waiter), now + RESPONSE_TIMEOUT, move |is_late| {
                 let timed_out = is_late.then_some(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
                 response.lock().take().or(timed_out)
             });
@@ -117,7 +117,7 @@ impl TransactionRuntime {
         marker: &Marker,
         epochs: Epochs,
         times: (Instant, i64),
-    ) -> Result<(Arc<Partition>, Promise), ErrorCode> {
+    ) -> Result<(Arc<Partition>, CommitCondition), ErrorCode> {
         let hosted = self.resources.partitions.topic(topic);
         let partition = hosted
             .as_ref()
@@ -138,7 +138,7 @@ impl TransactionRuntime {
 }
 
 /// Maps a coordinator error to the error code for the Produce response.
-pub fn told_to_producer(error: ErrorCode, knows_abortable: bool) -> ErrorCode {
+pub fn produce_error(error: ErrorCode, knows_abortable: bool) -> ErrorCode {
     match error {
         ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
         ErrorCode::TRANSACTION_ABORTABLE if !knows_abortable => ErrorCode::INVALID_TXN_STATE,

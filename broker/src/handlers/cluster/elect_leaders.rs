@@ -23,7 +23,7 @@ const UNCLEAN: i8 = 1;
 
 /// The index of a partition's result in the controller's reply, or the error that prevents its
 /// election.
-type Verdict = Result<usize, (ErrorCode, &'static str)>;
+type ElectionIndex = Result<usize, (ErrorCode, &'static str)>;
 
 pub fn handle(
     topics: Topics<'_>,
@@ -83,7 +83,7 @@ fn judge(
     topic: &str,
     index: i32,
     elected: &mut Vec<(TopicId, i32)>,
-) -> Verdict {
+) -> ElectionIndex {
     let topic = image.topics.by_name(topic);
     let found = topic.and_then(|topic| Some((topic.id, topic.partition(index)?)));
     match (found, kind) {
@@ -105,7 +105,7 @@ fn judge(
 fn response(
     kind: i8,
     is_for_all: bool,
-    judged: Vec<(Arc<str>, i32, Verdict)>,
+    judged: Vec<(Arc<str>, i32, ElectionIndex)>,
     results: &[Result<(), ElectLeaderError>],
 ) -> ElectLeadersResponse {
     let mut topics = BTreeMap::<Arc<str>, Vec<PartitionResult>>::new();

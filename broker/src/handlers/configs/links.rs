@@ -68,7 +68,9 @@ pub(super) fn change(
         // Changing the address or disabling TLS could disclose the stored password to a third
         // party.
         if &*change.name == FROM || change.name.starts_with(CLIENT_PREFIX) {
-            return refused("the connection settings of a link cannot be changed; create the link again");
+            return refused(
+                "the connection settings of a link cannot be changed; create the link again",
+            );
         }
         let op = match (Operation::from_code(change.config_operation), &change.value) {
             (Some(Operation::Set), Some(value)) => ConfigOp::Set(owned(value)),

@@ -10,7 +10,7 @@ use ottla_protocol::messages::consumer_group_heartbeat_response::{
 use ottla_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use ottla_protocol::types::TopicId;
 
-use crate::authorize::Asker;
+use crate::authorize::Requester;
 use crate::authorize::groups::with_listed_topics;
 use crate::broker::Groups;
 use crate::context::RequestContext;
@@ -36,8 +36,8 @@ pub fn handle(
         &groups,
         ctx,
         &request.group_id.0,
-        |machine, turn| match Asker::of(ctx) {
-            Some(asker) => with_listed_topics(&asker, turn, |turn| {
+        |machine, turn| match Requester::of(ctx) {
+            Some(requester) => with_listed_topics(&requester, turn, |turn| {
                 machine.consumer_heartbeat(turn, command)
             }),
             None => machine.consumer_heartbeat(turn, command),

@@ -57,7 +57,7 @@ pub fn handle(
         let read = match groups.coordinator.shard_for(&wanted.group) {
             // If this coordinator may have been deposed, its successor may have newer offsets, and
             // stale ones would make a consumer read records again.
-            Ok(shard) if shard.partition.may_be_deposed(ctx.now) => {
+            Ok(shard) if shard.partition.may_be_stale_leader(ctx.now) => {
                 Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
             }
             Ok(shard) => {
@@ -236,7 +236,7 @@ fn by_topic(offsets: Vec<FetchedOffset>) -> BTreeMap<String, Vec<FetchedOffset>>
 }
 
 /// Returns a partition's offset, leader epoch and metadata. A missing commit is not an error.
-fn told_of(fetched: &FetchedOffset) -> (i64, i32, &str) {
+fn position_of(fetched: &FetchedOffset) -> (i64, i32, &str) {
     match fetched.committed.as_ref().filter(|_| !fetched.unstable) {
         Some(committed) => (
             committed.offset.0,
@@ -256,7 +256,7 @@ fn error_of(fetched: &FetchedOffset) -> Option<ErrorCode> {
 fn topics(offsets: Vec<FetchedOffset>, error: ErrorCode) -> Vec<OffsetFetchResponseTopic> {
     let topics = by_topic(offsets).into_iter().map(|(name, offsets)| {
         let partitions = offsets.iter().map(|fetched| {
-            let (offset, epoch, metadata) = told_of(fetched);
+            let (offset, epoch, metadata) = position_of(fetched);
             OffsetFetchResponsePartition::default()
                 .with_partition_index(fetched.partition)
                 .with_committed_offset(offset)
@@ -274,7 +274,7 @@ fn topics(offsets: Vec<FetchedOffset>, error: ErrorCode) -> Vec<OffsetFetchRespo
 fn topics_of_group(offsets: Vec<FetchedOffset>) -> Vec<OffsetFetchResponseTopics> {
     let topics = by_topic(offsets).into_iter().map(|(name, offsets)| {
         let partitions = offsets.iter().map(|fetched| {
-            let (offset, epoch, metadata) = told_of(fetched);
+            let (offset, epoch, metadata) = position_of(fetched);
             OffsetFetchResponsePartitions::default()
                 .with_partition_index(fetched.partition)
                 .with_committed_offset(offset)

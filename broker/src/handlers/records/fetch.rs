@@ -7,7 +7,7 @@
 mod answer;
 mod long_poll;
 mod pass;
-mod warming;
+mod prefetch;
 
 use std::sync::Arc;
 
@@ -15,17 +15,17 @@ use bytes::BytesMut;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::{FetchRequest, FetchTopic};
 use ottla_protocol::types::{BrokerId, LeaderEpoch};
-use ottla_replica::isr_changes::hear_objection;
+use ottla_replica::isr_changes::handle_objection;
 use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::{Follower, Isolation};
 use rand::Rng;
 
-use crate::authorize::{self, Asker};
+use crate::authorize::{self, Requester};
 use crate::context::RequestContext;
 use crate::fetch_session::Target;
 use crate::reply::{Answer, CloseReason, Reply};
 use answer::Writer;
-use pass::Pass;
+use pass::FetchState;
 
 /// The first version that identifies topics by id.
 const TOPIC_ID_FROM: i16 = 13;
@@ -43,11 +43,11 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
             return Reply::Close(CloseReason::BadRequest);
         }
     };
-    let guard = Asker::of(ctx).map(|asker| {
+    let guard = Requester::of(ctx).map(|requester| {
         let as_replica = request.replica_id.0 >= 0 || request.replica_id == COMPARES_REPLICAS;
         (
-            authorize::records::fetch(&asker, &mut request, as_replica),
-            asker,
+            authorize::records::fetch(&requester, &mut request, as_replica),
+            requester,
         )
     });
     let writer = Writer::new(ctx, &request);
@@ -57,7 +57,7 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     };
     if let Some(follower) = follower {
         for objection in request.objections(&body) {
-            hear_objection(&ctx.broker.replicas.partitions, follower.id, objection);
+            handle_objection(&ctx.broker.replicas.partitions, follower.id, objection);
         }
     }
     let (asked, forgotten) = translate(ctx, &request, &body);
@@ -78,9 +78,11 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         None if request.replica_id == COMPARES_REPLICAS => Isolation::Copy,
         None => isolation(request.isolation_level),
     };
-    let mut pass = Pass::new(plan, max_bytes, isolation);
-    if let Some((readable, asker)) = guard {
-        pass.refuse(authorize::records::unreadable(&asker, readable, &pass.plan));
+    let mut pass = FetchState::new(plan, max_bytes, isolation);
+    if let Some((readable, requester)) = guard {
+        pass.refuse(authorize::records::unreadable(
+            &requester, readable, &pass.plan,
+        ));
     }
     let cold = pass.read_unread(&logs);
     let min_bytes = u64::from(limit(request.min_bytes).min(max_bytes));

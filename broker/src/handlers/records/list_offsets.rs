@@ -24,8 +24,8 @@ use crate::broker::{Broker, Logs};
 use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
+use crate::metadata_history;
 use crate::observe::leaders;
-use crate::past;
 use crate::reply::{Parked, Reply};
 use crate::views::View;
 
@@ -57,7 +57,7 @@ pub fn handle(
     if let Some(reply) = super::state_query::handle(ctx, &request) {
         return reply;
     }
-    if let Some(reply) = past::handle(ctx, &request) {
+    if let Some(reply) = metadata_history::handle(ctx, &request) {
         return reply;
     }
     let named = request.topics.iter();
@@ -137,11 +137,11 @@ fn carry_out(
     let Some(search) = wanted.upgrade() else {
         return; // the connection was closed
     };
-    let mut tell = Tell {
+    let mut notifier = NotifyOnDrop {
         answer: Some(lost(&request)),
         search,
     };
-    tell.answer = Some(answer(&broker.logs(), version, request));
+    notifier.answer = Some(answer(&broker.logs(), version, request));
 }
 
 /// Builds the response that is sent if the lookup panics.
@@ -158,12 +158,12 @@ fn lost(request: &ListOffsetsRequest) -> ListOffsetsResponse {
 
 /// Stores the response and wakes the request when dropped, so that the request also completes if
 /// the lookup panics.
-struct Tell {
+struct NotifyOnDrop {
     search: Arc<Search>,
     answer: Option<ListOffsetsResponse>,
 }
 
-impl Drop for Tell {
+impl Drop for NotifyOnDrop {
     fn drop(&mut self) {
         *self.search.answer.lock() = self.answer.take();
         self.search.waiter.fire();
@@ -274,7 +274,7 @@ fn look_up(
     asked: &ListOffsetsPartition,
     isolation: Isolation,
 ) -> Result<ListOffsetsPartitionResponse, Unknown> {
-    let marks = partition.marks_at(LeaderEpoch(asked.current_leader_epoch))?;
+    let marks = partition.offsets_at_epoch(LeaderEpoch(asked.current_leader_epoch))?;
     let end_is_known = marks.high_watermark >= marks.epoch_start_offset;
     let (timestamp, offset, epoch) = match asked.timestamp {
         LATEST if !end_is_known => return Err(Unknown::NotAvailableYet),

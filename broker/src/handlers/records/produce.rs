@@ -7,10 +7,10 @@
 //! (`produce/opening.rs`) before the append. Errors are reported per partition. With acks=0 there
 //! is no response, so any error closes the connection.
 
-pub mod gather;
+pub mod coalescer;
 mod mirror;
-mod opening;
 mod transaction;
+mod validation;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,11 +29,11 @@ use ottla_protocol::types::{Offset, TopicId};
 use ottla_replica::flusher::Job;
 use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::map::HostedTopic;
-use ottla_replica::partition::{Appended, Partition, PartitionError, Promise};
+use ottla_replica::partition::{Appended, CommitCondition, Partition, PartitionError};
 use ottla_replica::purgatory::LazyWait;
 use ottla_storage::log::{AppendError, Sender};
 
-use crate::authorize::{self, Asker};
+use crate::authorize::{self, Requester};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
@@ -43,8 +43,8 @@ use crate::reply::{Answer, CloseReason, Reply};
 use crate::request_id::RequestId;
 use crate::schemas::SchemaRefusal;
 use crate::traces::trace::Trace;
-use opening::{Opening, ParkedProduce};
-use transaction::Beginning;
+use transaction::TransactionStart;
+use validation::{ParkedProduce, Validation};
 
 /// The first version that identifies topics by id.
 const TOPIC_ID_FROM: i16 = 13;
@@ -73,7 +73,7 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     let produce = append_all(ctx, &view, body, &mut waits);
     if let Some(opened) = waits.opens.finish() {
         let _ = waits.commits.finish();
-        return ParkedProduce::opening(produce, opened, view.timeout_ms).begin(ctx.now);
+        return ParkedProduce::validation(produce, opened, view.timeout_ms).begin(ctx.now);
     }
     reply(produce, waits.commits, ctx.now, view.timeout_ms)
 }
@@ -126,12 +126,12 @@ struct Outcome {
     record_errors: Vec<(i32, Option<String>)>,
     current_leader: Option<CurrentLeader>,
     /// The commit condition that must be met before the batch is acknowledged.
-    awaits: Option<(Arc<Partition>, Promise)>,
+    awaits: Option<(Arc<Partition>, CommitCondition)>,
     /// Set if the batch was appended while the disk's dirty-bytes budget was exhausted: the offset
     /// that must be flushed before responding.
     slowed: Option<(Arc<Partition>, Offset)>,
     /// Set while the batch is being validated and has not been appended yet.
-    opening: Option<Arc<Opening>>,
+    validation: Option<Arc<Validation>>,
 }
 
 /// The reason why a partition's batch was rejected.
@@ -201,8 +201,8 @@ fn append_all(
         })
         .collect();
     let keys = topics.iter().map(|(key, _)| key);
-    let refusals =
-        Asker::of(ctx).map(|asker| authorize::records::produce(&asker, view, &body, keys));
+    let refusals = Requester::of(ctx)
+        .map(|requester| authorize::records::produce(&requester, view, &body, keys));
     let mut refusals = refusals.into_iter().flatten();
     let mut records = Records { body, consumed: 0 };
     let now_ms = logs.clock.wall_ms();
@@ -319,28 +319,28 @@ impl Produce {
             Err(refused) => return self.refused(partition, index, &refused),
         };
         self.link(&batch);
-        let beginning = Beginning::of(partition, batch.header());
-        let work = partition.record_work();
+        let beginning = TransactionStart::of(partition, batch.header());
+        let work = partition.record_validator();
         let is_long = work.is_long(batch.header(), self.sender)
             || !self.broker.schemas.passes_at_once(partition, &batch);
         if !is_long && beginning.is_none() {
             let opened = work.run(batch, self.sender, times.1).map_err(Refused::from);
-            return self.append_opened(partition, index, opened, times, &mut waits.commits);
+            return self.append_validated(partition, index, opened, times, &mut waits.commits);
         }
         let wait = waits.opens.add_one();
         let place = (partition, beginning);
-        let opening = if is_long {
+        let validation = if is_long {
             let work = Guard::into_inner(work);
-            Opening::begin(self, place, (work, batch), times.1, wait)
+            Validation::begin(self, place, (work, batch), times.1, wait)
         } else {
             wait.complete_one();
-            Opening::done(
+            Validation::done(
                 place,
                 work.run(batch, self.sender, times.1).map_err(Refused::from),
             )
         };
         Outcome {
-            opening: Some(opening),
+            validation: Some(validation),
             ..Outcome::failed(index, ErrorCode::NONE)
         }
     }
@@ -352,7 +352,7 @@ impl Produce {
     }
 
     /// Appends a batch whose records have been validated.
-    fn append_opened(
+    fn append_validated(
         &self,
         partition: &Arc<Partition>,
         index: i32,
@@ -517,7 +517,7 @@ impl Outcome {
             current_leader: None,
             awaits: None,
             slowed: None,
-            opening: None,
+            validation: None,
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_replica::purgatory::Waiter;
-use ottla_state::question::{self, Request};
+use ottla_state::query::{self, Request};
 
 use crate::broker::Broker;
 use crate::context::RequestContext;
@@ -37,7 +37,7 @@ pub(crate) fn handle(
             Some(response) => Reply::Now(response),
             None => Reply::Parked(Box::new(parked)),
         },
-        Err(refusal) => Reply::Now(question::Reply::Refused(refusal).to_wire()),
+        Err(refusal) => Reply::Now(query::Reply::Refused(refusal).to_wire()),
     })
 }
 
@@ -66,7 +66,7 @@ impl Parked<ListOffsetsResponse> for Await {
     fn resume(&mut self, now: Instant) -> Option<ListOffsetsResponse> {
         self.waiter.rearm();
         match self.broker.states.jobs.look(self.ticket) {
-            question::Reply::Working { .. } if now < self.deadline => None,
+            query::Reply::Working { .. } if now < self.deadline => None,
             reply => Some(reply.to_wire()),
         }
     }

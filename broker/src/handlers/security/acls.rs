@@ -150,7 +150,9 @@ fn acl(cluster: Cluster<'_>, asked: &AclCreation) -> Result<Acl, Failure> {
         permission: one("permission", asked.permission_type, Permission::from_code)?,
     };
     if acl.name.is_empty() {
-        return Err(invalid("the name of a resource must not be empty; * means all"));
+        return Err(invalid(
+            "the name of a resource must not be empty; * means all",
+        ));
     }
     if acl.resource_type == ResourceType::Cluster && *acl.name != *CLUSTER {
         return Err(invalid(format!("in ACLs the cluster is called {CLUSTER}")));

@@ -10,8 +10,8 @@ use ottla_protocol::messages::{
 use crate::broker::Cluster;
 use crate::context::RequestContext;
 use crate::handlers::wire::text;
+use crate::protocol_mismatch::ProtocolMismatch;
 use crate::reply::Reply;
-use crate::strangers::Stranger;
 
 const CODE: i16 = ErrorCode::ILLEGAL_SASL_STATE.0;
 
@@ -21,8 +21,8 @@ pub fn handshake(
     _request: SaslHandshakeRequest,
 ) -> Reply<SaslHandshakeResponse> {
     // The response has no error message field, so log the mismatch.
-    let strangers = &ctx.broker.strangers;
-    strangers.note(Stranger::SaslToPlain, &ctx.peer, ctx.now);
+    let protocol_mismatch = &ctx.broker.protocol_mismatch;
+    protocol_mismatch.note(ProtocolMismatch::SaslToPlain, &ctx.peer, ctx.now);
     Reply::Now(SaslHandshakeResponse::default().with_error_code(CODE))
 }
 

@@ -73,7 +73,9 @@ fn told(dir: &Arc<LogDir>, topic: &HostedTopic, asked: &Asked) -> Option<Describ
     };
     let hosted = topic.partitions.iter().flatten();
     let wanted = hosted.filter(|p| wanted.is_none_or(|wanted| wanted.contains(&p.index)));
-    let partitions: Vec<_> = wanted.filter_map(|one| told_partition(dir, one)).collect();
+    let partitions: Vec<_> = wanted
+        .filter_map(|one| describe_partition(dir, one))
+        .collect();
     (!partitions.is_empty()).then(|| {
         DescribeLogDirsTopic::default()
             .with_name(wire_name(&topic.name))
@@ -82,7 +84,10 @@ fn told(dir: &Arc<LogDir>, topic: &HostedTopic, asked: &Asked) -> Option<Describ
 }
 
 /// Describes the partition if it is in `dir`, or its future replica if it is being moved there.
-fn told_partition(dir: &Arc<LogDir>, partition: &Partition) -> Option<DescribeLogDirsPartition> {
+fn describe_partition(
+    dir: &Arc<LogDir>,
+    partition: &Partition,
+) -> Option<DescribeLogDirsPartition> {
     let size = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
     let told = DescribeLogDirsPartition::default().with_partition_index(partition.index);
     if partition.is_in(dir) {

@@ -26,7 +26,7 @@ use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_replica::metadata::TopicKey;
 use ottla_state::view_name;
 
-use crate::authorize::{self, Asker};
+use crate::authorize::{self, Requester};
 use crate::broker::{Broker, Topics};
 use crate::context::RequestContext;
 use crate::errors::TimedOut;
@@ -61,7 +61,7 @@ enum Asked {
 }
 
 /// The per-request settings for building a response from a metadata image.
-struct Telling {
+struct ResponseBuilder {
     version: i16,
     listener: ListenerName,
     topic_operations: i32,
@@ -78,7 +78,7 @@ pub fn handle(
     if let Some(refusal) = refuse_early_topic_ids(ctx.version, request) {
         return Reply::Now(refusal);
     }
-    let telling = Telling::new(&topics, ctx, request);
+    let builder = ResponseBuilder::new(&topics, ctx, request);
     let may_create = topics.config.auto_create_topics
         && (request.allow_auto_topic_creation || ctx.version < AUTO_CREATION_CHOICE_FROM);
     let mut asked = asked(request, ctx.version);
@@ -88,10 +88,10 @@ pub fn handle(
     } else {
         Vec::new()
     };
-    let asker = Asker::of(ctx);
-    let refused = match (&asker, &mut asked) {
-        (Some(asker), Asked::These(wanted)) => {
-            authorize::topics::metadata(asker, wanted, &mut missing)
+    let requester = Requester::of(ctx);
+    let refused = match (&requester, &mut asked) {
+        (Some(requester), Asked::These(wanted)) => {
+            authorize::topics::metadata(requester, wanted, &mut missing)
         }
         _ => Vec::new(),
     };
@@ -110,12 +110,12 @@ pub fn handle(
     let views = views.filter_map(|named| named.view).collect();
     let signal = Arc::clone(ctx.signal);
     why_missing.then(ctx.now, move |why_missing, now| {
-        let checked = telling.broker.views.when_checked(views, &signal, now);
+        let checked = builder.broker.views.when_checked(views, &signal, now);
         checked.map(move |()| {
-            let image = telling.broker.metadata.image();
-            let mut response = telling.response(&image, &asked, &why_missing);
-            if let Some(asker) = asker {
-                authorize::topics::amend_metadata(&asker, &mut response);
+            let image = builder.broker.metadata.image();
+            let mut response = builder.response(&image, &asked, &why_missing);
+            if let Some(requester) = requester {
+                authorize::topics::amend_metadata(&requester, &mut response);
                 response.topics.extend(refused);
             }
             response
@@ -272,10 +272,14 @@ fn reasons(
     }
 }
 
-impl Telling {
-    fn new(topics: &Topics<'_>, ctx: &RequestContext<'_>, request: &MetadataView<'_>) -> Telling {
+impl ResponseBuilder {
+    fn new(
+        topics: &Topics<'_>,
+        ctx: &RequestContext<'_>,
+        request: &MetadataView<'_>,
+    ) -> ResponseBuilder {
         let asked = |flag: bool, all: i32| if flag { all } else { OPERATIONS_NOT_ASKED };
-        Telling {
+        ResponseBuilder {
             version: ctx.version,
             listener: ctx.listener.clone(),
             topic_operations: asked(

@@ -10,7 +10,7 @@ use ottla_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use ottla_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use ottla_replica::partition::{Partition, Promise};
+use ottla_replica::partition::{CommitCondition, Partition};
 
 use crate::broker::Logs;
 use crate::context::RequestContext;
@@ -25,7 +25,7 @@ pub fn handle(
 ) -> Reply<WriteTxnMarkersResponse> {
     let transactions = &ctx.broker.coordinators.transactions;
     let times = (ctx.now, logs.clock.wall_ms());
-    let mut promises: Vec<(Arc<Partition>, Promise)> = Vec::new();
+    let mut promises: Vec<(Arc<Partition>, CommitCondition)> = Vec::new();
     let results = request.markers.iter().map(|wire| {
         let (marker, epochs) = marker_of(wire);
         answer(wire, |topic, index| {

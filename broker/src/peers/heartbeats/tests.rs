@@ -34,13 +34,13 @@ impl Nodes {
 
     fn elect(&self, among: &[i32], (term, leader): (u64, i32), ms: u64) {
         for id in among {
-            let office = Office {
+            let quorum_view = QuorumView {
                 term,
                 leader: Some(BrokerId(leader)),
                 voters: [1, 2, 3].map(BrokerId).into(),
                 fenced: (*id == leader).then(BTreeSet::new),
             };
-            self.node(*id).holds_office(office, self.at(ms));
+            self.node(*id).update_quorum_view(quorum_view, self.at(ms));
         }
     }
 
@@ -63,9 +63,9 @@ impl Nodes {
         self.node(id).lease.holds(self.at(ms))
     }
 
-    fn condemns(&self, leader: i32, broker: i32, ms: u64) -> bool {
+    fn begin_fencing(&self, leader: i32, broker: i32, ms: u64) -> bool {
         self.node(leader)
-            .condemns(BrokerId(broker), false, self.start, self.at(ms))
+            .begin_fencing(BrokerId(broker), false, self.start, self.at(ms))
     }
 }
 
@@ -76,7 +76,7 @@ fn a_lease_counts_from_sending_however_late_the_answer_is_read() {
     nodes.carry(2, 1, (100, 150));
     nodes.carry(1, 2, (300, 900));
     assert!(nodes.holds(2, 1_499) && !nodes.holds(2, 1_500));
-    assert!(!nodes.condemns(1, 2, 1_750) && nodes.condemns(1, 2, 1_751));
+    assert!(!nodes.begin_fencing(1, 2, 1_750) && nodes.begin_fencing(1, 2, 1_751));
     // The node was paused, and now reads a heartbeat that was waiting in its socket.
     nodes.carry(1, 2, (600, 5_000));
     assert!(!nodes.holds(2, 5_000));
@@ -110,12 +110,14 @@ fn a_deposed_leader_grants_nothing_not_even_to_itself() {
 #[test]
 fn a_broker_gets_no_lease_from_the_proposal_to_fence_it_until_it_is_let_back_in() {
     let nodes = Nodes::new();
-    assert!(nodes.condemns(1, 2, 2_000) && !nodes.condemns(1, 2, 2_001));
+    assert!(nodes.begin_fencing(1, 2, 2_000) && !nodes.begin_fencing(1, 2, 2_001));
     nodes.beat(2, &[1], 2_002);
     assert!(!nodes.holds(2, 2_003));
-    let mut office = nodes.node(1).state.lock().office.clone();
-    office.fenced = Some([BrokerId(2)].into());
-    nodes.node(1).holds_office(office, nodes.at(2_004));
+    let mut quorum_view = nodes.node(1).state.lock().quorum_view.clone();
+    quorum_view.fenced = Some([BrokerId(2)].into());
+    nodes
+        .node(1)
+        .update_quorum_view(quorum_view, nodes.at(2_004));
     nodes.node(1).judged(BrokerId(2));
     nodes.beat(2, &[1], 2_005);
     assert!(!nodes.holds(2, 2_006));
@@ -143,9 +145,9 @@ fn a_new_leader_fences_only_whom_no_earlier_one_can_have_given_a_lease() {
     // broker's.
     nodes.beat(4, &[1, 3], 1_500);
     nodes.elect(&[2, 3], (2, 2), 1_700);
-    assert!(!nodes.condemns(2, 1, 1_700), "node 3 has not told yet");
+    assert!(!nodes.begin_fencing(2, 1, 1_700), "node 3 has not told yet");
     nodes.beat(3, &[2], 1_700);
-    assert!(!nodes.holds(1, 1_700) && nodes.condemns(2, 1, 1_700));
-    assert!(nodes.holds(4, 1_700) && !nodes.condemns(2, 4, 1_700));
-    assert!(!nodes.holds(4, 3_301) && nodes.condemns(2, 4, 3_301));
+    assert!(!nodes.holds(1, 1_700) && nodes.begin_fencing(2, 1, 1_700));
+    assert!(nodes.holds(4, 1_700) && !nodes.begin_fencing(2, 4, 1_700));
+    assert!(!nodes.holds(4, 3_301) && nodes.begin_fencing(2, 4, 3_301));
 }

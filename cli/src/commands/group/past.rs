@@ -11,7 +11,7 @@ use ottla_client::values::show_time;
 use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_coordinator::records::{Decoded, GroupRecord, OffsetValue};
 use ottla_protocol::types::TopicId;
-use ottla_state::topic::Moment;
+use ottla_state::topic::ResolvedCut;
 use ottla_state::{StateError, time_text};
 use serde_json::json;
 
@@ -98,9 +98,9 @@ pub(super) fn offsets(
         .collect())
 }
 
-fn moment(cluster: &mut Cluster, at: &str) -> Outcome<Moment> {
+fn moment(cluster: &mut Cluster, at: &str) -> Outcome<ResolvedCut> {
     let at = cut::parse(at)?;
-    let moment = Moment::at(&mut Remote::new(cluster), OFFSETS_TOPIC, &at).map_err(fault)?;
+    let moment = ResolvedCut::at(&mut Remote::new(cluster), OFFSETS_TOPIC, &at).map_err(fault)?;
     if moment.is_archived {
         say("the commits of that time are read from the archive");
     }
@@ -110,7 +110,7 @@ fn moment(cluster: &mut Cluster, at: &str) -> Outcome<Moment> {
     Ok(moment)
 }
 
-fn committed(cluster: &mut Cluster, moment: &Moment, group: &str) -> Outcome<Committed> {
+fn committed(cluster: &mut Cluster, moment: &ResolvedCut, group: &str) -> Outcome<Committed> {
     let brokers = &mut Remote::new(cluster);
     let state = moment.state(brokers, &GroupRecord::offsets_prefix(group));
     let mut entries = state.map_err(fault)?.records().entries();
@@ -132,7 +132,7 @@ fn committed(cluster: &mut Cluster, moment: &Moment, group: &str) -> Outcome<Com
     Ok(committed)
 }
 
-fn nothing(group: &str, moment: &Moment) -> Fault {
+fn nothing(group: &str, moment: &ResolvedCut) -> Fault {
     let when = moment
         .time_ms
         .map_or_else(|| "that cut".to_owned(), time_text);

@@ -99,7 +99,7 @@ fn format(
         node_id: BrokerId(config.node_id),
         cluster_id: Some(cluster_id.to_owned()),
         // New metadata beside old data would begin another cluster.
-        may_be_new: !config.log_dirs.iter().any(|dir| layout::is_somebodys(dir)),
+        may_be_new: !config.log_dirs.iter().any(|dir| layout::has_identity(dir)),
     };
     let new = NewIds {
         cluster_id: cluster_id.to_owned(),

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use ottla_client::cut;
-use ottla_state::cluster::{self, Resource, Untold, When};
+use ottla_state::cluster::{self, HistoryError, Resource, When};
 use ottla_state::{At, StateError, time_text};
 use serde_json::{Value, json};
 
@@ -63,9 +63,9 @@ fn configs(resource: &Resource, output: OutputFormat) -> Value {
     }
 }
 
-fn fault(untold: Untold) -> Fault {
+fn fault(untold: HistoryError) -> Fault {
     match untold {
-        Untold::Forgotten { oldest_ms } => {
+        HistoryError::Forgotten { oldest_ms } => {
             let oldest = oldest_ms.map_or_else(|| "latest".to_owned(), time_text);
             let what =
                 format!("this state of the cluster cannot be rebuilt: the oldest is {oldest}");
@@ -75,8 +75,8 @@ fn fault(untold: Untold) -> Fault {
                     "`ottla state cluster --at {oldest}` shows that one"
                 ))
         }
-        Untold::Future { time_ms, now_ms } => StateError::Future { time_ms, now_ms }.into(),
-        Untold::Failed(why) => Fault::new("E1703", Exit::Unreachable, why)
+        HistoryError::Future { time_ms, now_ms } => StateError::Future { time_ms, now_ms }.into(),
+        HistoryError::Failed(why) => Fault::new("E1703", Exit::Unreachable, why)
             .hint("try again, or ask another broker with -b"),
     }
 }

@@ -17,7 +17,7 @@ use ottla_client::row;
 use ottla_client::topics::{add_partitions, create, delete_all, new_topic};
 use ottla_client::values::{config_value, key_value};
 use ottla_state::Cut;
-use ottla_state::topic::{Moment, State};
+use ottla_state::topic::{ResolvedCut, State};
 
 use super::session::{Session, needs_logs, shown, tell, tell_left_out};
 use super::writer::{WriteArgs, Writer};
@@ -100,7 +100,7 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
     }
 }
 
-fn create_like(cluster: &mut Cluster, source: &Moment, args: &CopyArgs) -> Outcome {
+fn create_like(cluster: &mut Cluster, source: &ResolvedCut, args: &CopyArgs) -> Outcome {
     let described = describe(&Resource::Topic(&source.topic), cluster)?;
     let own = described.iter().flat_map(|result| &result.configs);
     let own = own.filter(|one| one.config_source == SOURCE_TOPIC && one.name.as_str() != MIRROR_OF);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use ottla_client::row;
 use ottla_state::Digest;
-use ottla_state::topic::Moment;
+use ottla_state::topic::ResolvedCut;
 use serde_json::{Value, json};
 
 use super::file::StateFile;
@@ -96,7 +96,7 @@ pub(super) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
 
 fn fail_at_first_difference(
     session: &mut Session,
-    moment: &Moment,
+    moment: &ResolvedCut,
     mut file: StateFile,
     with_headers: bool,
 ) -> Outcome {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::consumer::reader::{Reader, Reading, Span};
 use ottla_client::record::Record;
-use ottla_state::topic::{Place, State, window};
+use ottla_state::topic::{RecordPosition, State, window};
 use ottla_state::{At, Cut};
 
 use super::cells::brief;
@@ -17,18 +17,19 @@ use crate::fault::{Exit, Fault, Outcome};
 #[derive(Default)]
 struct Writes {
     /// The place of each, whether it is the revert's, and whether it is a tombstone.
-    all: Vec<(Place, bool, bool)>,
+    all: Vec<(RecordPosition, bool, bool)>,
 }
 
 impl Writes {
     fn is_replaced(&self, now: &State) -> bool {
-        let is_open = |place: &Place| now.undecided(place.partition).contains(place.offset);
+        let is_open =
+            |place: &RecordPosition| now.undecided(place.partition).contains(place.offset);
         let Some((last_ours, _, deletes)) = self.all.iter().rfind(|(_, is_ours, _)| *is_ours)
         else {
             return false;
         };
         // An open transaction counts when it commits.
-        let may_win = |place: &Place| {
+        let may_win = |place: &RecordPosition| {
             is_open(place) && (place.partition != last_ours.partition || place > last_ours)
         };
         if self.all.iter().any(|(place, ..)| may_win(place)) {
@@ -46,14 +47,14 @@ pub(super) fn report(
     client: &ClientArgs,
     before: &State,
     prefix: &[u8],
-    mut ours: Vec<Place>,
+    mut ours: Vec<RecordPosition>,
 ) -> Outcome {
     let (topic, cut) = (&before.moment.topic, before.moment.cut().0);
     let mut session = Session::open(client)?;
     let end = session.ask(|brokers| window(brokers, topic))?.to;
     ours.sort_unstable();
-    let is_ours = |place: Place| ours.binary_search(&place).is_ok();
-    let is_new = |Place { partition, offset }| {
+    let is_ours = |place: RecordPosition| ours.binary_search(&place).is_ok();
+    let is_new = |RecordPosition { partition, offset }| {
         offset >= cut[partition as usize] || before.undecided(partition).contains(offset)
     };
     let mut keys = BTreeMap::<Vec<u8>, Writes>::new();
@@ -95,7 +96,7 @@ fn read(
     client: &ClientArgs,
     from: &State,
     end: &Cut,
-    mut take: impl FnMut(Place, Vec<u8>, bool),
+    mut take: impl FnMut(RecordPosition, Vec<u8>, bool),
 ) -> Outcome {
     let reading = Reading {
         read_committed: false,
@@ -120,7 +121,7 @@ fn read(
         } in reader.poll()?
         {
             if let Some(key) = key {
-                take(Place { partition, offset }, key, value.is_none());
+                take(RecordPosition { partition, offset }, key, value.is_none());
             }
         }
     }

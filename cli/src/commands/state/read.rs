@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
 use ottla_client::row::{self, Headers, Row};
 use ottla_registry::codec::Decoder;
-use ottla_state::topic::{Moment, Place};
+use ottla_state::topic::{RecordPosition, ResolvedCut};
 
 use super::cells::quoted;
 use super::printer::Printer;
@@ -39,7 +39,7 @@ struct KeyArgs {
 
 impl KeyArgs {
     /// With the bytes of the key in each version of its schema.
-    fn open(&self, client: &ClientArgs) -> Outcome<(Session, Moment, Vec<Vec<u8>>)> {
+    fn open(&self, client: &ClientArgs) -> Outcome<(Session, ResolvedCut, Vec<Vec<u8>>)> {
         let typed = decoded(&self.key, self.base64)?;
         let (mut session, moment) = Session::reading_at(&self.archive, &self.state, client)?;
         let encoders = self.schema.encoders(client, || session.schemas(client))?;
@@ -147,7 +147,7 @@ impl Destination {
     fn write<T>(
         &self,
         (session, client): (&mut Session, &ClientArgs),
-        (table, moment): (&str, &Moment),
+        (table, moment): (&str, &ResolvedCut),
         fill: impl FnOnce(&mut Session, Sink<'_>) -> Outcome<T>,
     ) -> Outcome<T> {
         let has_since = table == "history";
@@ -180,7 +180,7 @@ pub(super) fn decoded(text: &str, is_base64: bool) -> Outcome<Vec<u8>> {
 pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
     let (mut session, moment, keys) = args.of.open(client)?;
     let found = session.ask(|brokers| moment.get(brokers, &slices(&keys)))?;
-    for (at, Place { partition, offset }) in (1..).zip(&found.others) {
+    for (at, RecordPosition { partition, offset }) in (1..).zip(&found.others) {
         let which = match found.is_tied && at == found.others.len() {
             true => "a record of the same millisecond, which may be the later one,",
             false => "an earlier record",

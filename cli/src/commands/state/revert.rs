@@ -10,7 +10,7 @@ use ottla_client::producer::Producer;
 use ottla_client::record::Record;
 use ottla_client::row;
 use ottla_state::At;
-use ottla_state::topic::{Change, Diff, Moment, State};
+use ottla_state::topic::{Change, Diff, ResolvedCut, State};
 
 use super::diff::Decoders;
 use super::meanwhile;
@@ -124,7 +124,7 @@ fn warn(session: &mut Session, topic: &str, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-fn tell_done(args: &RevertArgs, keys: u64, then: &Moment, now: &Moment) {
+fn tell_done(args: &RevertArgs, keys: u64, then: &ResolvedCut, now: &ResolvedCut) {
     tell(&format!(
         "{} put back to {}",
         counted(keys, "key"),
@@ -142,7 +142,7 @@ fn tell_done(args: &RevertArgs, keys: u64, then: &Moment, now: &Moment) {
 }
 
 /// Records go back to their partitions, and an earlier topic of the name may have had more.
-fn check_partitions(then: &Moment, now: &Moment) -> Outcome {
+fn check_partitions(then: &ResolvedCut, now: &ResolvedCut) -> Outcome {
     let (needed, count) = (then.cut().0.len(), now.cut().0.len());
     let what = format!(
         "\"{}\" had {needed} partitions then, and has {count} now",

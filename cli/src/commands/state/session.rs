@@ -11,7 +11,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::cut;
 use ottla_client::state::Remote;
 use ottla_protocol::record::RecordRef;
-use ottla_state::topic::{Moment, Page, Pages, State, Window, window};
+use ottla_state::topic::{Page, Pages, ResolvedCut, State, Window, window};
 use ottla_state::{At, Brokers, StateError, time_text};
 
 use super::{ArchiveArgs, StateArgs};
@@ -60,7 +60,7 @@ impl Session {
         })
     }
 
-    pub(super) fn at(args: &StateArgs, client: &ClientArgs) -> Outcome<(Session, Moment)> {
+    pub(super) fn at(args: &StateArgs, client: &ClientArgs) -> Outcome<(Session, ResolvedCut)> {
         Session::reading_at(&ArchiveArgs::default(), args, client)
     }
 
@@ -68,7 +68,7 @@ impl Session {
         from: &ArchiveArgs,
         args: &StateArgs,
         client: &ClientArgs,
-    ) -> Outcome<(Session, Moment)> {
+    ) -> Outcome<(Session, ResolvedCut)> {
         let at = args.at.parse()?;
         let mut session = Session::reading(from, client)?;
         let moment = session.moment(&args.topic, &at)?;
@@ -116,7 +116,7 @@ impl Session {
         Ok(outcome?)
     }
 
-    pub(super) fn moment(&mut self, topic: &str, at: &At) -> Outcome<Moment> {
+    pub(super) fn moment(&mut self, topic: &str, at: &At) -> Outcome<ResolvedCut> {
         match &self.archive {
             Some(archive) => Ok(archive.moment(topic, at).inspect(tell_guess)?),
             None => self.asked_moment(topic, at),
@@ -129,16 +129,16 @@ impl Session {
         topic: &str,
         at: &At,
         client: &ClientArgs,
-    ) -> Outcome<Moment> {
+    ) -> Outcome<ResolvedCut> {
         self.cluster(client)?;
         self.asked_moment(topic, at)
     }
 
-    fn asked_moment(&mut self, topic: &str, at: &At) -> Outcome<Moment> {
+    fn asked_moment(&mut self, topic: &str, at: &At) -> Outcome<ResolvedCut> {
         let cut = if self.allows_partial {
-            Moment::partial_at
+            ResolvedCut::partial_at
         } else {
-            Moment::at
+            ResolvedCut::at
         };
         let moment = self
             .ask(|brokers| cut(brokers, topic, at))
@@ -182,7 +182,7 @@ impl Session {
         }
     }
 
-    pub(super) fn state(&mut self, moment: &Moment, prefix: &[u8]) -> Outcome<State> {
+    pub(super) fn state(&mut self, moment: &ResolvedCut, prefix: &[u8]) -> Outcome<State> {
         self.ask(|brokers| moment.state(brokers, prefix))
     }
 
@@ -215,7 +215,7 @@ pub(super) fn tell(text: &str) {
     say(text);
 }
 
-fn tell_guess(moment: &Moment) {
+fn tell_guess(moment: &ResolvedCut) {
     if moment.needs_time() {
         let time = cut::name(moment);
         tell(&format!(
@@ -237,7 +237,7 @@ fn tell_guess(moment: &Moment) {
 }
 
 /// For `work` that an archive cannot stand in for.
-pub(super) fn needs_logs(work: &str, moment: &Moment) -> Outcome {
+pub(super) fn needs_logs(work: &str, moment: &ResolvedCut) -> Outcome {
     let what = format!("{work} needs a cut that the brokers' logs still have");
     match moment.is_archived {
         true => Err(Fault::new("E2092", Exit::NotFound, what)),
@@ -246,7 +246,7 @@ pub(super) fn needs_logs(work: &str, moment: &Moment) -> Outcome {
 }
 
 /// A time is shown in UTC, so whoever meant another zone sees it.
-pub(super) fn shown(moment: &Moment) -> String {
+pub(super) fn shown(moment: &ResolvedCut) -> String {
     match moment.time_ms {
         Some(time_ms) => format!("{} (offsets {})", time_text(time_ms), moment.cut()),
         None => format!("offsets {}", moment.cut()),

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_client::row::{Headers, Row, put_headers};
 use ottla_client::values::show_time;
-use ottla_state::topic::Moment;
+use ottla_state::topic::ResolvedCut;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Statement};
 
@@ -36,7 +36,7 @@ pub(super) struct Rows<'a> {
 pub(super) fn write<T>(
     path: &Path,
     (table, has_since): (&str, bool),
-    moment: &Moment,
+    moment: &ResolvedCut,
     fill: impl FnOnce(Rows<'_>) -> Outcome<T>,
 ) -> Outcome<T> {
     let (of_file, of_sql) = (|error| not_made(path, &error), |error| failed(path, error));

@@ -1,9 +1,9 @@
 //! `ottla state window`, `snapshot` and `verify`: what the brokers keep of a topic's states.
 
 use clap::Args;
-use ottla_state::question::Via;
+use ottla_state::query::Via;
 use ottla_state::time_text;
-use ottla_state::topic::{self, Check, Verdict};
+use ottla_state::topic::{self, Check, CheckResult};
 use serde_json::json;
 
 use super::cells::brief;
@@ -95,14 +95,19 @@ pub(super) fn verify(args: &StateArgs, client: &ClientArgs) -> Outcome {
     } in &checks
     {
         let (word, keys, detail) = match verdict {
-            Verdict::Equal(digest) => ("equal", Some(digest.keys), digest.whole.to_string()),
-            Verdict::Differs(Some(key)) => ("differs", None, format!("first at {}", brief(key))),
-            Verdict::Differs(None) => ("differs", None, "by its digest".to_owned()),
-            Verdict::Damaged(why) => ("damaged", None, why.clone()),
-            Verdict::Unchecked(why) => ("unchecked", None, why.clone()),
+            CheckResult::Equal(digest) => ("equal", Some(digest.keys), digest.whole.to_string()),
+            CheckResult::Differs(Some(key)) => {
+                ("differs", None, format!("first at {}", brief(key)))
+            }
+            CheckResult::Differs(None) => ("differs", None, "by its digest".to_owned()),
+            CheckResult::Damaged(why) => ("damaged", None, why.clone()),
+            CheckResult::Unchecked(why) => ("unchecked", None, why.clone()),
         };
-        wrong += usize::from(matches!(verdict, Verdict::Differs(_) | Verdict::Damaged(_)));
-        unchecked += usize::from(matches!(verdict, Verdict::Unchecked(_)));
+        wrong += usize::from(matches!(
+            verdict,
+            CheckResult::Differs(_) | CheckResult::Damaged(_)
+        ));
+        unchecked += usize::from(matches!(verdict, CheckResult::Unchecked(_)));
         let from = match via {
             Via::Best | Via::Log => "log",
             Via::Snapshot => "snapshot",

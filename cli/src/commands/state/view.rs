@@ -1,7 +1,7 @@
 //! `ottla state view`: the name under which any Kafka client reads a state. Nothing is created.
 
 use ottla_protocol::topic_name::MAX_NAME_LEN;
-use ottla_state::topic::Moment;
+use ottla_state::topic::ResolvedCut;
 use ottla_state::{At, view_name};
 use serde_json::json;
 
@@ -44,7 +44,7 @@ pub(super) fn run(args: &StateArgs, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-fn name_of(moment: &Moment) -> String {
+fn name_of(moment: &ResolvedCut) -> String {
     match moment.time_ms {
         Some(time_ms) => view_name::at_time(&moment.topic, time_ms),
         None => view_name::at_offsets(&moment.topic, &moment.cut()),

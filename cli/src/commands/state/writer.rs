@@ -5,7 +5,7 @@ use ottla_client::error::Error;
 use ottla_client::producer::{Fate, Producer};
 use ottla_client::record::Record;
 use ottla_protocol::error::ErrorCode;
-use ottla_state::topic::Place;
+use ottla_state::topic::RecordPosition;
 
 use super::cells::quoted;
 use crate::commands::produce::Codec;
@@ -26,7 +26,7 @@ pub(super) struct Writer<'a> {
     waiting: Vec<Record>,
     waiting_bytes: usize,
     /// Where the records have arrived, until somebody takes this away.
-    pub(super) stored: Vec<Place>,
+    pub(super) stored: Vec<RecordPosition>,
 }
 
 impl<'a> Writer<'a> {
@@ -57,7 +57,9 @@ impl<'a> Writer<'a> {
         let fates = self.producer.send(self.topic, &self.waiting)?;
         for (record, fate) in self.waiting.drain(..).zip(fates) {
             match fate {
-                Fate::Stored { partition, offset } => self.stored.push(Place { partition, offset }),
+                Fate::Stored { partition, offset } => {
+                    self.stored.push(RecordPosition { partition, offset })
+                }
                 Fate::Refused(fault) | Fate::Unknown(fault) => return Err(about(&record, &fault)),
             }
         }

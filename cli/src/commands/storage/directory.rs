@@ -35,7 +35,7 @@ impl Directory {
             let files = disk.list(&layout::partition_dir(one)).unwrap_or_default();
             files.iter().any(|file| file.name.ends_with(".log"))
         };
-        if !layout::is_somebodys(path) && !partitions.iter().any(has_log) {
+        if !layout::has_identity(path) && !partitions.iter().any(has_log) {
             return Err(no_data(path, &*disk));
         }
         Directory::lock(path)
@@ -81,7 +81,7 @@ fn no_data(path: &Path, disk: &dyn Disk) -> Fault {
     };
     let fault = Fault::new("E1501", Exit::NotFound, what).why(why);
     match path.canonicalize().ok().as_deref().and_then(Path::parent) {
-        Some(parent) if layout::is_somebodys(parent) => fault.hint(format!(
+        Some(parent) if layout::has_identity(parent) => fault.hint(format!(
             "it is part of the data directory {}",
             parent.display()
         )),

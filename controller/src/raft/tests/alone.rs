@@ -129,18 +129,18 @@ fn the_first_events_after_a_restart_tell_the_whole_image() {
         (0..20).for_each(|i| drop(alone.create(&format!("topic-{i}")).unwrap()));
     }
     let alone = Alone::open(&disk, 2).unwrap();
-    let mut told = MetadataDelta::default();
+    let mut announced = MetadataDelta::default();
     let mut last = None;
     for event in &alone.events {
         if let Event::Applied { image, delta } = event {
-            told.merge((**delta).clone());
+            announced.merge((**delta).clone());
             last = Some(image.clone());
         }
     }
     let image = alone.controller.image();
     assert_eq!(last, Some(image.clone()));
-    assert!(told.covers(&MetadataDelta::between(&MetadataImage::empty(), &image)));
-    assert_eq!(told.topics_created.len(), 20);
+    assert!(announced.covers(&MetadataDelta::between(&MetadataImage::empty(), &image)));
+    assert_eq!(announced.topics_created.len(), 20);
 }
 
 #[test]

@@ -14,18 +14,18 @@ const BEGIN_MS: i64 = 1_800_000_000_000;
 
 /// The probabilities of network faults per message, in percent.
 #[derive(Clone, Copy)]
-struct Weather {
+struct NetworkFaults {
     lost: u32,
     repeated: u32,
     late: u32,
 }
 
-const CALM: Weather = Weather {
+const CALM: NetworkFaults = NetworkFaults {
     lost: 0,
     repeated: 0,
     late: 0,
 };
-const STORM: Weather = Weather {
+const STORM: NetworkFaults = NetworkFaults {
     lost: 15,
     repeated: 10,
     late: 30,
@@ -36,7 +36,7 @@ pub(super) struct Node {
     /// `None` while the node is down.
     pub(super) controller: Option<Controller>,
     /// The image that the node announced last.
-    told: MetadataImage,
+    announced: MetadataImage,
     starts: u64,
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Bus {
     replies: BTreeMap<(usize, u64), CommandReply>,
     pub(super) now_ms: u64,
     rng: StdRng,
-    weather: Weather,
+    faults: NetworkFaults,
     /// The nodes that are partitioned from all others.
     cut_off: Vec<usize>,
     /// A node that is blocked on its disk: its process runs, but its controller neither receives
@@ -70,7 +70,7 @@ impl Bus {
         let node = |_| Node {
             disk: MemoryDisk::new(),
             controller: None,
-            told: MetadataImage::empty(),
+            announced: MetadataImage::empty(),
             starts: 0,
         };
         let mut bus = Bus {
@@ -81,7 +81,7 @@ impl Bus {
             replies: BTreeMap::new(),
             now_ms: 0,
             rng: StdRng::seed_from_u64(seed),
-            weather: CALM,
+            faults: CALM,
             cut_off: Vec::new(),
             waiting: None,
             seed,
@@ -103,11 +103,11 @@ impl Bus {
         let Node {
             disk,
             controller,
-            told,
+            announced,
             starts,
         } = &mut self.nodes[node];
         *starts += 1;
-        *told = MetadataImage::empty();
+        *announced = MetadataImage::empty();
         *controller = Some(Controller::open(Arc::new(disk.clone()), options, now).unwrap());
     }
 
@@ -161,8 +161,9 @@ impl Bus {
                     }
                     Event::Applied { image, delta } => {
                         image.check_invariants();
-                        let told = std::mem::replace(&mut self.nodes[node].told, (*image).clone());
-                        assert!(delta.covers(&MetadataDelta::between(&told, &image)));
+                        let announced =
+                            std::mem::replace(&mut self.nodes[node].announced, (*image).clone());
+                        assert!(delta.covers(&MetadataDelta::between(&announced, &image)));
                     }
                 }
             }
@@ -197,7 +198,7 @@ impl Bus {
                 if let Some(other) = &mut other.controller {
                     let incarnation = Uuid::from_u128(starts);
                     other.greeted(BrokerId(node as i32), incarnation, true, joins);
-                    other.peer_lives(BrokerId(node as i32), term, leader);
+                    other.on_peer_heartbeat(BrokerId(node as i32), term, leader);
                 }
             }
         }
@@ -205,9 +206,9 @@ impl Bus {
 
     fn post(&mut self, from: usize, to: usize, message: Vec<u8>) {
         let mut roll = |percent: u32| self.rng.random_range(0..100) < percent;
-        let copies = u64::from(!roll(self.weather.lost)) + u64::from(roll(self.weather.repeated));
+        let copies = u64::from(!roll(self.faults.lost)) + u64::from(roll(self.faults.repeated));
         for _ in 0..copies {
-            let late = match self.rng.random_range(0..100) < self.weather.late {
+            let late = match self.rng.random_range(0..100) < self.faults.late {
                 true => self.rng.random_range(0..300u64),
                 false => 0,
             };
@@ -270,7 +271,7 @@ impl Bus {
 
     /// Runs without network faults until all nodes have the same image.
     pub(super) fn settle(&mut self) -> Arc<MetadataImage> {
-        self.weather = CALM;
+        self.faults = CALM;
         self.cut_off.clear();
         for _ in 0..2_000 {
             self.step();
@@ -341,7 +342,7 @@ fn a_node_whose_log_went_back_refuses_messages_and_rejoins_as_a_learner() {
     bus.stop(replaced, Crash::Process);
     bus.nodes[replaced].disk = MemoryDisk::new();
     bus.start(replaced);
-    bus.weather = CALM;
+    bus.faults = CALM;
     bus.step();
     let committed = bus.image(leader).applied.0.unsigned_abs();
     let message = ::raft::eraftpb::Message {
@@ -427,7 +428,7 @@ fn ordeal(seed: u64) -> (Arc<MetadataImage>, Vec<String>) {
     let mut bus = Bus::new(seed, 3);
     let mut chance = StdRng::seed_from_u64(seed ^ 0x0dea1);
     bus.run(&Command::RegisterBroker(registration(0, 1)));
-    bus.weather = STORM;
+    bus.faults = STORM;
     let mut acknowledged = Vec::new();
     for i in 0..25 {
         let name = format!("topic-{i}");

@@ -313,10 +313,14 @@ pub(super) const KEYS: &[Key] = &[
     .at_least(1)
     .cluster_wide()
     .topic_default(),
-    int("log.segment.bytes", "1073741824", "Maximum size of a log segment, in bytes.")
-        .at_least(1_048_576)
-        .cluster_wide()
-        .topic_default(),
+    int(
+        "log.segment.bytes",
+        "1073741824",
+        "Maximum size of a log segment, in bytes.",
+    )
+    .at_least(1_048_576)
+    .cluster_wide()
+    .topic_default(),
     long(
         "log.segment.delete.delay.ms",
         "60000",

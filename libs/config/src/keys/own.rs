@@ -312,7 +312,9 @@ pub(super) const KEYS: &[Key] = &[
         "false",
         "Keep an index of each key's last offset in a state store, so that the latest record of a \
          key and the latest digest are available immediately. Can be overridden per topic.",
-    ).cluster_wide().topic_default(),
+    )
+    .cluster_wide()
+    .topic_default(),
     long(
         "ottla.state.memory.bytes",
         "268435456",
@@ -327,25 +329,37 @@ pub(super) const KEYS: &[Key] = &[
         "ottla.state.snapshot.count",
         "2",
         "Number of state snapshots that a partition keeps. Can be overridden per topic.",
-    ).at_least(1).cluster_wide().topic_default(),
+    )
+    .at_least(1)
+    .cluster_wide()
+    .topic_default(),
     long(
         "ottla.state.snapshot.interval.ms",
         "0",
         "How often a partition with new records takes a snapshot of its state; 0 for never. Can \
          be overridden per topic.",
-    ).at_least(0).cluster_wide().topic_default(),
+    )
+    .at_least(0)
+    .cluster_wide()
+    .topic_default(),
     long(
         "ottla.state.snapshot.retention.ms",
         "604800000",
         "How long a state snapshot is kept. Can be overridden per topic.",
-    ).at_least(1).cluster_wide().topic_default(),
+    )
+    .at_least(1)
+    .cluster_wide()
+    .topic_default(),
     long(
         "ottla.state.window.ms",
         "0",
         "Length of the window in which every past state can be rebuilt. For this long, compaction \
          keeps superseded records and tombstones, and retention keeps expired records for \
          state queries. Can be overridden per topic.",
-    ).at_least(0).cluster_wide().topic_default(),
+    )
+    .at_least(0)
+    .cluster_wide()
+    .topic_default(),
     text(
         "ottla.validation",
         "header",

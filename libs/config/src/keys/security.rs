@@ -27,7 +27,9 @@ pub(super) const KEYS: &[Key] = &[
         "Time between checks for expired delegation tokens.",
     )
     .at_least(1)
-    .without_effect("an expired token is rejected immediately, and removed when the next token is created"),
+    .without_effect(
+        "an expired token is rejected immediately, and removed when the next token is created",
+    ),
     long(
         "delegation.token.expiry.time.ms",
         "86400000",

@@ -460,10 +460,14 @@ pub const TOPIC_KEYS: &[Key] = &[
         ("log.retention.hours", HOUR_MS),
     ])
     .sets_topic(|t, v| t.retention_ms = limit(v)),
-    int("segment.bytes", "1073741824", "Maximum size of a log segment, in bytes.")
-        .at_least(1_048_576)
-        .synonyms(&[("log.segment.bytes", 1)])
-        .sets_topic(|t, v| t.segment_bytes = v.u32()),
+    int(
+        "segment.bytes",
+        "1073741824",
+        "Maximum size of a log segment, in bytes.",
+    )
+    .at_least(1_048_576)
+    .synonyms(&[("log.segment.bytes", 1)])
+    .sets_topic(|t, v| t.segment_bytes = v.u32()),
     int(
         "segment.index.bytes",
         "10485760",

@@ -11,7 +11,7 @@ pub struct Unproven(&'static str);
 pub struct Attempt(Awaits);
 
 enum Awaits {
-    Silence,
+    EmptyResponse,
     Salt(First),
     Signature(Secret),
 }
@@ -29,9 +29,9 @@ impl Attempt {
     pub fn begin(login: &Login) -> Result<(Attempt, Vec<u8>), Unproven> {
         let (user, secret) = (login.user.as_bytes(), login.secret.expose());
         let (awaits, message) = match login.mechanism {
-            Mechanism::Plain => (Awaits::Silence, [b"\0", user, b"\0", secret].concat()),
+            Mechanism::Plain => (Awaits::EmptyResponse, [b"\0", user, b"\0", secret].concat()),
             Mechanism::OauthBearer => (
-                Awaits::Silence,
+                Awaits::EmptyResponse,
                 [b"n,,\x01auth=Bearer ", secret, b"\x01\x01"].concat(),
             ),
             Mechanism::Scram(mechanism) => {
@@ -62,8 +62,8 @@ impl Attempt {
     /// authentication is complete.
     pub fn step(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, Unproven> {
         match &self.0 {
-            Awaits::Silence if answer.is_empty() => Ok(None),
-            Awaits::Silence => Err(Unproven("the server does not accept the credentials")),
+            Awaits::EmptyResponse if answer.is_empty() => Ok(None),
+            Awaits::EmptyResponse => Err(Unproven("the server does not accept the credentials")),
             Awaits::Salt(first) => {
                 let unsound = Unproven("the server's SCRAM nonce, salt or iterations are unsound");
                 let (message, signature) = first.prove(answer).ok_or(unsound)?;
@@ -92,13 +92,13 @@ impl First {
         let sign = |key: &Secret, text: &str| scram::sign(self.mechanism, key, text);
         let salted = self.mechanism.salted(&self.password, &salt, iterations);
         let last = format!("c={},r={nonce}", scram::encode("n,,"));
-        let said = format!("{},{challenge},{last}", self.bare);
+        let auth_message = format!("{},{challenge},{last}", self.bare);
         let key = sign(&salted, "Client Key");
         let proof = scram::xor(
             key.expose(),
-            &sign(&self.mechanism.hash(key.expose()), &said),
+            &sign(&self.mechanism.hash(key.expose()), &auth_message),
         );
-        let signature = scram::encode(sign(&sign(&salted, "Server Key"), &said).expose());
+        let signature = scram::encode(sign(&sign(&salted, "Server Key"), &auth_message).expose());
         Some((
             format!("{last},p={}", scram::encode(proof)),
             Secret::new(format!("v={signature}")),

@@ -215,13 +215,13 @@ impl Challenged {
         }
         // Look the user up again, because it may have been deleted since the challenge.
         let (credential, user) = known.scram(mechanism, &self.name, self.by_token);
-        let said = format!("{},{},{last}", self.bare, self.challenge);
-        let signature = scram::sign(mechanism, &credential.stored_key, &said);
+        let auth_message = format!("{},{},{last}", self.bare, self.challenge);
+        let signature = scram::sign(mechanism, &credential.stored_key, &auth_message);
         let proof = scram::decode(proof).filter(|proof| proof.len() == signature.expose().len())?;
         if mechanism.hash(&scram::xor(&proof, &signature)) != credential.stored_key {
             return None;
         }
-        let signature = scram::sign(mechanism, &credential.server_key, &said);
+        let signature = scram::sign(mechanism, &credential.server_key, &auth_message);
         Some((format!("v={}", scram::encode(signature.expose())), user?))
     }
 }

@@ -112,10 +112,12 @@ fn follow(leader: &Partition, follower: &Partition) -> bool {
         }
     }
     let news = !batches.is_empty();
-    let marks = LeaderMarks {
+    let marks = LeaderOffsets {
         high_watermark: read.marks.high_watermark,
         log_start_offset: read.marks.log_start_offset,
-        heritage: read.heritage.and_then(|bytes| Heritage::decode(&bytes)),
+        heritage: read
+            .heritage
+            .and_then(|bytes| AppendTimeMetadata::decode(&bytes)),
         removals: read.removals.and_then(|bytes| Removals::decode(&bytes)),
     };
     let times = (now, 1);
@@ -259,7 +261,7 @@ fn record(offset: i64, timestamp: i64) -> RecordBatch {
 
 /// Replicates batches without append-time metadata, as a leader of an earlier release sends them.
 fn without_heritage(follower: &Partition, batches: Vec<RecordBatch>) {
-    let marks = LeaderMarks {
+    let marks = LeaderOffsets {
         high_watermark: Offset(9),
         log_start_offset: Offset::ZERO,
         heritage: None,
@@ -478,7 +480,7 @@ fn batches_before_one_that_cannot_be_appended_get_their_flush() {
     follower.set_config(configured, Instant::now());
     let mut of_older_epoch = record(1, 1);
     of_older_epoch.stamp(Offset(1), LeaderEpoch(0));
-    let marks = LeaderMarks {
+    let marks = LeaderOffsets {
         high_watermark: Offset::ZERO,
         log_start_offset: Offset::ZERO,
         heritage: None,

@@ -27,7 +27,7 @@ struct World {
     high_watermark: Position,
 }
 
-const PATIENCE: Patience = Patience {
+const PATIENCE: LagLimits = LagLimits {
     silent: Duration::from_secs(2),
     behind: Duration::from_secs(30),
 };

@@ -50,7 +50,7 @@ fn a_flush_that_is_put_off_comes_with_the_next_append_or_by_one_timer() {
     assert_eq!(state.appended(Offset(13), 1, now).1, FlushDue::Now);
     assert_eq!(state.flush_put_off(now), FlushDue::No, "the timer is set");
     assert_eq!(state.high_watermark(), Offset(12));
-    assert!(state.timer_rang());
+    assert!(state.on_timer());
 }
 
 #[test]
@@ -74,10 +74,10 @@ fn class_interval_sets_one_timer_for_many_appends() {
         (1, FlushDue::At(now + age))
     );
     assert_eq!(state.appended(Offset(12), 1, now), (1, FlushDue::No));
-    assert!(state.timer_rang());
+    assert!(state.on_timer());
     let to = state.flush_begins();
     assert_eq!(state.flushed(to, now), (0, FlushDue::No));
-    assert!(!state.timer_rang(), "nothing is left to flush");
+    assert!(!state.on_timer(), "nothing is left to flush");
     assert_eq!(
         state.appended(Offset(13), 1, now).1,
         FlushDue::At(now + age)
@@ -150,7 +150,7 @@ fn class_interval_bounds_also_what_comes_while_a_flush_runs() {
         ..policy(Durability::Interval)
     });
     state.appended(Offset(11), 1, now);
-    assert!(state.timer_rang());
+    assert!(state.on_timer());
     let to = state.flush_begins();
     assert_eq!(state.appended(Offset(12), 1, now), (1, FlushDue::No));
     let later = now + Duration::from_millis(30);
@@ -159,7 +159,7 @@ fn class_interval_bounds_also_what_comes_while_a_flush_runs() {
         (0, FlushDue::At(later + age)),
         "nobody else would think of it"
     );
-    assert!(state.timer_rang());
+    assert!(state.on_timer());
 }
 
 #[test]

@@ -6,9 +6,9 @@ use ottla_controller::{Command, CommandReply, Refusal};
 use uuid::Uuid;
 
 use super::*;
-use crate::peers::Entry;
+use crate::peers::PeerAuthenticator;
 use ottla_broker::certificates::Certificates;
-use ottla_broker::controller_driver::{Passed, Peers as _};
+use ottla_broker::controller_driver::{ForwardOutcome, Peers as _};
 
 const GREETING: &str = r#"{"Greeting":{"node":2,"cluster_id":null,"standing":"Member",
     "incarnation":"00000000-0000-0000-0000-000000000007","votes":true,"later":1}}"#;
@@ -16,7 +16,7 @@ const GREETING: &str = r#"{"Greeting":{"node":2,"cluster_id":null,"standing":"Me
 fn network() -> Arc<Network> {
     let config = ottla_replica::testing::config(&[]);
     let certificates = Arc::new(Certificates::load(&config).unwrap());
-    Network::new(&Entry::new(&config, &certificates), Uuid::nil())
+    Network::new(&PeerAuthenticator::new(&config, &certificates), Uuid::nil())
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn unknown_messages_leave_the_connection_open_and_no_command_unanswered() {
         input.put_u32(1 + body.len() as u32);
         input.put_u8(kind);
         input.put_slice(body.as_bytes());
-        hear(&network, (9, None), &mut input, &mut from, &frames).unwrap();
+        handle_frames(&network, (9, None), &mut input, &mut from, &frames).unwrap();
     };
     let mut next_sent = || serde_json::from_slice(&sent.try_recv().unwrap()[5..]).unwrap();
     receive(2, GREETING);
@@ -37,7 +37,7 @@ fn unknown_messages_leave_the_connection_open_and_no_command_unanswered() {
     receive(3, "a later kind of frame");
 
     receive(2, r#"{"Command":{"ticket":5,"command":{"Later":{}}}}"#);
-    let Word::Answer { ticket, reply, .. } = next_sent() else {
+    let PeerMessage::Answer { ticket, reply, .. } = next_sent() else {
         panic!("no answer");
     };
     let refused = CommandReply::Refused(Refusal::UnknownCommand);
@@ -46,13 +46,13 @@ fn unknown_messages_leave_the_connection_open_and_no_command_unanswered() {
     let (done, outcome) = std::sync::mpsc::channel();
     let broker_id = BrokerId(2);
     let done = Box::new(move |passed| done.send(passed).unwrap());
-    network.pass_on(broker_id, &Command::UnregisterBroker { broker_id }, done);
-    let Word::Command { ticket, .. } = next_sent() else {
+    network.forward(broker_id, &Command::UnregisterBroker { broker_id }, done);
+    let PeerMessage::Command { ticket, .. } = next_sent() else {
         panic!("no command");
     };
     let answer = format!(r#"{{"Answer":{{"ticket":{ticket},"position":1,"reply":"Later"}}}}"#);
     receive(2, &answer);
-    assert!(matches!(outcome.try_recv(), Ok(Passed::Lost)));
+    assert!(matches!(outcome.try_recv(), Ok(ForwardOutcome::Lost)));
 }
 
 /// Startup fails only if a rejection persists, so it must persist while the rejected node keeps
@@ -62,7 +62,7 @@ fn a_refusal_lasts_until_a_peer_keeps_the_connection() {
     let network = network();
     let (frames, _sent) = mpsc::channel(8);
     let greet = || {
-        let Ok(Word::Greeting(greeting)) = serde_json::from_str(GREETING) else {
+        let Ok(PeerMessage::Greeting(greeting)) = serde_json::from_str(GREETING) else {
             panic!("no greeting");
         };
         network

@@ -9,10 +9,10 @@ use ottla_client::mirror::Limits;
 use ottla_client::state::Remote;
 use ottla_client::values::epoch_ms;
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_state::question::Bounds;
+use ottla_state::query::Bounds;
 use ottla_state::topic::Horizon;
 use ottla_state::{StateError, TopicLayout};
-use ottla_storage::log::{Edge, Heritage};
+use ottla_storage::log::{AppendTimeMetadata, Edge};
 
 use super::{PASSES_MAX, Task, is_archived, overtaken, unfinished};
 use crate::catalog::{Catalog, Part, arrange};
@@ -115,7 +115,9 @@ impl Goal {
         };
         for ((_, partition), stretch) in cluster.fetch_stretches(&leaders, &trimmed, limits) {
             let marks = &mut partitions[partition as usize];
-            if let Some(told) = stretch.ok().and_then(|it| Heritage::decode(&it.heritage?))
+            if let Some(told) = stretch
+                .ok()
+                .and_then(|it| AppendTimeMetadata::decode(&it.heritage?))
                 && told.deletion.below.0 == marks.start
             {
                 marks.deletion = told.deletion;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_client::error::Outcome;
 use ottla_client::mirror::Stretch;
 use ottla_protocol::batch::BatchHeader;
-use ottla_storage::log::{Edge, Heritage};
+use ottla_storage::log::{AppendTimeMetadata, Edge};
 
 use super::plan::{Gap, Plan, Seam};
 use super::{Copied, PASSES_MAX, Task, diverged, unfinished};
@@ -97,7 +97,10 @@ impl<'a> Lane<'a> {
     pub(super) fn take(&mut self, stretch: Stretch) -> Outcome {
         let purged_below = stretch.compaction().map_or(0, |(_, purged)| purged);
         let Gap { offsets, seam, .. } = self.plan.gaps[0].clone();
-        let heritage = stretch.heritage.as_deref().and_then(Heritage::decode);
+        let heritage = stretch
+            .heritage
+            .as_deref()
+            .and_then(AppendTimeMetadata::decode);
         let compaction = heritage
             .as_ref()
             .map(|it| it.compaction)

@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes};
 use ottla_client::mirror::Stretch;
 use ottla_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordBatchView};
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_storage::log::Heritage;
+use ottla_storage::log::AppendTimeMetadata;
 
 use super::{Kind, Name, Seal, VERSION, checksum};
 use crate::buffers::Buffers;
@@ -23,7 +23,7 @@ pub struct Piece {
     /// Negative if it is not known.
     pub log_start: i64,
     /// Append times, and the window at the time of the read.
-    pub heritage: Option<Heritage>,
+    pub heritage: Option<AppendTimeMetadata>,
     pub batches: Bytes,
 }
 
@@ -41,7 +41,7 @@ impl Piece {
             }
         }
         self.batches = self.batches.slice(skipped..kept);
-        if let Some(Heritage { spans, .. }) = &mut self.heritage {
+        if let Some(AppendTimeMetadata { spans, .. }) = &mut self.heritage {
             spans.retain(|span| (span.from >= from || span.end > from) && span.from < end);
             for span in spans {
                 (span.from, span.end) = (span.from.max(from), span.end.min(end));
@@ -54,7 +54,7 @@ impl Piece {
             from: self.offsets.start,
             end: self.offsets.end,
             batches: self.batches,
-            heritage: self.heritage.as_ref().map(Heritage::encode),
+            heritage: self.heritage.as_ref().map(AppendTimeMetadata::encode),
             ..Stretch::default()
         }
     }
@@ -103,7 +103,7 @@ impl Draft {
         let heritage = piece
             .heritage
             .as_ref()
-            .map(Heritage::encode)
+            .map(AppendTimeMetadata::encode)
             .unwrap_or_default();
         self.entries.put_i64(piece.offsets.end);
         self.entries.put_i64(piece.log_start);
@@ -200,7 +200,7 @@ fn entry(head: &mut &[u8], from: i64) -> Option<Entry> {
     let (size_bytes, checksum) = (head.try_get_u32().ok()? as usize, head.try_get_u64().ok()?);
     let heritage = match head.try_get_u32().ok()? as usize {
         0 => None,
-        len => Some(Heritage::decode(head.split_off(..len)?)?),
+        len => Some(AppendTimeMetadata::decode(head.split_off(..len)?)?),
     };
     let piece = Piece {
         offsets: from..end,

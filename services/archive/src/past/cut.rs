@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ottla_state::archive::{ArchivedCut, Lack};
-use ottla_state::question::Basis;
+use ottla_state::archive::{ArchivedCut, MissingCut};
+use ottla_state::query::Basis;
 use ottla_state::topic::{foreign, torn};
 use ottla_state::{At, Cut, Refusal, StateError, time_text};
 use ottla_state_engine::partition::{commits, cut_by_stamps};
@@ -72,7 +72,7 @@ impl<'a> Cutter<'a> {
         match window {
             Ok(window) => StateError::NotArchived {
                 topic: self.backups.last.name.clone(),
-                lack: Box::new(Lack { why, window }),
+                lack: Box::new(MissingCut { why, window }),
             },
             Err(error) => error,
         }

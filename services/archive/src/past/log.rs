@@ -9,9 +9,9 @@ use bytes::Bytes;
 use ottla_client::error::{Error, Reason};
 use ottla_protocol::record::RecordLimits;
 use ottla_protocol::types::TopicId;
-use ottla_state::question::{Answer, Ask, Bounds, Question, Via};
+use ottla_state::query::{Answer, Bounds, PartitionQuery, Query, Via};
 use ottla_state::{Refusal, StateError};
-use ottla_state_engine::partition::{Desk, Expiry, Limits, Replica, Snapshots, Source};
+use ottla_state_engine::partition::{Expiry, Limits, QueryContext, Replica, Snapshots, Source};
 use ottla_storage::disk::{Disk, MemoryDisk};
 
 use super::shelf::Shelf;
@@ -37,11 +37,11 @@ pub(super) struct Log<'a> {
 /// Of a cut that was found exact.
 pub(super) fn state(
     shelf: &Shelf,
-    question: &Question,
+    question: &PartitionQuery,
     limits: Limits,
     watch: Watch<'_>,
 ) -> Result<Result<Answer, Refusal>, StateError> {
-    let Ask::State(basis, Via::Archive, _) = &question.ask else {
+    let Query::State(basis, Via::Archive, _) = &question.ask else {
         return Ok(Err(Refusal::NoShortcut));
     };
     let log = Log {
@@ -78,10 +78,10 @@ impl<'a> Log<'a> {
 
     pub(super) fn answer(
         &self,
-        ask: &Ask,
+        ask: &Query,
         limits: Limits,
     ) -> Result<Result<Answer, Refusal>, StateError> {
-        let desk = Desk {
+        let desk = QueryContext {
             replica: self,
             snapshots: &Snapshots::default(),
             index: None,

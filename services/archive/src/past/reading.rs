@@ -6,7 +6,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
 
 use ottla_protocol::types::{BrokerId, TopicId};
-use ottla_state::question::{Answer, Question, Reply, Request, Work};
+use ottla_state::query::{Answer, PartitionQuery, Reply, Request, Work};
 use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout};
 use ottla_state_engine::partition::Limits;
 
@@ -75,7 +75,7 @@ impl<'a> Reading<'a> {
     /// Of the question with this place among `count`.
     fn answer(
         &mut self,
-        question: &Question,
+        question: &PartitionQuery,
         (place, count): (u64, u64),
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let watcher = RefCell::new(&mut self.watcher);

@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_client::error::{Error, Outcome, Reason};
 use ottla_protocol::types::TopicId;
-use ottla_state::archive::Lack;
-use ottla_state::question::{Answer, Ask, Question};
+use ottla_state::archive::MissingCut;
+use ottla_state::query::{Answer, PartitionQuery, Query};
 use ottla_state::{At, Refusal, StateError};
 use ottla_state_engine::archive::Archive;
 use ottla_state_engine::partition::Limits;
@@ -55,7 +55,7 @@ impl Served {
         let Some(topic) = archived.topics.iter().find(|topic| topic.id == id) else {
             return Ok(Err(Refusal::NoShortcut));
         };
-        let mut lack: Lack = match Cutter::new(&archived, topic, watch).exact(at) {
+        let mut lack: MissingCut = match Cutter::new(&archived, topic, watch).exact(at) {
             Err(StateError::NotArchived { lack, .. }) => *lack,
             cut => return Ok(Ok(Answer::ArchivedCut(Ok(cut?)))),
         };
@@ -75,12 +75,12 @@ impl Archive for Served {
     fn answer(
         &self,
         topic: &str,
-        question: &Question,
+        question: &PartitionQuery,
         limits: Limits,
         watch: Watch<'_>,
     ) -> Result<Answer, Refusal> {
         let answer = match &question.ask {
-            Ask::ArchivedCut(at) => self.cut((topic, question.topic_id), at, watch),
+            Query::ArchivedCut(at) => self.cut((topic, question.topic_id), at, watch),
             _ => self
                 .shelf()
                 .map_err(failed)

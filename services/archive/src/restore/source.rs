@@ -8,7 +8,7 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_coordinator::records::{Decoded, GroupRecord};
 use ottla_protocol::types::TopicId;
-use ottla_state::question::Basis;
+use ottla_state::query::Basis;
 use ottla_state::topic::Window;
 use ottla_state::{At, Offsets, StateError, time_text};
 

@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use ottla_client::cut;
 use ottla_client::record::put_json;
 use ottla_client::row::{self, Changed};
-use ottla_state::topic::{self, Diff, Moment, SnapshotOn};
+use ottla_state::topic::{self, Diff, ResolvedCut, SnapshotOn};
 use ottla_state::{Brokers, Digest, StateError, time_text};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -32,7 +32,7 @@ const PIECE_BYTES: usize = 256 << 10;
 struct Head(HeaderMap);
 
 impl Head {
-    fn of(moment: &Moment) -> Head {
+    fn of(moment: &ResolvedCut) -> Head {
         Head(HeaderMap::new())
             .with("ottla-at", cut::name(moment))
             .with("ottla-cut", moment.cut())
@@ -40,7 +40,7 @@ impl Head {
             .basis(moment)
     }
 
-    fn basis(self, moment: &Moment) -> Head {
+    fn basis(self, moment: &ResolvedCut) -> Head {
         self.with_any("ottla-cut-by", moment.by_timestamps.then_some("timestamps"))
             .with_any("ottla-source", moment.is_archived.then_some("archive"))
             .with_any(

@@ -13,18 +13,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_protocol::types::Offset;
 use ottla_state::placement::Placements;
-use ottla_state::question::{Basis, decode, encode};
+use ottla_state::query::{Basis, decode, encode};
 use ottla_state::{Digest, Offsets, Refusal, Sum};
 use ottla_storage::image::{Change, Image};
 use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::footing::Footing;
+use super::covered_range::CoveredRange;
 use super::replay::Replay;
 use super::source::{Missing, records_at};
 use super::table::{HashKey, KeyHash};
-use super::{Desk, Replica};
+use super::{QueryContext, Replica};
 
 /// The key of the head entry. It cannot collide, because no hash is empty.
 const HEAD: &[u8] = b"";
@@ -49,12 +49,12 @@ struct Inner {
     head: Option<Head>,
     /// The stable range at the previous update. The index stays one update behind, because a digest
     /// needs the index to end below a cut that was chosen a moment ago.
-    next: Option<Footing>,
+    next: Option<CoveredRange>,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Head {
-    footing: Footing,
+    footing: CoveredRange,
     hash_key: HashKey,
     digest: Digest,
     placements: Placements,
@@ -110,12 +110,12 @@ impl Index {
 
     /// Updates the index from the log once. [`Refusal::NoShortcut`] means that the state store does
     /// not match the log and must be rebuilt.
-    pub fn follow(&self, desk: &Desk<'_>, partition_count: i32) -> Result<(), Refusal> {
-        let replica = desk.replica;
+    pub fn follow(&self, context: &QueryContext<'_>, partition_count: i32) -> Result<(), Refusal> {
+        let replica = context.replica;
         if self.has_failed.load(Ordering::Relaxed) {
             return Err(bad("a query could not read the index"));
         }
-        let now = Footing::now(replica)?;
+        let now = CoveredRange::now(replica)?;
         let mut inner = self.inner.lock();
         let (head, next) = (inner.head, inner.next.replace(now));
         drop(inner);
@@ -134,7 +134,7 @@ impl Index {
         });
         match next {
             Some(to) if to.end > first && to.settled >= settled && to.fits(replica, &bounds)? => {
-                self.apply(desk, first, to, partition_count)
+                self.apply(context, first, to, partition_count)
             }
             _ => Ok(()),
         }
@@ -142,19 +142,19 @@ impl Index {
 
     fn apply(
         &self,
-        desk: &Desk<'_>,
+        context: &QueryContext<'_>,
         first: i64,
-        to: Footing,
+        to: CoveredRange,
         partition_count: i32,
     ) -> Result<(), Refusal> {
-        let mut replay = Replay::new(desk.replica, first..to.end, to.settled);
-        let survey = desk
+        let mut replay = Replay::new(context.replica, first..to.end, to.settled);
+        let survey = context
             .surveyor(partition_count)
             .survey(&mut replay, |_| Ok(()))?;
         let known = self.inner.lock().head;
         let mut head = known.unwrap_or_else(|| Head {
             footing: to.covering(first..first),
-            hash_key: desk.limits.hash_key,
+            hash_key: context.limits.hash_key,
             digest: Digest::default(),
             placements: survey.placements,
             has_transactions: false,
@@ -163,11 +163,11 @@ impl Index {
         head.footing = to.covering(head.footing.start..first);
         head.placements = head.placements.and(survey.placements);
         head.has_transactions |= replay.met_transactions();
-        sorted_lasts(desk.replica, &survey.lasts(), head.hash_key, |lasts| {
+        sorted_lasts(context.replica, &survey.lasts(), head.hash_key, |lasts| {
             self.write(&mut head, lasts, known.is_some())
         })?;
         // Check that compaction has not removed a tombstone during the replay.
-        known.map_or(Ok(()), |known| check_fits(desk.replica, &known))?;
+        known.map_or(Ok(()), |known| check_fits(context.replica, &known))?;
         head.footing.end = to.end;
         self.write(&mut head, &[], false)
     }
@@ -287,10 +287,10 @@ impl Index {
 
     pub(super) fn digest(
         &self,
-        desk: &Desk<'_>,
+        context: &QueryContext<'_>,
         basis: &Basis,
     ) -> Result<(Digest, Placements), Refusal> {
-        let (inner, head) = self.enter(desk.replica)?;
+        let (inner, head) = self.enter(context.replica)?;
         let Head {
             footing,
             mut digest,
@@ -302,18 +302,18 @@ impl Index {
         {
             return Err(Refusal::NoShortcut);
         }
-        let mut replay = Replay::to_cut(desk.replica, footing.end, basis);
-        let survey = desk
+        let mut replay = Replay::to_cut(context.replica, footing.end, basis);
+        let survey = context
             .surveyor(basis.partition_count)
             .survey(&mut replay, |_| Ok(()))?;
-        sorted_lasts(desk.replica, &survey.lasts(), head.hash_key, |lasts| {
+        sorted_lasts(context.replica, &survey.lasts(), head.hash_key, |lasts| {
             for (hash, last) in lasts {
                 digest -= Last::digest(self.get(&inner, hash)?);
                 digest += Last::digest(*last);
             }
             Ok(())
         })?;
-        check_fits(desk.replica, &head)?;
+        check_fits(context.replica, &head)?;
         Ok((digest, survey.placements.and(head.placements)))
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use ottla_protocol::batch::RecordBatchView;
-use ottla_state::question::{Basis, Ending, MARKER_SPREAD_MS};
+use ottla_state::query::{Basis, Ending, MARKER_SPREAD_MS};
 use ottla_state::{Offsets, Refusal};
 use ottla_storage::log::ended_transaction;
 

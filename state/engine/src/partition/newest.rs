@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use ottla_protocol::batch::RecordBatchView;
 use ottla_state::placement::Placements;
-use ottla_state::question::Basis;
+use ottla_state::query::Basis;
 use ottla_state::{Digest, Refusal};
 
 use super::replay::Replay;

@@ -3,7 +3,7 @@
 
 use ottla_protocol::record::RecordRef;
 use ottla_state::placement::Placements;
-use ottla_state::question::{
+use ottla_state::query::{
     Answer, Basis, Batches, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, Survey, Via, Want,
 };
 use ottla_state::{Digest, Offsets, Refusal};
@@ -14,19 +14,19 @@ use super::snapshot::Snapshot;
 use super::source::{Missing, records_at};
 use super::survey::Surveyor;
 use super::table::KeyHash;
-use super::{Desk, Replica, check_reached, markers, newest};
+use super::{QueryContext, Replica, check_reached, markers, newest};
 
 pub(super) fn answer(
-    desk: &Desk<'_>,
+    context: &QueryContext<'_>,
     basis: &Basis,
     via: Via,
     want: &Want,
 ) -> Result<Answer, Refusal> {
-    desk.replica.pin(basis.start);
-    check(desk.replica, basis, want)?;
+    context.replica.pin(basis.start);
+    check(context.replica, basis, want)?;
     let plain = Rebuild {
-        desk,
-        replica: desk.replica,
+        context,
+        replica: context.replica,
         basis,
         via,
         snapshot: None,
@@ -39,7 +39,7 @@ pub(super) fn answer(
             }
             .answer(want)
         };
-        desk.snapshots.with_nearest(desk.replica, basis, work)
+        context.snapshots.with_nearest(context.replica, basis, work)
     };
     let answer = match via {
         Via::Log | Via::Archive => plain.answer(want),
@@ -52,7 +52,7 @@ pub(super) fn answer(
     };
     // Check again, because records may have been removed meanwhile. The window advances before
     // records are removed.
-    check(desk.replica, basis, want)?;
+    check(context.replica, basis, want)?;
     answer
 }
 
@@ -85,7 +85,7 @@ fn check(replica: &dyn Replica, basis: &Basis, want: &Want) -> Result<(), Refusa
 }
 
 struct Rebuild<'a> {
-    desk: &'a Desk<'a>,
+    context: &'a QueryContext<'a>,
     replica: &'a dyn Replica,
     basis: &'a Basis,
     via: Via,
@@ -117,11 +117,13 @@ impl Rebuild<'_> {
     }
 
     fn by_index(&self, want: &Want) -> Result<Answer, Refusal> {
-        let answer = match (self.desk.index, want) {
+        let answer = match (self.context.index, want) {
             (Some(index), Want::Key(key)) => {
                 self.still_there(index.last_of(self.replica, self.basis, key)?)
             }
-            (Some(index), Want::Digest) => index.digest(self.desk, self.basis).map(Answer::Digest),
+            (Some(index), Want::Digest) => {
+                index.digest(self.context, self.basis).map(Answer::Digest)
+            }
             _ => Err(Refusal::NoShortcut),
         };
         // The index has no entries below the log start offset.
@@ -143,7 +145,7 @@ impl Rebuild<'_> {
     fn survey(&self, prefix: &[u8]) -> Result<Survey, Refusal> {
         let mut surveyor = Surveyor {
             prefix,
-            ..self.desk.surveyor(self.basis.partition_count)
+            ..self.context.surveyor(self.basis.partition_count)
         };
         let Some(snapshot) = self.snapshot else {
             return surveyor.survey(&mut self.rest(), |_| Ok(()));
@@ -180,7 +182,7 @@ impl Rebuild<'_> {
 
     fn digest(&self) -> Result<(Digest, Placements), Refusal> {
         if self.snapshot.is_none() && self.may_read_backwards() {
-            let surveyor = self.desk.surveyor(self.basis.partition_count);
+            let surveyor = self.context.surveyor(self.basis.partition_count);
             return newest::digest(self.replica, self.basis, surveyor);
         }
         let Survey {

@@ -9,7 +9,7 @@ use std::ops::Range;
 use memchr::memmem::Finder;
 use ottla_protocol::batch::{Compression, RecordBatchView};
 use ottla_protocol::record::RecordRef;
-use ottla_state::question::Basis;
+use ottla_state::query::Basis;
 use ottla_state::{Offsets, Refusal};
 use ottla_storage::log::ended_transaction;
 
@@ -29,12 +29,12 @@ pub(super) struct Replay<'a> {
     plain_end: i64,
     /// The non-transactional records that were found at or after `plain_end`.
     too_late: Offsets,
-    fates: Option<Fates>,
+    hidden: Option<HiddenRecords>,
 }
 
 /// The offsets of transactional records that are not visible at the cut.
 #[derive(Default)]
-struct Fates {
+struct HiddenRecords {
     aborted: Offsets,
     undecided: Offsets,
 }
@@ -56,7 +56,7 @@ impl<'a> Replay<'a> {
             torn: Offsets::default(),
             plain_end: i64::MAX,
             too_late: Offsets::default(),
-            fates: None,
+            hidden: None,
         }
     }
 
@@ -74,8 +74,8 @@ impl<'a> Replay<'a> {
             let mut counted = Vec::with_capacity(run.len());
             for &batch in run {
                 source::check_crc(self.source, batch)?;
-                if batch.is_transactional() && self.fates.is_none() {
-                    self.fates = Some(self.read_ahead(self.range.start)?);
+                if batch.is_transactional() && self.hidden.is_none() {
+                    self.hidden = Some(self.read_ahead(self.range.start)?);
                 }
                 if !batch.is_control() && self.counts(batch)? {
                     counted.push(batch);
@@ -119,15 +119,15 @@ impl<'a> Replay<'a> {
     /// [`Replay::each`].
     pub(super) fn undecided(&self) -> Offsets {
         let mut undecided = self.too_late.clone();
-        self.fates
+        self.hidden
             .iter()
-            .for_each(|fates| undecided |= &fates.undecided);
+            .for_each(|hidden| undecided |= &hidden.undecided);
         undecided
     }
 
     /// Returns true if the range has transactional batches. Call it after [`Replay::each`].
     pub(super) fn met_transactions(&self) -> bool {
-        self.fates.is_some()
+        self.hidden.is_some()
     }
 
     fn each_in(
@@ -158,24 +158,24 @@ impl<'a> Replay<'a> {
             return Ok(true);
         }
         let first = batch.base_offset().0.max(self.range.start);
-        let fates = match &self.fates {
-            Some(fates) => fates,
-            None => self.fates.insert(self.read_ahead(first)?),
+        let hidden = match &self.hidden {
+            Some(hidden) => hidden,
+            None => self.hidden.insert(self.read_ahead(first)?),
         };
-        Ok(!fates.aborted.contains(first) && !fates.undecided.contains(first))
+        Ok(!hidden.aborted.contains(first) && !hidden.undecided.contains(first))
     }
 
-    fn read_ahead(&self, first: i64) -> Result<Fates, Refusal> {
-        let mut fates = Fates::default();
+    fn read_ahead(&self, first: i64) -> Result<HiddenRecords, Refusal> {
+        let mut hidden = HiddenRecords::default();
         let mut open = BTreeMap::<i64, Offsets>::new();
         source::batches(self.source, &(first..self.markers_to), |batch| {
             let (header, offset) = (batch.header(), batch.base_offset().0);
             if let Some(committed) = ended_transaction(batch) {
                 let ended = open.remove(&header.producer_id.0).unwrap_or_default();
                 if !committed {
-                    fates.aborted |= &ended;
+                    hidden.aborted |= &ended;
                 } else if self.torn.contains(offset) {
-                    fates.undecided |= &ended;
+                    hidden.undecided |= &ended;
                 }
             } else if header.is_transactional() && !header.is_control() && header.record_count > 0 {
                 let end = batch.last_offset().next().0.min(self.range.end);
@@ -185,8 +185,9 @@ impl<'a> Replay<'a> {
             }
             Ok(())
         })?;
-        open.values().for_each(|offsets| fates.undecided |= offsets);
-        Ok(fates)
+        open.values()
+            .for_each(|offsets| hidden.undecided |= offsets);
+        Ok(hidden)
     }
 }
 

@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_state::Refusal;
-use ottla_state::question::{Basis, SnapshotInfo};
+use ottla_state::query::{Basis, SnapshotInfo};
 use parking_lot::Mutex;
 
-use super::footing::Footing;
+use super::covered_range::CoveredRange;
 use super::table::HashKey;
-use super::{Desk, Replica};
+use super::{QueryContext, Replica};
 use files::{CONTENTS, Contents, Folder, SUMMARY, Summary};
 pub(super) use read::Snapshot;
 
@@ -47,18 +47,18 @@ impl Snapshots {
     /// Takes a snapshot of all stable records. Returns `None` if there are none.
     pub fn take(
         &self,
-        desk: &Desk<'_>,
+        context: &QueryContext<'_>,
         partition_count: i32,
     ) -> Result<Option<SnapshotInfo>, Refusal> {
-        let replica = desk.replica;
+        let replica = context.replica;
         let writing = loop {
             match self.writing.try_lock_for(Duration::from_millis(100)) {
                 Some(writing) => break writing,
                 None => replica.reached(0)?,
             }
         };
-        let footing = Footing::now(replica)?;
-        let newest = self.expire(replica, desk.expiry)?.pop();
+        let footing = CoveredRange::now(replica)?;
+        let newest = self.expire(replica, context.expiry)?.pop();
         if footing.end
             <= newest
                 .as_ref()
@@ -71,13 +71,13 @@ impl Snapshots {
         unfinished.remove()?;
         all.create()?;
         let taken =
-            write::snapshot(desk, &unfinished, footing, partition_count).and_then(|summary| {
+            write::snapshot(context, &unfinished, footing, partition_count).and_then(|summary| {
                 unfinished
                     .rename(&all.numbered(footing.end))
                     .map(|()| summary)
             });
         drop(writing);
-        self.expire(replica, desk.expiry)?;
+        self.expire(replica, context.expiry)?;
         Ok(Some(taken?.info()))
     }
 

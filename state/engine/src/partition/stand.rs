@@ -4,7 +4,7 @@
 use std::ops::RangeInclusive;
 
 use ottla_state::Refusal;
-use ottla_state::question::{Basis, Bounds, Commit, Edge, Stand};
+use ottla_state::query::{Basis, Bounds, Commit, Edge, Stand};
 use ottla_storage::log::ended_transaction;
 
 use super::{Replica, cut_by_stamps, source};

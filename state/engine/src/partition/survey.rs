@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use ottla_state::placement::Placements;
-use ottla_state::question::Survey;
+use ottla_state::query::Survey;
 use ottla_state::{Offsets, Refusal};
 
 use super::replay::Replay;

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use ottla_state::placement::partition_of_key;
-use ottla_state::topic::{Change, Diff, Entry, Moment, State, Verdict, take_snapshots, window};
+use ottla_state::topic::{
+    Change, CheckResult, Diff, Entry, ResolvedCut, State, take_snapshots, window,
+};
 use ottla_state::{At, Cut, StateError};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -73,14 +75,14 @@ fn any_state(world: &mut World, chance: &mut StdRng) -> Option<State> {
             .map(|(from, to)| chance.random_range(*from..=*to))
             .collect())),
     };
-    match Moment::at(world, TOPIC, &at) {
+    match ResolvedCut::at(world, TOPIC, &at) {
         // The cut tears a transaction whose records have permanently superseded earlier ones.
         Err(StateError::OutsideWindow { .. }) if matches!(at, At::Offsets(_)) => None,
         moment => Some(moment.unwrap().state(world, b"").unwrap()),
     }
 }
 
-fn assert_keys(world: &mut World, moment: &Moment, key: &[u8]) {
+fn assert_keys(world: &mut World, moment: &ResolvedCut, key: &[u8]) {
     let (mut records, mut map) = (world.replay(moment), world.map(moment));
     records.retain(|entry| entry.record.key.as_deref() == Some(key));
     let mut history = moment.history(world, &[key]).unwrap();
@@ -144,7 +146,7 @@ fn every_answer_equals_a_plain_replay() {
             assert_keys(world, &one.moment, key(chance).as_bytes());
             assert_diff(world, &one, &other);
             for check in one.moment.verify(world).unwrap() {
-                assert!(matches!(check.verdict, Verdict::Equal(_)), "{check:?}");
+                assert!(matches!(check.verdict, CheckResult::Equal(_)), "{check:?}");
             }
             compared += 1;
             shadowed += one.shadowed;

@@ -11,14 +11,14 @@ use bytes::Bytes;
 use ottla_protocol::batch::{BatchBuilder, Compression, RecordBatch};
 use ottla_protocol::record::{Record, RecordLimits, Records};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
-use ottla_state::question::{Answer, Ask, Bounds, Reply, Request, Via, Work};
-use ottla_state::topic::{Entry, Moment};
+use ottla_state::query::{Answer, Bounds, Query, Reply, Request, Via, Work};
+use ottla_state::topic::{Entry, ResolvedCut};
 use ottla_state::{At, Brokers, Cut, Refusal, Replicas, StateError, TopicLayout};
 use ottla_storage::disk::{Disk, MemoryDisk};
-use ottla_storage::image::{ImageStore, MemoryStore};
+use ottla_storage::image::{MemoryStore, StateStore};
 use ottla_storage::log::Marker;
 
-use crate::partition::{Desk, Expiry, Index, Limits, Replica, Snapshots, Source};
+use crate::partition::{Expiry, Index, Limits, QueryContext, Replica, Snapshots, Source};
 
 pub(super) const TOPIC: &str = "accounts";
 pub(super) type Pair<'a> = (Option<&'a str>, Option<&'a str>);
@@ -239,7 +239,7 @@ impl World {
     pub(super) fn follow(&mut self, partition: usize) {
         match self.logs[partition]
             .index
-            .follow(&self.desk(partition), self.logs.len() as i32)
+            .follow(&self.context(partition), self.logs.len() as i32)
         {
             Err(Refusal::NoShortcut) => self.logs[partition].index = new_index(),
             Ok(()) | Err(Refusal::NotNow(_)) => {}
@@ -251,8 +251,8 @@ impl World {
         Cut(self.logs.iter().map(|log| log.bounds.log_end).collect())
     }
 
-    pub(super) fn latest(&mut self) -> Moment {
-        Moment::at(self, TOPIC, &At::Latest).unwrap()
+    pub(super) fn latest(&mut self) -> ResolvedCut {
+        ResolvedCut::at(self, TOPIC, &At::Latest).unwrap()
     }
 
     /// Returns the committed records at a cut. A time alone decides if it is given, and otherwise
@@ -290,7 +290,7 @@ impl World {
     }
 
     /// Returns the records that are visible at the cut, in append order.
-    pub(super) fn replay(&self, moment: &Moment) -> Vec<Entry> {
+    pub(super) fn replay(&self, moment: &ResolvedCut) -> Vec<Entry> {
         let (cut, mut all) = (&moment.cut(), Vec::new());
         for partition in 0..self.logs.len() {
             let entry = |(time_ms, record)| {
@@ -308,7 +308,7 @@ impl World {
         all.into_iter().map(|(_, entry)| entry).collect()
     }
 
-    pub(super) fn map(&self, moment: &Moment) -> BTreeMap<Bytes, Entry> {
+    pub(super) fn map(&self, moment: &ResolvedCut) -> BTreeMap<Bytes, Entry> {
         let keyed = self
             .replay(moment)
             .into_iter()
@@ -318,9 +318,9 @@ impl World {
         map
     }
 
-    pub(super) fn desk(&self, partition: usize) -> Desk<'_> {
+    pub(super) fn context(&self, partition: usize) -> QueryContext<'_> {
         self.questions.update(|count| count + 1);
-        Desk {
+        QueryContext {
             replica: &self.logs[partition],
             snapshots: &self.snapshots,
             index: Some(&self.logs[partition].index),
@@ -335,16 +335,16 @@ impl World {
         }
     }
 
-    fn answer(&mut self, partition: usize, ask: &Ask) -> Result<Answer, Refusal> {
-        if let Ask::State(basis, Via::Best, want) = ask.clone()
-            && let Ok(answer) = self
-                .desk(partition)
-                .answer(&Ask::State(basis, Via::Index, want))
+    fn answer(&mut self, partition: usize, ask: &Query) -> Result<Answer, Refusal> {
+        if let Query::State(basis, Via::Best, want) = ask.clone()
+            && let Ok(answer) =
+                self.context(partition)
+                    .answer(&Query::State(basis, Via::Index, want))
         {
             self.by_index += 1;
             return Ok(answer);
         }
-        self.desk(partition).answer(ask)
+        self.context(partition).answer(ask)
     }
 }
 

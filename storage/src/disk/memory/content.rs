@@ -5,7 +5,7 @@
 
 use std::io::IoSlice;
 
-use super::faults::{CrashPlan, Fate};
+use super::faults::{CrashEffect, CrashPlan};
 
 pub(super) struct Content {
     visible: Vec<u8>,
@@ -105,7 +105,7 @@ impl Content {
     pub(super) fn sync(&mut self) {
         if let Some(durable) = &mut self.durable {
             for change in std::mem::take(&mut durable.pending) {
-                change.apply(&mut durable.bytes, Fate::Keep);
+                change.apply(&mut durable.bytes, CrashEffect::Keep);
             }
         }
     }
@@ -126,7 +126,7 @@ impl Content {
         // as zeroes.
         let mut again = durable.bytes.clone();
         for change in &durable.pending {
-            change.clone().apply(&mut again, Fate::Keep);
+            change.clone().apply(&mut again, CrashEffect::Keep);
         }
         again.resize(self.visible.len(), 0);
         self.visible = again;
@@ -157,8 +157,8 @@ impl Content {
 impl Durable {
     fn settle(&mut self, plan: &mut CrashPlan) {
         for change in std::mem::take(&mut self.pending) {
-            let fate = plan.fate(change.sequence());
-            change.apply(&mut self.bytes, fate);
+            let effect = plan.effect(change.sequence());
+            change.apply(&mut self.bytes, effect);
         }
     }
 }
@@ -170,21 +170,21 @@ impl Pending {
         }
     }
 
-    fn apply(self, to: &mut Vec<u8>, fate: Fate) {
-        match (self, fate) {
-            (_, Fate::Drop) => {}
+    fn apply(self, to: &mut Vec<u8>, effect: CrashEffect) {
+        match (self, effect) {
+            (_, CrashEffect::Drop) => {}
             (Pending::SetLen { len, .. }, _) => to.resize(len, 0),
             (
                 Pending::Write {
                     position, bytes, ..
                 },
-                Fate::Keep,
+                CrashEffect::Keep,
             ) => put(to, position, &bytes),
             (
                 Pending::Write {
                     position, bytes, ..
                 },
-                Fate::Tear { unit, mut coin },
+                CrashEffect::Tear { unit, mut coin },
             ) => {
                 let mut at = 0;
                 while at < bytes.len() {
@@ -200,7 +200,7 @@ impl Pending {
                 Pending::Write {
                     position, bytes, ..
                 },
-                Fate::Grow,
+                CrashEffect::Grow,
             ) => {
                 to.resize(to.len().max(position + bytes.len()), 0);
             }

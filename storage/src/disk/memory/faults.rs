@@ -84,7 +84,7 @@ pub enum Crash {
 }
 
 /// The effect of a crash on one unsynced change.
-pub(super) enum Fate {
+pub(super) enum CrashEffect {
     Keep,
     Drop,
     /// Each piece of `unit` bytes survives at random.
@@ -149,17 +149,17 @@ impl CrashPlan {
         }
     }
 
-    pub(super) fn fate(&mut self, sequence: u64) -> Fate {
+    pub(super) fn effect(&mut self, sequence: u64) -> CrashEffect {
         match self.profile {
-            Profile::DropAll => Fate::Drop,
-            Profile::KeepAll => Fate::Keep,
-            Profile::Prefix { cut } if sequence < cut => Fate::Keep,
-            Profile::Prefix { cut } if sequence > cut => Fate::Drop,
+            Profile::DropAll => CrashEffect::Drop,
+            Profile::KeepAll => CrashEffect::Keep,
+            Profile::Prefix { cut } if sequence < cut => CrashEffect::Keep,
+            Profile::Prefix { cut } if sequence > cut => CrashEffect::Drop,
             Profile::Prefix { .. } => self.tear(),
             Profile::Any => match self.rng.below(4) {
-                0 => Fate::Keep,
-                1 => Fate::Drop,
-                2 => Fate::Grow,
+                0 => CrashEffect::Keep,
+                1 => CrashEffect::Drop,
+                2 => CrashEffect::Grow,
                 _ => self.tear(),
             },
         }
@@ -167,15 +167,15 @@ impl CrashPlan {
 
     /// Decides whether a change to a name survives. Such a change cannot be torn.
     pub(super) fn survives(&mut self, sequence: u64) -> bool {
-        match self.fate(sequence) {
-            Fate::Keep => true,
-            Fate::Drop | Fate::Grow => false,
-            Fate::Tear { mut coin, .. } => coin.flip(),
+        match self.effect(sequence) {
+            CrashEffect::Keep => true,
+            CrashEffect::Drop | CrashEffect::Grow => false,
+            CrashEffect::Tear { mut coin, .. } => coin.flip(),
         }
     }
 
-    fn tear(&mut self) -> Fate {
-        Fate::Tear {
+    fn tear(&mut self) -> CrashEffect {
+        CrashEffect::Tear {
             unit: self.tear_unit,
             coin: Rng(self.rng.next()),
         }

@@ -54,7 +54,7 @@ pub(super) struct RealFile {
     synced: AtomicBool,
     sync_failed: AtomicBool,
     /// Held during a system call that can report a write error.
-    asking: Mutex<()>,
+    sync_lock: Mutex<()>,
     last_used: AtomicU64,
     open: Mutex<Option<Arc<OpenFile>>>,
     maps: Mutex<BTreeMap<u64, Weak<Map>>>,
@@ -132,7 +132,7 @@ impl RealFile {
             removed: AtomicBool::new(false),
             synced: AtomicBool::new(false),
             sync_failed: AtomicBool::new(false),
-            asking: Mutex::new(()),
+            sync_lock: Mutex::new(()),
             last_used: AtomicU64::new(shared.budget.files.now()),
             open: Mutex::default(),
             maps: Mutex::default(),
@@ -250,7 +250,7 @@ impl RealFile {
     }
 
     fn sync(&self, file: &OpenFile) -> io::Result<()> {
-        self.ask(|| {
+        self.check_writes(|| {
             // Cleared first: a write during the sync leaves it dirty.
             file.dirty.store(false, Relaxed);
             rustix::fs::fdatasync(&file.descriptor)?;
@@ -262,12 +262,12 @@ impl RealFile {
     /// Runs a system call that can report a lost write. The kernel reports that only once per
     /// descriptor, to the first sync or write-back wait. The calls are therefore serialised and a
     /// failure is remembered, so that no other caller mistakes the missing error for success.
-    fn ask(&self, ask: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let _alone = self.asking.lock();
+    fn check_writes(&self, check_writes: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let _alone = self.sync_lock.lock();
         if self.sync_failed.load(Relaxed) {
             return Err(Errno::IO.into());
         }
-        ask().inspect_err(|_| self.sync_failed.store(true, Relaxed))
+        check_writes().inspect_err(|_| self.sync_failed.store(true, Relaxed))
     }
 
     /// Starts write-back of a range. If the call reports a write error, the kernel will not report
@@ -432,7 +432,7 @@ impl DiskFile for RealFile {
     fn finish_write_back(&self, range: Range<u64>) -> io::Result<()> {
         let file = self.opened()?;
         self.begin_write_back(&file, range.clone())?;
-        self.ask(|| mmap::wait_for_write_back(file.descriptor.as_fd(), range))
+        self.check_writes(|| mmap::wait_for_write_back(file.descriptor.as_fd(), range))
     }
 
     fn forget_clean(&self) -> io::Result<()> {

@@ -17,8 +17,8 @@ use ottla_protocol::types::Offset;
 use super::CompactionError;
 use super::offset_map::{KeyHash, OffsetMap};
 use super::plan::{Cleanable, Extent, groups};
+use super::read_buffer::ReadBuffer;
 use super::rewrite::{ActiveProducers, Counts, Decision, Rewrite, TombstoneGuard};
-use super::stretch::Stretch;
 use super::transactions::{Marker, PassedTransactions};
 use crate::disk::{Disk, DiskFile, read_file};
 use crate::layout::SegmentFile;
@@ -603,7 +603,7 @@ struct Reader {
     expected: Offset,
     /// The buffered part of the file from `start` on; `buffer_bytes` is the size of the next read.
     /// It is a copy, because unmapping would occupy a core, and delay producers, for milliseconds.
-    view: Stretch,
+    view: ReadBuffer,
     start: u64,
     buffer_bytes: usize,
     /// The file range of the current batch.
@@ -628,7 +628,7 @@ impl Reader {
             size_bytes: extent.size_bytes,
             position: 0,
             expected: extent.base_offset,
-            view: Stretch::default(),
+            view: ReadBuffer::default(),
             start: 0,
             buffer_bytes: compaction.limits.io_buffer_bytes.max(BUFFER_BYTES_MIN),
             current: 0..0,

@@ -179,7 +179,7 @@ impl Story {
             let sent = self.log.timeline().heritage(&part).encode();
             copy.memory
                 .lock()
-                .copied(&Heritage::decode(&sent).unwrap().spans, part.end);
+                .copied(&AppendTimeMetadata::decode(&sent).unwrap().spans, part.end);
         }
         let offsets: Vec<_> = (start..end).map(Offset).collect();
         assert_eq!(copy.append_times(&offsets).unwrap(), times);
@@ -278,7 +278,7 @@ fn any_bytes_are_refused_or_are_times_in_order() {
     let rng = &mut StdRng::seed_from_u64(1);
     let mut accepted = 0;
     for _ in 0..20_000 {
-        let mut bytes = bytes::BytesMut::from(&Heritage::default().encode()[..]);
+        let mut bytes = bytes::BytesMut::from(&AppendTimeMetadata::default().encode()[..]);
         for _ in 0..rng.random_range(0..8) {
             let number = [0, 1, 7, -3, i64::MAX, i64::MIN][rng.random_range(0..6)];
             ottla_protocol::wire::put_varlong(&mut bytes, number);
@@ -286,14 +286,17 @@ fn any_bytes_are_refused_or_are_times_in_order() {
         let at = rng.random_range(0..bytes.len());
         bytes[at] = rng.random();
         assert!(format::decode_page(&bytes).is_empty() && format::decode_edges(&bytes).is_none());
-        if let Some(heritage) = Heritage::decode(&bytes) {
+        if let Some(heritage) = AppendTimeMetadata::decode(&bytes) {
             accepted += 1;
             assert!(
                 heritage
                     .spans
                     .is_sorted_by(|a, b| a.end <= b.from && a.time_ms <= b.time_ms)
             );
-            assert_eq!(Heritage::decode(&heritage.encode()), Some(heritage));
+            assert_eq!(
+                AppendTimeMetadata::decode(&heritage.encode()),
+                Some(heritage)
+            );
         }
     }
     assert!(accepted > 1_000);

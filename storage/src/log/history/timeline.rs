@@ -9,7 +9,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_protocol::append_times::{Edge, Heritage, Span};
+use ottla_protocol::append_times::{AppendTimeMetadata, Edge, Span};
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::Offset;
 use parking_lot::Mutex;
@@ -173,10 +173,10 @@ impl Memory {
         self.recent.shrink_to(2 * self.recent.len());
     }
 
-    fn heritage(&self, offsets: &Range<Offset>, spans: &[Span]) -> Heritage {
+    fn heritage(&self, offsets: &Range<Offset>, spans: &[Span]) -> AppendTimeMetadata {
         let is_compacted = !offsets.is_empty() && offsets.start < self.compaction.below;
         let spans = &spans[spans.partition_point(|span| is_below(span, offsets.start))..];
-        Heritage {
+        AppendTimeMetadata {
             deletion: self.deletion,
             compaction: if is_compacted {
                 self.compaction
@@ -455,7 +455,7 @@ impl Timeline {
     }
 
     /// Returns the append-time metadata for these offsets, if it is in memory.
-    pub fn heritage_resident(&self, offsets: &Range<Offset>) -> Option<Heritage> {
+    pub fn append_times_resident(&self, offsets: &Range<Offset>) -> Option<AppendTimeMetadata> {
         let memory = self.memory.lock();
         (offsets.is_empty() || memory.before.end <= offsets.start)
             .then(|| memory.heritage(offsets, &memory.recent))
@@ -464,8 +464,8 @@ impl Timeline {
     /// Returns the append-time metadata for these offsets, blocking on disk I/O if necessary. Call
     /// it after reading the batches. Unreadable times are omitted, so that the records can still be
     /// copied.
-    pub fn heritage(&self, offsets: &Range<Offset>) -> Heritage {
-        if let Some(heritage) = self.heritage_resident(offsets) {
+    pub fn heritage(&self, offsets: &Range<Offset>) -> AppendTimeMetadata {
+        if let Some(heritage) = self.append_times_resident(offsets) {
             return heritage;
         }
         let (mut spans, mut next) = (Vec::new(), offsets.start);

@@ -18,7 +18,7 @@ use crate::log::epochs::EpochHistory;
 use crate::log::error::{Fault, LogError};
 use crate::log::history::compacted_below;
 use crate::log::index::{self, AbortedTransaction, SegmentIndex};
-use crate::log::producers::{Producers, SOME_TIME, snapshot};
+use crate::log::producers::{Producers, UNKNOWN_TIME, snapshot};
 use crate::log::scan::{Found, Scan, ScanError, WALK_BYTES};
 use crate::log::segment::{Segment, path};
 
@@ -44,7 +44,7 @@ pub(crate) struct Walk<'a> {
     progress: &'a mut dyn FnMut(u64),
     /// A sink for the correct content of the derived files, with the index interval.
     derived: Option<(&'a mut DerivedSink<'a>, u32)>,
-    told: u64,
+    reported: u64,
     segments: Vec<(Offset, u64)>,
     snapshots: BTreeSet<Offset>,
     /// The base offset of the first segment.
@@ -104,7 +104,7 @@ impl<'a> Walk<'a> {
             expected,
             progress,
             derived: None,
-            told: 0,
+            reported: 0,
             segments,
             snapshots,
             start,
@@ -163,11 +163,11 @@ impl<'a> Walk<'a> {
         let mut buffer = vec![0; WALK_BYTES];
         for (at, (base, size_bytes)) in segments.iter().enumerate() {
             let next = segments.get(at + 1).map(|next| next.0);
-            self.tell_producers(*base)?;
+            self.emit_producers(*base)?;
             self.segment(*base, *size_bytes, next, &mut buffer)?;
         }
-        self.tell_producers(self.end)?;
-        self.tell_epochs()?;
+        self.emit_producers(self.end)?;
+        self.emit_epochs()?;
         self.check.segments = segments.len() as u64;
         self.check.bases.clone_from(&segments);
         self.compare_snapshots(Offset(i64::MAX));
@@ -176,7 +176,7 @@ impl<'a> Walk<'a> {
         self.finish(segments.first().map(|first| first.0))
     }
 
-    fn tell_producers(&mut self, offset: Offset) -> Result<(), LogError> {
+    fn emit_producers(&mut self, offset: Offset) -> Result<(), LogError> {
         match &mut self.derived {
             Some((sink, _)) => sink(Derived::Producers(offset, &self.producers)),
             None => Ok(()),
@@ -193,7 +193,7 @@ impl<'a> Walk<'a> {
         history
     }
 
-    fn tell_epochs(&mut self) -> Result<(), LogError> {
+    fn emit_epochs(&mut self) -> Result<(), LogError> {
         let history = self.history();
         match &mut self.derived {
             Some((sink, _)) => sink(Derived::Epochs(history.entries())),
@@ -208,10 +208,10 @@ impl<'a> Walk<'a> {
         }
         let start = first.unwrap_or(self.expected.log_start_offset);
         let missing = self.expected.recovery_point > self.end.max(self.expected.log_start_offset);
-        let told = |finding: &Finding| {
+        let reported = |finding: &Finding| {
             finding.subject == Subject::Records && finding.offsets.is_some_and(|o| o.1.is_none())
         };
-        if missing && !self.check.findings.iter().any(told) {
+        if missing && !self.check.findings.iter().any(reported) {
             let what = format!(
                 "the log ends at {}, and was durable up to {} once",
                 self.end, self.expected.recovery_point
@@ -287,8 +287,8 @@ impl<'a> Walk<'a> {
             &mut found,
         );
         walked.map_err(|error| LogError::io(&*log, error))?;
-        (self.progress)(u64::from(size) - self.told);
-        self.told = 0;
+        (self.progress)(u64::from(size) - self.reported);
+        self.reported = 0;
         self.compare_indexes(base, next, indexes, &found.aborted);
         if let (Some(mut index), Some((sink, _))) = (found.index, &mut self.derived) {
             index.close_times();
@@ -379,7 +379,7 @@ impl<'a> Walk<'a> {
         self.compare_snapshots(header.base_offset);
         let marker = scan.marker(found)?;
         here.aborted
-            .extend(self.producers.replay(header, marker.as_ref(), SOME_TIME));
+            .extend(self.producers.replay(header, marker.as_ref(), UNKNOWN_TIME));
         self.producers.forget_replicated(Offset(i64::MAX));
         let last = header.last_offset();
         match self.epochs.last_mut() {
@@ -393,9 +393,9 @@ impl<'a> Walk<'a> {
         self.check.batches += 1;
         self.check.records += u64::from(header.record_count.unsigned_abs());
         self.end = last.next();
-        if found.end() - self.told > PROGRESS_STEP_BYTES {
-            (self.progress)(found.end() - self.told);
-            self.told = found.end();
+        if found.end() - self.reported > PROGRESS_STEP_BYTES {
+            (self.progress)(found.end() - self.reported);
+            self.reported = found.end();
         }
         Ok(())
     }

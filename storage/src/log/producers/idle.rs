@@ -20,7 +20,7 @@ use bytes::{Buf, BufMut, Bytes};
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::{Offset, ProducerId};
 
-use super::{ProducerEntry, Producers, SOME_TIME, snapshot};
+use super::{ProducerEntry, Producers, UNKNOWN_TIME, snapshot};
 use crate::disk::{Disk, DiskFile, read_exact_at, write_file_atomically};
 use crate::log::checkpoint::remove_if_there;
 
@@ -52,7 +52,7 @@ struct Block {
 #[derive(Clone)]
 pub(crate) struct IdleFile {
     offset: Offset,
-    /// The latest write time of its producers, or [`SOME_TIME`].
+    /// The latest write time of its producers, or [`UNKNOWN_TIME`].
     written_ms: i64,
     blocks: Arc<[Block]>,
     /// The blocks, until a checkpoint has written them.
@@ -181,7 +181,7 @@ impl IdleProducers {
         self.expired_ms = Some(expired_ms);
         let mut count = self.files.len();
         self.files.retain(|_, file| {
-            if file.written_ms == SOME_TIME {
+            if file.written_ms == UNKNOWN_TIME {
                 file.written_ms = now_ms;
             }
             let has_expired = file.written_ms <= expired_ms;
@@ -237,7 +237,7 @@ fn head_bytes(blocks: u64) -> u64 {
 impl IdleFile {
     fn of(producers: Producers, offset: Offset) -> IdleFile {
         let times = producers.entries.values().map(|entry| entry.written_ms);
-        let written_ms = times.max().unwrap_or(SOME_TIME);
+        let written_ms = times.max().unwrap_or(UNKNOWN_TIME);
         let (mut blocks, mut body) = (Vec::new(), Vec::new());
         let mut entries = producers.entries.into_iter().peekable();
         while let Some(&(first, _)) = entries.peek() {

@@ -10,7 +10,7 @@
 use bytes::{Buf, BufMut};
 use ottla_protocol::types::Offset;
 
-use super::{ProducerBatch, ProducerEntry, Producers, RING_BATCHES, SOME_TIME};
+use super::{ProducerBatch, ProducerEntry, Producers, RING_BATCHES, UNKNOWN_TIME};
 
 const VERSION: i16 = 1;
 /// Version and CRC.
@@ -164,7 +164,7 @@ fn decode_rings(mut buf: &[u8], end: Offset, producers: &mut Producers) -> Optio
         if buf.len() < RING_HEAD_BYTES + if timed { WRITTEN_BYTES } else { 0 } {
             return None;
         }
-        let written_ms = if timed { buf.get_i64() } else { SOME_TIME };
+        let written_ms = if timed { buf.get_i64() } else { UNKNOWN_TIME };
         let entry = producers.entries.get_mut(&buf.get_i64())?;
         let count = usize::from(buf.get_u8());
         if count > RING_BATCHES || buf.len() < count * RING_ENTRY_BYTES {

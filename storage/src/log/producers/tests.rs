@@ -256,7 +256,7 @@ fn producers_expire_unless_their_transaction_is_open() {
     producers.replay(&header(1, 0, 0, 1, 9_999), None, 100);
     producers.replay(&transactional(header(2, 0, 0, 1, 10_000)), None, 101);
     producers.replay(&header(3, 0, 0, 1, 10_001), None, 500);
-    producers.replay(&header(4, 0, 0, 1, 10_002), None, SOME_TIME);
+    producers.replay(&header(4, 0, 0, 1, 10_002), None, UNKNOWN_TIME);
     assert_eq!(producers.expire(600, 500), 1);
     assert!(producers.get(ProducerId(1)).is_none());
     assert!(producers.get(ProducerId(2)).is_some());

@@ -16,13 +16,13 @@ const NOW_MS: i64 = 1_000_000;
 const CODECS: [Compression; 5] = Compression::ALL;
 
 /// A client with unknown software.
-const STRANGER: Sender = Sender {
+const UNKNOWN: Sender = Sender {
     produce_version: 12,
     known: false,
 };
 const KNOWN: Sender = Sender {
     known: true,
-    ..STRANGER
+    ..UNKNOWN
 };
 
 fn recompressing(compression: Compression) -> LogConfig {
@@ -54,7 +54,7 @@ fn batch(compression: Compression, count: i64) -> BatchBuilder {
 }
 
 fn run(config: &LogConfig, batch: &BatchBuilder) -> Result<RecordBatch, AppendError> {
-    run_from(STRANGER, config, batch)
+    run_from(UNKNOWN, config, batch)
 }
 
 fn run_from(
@@ -63,7 +63,7 @@ fn run_from(
     batch: &BatchBuilder,
 ) -> Result<RecordBatch, AppendError> {
     let batch = batch.build().unwrap();
-    config.record_work().run(batch, sender, NOW_MS)
+    config.record_validator().run(batch, sender, NOW_MS)
 }
 
 fn records(batch: &RecordBatch) -> Vec<Record> {
@@ -201,7 +201,7 @@ fn the_time_of_every_record_is_looked_at() {
 fn a_client_must_not_claim_the_clock_of_the_broker() {
     for codec in CODECS {
         let sent = batch(codec, 1).timestamp_type(TimestampType::LogAppendTime);
-        for sender in [STRANGER, KNOWN] {
+        for sender in [UNKNOWN, KNOWN] {
             match run_from(sender, &LogConfig::default(), &sent).unwrap_err() {
                 AppendError::BadRecords(bad) => assert!(bad.timestamps),
                 other => assert!(
@@ -250,11 +250,11 @@ fn compressed_batches_of_known_software_stay_closed_unless_the_topic_asks() {
             let kept = run_from(KNOWN, &config, &claim).unwrap();
             let max = if is_opened { NOW_MS } else { NOW_MS - 7 };
             assert_eq!(kept.header().max_timestamp, max, "{codec:?}");
-            let is_long = config.record_work().is_long(&header, KNOWN);
+            let is_long = config.record_validator().is_long(&header, KNOWN);
             assert_eq!(is_long, is_opened && slow.contains(&codec));
         }
-        let work = LogConfig::default().record_work();
-        assert_eq!(work.is_long(&header, STRANGER), slow.contains(&codec));
+        let work = LogConfig::default().record_validator();
+        assert_eq!(work.is_long(&header, UNKNOWN), slow.contains(&codec));
     }
 }
 
@@ -278,7 +278,7 @@ fn no_record_of_known_software_is_older_than_the_topic_allows() {
 
 #[test]
 fn what_a_short_batch_expands_to_takes_no_time() {
-    let work = LogConfig::default().record_work();
+    let work = LogConfig::default().record_validator();
     let is_long = |codec, value_bytes: usize| {
         let mut sent = BatchBuilder::new().compression(codec);
         // Random bytes, so that no codec can compress them.
@@ -288,7 +288,7 @@ fn what_a_short_batch_expands_to_takes_no_time() {
             (state >> 24) as u8
         }));
         sent.append(NOW_MS, None, Some(&value), &[]);
-        work.is_long(sent.build().unwrap().header(), STRANGER)
+        work.is_long(sent.build().unwrap().header(), UNKNOWN)
     };
     for codec in [Compression::Snappy, Compression::Lz4] {
         assert!(!is_long(codec, 16_000) && is_long(codec, 17_000));
@@ -305,8 +305,8 @@ fn records_with_wrong_offset_deltas_are_written_anew_with_right_ones() {
         let mut bytes = sent.build().unwrap().into_bytes_mut();
         bytes[23..27].copy_from_slice(&1i32.to_be_bytes());
         let sent = RecordBatch::from_bytes(bytes).unwrap();
-        let work = LogConfig::default().record_work();
-        let kept = work.run(sent, STRANGER, NOW_MS).unwrap();
+        let work = LogConfig::default().record_validator();
+        let kept = work.run(sent, UNKNOWN, NOW_MS).unwrap();
         assert!(kept.view().crc_is_valid());
         assert_eq!(kept.header().compression(), Ok(codec));
         let offsets = records(&kept).into_iter().map(|record| record.offset.0);
@@ -324,18 +324,18 @@ fn lz4_blocks_that_refer_to_each_other_are_written_anew() {
     bytes[65..68].copy_from_slice(&[0x40, 0x40, 0xc0]);
     let sent = RecordBatch::from_bytes(bytes).unwrap();
     let wanted = records(&sent);
-    let work = LogConfig::default().record_work();
-    let kept = work.run(sent, STRANGER, NOW_MS).unwrap();
+    let work = LogConfig::default().record_validator();
+    let kept = work.run(sent, UNKNOWN, NOW_MS).unwrap();
     assert_eq!(kept.bytes()[65], 0x60);
     assert_eq!(records(&kept), wanted);
 }
 
 #[test]
 fn what_cannot_be_read_is_refused_and_the_record_named() {
-    let work = LogConfig::default().record_work();
+    let work = LogConfig::default().record_validator();
     let refuse = |bytes| {
         let sent = RecordBatch::from_bytes(bytes).unwrap();
-        match work.run(sent, STRANGER, NOW_MS).unwrap_err() {
+        match work.run(sent, UNKNOWN, NOW_MS).unwrap_err() {
             AppendError::InvalidRecord(InvalidRecord::Record { index, .. }) => index,
             other => panic!("{other}"),
         }

@@ -48,7 +48,7 @@ impl Log {
             salvaged.extend(self.drop_segment(segment, valid_batches_after > 0)?);
         }
         if in_last {
-            walk.report.truncated_bytes += self.cut_last(position)?;
+            walk.report.truncated_bytes += self.truncate_last(position)?;
         }
         let kind = match valid_batches_after {
             0 => DamageKind::TornTail,
@@ -122,7 +122,7 @@ impl Log {
         Ok(keep.then_some(salvaged))
     }
 
-    pub(super) fn cut_last(&mut self, position: u64) -> Result<u64, LogError> {
+    pub(super) fn truncate_last(&mut self, position: u64) -> Result<u64, LogError> {
         let at = self.segments.len() - 1;
         let segment = &mut self.segments[at];
         let file = segment.file(&*self.disk, &self.dir)?;

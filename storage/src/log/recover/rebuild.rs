@@ -11,7 +11,7 @@ use crate::log::Log;
 use crate::log::control::EndTransaction;
 use crate::log::error::LogError;
 use crate::log::index::AbortedTransaction;
-use crate::log::producers::{Producers, SOME_TIME, snapshot};
+use crate::log::producers::{Producers, UNKNOWN_TIME, snapshot};
 use crate::log::report::RecoveryReport;
 use crate::log::scan::{Found, ScanError, WALK_BYTES};
 use crate::log::segment::Segment;
@@ -39,7 +39,7 @@ impl Log {
                 if (from..end).contains(&found.header.base_offset) {
                     self.idle_producers
                         .retrace(folder, &mut producers, &found.header)?;
-                    producers.replay(&found.header, marker.as_ref(), SOME_TIME);
+                    producers.replay(&found.header, marker.as_ref(), UNKNOWN_TIME);
                 }
                 Ok(())
             },
@@ -81,7 +81,7 @@ pub(in crate::log) fn aborted_in_last(
     let mut producers = Producers::default();
     let mut aborted = Vec::new();
     walk_headers(disk, dir, segments.iter().copied(), |found, marker| {
-        let ended = producers.replay(&found.header, marker.as_ref(), SOME_TIME);
+        let ended = producers.replay(&found.header, marker.as_ref(), UNKNOWN_TIME);
         aborted.extend(ended.filter(|entry| entry.last_offset >= base));
         // Only open transactions matter here.
         if producers.are_more_than(count_max) {

@@ -215,15 +215,15 @@ impl Repair<'_> {
         }
         // Leftover files with this suffix are deleted at startup.
         let new = format!("{log}.cleaned");
-        let mended = self.write_mended(&*file, &new, holes);
-        let replaced = mended.and_then(|()| {
+        let repaired = self.write_repaired(&*file, &new, holes);
+        let replaced = repaired.and_then(|()| {
             self.disk.rename(&new, &log)?;
             self.disk.sync_dir(self.dir)
         });
         replaced.map_err(io)
     }
 
-    fn write_mended(&self, from: &dyn DiskFile, new: &str, holes: &[Hole]) -> io::Result<()> {
+    fn write_repaired(&self, from: &dyn DiskFile, new: &str, holes: &[Hole]) -> io::Result<()> {
         super::super::checkpoint::remove_if_there(self.disk, new)?;
         let to = self.disk.create(new)?;
         let (mut read, mut written) = (0, 0);

@@ -33,7 +33,7 @@ fn written() -> (MemoryDisk, Log) {
 }
 
 /// Runs a full pass, and returns the number of batches and the newly found corrupt ranges.
-fn scrub(log: &mut Log) -> (u64, Vec<DamagedPlace>) {
+fn scrub(log: &mut Log) -> (u64, Vec<DamagedRange>) {
     let (mut at, mut batches, mut new) = (Offset::ZERO, 0, Vec::new());
     while let Some(work) = log.scrub_work(at).unwrap() {
         let found = work.run(&mut |_| true).unwrap();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_config::ListenerName;
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock as _;
-use ottla_state::question::{Answer, Request, Work};
+use ottla_state::query::{Answer, Request, Work};
 use ottla_state::{Refusal, StateError, TopicLayout};
 use rand::Rng;
 

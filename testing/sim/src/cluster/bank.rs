@@ -18,8 +18,8 @@ use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock as _;
 use ottla_replica::scope::Scope;
 use ottla_replica::task::Task as _;
-use ottla_state::question::{Answer, Reply, Request};
-use ottla_state::topic::Moment;
+use ottla_state::query::{Answer, Reply, Request};
+use ottla_state::topic::ResolvedCut;
 use ottla_state::{At, Brokers, StateError, TopicLayout};
 use rand::Rng;
 
@@ -242,7 +242,7 @@ impl Bank {
     fn state(&mut self, at: &At) -> Result<BTreeMap<Vec<u8>, i64>, StateError> {
         let mut all = BTreeMap::new();
         for topic in self.books.topics {
-            let state = Moment::at(self, topic, at)?.state(self, &[])?;
+            let state = ResolvedCut::at(self, topic, at)?.state(self, &[])?;
             let mut entries = state.records().entries();
             while let Some(entry) = entries.next(self)? {
                 let key = entry.record.key.unwrap_or_default().to_vec();

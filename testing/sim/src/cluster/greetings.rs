@@ -67,15 +67,15 @@ impl World {
         let is_read = |one: &mut Underway| one.due <= now && !seats[one.to.0].is_paused();
         for one in self.greetings.extract_if(.., is_read) {
             let to = &seats[one.to.0];
-            let Some(mailbox) = to.mailbox() else {
+            let Some(event_queue) = to.event_queue() else {
                 continue;
             };
-            if mailbox.greeted(one.greeting, to.clock.now()) {
+            if event_queue.greeted(one.greeting, to.clock.now()) {
                 self.wires.hurry(to.id);
             }
             if self.defect == Some(Defect::LeasesCountFromHearing) {
                 let end = to.clock.now() + SESSION - SESSION / 8;
-                mailbox.lease().lasts_until(Some(end));
+                event_queue.lease().lasts_until(Some(end));
             }
         }
     }
@@ -84,8 +84,8 @@ impl World {
     /// without leases everybody has one.
     pub(super) fn check_leases(&self) -> Result<(), Violation> {
         if !self.has_leases {
-            let mailboxes = self.seats.iter().filter_map(|seat| seat.mailbox());
-            mailboxes.for_each(|mailbox| mailbox.lease().lasts_until(None));
+            let mailboxes = self.seats.iter().filter_map(|seat| seat.event_queue());
+            mailboxes.for_each(|event_queue| event_queue.lease().lasts_until(None));
             return Ok(());
         }
         let Some(image) = self.newest_image().filter(|one| one.applied >= self.noted) else {

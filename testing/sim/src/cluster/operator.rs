@@ -6,7 +6,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::controller_driver::Mailbox;
+use ottla_broker::controller_driver::ControllerQueue;
 use ottla_broker::controller_handle::ControllerHandle as _;
 use ottla_controller::Command;
 use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp, Reassignment};
@@ -105,11 +105,11 @@ impl World {
     }
 
     /// The active controller, if it runs.
-    pub(super) fn controller(&self) -> Option<&Arc<Mailbox>> {
+    pub(super) fn controller(&self) -> Option<&Arc<ControllerQueue>> {
         let running = self.seats.iter().filter(|seat| !seat.is_frozen());
-        let mut leaders = running.filter_map(|seat| Some((seat.id, &seat.up()?.mailbox)));
-        let found = leaders.find(|(id, mailbox)| mailbox.quorum().leader == Some(*id));
-        found.map(|(_, mailbox)| mailbox)
+        let mut leaders = running.filter_map(|seat| Some((seat.id, &seat.up()?.event_queue)));
+        let found = leaders.find(|(id, event_queue)| event_queue.quorum().leader == Some(*id));
+        found.map(|(_, event_queue)| event_queue)
     }
 
     pub(super) fn command(&self, command: Command) {
@@ -166,11 +166,13 @@ impl World {
 
     /// Whether all nodes have the whole metadata log, and agree on its leader.
     fn is_quorum_whole(&self) -> bool {
-        let Some(quorum) = self.controller().map(|mailbox| mailbox.quorum()) else {
+        let Some(quorum) = self.controller().map(|event_queue| event_queue.quorum()) else {
             return false;
         };
         let agrees = |seat: &super::Seat| {
-            let known = seat.mailbox().map(|mailbox| mailbox.quorum().leader_epoch);
+            let known = seat
+                .event_queue()
+                .map(|event_queue| event_queue.quorum().leader_epoch);
             known == Some(quorum.leader_epoch)
         };
         let mut ends = quorum.voters.iter().map(|voter| voter.log_end_offset);

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use ottla_broker::broker::Broker;
 use ottla_config::ListenerName;
 use ottla_protocol::messages::{FetchResponse, ListOffsetsResponse};
-use ottla_protocol::private_tags::HERITAGE_TAG;
+use ottla_protocol::private_tags::APPEND_TIMES_TAG;
 use ottla_protocol::types::BrokerId;
 use ottla_replica::fetcher::{FETCH_VERSION, Fetcher, LIST_OFFSETS_VERSION};
 use ottla_replica::following::Key;
-use ottla_storage::log::Heritage;
+use ottla_storage::log::AppendTimeMetadata;
 
 use super::Defect;
 use crate::link::Link;
@@ -122,7 +122,7 @@ impl Puller {
         };
         self.correlation_id += 1;
         if let Some(key) = line.lost.pop() {
-            if let Some(request) = self.fetcher.ask_where_it_begins(&key, me.node_id) {
+            if let Some(request) = self.fetcher.log_start_request(&key, me.node_id) {
                 let frame = encode(self.correlation_id, LIST_OFFSETS_VERSION, &request);
                 line.link.send(&frame);
                 line.awaited = Some((Awaited::Beginning(key), now));
@@ -172,7 +172,7 @@ impl Puller {
             }
             Some((Awaited::Beginning(key), _)) => {
                 let (_, response) = decode::<ListOffsetsResponse>(frame, LIST_OFFSETS_VERSION)?;
-                self.fetcher.it_begins(key, response);
+                self.fetcher.on_log_start_response(key, response);
             }
         }
         Ok(())
@@ -185,8 +185,8 @@ fn spoil(response: &mut FetchResponse, defect: Defect, now_ms: i64) {
         .responses
         .iter_mut()
         .flat_map(|topic| &mut topic.partitions);
-    for bytes in partitions.filter_map(|one| one.unknown_tagged_fields.get_mut(&HERITAGE_TAG)) {
-        let mut heritage = Heritage::decode(bytes).unwrap_or_default();
+    for bytes in partitions.filter_map(|one| one.unknown_tagged_fields.get_mut(&APPEND_TIMES_TAG)) {
+        let mut heritage = AppendTimeMetadata::decode(bytes).unwrap_or_default();
         match defect {
             Defect::FollowersKeepTheirOwnTimes => heritage
                 .spans

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use ottla_broker::boot::{self, Arrival, Home};
+use ottla_broker::boot::{self, BrokerRegistration, NodeDirectories};
 use ottla_broker::broker::Broker;
-use ottla_broker::controller_driver::{Company, Mailbox, News};
+use ottla_broker::controller_driver::{ClusterPeers, ControllerEvent, ControllerQueue};
 use ottla_broker::controller_handle::ControllerHandle as _;
-use ottla_broker::peers::formation::{self, Beginning};
-use ottla_broker::peers::{Greeting, Standing};
+use ottla_broker::peers::formation::{self, Formation};
+use ottla_broker::peers::{Greeting, MembershipState};
 use ottla_config::Config;
 use ottla_controller::{Command, Controller};
 use ottla_metrics::Metrics;
@@ -41,7 +41,7 @@ pub(super) enum Process {
     Down,
     /// It has no metadata and waits for others, to found a cluster with them or to join theirs.
     Empty,
-    Arriving(Box<Arrival>, Home),
+    Arriving(Box<BrokerRegistration>, NodeDirectories),
     Up(Box<Up>),
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Up {
     pub(super) node: Node,
     pub(super) pullers: BTreeMap<BrokerId, Puller>,
     pub(super) carrier: Carrier,
-    pub(super) mailbox: Arc<Mailbox>,
+    pub(super) event_queue: Arc<ControllerQueue>,
     next_isr_round: Instant,
     leaving: Option<Leaving>,
 }
@@ -171,10 +171,10 @@ impl Seat {
         self.up().map(|up| &up.node.broker)
     }
 
-    pub(super) fn mailbox(&self) -> Option<&Arc<Mailbox>> {
+    pub(super) fn event_queue(&self) -> Option<&Arc<ControllerQueue>> {
         match &self.process {
-            Process::Arriving(arrival, _) => Some(arrival.mailbox()),
-            Process::Up(up) => Some(&up.mailbox),
+            Process::Arriving(registering, _) => Some(registering.event_queue()),
+            Process::Up(up) => Some(&up.event_queue),
             Process::Down | Process::Empty => None,
         }
     }
@@ -188,23 +188,23 @@ impl Seat {
         if self.is_down() {
             return None;
         }
-        let standing = self.mailbox().map(|mailbox| mailbox.standing());
+        let standing = self.event_queue().map(|event_queue| event_queue.standing());
         Some(Greeting {
             node: self.id,
             incarnation: self.incarnation(),
             cluster_id: self.cluster_id.clone(),
-            standing: standing.unwrap_or(Standing::Empty),
+            standing: standing.unwrap_or(MembershipState::Empty),
             votes: true,
             quorum: self
-                .mailbox()
-                .map(|mailbox| mailbox.quorum())
+                .event_queue()
+                .map(|event_queue| event_queue.quorum())
                 .filter(|quorum| quorum.leader == Some(self.id)),
             answers_at: None,
-            log_end: self.mailbox().map(|mailbox| mailbox.log_end()),
+            log_end: self.event_queue().map(|event_queue| event_queue.log_end()),
             version: ottla_controller::version::Version::current(),
             heartbeat: self
-                .mailbox()
-                .map(|mailbox| mailbox.heartbeats.heartbeat(Some(to), self.clock.now())),
+                .event_queue()
+                .map(|event_queue| event_queue.heartbeats.heartbeat(Some(to), self.clock.now())),
         })
     }
 
@@ -231,30 +231,30 @@ impl Seat {
         let Some(mut beginning) = formation::begin(self.id, &voters, greetings) else {
             return Ok(());
         };
-        if let (Some(Defect::EmptyDisksVote), Beginning::Join(cluster_id)) = (defect, &beginning) {
-            beginning = Beginning::Found(Some(cluster_id.clone()));
+        if let (Some(Defect::EmptyDisksVote), Formation::Join(cluster_id)) = (defect, &beginning) {
+            beginning = Formation::Found(Some(cluster_id.clone()));
         }
         self.arrive(Some(beginning), wires, rng)
     }
 
     fn arrive(
         &mut self,
-        beginning: Option<Beginning>,
+        beginning: Option<Formation>,
         wires: &Arc<Wires>,
         rng: &mut StdRng,
     ) -> Result<(), String> {
         let mut wanted = boot::wanted(&self.config);
-        let joins = matches!(beginning, Some(Beginning::Join(_)));
+        let joins = matches!(beginning, Some(Formation::Join(_)));
         wanted.cluster_id = match beginning {
-            Some(Beginning::Join(cluster_id)) => Some(cluster_id),
-            Some(Beginning::Found(cluster_id)) => cluster_id,
+            Some(Formation::Join(cluster_id)) => Some(cluster_id),
+            Some(Formation::Found(cluster_id)) => cluster_id,
             None => None,
         };
         let new = boot::new_ids(rng);
         let (identity, _) =
             layout::prepare(&self.disk, &wanted, &new).map_err(|error| error.to_string())?;
         self.cluster_id = Some(identity.cluster_id.clone());
-        let mut home = Home::single("simulated", Arc::new(self.disk.clone()), &identity);
+        let mut home = NodeDirectories::single("simulated", Arc::new(self.disk.clone()), &identity);
         if let Some(disk) = &self.second_disk {
             wanted.cluster_id = Some(identity.cluster_id.clone());
             let prepared = layout::prepare(disk, &wanted, &boot::new_ids(rng));
@@ -268,17 +268,24 @@ impl Seat {
         });
         let session = Duration::from_millis(self.config.replication.session_timeout_ms);
         let voters = self.config.replication.voters.iter();
-        let company = Company {
+        let cluster_peers = ClusterPeers {
             peers,
             voters: voters.map(|voter| voter.id).collect(),
             session,
             incarnation: self.incarnation(),
         };
-        let company = Some((company, joins));
+        let cluster_peers = Some((cluster_peers, joins));
         let (now, config) = (self.clock.now(), &self.config);
-        let arrival = Arrival::begin(config, &home, now, rng, |listener| listener.port, company)
-            .map_err(|error| error.to_string())?;
-        self.process = Process::Arriving(Box::new(arrival), home);
+        let registering = BrokerRegistration::begin(
+            config,
+            &home,
+            now,
+            rng,
+            |listener| listener.port,
+            cluster_peers,
+        )
+        .map_err(|error| error.to_string())?;
+        self.process = Process::Arriving(Box::new(registering), home);
         Ok(())
     }
 
@@ -286,11 +293,11 @@ impl Seat {
     pub(super) fn turn(&mut self, rng: &mut StdRng, defect: Option<Defect>) -> Result<(), String> {
         let (now, now_ms) = (self.clock.now(), self.clock.wall_ms());
         match std::mem::replace(&mut self.process, Process::Down) {
-            Process::Arriving(mut arrival, home) => {
-                let waits = arrival.turn(now, now_ms).map_err(|e| e.to_string())?;
+            Process::Arriving(mut registering, home) => {
+                let waits = registering.turn(now, now_ms).map_err(|e| e.to_string())?;
                 self.process = match waits {
-                    Some(_) => Process::Arriving(arrival, home),
-                    None => Process::Up(Box::new(self.serve(*arrival, &home, rng)?)),
+                    Some(_) => Process::Arriving(registering, home),
+                    None => Process::Up(Box::new(self.serve(*registering, &home, rng)?)),
                 };
             }
             Process::Up(mut up) => {
@@ -307,21 +314,26 @@ impl Seat {
         Ok(())
     }
 
-    fn serve(&self, arrival: Arrival, home: &Home, rng: &mut StdRng) -> Result<Up, String> {
+    fn serve(
+        &self,
+        registering: BrokerRegistration,
+        home: &NodeDirectories,
+        rng: &mut StdRng,
+    ) -> Result<Up, String> {
         let clock = Arc::clone(&self.clock) as _;
-        let mailbox = Arc::clone(arrival.mailbox());
+        let event_queue = Arc::clone(registering.event_queue());
         let seams = boot::Environment {
             clock,
             metrics: Arc::clone(&self.metrics),
             certificates: Arc::default(),
             services: Default::default(),
         };
-        let (broker, driver) = arrival.assemble(&self.config, home, seams, rng);
+        let (broker, driver) = registering.assemble(&self.config, home, seams, rng);
         Ok(Up {
             node: Node::open(broker, driver, 1_000, self.taken_over)?,
             pullers: BTreeMap::new(),
             carrier: Carrier::default(),
-            mailbox,
+            event_queue,
             next_isr_round: self.clock.now(),
             leaving: None,
         })
@@ -350,7 +362,7 @@ impl Up {
             super::defects::trust_all(&self.node.broker);
         }
         if let Some(defect) = defect {
-            self.mailbox
+            self.event_queue
                 .edit_commands(|command| defect.spoil_report(&self.node.broker, command));
         }
         self.node.run_controller()?;
@@ -386,7 +398,7 @@ impl Up {
         if self.leaving.is_some() || own.fenced {
             return;
         }
-        self.mailbox.set_stopping();
+        self.event_queue.set_stopping();
         let is_fenced = Arc::new(AtomicBool::new(false));
         let told = Arc::clone(&is_fenced);
         let fence = Command::FenceBroker {
@@ -394,7 +406,7 @@ impl Up {
             broker_epoch: own.epoch,
         };
         let done = move |_| told.store(true, Ordering::Relaxed);
-        self.mailbox.submit(fence, Box::new(done));
+        self.event_queue.submit(fence, Box::new(done));
         self.leaving = Some(Leaving {
             is_fenced,
             until: broker.clock.now() + LEAVE_MAX,
@@ -417,9 +429,9 @@ impl Up {
             return false;
         }
         if !std::mem::replace(&mut leaving.has_told, true) {
-            self.mailbox.tell(News::Leaves);
+            self.event_queue.notify(ControllerEvent::Leaves);
             return false;
         }
-        self.mailbox.quorum().leader != Some(self.node.broker.node_id)
+        self.event_queue.quorum().leader != Some(self.node.broker.node_id)
     }
 }

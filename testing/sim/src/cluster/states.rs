@@ -18,7 +18,7 @@ use ottla_replica::flusher::Job;
 use ottla_replica::partition::Partition;
 use ottla_replica::scope::Scope;
 use ottla_replica::task::Task as _;
-use ottla_state::question::{Answer, Reply, Request};
+use ottla_state::query::{Answer, Reply, Request};
 use ottla_state::{Brokers, StateError, TopicLayout};
 use rand::Rng;
 

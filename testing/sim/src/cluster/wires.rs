@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::controller_driver::{Mailbox, News, Passed, Peers};
+use ottla_broker::controller_driver::{ControllerEvent, ControllerQueue, ForwardOutcome, Peers};
 use ottla_controller::{Command, CommandReply};
 use ottla_protocol::types::{BrokerId, Offset};
 use parking_lot::Mutex;
@@ -21,7 +21,7 @@ use crate::clock::SimClock;
 /// After so long a silent connection counts as broken.
 const BROKEN_AFTER: Duration = Duration::from_secs(2);
 
-type PassedOn = Box<dyn FnOnce(Passed) + Send>;
+type PassedOn = Box<dyn FnOnce(ForwardOutcome) + Send>;
 
 pub(super) enum What {
     Raft(Vec<u8>),
@@ -191,19 +191,23 @@ impl Wires {
         None
     }
 
-    /// Hands a letter over; `mailbox`: of the node that it is for, if its process runs.
-    pub(super) fn deliver(self: &Arc<Self>, letter: Letter, mailbox: Option<&Arc<Mailbox>>) {
-        let Some(mailbox) = mailbox else {
+    /// Hands a letter over; `event_queue`: of the node that it is for, if its process runs.
+    pub(super) fn deliver(
+        self: &Arc<Self>,
+        letter: Letter,
+        event_queue: Option<&Arc<ControllerQueue>>,
+    ) {
+        let Some(event_queue) = event_queue else {
             let soon = self.clock.elapsed() + Duration::from_millis(1);
             self.state.lock().give_up(letter, soon);
             return;
         };
         let Letter { from, to, what } = letter;
         match what {
-            What::Raft(message) => mailbox.tell(News::Raft { from, message }),
-            What::Ended(node) => mailbox.tell(News::Ended(node)),
+            What::Raft(message) => event_queue.notify(ControllerEvent::Raft { from, message }),
+            What::Ended(node) => event_queue.notify(ControllerEvent::Ended(node)),
             What::Command { ticket, command } => {
-                let (wires, applied) = (Arc::clone(self), Arc::clone(mailbox));
+                let (wires, applied) = (Arc::clone(self), Arc::clone(event_queue));
                 let done = move |reply| {
                     let answer = What::Answer {
                         ticket,
@@ -212,18 +216,18 @@ impl Wires {
                     };
                     wires.post(to, from, answer);
                 };
-                mailbox.submit_foreign(command, Box::new(done));
+                event_queue.submit_foreign(command, Box::new(done));
             }
             What::Answer {
                 ticket,
                 position,
                 reply,
-            } => self.answered(ticket, Passed::Answered(position, reply)),
-            What::Lost { ticket } => self.answered(ticket, Passed::Lost),
+            } => self.answered(ticket, ForwardOutcome::Answered(position, reply)),
+            What::Lost { ticket } => self.answered(ticket, ForwardOutcome::Lost),
         }
     }
 
-    fn answered(&self, ticket: u64, passed: Passed) {
+    fn answered(&self, ticket: u64, passed: ForwardOutcome) {
         let asked = self.state.lock().asked.remove(&ticket);
         if let Some((.., done)) = asked {
             done(passed);
@@ -263,7 +267,7 @@ impl Peers for Socket {
         self.wires.post(self.node, to, What::Raft(message));
     }
 
-    fn pass_on(&self, to: BrokerId, command: &Command, done: PassedOn) {
+    fn forward(&self, to: BrokerId, command: &Command, done: PassedOn) {
         let ticket = {
             let state = &mut *self.wires.state.lock();
             state.numbers += 1;

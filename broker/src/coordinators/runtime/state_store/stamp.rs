@@ -27,7 +27,7 @@ pub(super) struct Stamp {
 
 /// The reason why an image cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Distrust {
+pub(super) enum Mismatch {
     #[error("its stamp is missing or invalid")]
     Stamp,
     #[error("it belongs to a different topic with the same name")]
@@ -42,14 +42,18 @@ pub(super) enum Distrust {
         applied_to: Offset,
         log_start_offset: Offset,
     },
-    #[error("its last record has leader epoch {image}, but the log has leader epoch {log} at that \
-         offset")]
+    #[error(
+        "its last record has leader epoch {image}, but the log has leader epoch {log} at that \
+         offset"
+    )]
     OtherTail {
         image: LeaderEpoch,
         log: LeaderEpoch,
     },
-    #[error("it was last written {age_ms} ms ago, so tombstones may since have been removed from \
-         the log")]
+    #[error(
+        "it was last written {age_ms} ms ago, so tombstones may since have been removed from \
+         the log"
+    )]
     Old { age_ms: i64 },
 }
 
@@ -107,13 +111,13 @@ pub(super) fn distrust(
     image: &dyn Image,
     partition: &Partition,
     now_ms: i64,
-) -> Result<Option<Distrust>, ImageError> {
+) -> Result<Option<Mismatch>, ImageError> {
     let Some(applied_to) = image.applied_to() else {
         return Ok(None);
     };
     let stamp = image.get(STAMP)?;
     let Some(stamp) = stamp.as_deref().and_then(Stamp::parse) else {
-        return Ok(Some(Distrust::Stamp));
+        return Ok(Some(Mismatch::Stamp));
     };
     let epoch = partition.epoch_at(Offset(applied_to.0 - 1));
     // If the log is unavailable, it will not be replayed either, so the image can stay.
@@ -132,34 +136,34 @@ pub(super) fn distrust(
 }
 
 impl Stamp {
-    fn disagrees(&self, applied_to: Offset, log: &Log) -> Option<Distrust> {
+    fn disagrees(&self, applied_to: Offset, log: &Log) -> Option<Mismatch> {
         let age_ms = log.now_ms.saturating_sub(self.written_ms);
         // Tombstones stay in the log for at least `delete.retention.ms`. Using half of that leaves
         // a margin for clock adjustments and for a slow rebuild.
         let fresh_ms = 0..=log.delete_retention_ms / 2;
         if self.topic_id != log.topic_id {
-            return Some(Distrust::OtherTopic);
+            return Some(Mismatch::OtherTopic);
         }
         if applied_to > log.log_end_offset {
             let log_end_offset = log.log_end_offset;
-            return Some(Distrust::Ahead {
+            return Some(Mismatch::Ahead {
                 applied_to,
                 log_end_offset,
             });
         }
         if applied_to < log.log_start_offset {
             let log_start_offset = log.log_start_offset;
-            return Some(Distrust::Behind {
+            return Some(Mismatch::Behind {
                 applied_to,
                 log_start_offset,
             });
         }
         if self.leader_epoch != log.leader_epoch {
             let (image, log) = (self.leader_epoch, log.leader_epoch);
-            return Some(Distrust::OtherTail { image, log });
+            return Some(Mismatch::OtherTail { image, log });
         }
         let all_seen = applied_to == log.log_end_offset;
-        (!all_seen && !fresh_ms.contains(&age_ms)).then_some(Distrust::Old { age_ms })
+        (!all_seen && !fresh_ms.contains(&age_ms)).then_some(Mismatch::Old { age_ms })
     }
 }
 
@@ -236,11 +240,11 @@ mod tests {
             ..stamp()
         };
         let told = other_topic.disagrees(Offset(50), &log());
-        assert_eq!(told, Some(Distrust::OtherTopic));
+        assert_eq!(told, Some(Mismatch::OtherTopic));
         let told = stamp().disagrees(Offset(51), &log());
-        assert!(matches!(told, Some(Distrust::Ahead { .. })), "{told:?}");
+        assert!(matches!(told, Some(Mismatch::Ahead { .. })), "{told:?}");
         let told = stamp().disagrees(Offset(9), &log());
-        assert!(matches!(told, Some(Distrust::Behind { .. })), "{told:?}");
+        assert!(matches!(told, Some(Mismatch::Behind { .. })), "{told:?}");
         for epoch in [2, 4] {
             let leader_epoch = LeaderEpoch(epoch);
             let log = Log {
@@ -248,7 +252,7 @@ mod tests {
                 ..log()
             };
             let told = stamp().disagrees(Offset(40), &log);
-            assert!(matches!(told, Some(Distrust::OtherTail { .. })), "{told:?}");
+            assert!(matches!(told, Some(Mismatch::OtherTail { .. })), "{told:?}");
         }
     }
 

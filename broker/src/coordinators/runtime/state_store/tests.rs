@@ -78,7 +78,7 @@ fn logs(broker: &Broker) -> Vec<Arc<Partition>> {
 }
 
 /// Loads the coordinators, from `images` or from the logs alone, and returns their state.
-fn loaded(broker: &Broker, images: &StateStore) -> Vec<Vec<GroupRecord>> {
+fn loaded(broker: &Broker, images: &StoreUpdater) -> Vec<Vec<GroupRecord>> {
     let load = |partition: &Arc<Partition>| {
         broker
             .coordinators
@@ -93,7 +93,7 @@ fn loaded(broker: &Broker, images: &StateStore) -> Vec<Vec<GroupRecord>> {
 
 /// Simulates a broker restart with the state stores in `home`, and asserts that the loaded
 /// coordinators match a full log replay.
-fn restarted(broker: &TestBroker, home: Arc<dyn ImageHome>) -> StateStore {
+fn restarted(broker: &TestBroker, home: Arc<dyn StateStoreHome>) -> StoreUpdater {
     // The old process has exited, so no image is open.
     broker
         .broker
@@ -103,8 +103,8 @@ fn restarted(broker: &TestBroker, home: Arc<dyn ImageHome>) -> StateStore {
         .inner
         .lock()
         .close();
-    let images = StateStore::new(Some(home));
-    let from_log = loaded(&broker.broker, &StateStore::new(None));
+    let images = StoreUpdater::new(Some(home));
+    let from_log = loaded(&broker.broker, &StoreUpdater::new(None));
     assert_eq!(loaded(&broker.broker, &images), from_log);
     images
 }
@@ -160,8 +160,8 @@ fn an_image_and_the_tail_after_it_give_the_coordinator_of_the_whole_log() {
 #[test]
 fn nothing_is_opened_before_a_group_has_written() {
     struct Never;
-    impl ImageHome for Never {
-        fn open(&self) -> Result<Arc<dyn ImageStore>, ImageError> {
+    impl StateStoreHome for Never {
+        fn open(&self) -> Result<Arc<dyn StateStore>, ImageError> {
             panic!("opened")
         }
         fn destroy(&self) -> Result<(), ImageError> {
@@ -323,7 +323,7 @@ fn an_image_that_does_not_fit_its_log_is_made_again() {
         .inner
         .lock()
         .close();
-    let images = StateStore::new(Some(Arc::new(broker.images.clone())));
+    let images = StoreUpdater::new(Some(Arc::new(broker.images.clone())));
     loaded(&broker.broker, &images);
     let trusted = images
         .inner
@@ -390,8 +390,8 @@ impl Failing {
     }
 }
 
-impl ImageHome for Failing {
-    fn open(&self) -> Result<Arc<dyn ImageStore>, ImageError> {
+impl StateStoreHome for Failing {
+    fn open(&self) -> Result<Arc<dyn StateStore>, ImageError> {
         self.fails()?;
         Ok(Arc::new(self.clone()))
     }
@@ -402,7 +402,7 @@ impl ImageHome for Failing {
     }
 }
 
-impl ImageStore for Failing {
+impl StateStore for Failing {
     fn image(&self, name: &str) -> Result<Box<dyn Image>, ImageError> {
         self.fails()?;
         let image = self.store.image(name)?;

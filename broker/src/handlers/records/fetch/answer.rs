@@ -14,7 +14,7 @@ use ottla_replica::partition::PartitionRead;
 use ottla_storage::disk::RecordData;
 use ottla_storage::log;
 
-use super::pass::{Found, Pass};
+use super::pass::{FetchState, Found};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::fetch_session::Target;
@@ -73,14 +73,14 @@ impl Writer {
     }
 
     /// Builds the response, consuming the read results.
-    pub(super) fn write(&self, pass: Pass) -> Answer {
-        let Pass { plan, found, .. } = pass;
+    pub(super) fn write(&self, pass: FetchState) -> Answer {
+        let FetchState { plan, found, .. } = pass;
         let told: Vec<(usize, Found)> = found
             .into_iter()
             .enumerate()
             .filter(|(index, found)| {
                 let said = found.said();
-                let news = !plan.incremental || plan.targets[*index].is_news(&said);
+                let news = !plan.incremental || plan.targets[*index].must_include(&said);
                 if news {
                     plan.told(*index, &said);
                 }

@@ -11,14 +11,14 @@ use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::{FetchWait, Waiter, WatchKey};
 
 use super::answer::Writer;
-use super::pass::Pass;
-use super::warming::{ColdTarget, Warming};
+use super::pass::FetchState;
+use super::prefetch::{ColdTarget, Prefetch};
 use crate::context::RequestContext;
 use crate::reply::{Answer, Parked, Reply};
 
 pub(super) fn park(
     ctx: &RequestContext<'_>,
-    (pass, cold): (Pass, Option<ColdTarget>),
+    (pass, cold): (FetchState, Option<ColdTarget>),
     writer: Writer,
     min_bytes: u64,
     max_wait_ms: i32,
@@ -43,20 +43,20 @@ pub(super) fn park(
     Reply::Parked(Box::new(poll))
 }
 
-fn missing(pass: &Pass, min_bytes: u64) -> i64 {
+fn missing(pass: &FetchState, min_bytes: u64) -> i64 {
     i64::try_from(min_bytes.saturating_sub(pass.size_bytes())).unwrap_or(i64::MAX)
 }
 
 struct LongPoll {
     /// `None` once the response has been built.
-    pass: Option<Pass>,
+    pass: Option<FetchState>,
     writer: Writer,
     wait: Arc<FetchWait>,
     /// The registrations with the partitions. Empty until every partition has been read once.
     watches: Vec<(Arc<Partition>, WatchKey)>,
     is_follower: bool,
     /// The read that is waiting for the disk, if any.
-    cold: Option<Arc<Warming>>,
+    cold: Option<Arc<Prefetch>>,
     min_bytes: u64,
     deadline: Instant,
 }
@@ -64,10 +64,10 @@ struct LongPoll {
 impl LongPoll {
     fn warm(&mut self, cold: ColdTarget) {
         let broker = self.writer.broker();
-        self.cold = Some(Warming::begin(broker, self.wait.waiter(), cold));
+        self.cold = Some(Prefetch::begin(broker, self.wait.waiter(), cold));
     }
 
-    fn watch(&mut self, pass: &Pass) {
+    fn watch(&mut self, pass: &FetchState) {
         for awaited in &pass.awaited {
             awaited.watch(self.wait.waiter());
         }
@@ -96,7 +96,7 @@ impl Parked<Answer> for LongPoll {
 
     fn resume(&mut self, now: Instant) -> Option<Answer> {
         self.wait.waiter().rearm();
-        let offer = match &self.cold {
+        let cold_result = match &self.cold {
             Some(cold) => Some(cold.take()?),
             None => None,
         };
@@ -104,10 +104,10 @@ impl Parked<Answer> for LongPoll {
         let mut pass = self.pass.take()?;
         let broker = Arc::clone(self.writer.broker());
         let logs = broker.logs();
-        let warmed = offer.is_some();
-        let mut changed = match offer {
-            Some(offer) => {
-                pass.offer(offer);
+        let warmed = cold_result.is_some();
+        let mut changed = match cold_result {
+            Some(cold_result) => {
+                pass.cold_result(cold_result);
                 true
             }
             None => pass.take_back_changed(),

@@ -16,11 +16,11 @@ use ottla_replica::partition::{
 
 use crate::broker::Logs;
 use crate::errors::ToErrorCode;
-use crate::fetch_session::{Plan, Said};
+use crate::fetch_session::{PartitionState, Plan};
 use crate::handlers::records::hosted;
 use crate::views::{Page, View};
 
-use super::warming::{ColdTarget, Offer, Outcome, Part};
+use super::prefetch::{ColdReadResult, ColdTarget, Outcome, Part};
 use of_view::{Awaited, Look};
 
 /// The limit on view records in one response. They need a limit of their own because they are
@@ -35,7 +35,7 @@ pub(super) enum Found {
 }
 
 /// A fetch's targets and the read result for each.
-pub(super) struct Pass {
+pub(super) struct FetchState {
     pub(super) plan: Plan,
     pub(super) found: Vec<Found>,
     /// The change counter of each local partition, taken before it was read.
@@ -49,16 +49,16 @@ pub(super) struct Pass {
     /// Whether the response must be sent immediately, regardless of its size.
     urgent: bool,
     /// The result of the completed cold read.
-    offer: Option<Offer>,
+    cold_result: Option<ColdReadResult>,
     pub(super) awaited: Vec<Awaited>,
 }
 
-impl Pass {
-    pub(super) fn new(plan: Plan, max_bytes: u32, isolation: Isolation) -> Pass {
+impl FetchState {
+    pub(super) fn new(plan: Plan, max_bytes: u32, isolation: Isolation) -> FetchState {
         let found = plan.targets.iter().map(|_| Found::NotRead).collect();
         let seen = vec![0; plan.targets.len()];
         let (size_bytes, urgent) = (0, false);
-        Pass {
+        FetchState {
             plan,
             found,
             seen,
@@ -67,7 +67,7 @@ impl Pass {
             size_bytes,
             ending_bytes: 0,
             urgent,
-            offer: None,
+            cold_result: None,
             awaited: Vec::new(),
         }
     }
@@ -96,8 +96,8 @@ impl Pass {
     }
 
     /// Stores the result of a cold read for the next read attempt.
-    pub(super) fn offer(&mut self, offer: Offer) {
-        self.offer = Some(offer);
+    pub(super) fn cold_result(&mut self, cold_result: ColdReadResult) {
+        self.cold_result = Some(cold_result);
     }
 
     /// Refreshes the watermarks of targets whose partitions changed while another target waited for
@@ -203,8 +203,10 @@ impl Pass {
             .min(VIEWED_BYTES_MAX)
             .saturating_sub(size_bytes);
         let partition = self.plan.targets[index].partition;
-        let offer = self.offer.take_if(|offer| offer.index == index);
-        let look = match offer.map(|offer| offer.outcome) {
+        let cold_result = self
+            .cold_result
+            .take_if(|cold_result| cold_result.index == index);
+        let look = match cold_result.map(|cold_result| cold_result.outcome) {
             None => of_view::look(logs, &view, partition, &from, room_bytes),
             Some(Outcome::Viewed(Ok(read))) => Look::Found(Found::Read(read)),
             Some(Outcome::Viewed(Err(error))) => Look::Found(Found::Failed(error, None)),
@@ -256,8 +258,8 @@ impl Pass {
     /// Returns the change counter to associate with a read. A cold read uses the counter from when
     /// it began, because its result does not reflect later changes.
     fn seen_before(&self, index: usize, partition: &Partition) -> u64 {
-        match &self.offer {
-            Some(offer) if offer.index == index => offer.seen,
+        match &self.cold_result {
+            Some(cold_result) if cold_result.index == index => cold_result.seen,
             _ => self.changes(partition),
         }
     }
@@ -302,10 +304,13 @@ impl Pass {
         if !logs.cold_reads.is_served() {
             return Ok(partition.read(&from)?);
         }
-        let (attempts, warmed) = match self.offer.take_if(|offer| offer.index == index) {
+        let (attempts, warmed) = match self
+            .cold_result
+            .take_if(|cold_result| cold_result.index == index)
+        {
             None => (0, None),
-            Some(offer) => match offer.outcome {
-                Outcome::Warmed(warmed) => (offer.attempts, Some(warmed)),
+            Some(cold_result) => match cold_result.outcome {
+                Outcome::Warmed(warmed) => (cold_result.attempts, Some(warmed)),
                 Outcome::Read(read) => return Ok(read?),
                 Outcome::Lost | Outcome::Viewed(_) => return Err(ReadRefused::Lost),
             },
@@ -369,17 +374,17 @@ impl ReadRefused {
 
 impl Found {
     /// Returns the parts of the result that the fetch session tracks.
-    pub(super) fn said(&self) -> Said {
+    pub(super) fn said(&self) -> PartitionState {
         match self {
-            Found::Read(read) => Said {
+            Found::Read(read) => PartitionState {
                 has_records: read.size_bytes > 0,
-                must_be_told: read.diverging.is_some(),
+                must_be_sent: read.diverging.is_some(),
                 high_watermark: read.marks.high_watermark,
                 log_start_offset: read.marks.log_start_offset,
             },
-            Found::NotRead | Found::Failed(..) => Said {
+            Found::NotRead | Found::Failed(..) => PartitionState {
                 has_records: false,
-                must_be_told: true,
+                must_be_sent: true,
                 high_watermark: Offset(-1),
                 log_start_offset: Offset(-1),
             },

@@ -14,12 +14,12 @@ use ottla_replica::log_dirs::LogDir;
 use ottla_replica::log_starts::Writing;
 use ottla_replica::partition::{Appended, Partition, PartitionError};
 use ottla_replica::purgatory::{LazyWait, ProduceWait, Waiter};
-use ottla_storage::log::Stretch;
+use ottla_storage::log::BatchRange;
 use parking_lot::Mutex;
 
-use super::opening::{ParkedProduce, Tell};
+use super::validation::{NotifyOnDrop, ParkedProduce};
 use super::{ALL_IN_SYNC, Outcome, Produce, topic_key};
-use crate::authorize::{self, Asker};
+use crate::authorize::{self, Requester};
 use crate::context::RequestContext;
 use crate::handlers::records::hosted;
 use crate::reply::{Answer, CloseReason, Parked, Reply};
@@ -46,11 +46,11 @@ pub(super) fn handle(
     let mut wait = LazyWait::new(ctx.signal);
     let (work, done) = (wait.add_one(), Arc::new(Mutex::new(None)));
     let _ = wait.finish();
-    let (tell, result) = (Tell(Arc::clone(&work)), Arc::clone(&done));
-    ctx.broker.openers.push(0, move || {
-        let starts = produce.carry_out(tasks, tell.0.waiter());
+    let (notifier, result) = (NotifyOnDrop(Arc::clone(&work)), Arc::clone(&done));
+    ctx.broker.validation_pool.push(0, move || {
+        let starts = produce.carry_out(tasks, notifier.0.waiter());
         *result.lock() = Some((produce, starts));
-        drop(tell);
+        drop(notifier);
     });
     let mut parked = ParkedOrders {
         work,
@@ -72,13 +72,13 @@ fn tasks(
     mut body: BytesMut,
     produce: &mut Produce,
 ) -> Option<Vec<Task>> {
-    let (logs, asker) = (ctx.broker.logs(), Asker::of(ctx));
+    let (logs, requester) = (ctx.broker.logs(), Requester::of(ctx));
     let (mut orders, mut tasks) = (Reader::new(body.get(view.orders.clone()?)?), Vec::new());
     for topic in view.topics() {
         let key = topic_key(ctx, topic.topic_id, topic.name(&body));
-        let refusal = asker
+        let refusal = requester
             .as_ref()
-            .and_then(|asker| authorize::records::mirror(asker, &key));
+            .and_then(|requester| authorize::records::mirror(requester, &key));
         let hosted = hosted::topic(&logs, &key);
         for asked in view.partitions(topic) {
             let order = Order::read(&mut orders)?;
@@ -137,15 +137,15 @@ impl Produce {
         let (clock, flush) = (&self.broker.clock, &self.broker.replicas.flush);
         let (partition, times) = (task.partition, (clock.now(), clock.wall_ms()));
         match task.order {
-            Order::TellEnd => Ok((partition.promise_end(false)?, false)),
-            Order::TellEndIfReleased => {
+            Order::GetEnd => Ok((partition.end_with_condition(false)?, false)),
+            Order::GetEndIfReleased => {
                 flush.arrange_replicated(&partition, partition.abort_foreign_transactions(times));
-                Ok((partition.promise_end(true)?, false))
+                Ok((partition.end_with_condition(true)?, false))
             }
             Order::Append(at) => {
-                let stretch = Stretch::check(at, task.batches, times.1)?;
+                let stretch = BatchRange::check(at, task.batches, times.1)?;
                 let arrange = |done| flush.arrange_replicated(&partition, done);
-                partition.append_stretch(stretch, arrange, times)
+                partition.append_batch_range(stretch, arrange, times)
             }
         }
     }
@@ -187,7 +187,7 @@ impl Parked<Answer> for ParkedOrders {
                 outcome.not_committed(ErrorCode::KAFKA_STORAGE_ERROR, None);
             }
             let work = Arc::clone(&self.work);
-            self.committing = Some(ParkedProduce::opening(produce, work, self.timeout_ms));
+            self.committing = Some(ParkedProduce::validation(produce, work, self.timeout_ms));
         }
         self.committing.as_mut()?.resume(now)
     }

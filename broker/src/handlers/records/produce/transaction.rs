@@ -8,11 +8,11 @@ use ottla_coordinator::transactions::{Generation, Partitions, Producer};
 use ottla_protocol::batch::{BatchHeader, RecordBatch};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
-use ottla_replica::partition::{Guard, Partition, Standing};
+use ottla_replica::partition::{Guard, Partition, TransactionStatus};
 use ottla_replica::purgatory::{LazyWait, Waiter};
 
 use super::{Outcome, Produce, Refused};
-use crate::coordinators::transactions::participants::{Joining, told_to_producer};
+use crate::coordinators::transactions::participants::{Joining, produce_error};
 use crate::reply::Reply;
 
 /// The first Produce version that implicitly adds partitions to the transaction.
@@ -22,21 +22,21 @@ const ABORTABLE_FROM: i16 = 11;
 
 /// A batch that starts a transaction in its partition.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Beginning {
+pub(super) struct TransactionStart {
     header: BatchHeader,
     /// The offset of the producer's last transaction marker at the time of the call to the
     /// coordinator.
     last_marker: Option<Offset>,
 }
 
-impl Beginning {
+impl TransactionStart {
     /// Returns `None` for a batch that starts no transaction or that will be rejected anyway.
-    pub(super) fn of(partition: &Partition, header: &BatchHeader) -> Option<Beginning> {
+    pub(super) fn of(partition: &Partition, header: &BatchHeader) -> Option<TransactionStart> {
         if !header.is_transactional() {
             return None;
         }
         match partition.standing(header.producer_id, header.producer_epoch) {
-            Ok(Standing::Begins(last_marker)) => Some(Beginning {
+            Ok(TransactionStatus::Begins(last_marker)) => Some(TransactionStart {
                 header: *header,
                 last_marker,
             }),
@@ -65,7 +65,7 @@ impl Produce {
         &self,
         waiter: &Arc<Waiter>,
         now: Instant,
-        beginnings: &[(&Partition, Beginning)],
+        beginnings: &[(&Partition, TransactionStart)],
     ) -> Reply<Result<(), ErrorCode>> {
         let (Some((_, first)), Some(id)) = (beginnings.first(), &self.transactional_id) else {
             return Reply::Now(Ok(()));
@@ -101,7 +101,7 @@ impl Produce {
     pub(super) fn append_first(
         &self,
         (partition, index): (&Arc<Partition>, i32),
-        (beginning, joined): (Beginning, Result<(), ErrorCode>),
+        (beginning, joined): (TransactionStart, Result<(), ErrorCode>),
         opened: Result<RecordBatch, Refused>,
         times: (Instant, i64),
         wait: &mut LazyWait<'_>,
@@ -110,7 +110,7 @@ impl Produce {
             partition.put_off(&beginning.header);
         }
         if let Err(error) = joined {
-            let told = told_to_producer(error, self.version >= ABORTABLE_FROM);
+            let told = produce_error(error, self.version >= ABORTABLE_FROM);
             return self.refused(partition, index, &Refused::Transaction(told));
         }
         let commit = (self.acks != 0).then_some(&mut *wait);

@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ottla_client::cut;
 use ottla_state::At;
-use ottla_state::topic::{Moment, Place};
+use ottla_state::topic::{RecordPosition, ResolvedCut};
 use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -115,13 +115,16 @@ impl Listing {
     }
 
     /// The cut, and the last record that the client has.
-    pub(super) fn start(&self) -> Answer<(At, Option<Place>)> {
+    pub(super) fn start(&self) -> Answer<(At, Option<RecordPosition>)> {
         let at = self.when.parse()?;
         let read = |after: &str| {
             let (place, at) = after.split_once('@')?;
             let (partition, offset) = place.split_once(':')?;
             let (partition, offset) = (partition.parse().ok()?, offset.parse().ok()?);
-            Some((cut::parse(at).ok()?, Some(Place { partition, offset })))
+            Some((
+                cut::parse(at).ok()?,
+                Some(RecordPosition { partition, offset }),
+            ))
         };
         match self.after.as_deref() {
             None | Some("") => Ok((at, None)),
@@ -132,7 +135,10 @@ impl Listing {
 }
 
 /// What [`Listing::start`] reads, on this broker or on any other.
-pub(super) fn after(Place { partition, offset }: Place, moment: &Moment) -> String {
+pub(super) fn after(
+    RecordPosition { partition, offset }: RecordPosition,
+    moment: &ResolvedCut,
+) -> String {
     format!("{partition}:{offset}@{}", cut::name(moment))
 }
 

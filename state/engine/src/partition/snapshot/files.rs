@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::sync::Arc;
 
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_state::question::{SnapshotInfo, Survey, decode, encode};
+use ottla_state::query::{SnapshotInfo, Survey, decode, encode};
 use ottla_state::{Digest, Refusal};
 use ottla_storage::disk::{Disk, DiskFile, parent, read_file};
 use ottla_storage::layout::SegmentFile;
@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::partition::Replica;
-use crate::partition::footing::Footing;
+use crate::partition::covered_range::CoveredRange;
 use crate::partition::table::HashKey;
 
 pub(super) const SUMMARY: &str = "summary";
@@ -33,7 +33,7 @@ const FILE_BYTES_MAX: u64 = 1 << 30;
 #[derive(Serialize, Deserialize)]
 pub(super) struct Summary {
     pub(super) of: (TopicId, i32),
-    pub(super) footing: Footing,
+    pub(super) footing: CoveredRange,
     pub(super) hash_key: HashKey,
     pub(super) taken_ms: i64,
     pub(super) size_bytes: u64,

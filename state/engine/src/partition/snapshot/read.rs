@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::record::{RecordLimits, RecordRef};
-use ottla_state::question::Survey;
+use ottla_state::query::Survey;
 use ottla_state::{Digest, Offsets, Refusal};
 use ottla_storage::disk::{DiskFile, read_exact_at};
 

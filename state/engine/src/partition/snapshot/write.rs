@@ -9,11 +9,11 @@ use ottla_state::{Digest, Offsets, Refusal};
 use ottla_storage::disk::DiskFile;
 
 use super::files::{Block, CONTENTS, Contents, Folder, KEYS, SUMMARY, Segment, Summary};
-use crate::partition::footing::Footing;
+use crate::partition::covered_range::CoveredRange;
 use crate::partition::page::Packer;
 use crate::partition::replay::Replay;
 use crate::partition::source::{Missing, records_at};
-use crate::partition::{Desk, Replica};
+use crate::partition::{QueryContext, Replica};
 
 const BLOCK_KEYS: usize = if cfg!(test) { 3 } else { 1024 };
 const WRITE_BYTES: usize = if cfg!(test) { 200 } else { 1 << 20 };
@@ -23,17 +23,17 @@ const SEGMENT_BYTES: u64 = if cfg!(test) { 500 } else { 1 << 30 };
 const SYNC_BYTES: u64 = 4 << 20;
 
 pub(super) fn snapshot(
-    desk: &Desk<'_>,
+    context: &QueryContext<'_>,
     folder: &Folder,
-    footing: Footing,
+    footing: CoveredRange,
     partition_count: i32,
 ) -> Result<Summary, Refusal> {
-    let replica = desk.replica;
+    let replica = context.replica;
     let taken_ms = replica.bounds()?.now_ms;
     folder.create()?;
     let (mut keys, mut blocks) = (Output::create(replica, folder, KEYS)?, Vec::new());
     let mut replay = Replay::new(replica, footing.start..footing.end, footing.settled);
-    let survey = desk
+    let survey = context
         .surveyor(partition_count)
         .survey(&mut replay, |table| {
             for entries in table.sorted().chunks(BLOCK_KEYS) {
@@ -67,7 +67,7 @@ pub(super) fn snapshot(
     let summary = Summary {
         of: replica.id(),
         footing,
-        hash_key: desk.limits.hash_key,
+        hash_key: context.limits.hash_key,
         taken_ms,
         size_bytes,
         digest,

@@ -228,7 +228,7 @@ fn a_lost_write_is_told_to_all_who_ask_at_the_same_time() {
             .map(|_| {
                 let (inner, told) = (Arc::clone(&inner), Arc::clone(&told));
                 thread::spawn(move || {
-                    inner.ask(|| match told.swap(true, Relaxed) {
+                    inner.check_writes(|| match told.swap(true, Relaxed) {
                         false => Err(Errno::IO.into()),
                         true => Ok(()),
                     })

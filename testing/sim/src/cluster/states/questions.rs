@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use ottla_protocol::record::Record;
 use ottla_replica::clock::Clock as _;
-use ottla_state::question::Ask;
-use ottla_state::topic::{self, Check, Entry, Moment, State, Verdict};
+use ottla_state::query::Query;
+use ottla_state::topic::{self, Check, CheckResult, Entry, ResolvedCut, State};
 use ottla_state::{At, Cut, Digest, Refusal, StateError};
 use rand::Rng;
 
@@ -114,7 +114,7 @@ impl States {
 
     fn ask(&mut self, topic: &str, at: &At) -> Result<Answers, StateError> {
         let before = self.world.noted;
-        let moment = Moment::at(self, topic, at)?;
+        let moment = ResolvedCut::at(self, topic, at)?;
         let state = moment.state(self, &[])?;
         let (mut pages, mut entries) = (state.records().entries(), Vec::new());
         while let Some(entry) = pages.next(self)? {
@@ -217,7 +217,7 @@ impl States {
             return Err("append times are lost, and no broker has started again".to_owned());
         }
         let start_of = |index: usize| {
-            let Ask::State(basis, ..) = state.question(index as i32, 0, 1).ask else {
+            let Query::State(basis, ..) = state.question(index as i32, 0, 1).ask else {
                 return Err("a page has no basis".to_owned());
             };
             let since_ms = match basis.start {
@@ -355,7 +355,7 @@ impl Answers {
         match self
             .checks
             .iter()
-            .find(|check| matches!(check.verdict, Verdict::Differs(_)))
+            .find(|check| matches!(check.verdict, CheckResult::Differs(_)))
         {
             Some(check) => Err(format!("{check:?}")),
             None => Ok(()),

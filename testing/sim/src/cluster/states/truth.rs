@@ -8,7 +8,7 @@ use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{Record, RecordLimits, Records};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_replica::clock::Clock as _;
-use ottla_replica::partition::{Isolation, Marks, Partition, ReadFrom};
+use ottla_replica::partition::{Isolation, Partition, ReadFrom, Watermarks};
 use ottla_storage::disk::RecordData;
 use ottla_storage::log::ended_transaction;
 
@@ -67,7 +67,7 @@ impl Transaction {
 }
 
 impl Story {
-    fn note_leader(&mut self, marks: &Marks, now_ms: i64) {
+    fn note_leader(&mut self, marks: &Watermarks, now_ms: i64) {
         let ends = self.ends.entry(marks.leader_epoch).or_default();
         if ends.last().is_none_or(|last| last.0 < marks.log_end_offset) {
             ends.push((marks.log_end_offset, now_ms));

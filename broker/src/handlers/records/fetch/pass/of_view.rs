@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
-use ottla_replica::partition::{Marks, Partition, ReadFrom};
+use ottla_replica::partition::{Partition, ReadFrom, Watermarks};
 use ottla_replica::purgatory::Waiter;
 
 use super::Found;
@@ -49,7 +49,7 @@ pub(in crate::handlers::records::fetch) fn look(
         Err(NOT_YET) => return Look::Meanwhile(Found::Failed(NOT_YET, None)),
         Err(error) => return Look::Found(Found::Failed(error, None)),
     };
-    let marks = Marks {
+    let marks = Watermarks {
         log_start_offset: Offset::ZERO,
         high_watermark: end,
         last_stable_offset: end,
@@ -77,10 +77,10 @@ fn led_here(
     view: &View,
     index: i32,
     from: &ReadFrom,
-) -> Result<(Arc<Partition>, Marks), Box<Found>> {
+) -> Result<(Arc<Partition>, Watermarks), Box<Found>> {
     let partition = hosted::behind(logs, view, index);
     let partition = partition.map_err(|(error, leader)| Found::Failed(error, leader))?;
-    let marks = partition.marks_at(from.current_leader_epoch);
+    let marks = partition.offsets_at_epoch(from.current_leader_epoch);
     let marks = marks.map_err(|error| {
         let code = error.error_code();
         Found::Failed(code, hosted::leader_of(logs.broker, &partition, code))

@@ -21,7 +21,7 @@ const UNANSWERED_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The connection's current activity.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Doing {
+pub(super) struct Activity {
     /// No request is in flight and no response is waiting to be sent.
     pub nothing: bool,
     /// The in-flight limit is reached, so nothing is read until a request completes.
@@ -31,7 +31,7 @@ pub(super) struct Doing {
 }
 
 #[derive(Debug)]
-pub(super) struct Patience {
+pub(super) struct Timeouts {
     /// `connections.max.idle.ms`, or `None` for no limit.
     idle: Option<Duration>,
     sender: Duration,
@@ -43,9 +43,9 @@ pub(super) struct Patience {
     frame: Option<Instant>,
 }
 
-impl Patience {
-    pub(super) fn new(config: &Config, now: Instant) -> Patience {
-        Patience {
+impl Timeouts {
+    pub(super) fn new(config: &Config, now: Instant) -> Timeouts {
+        Timeouts {
             idle: config.connections_max_idle_ms.map(Duration::from_millis),
             sender: Duration::from_millis(config.slow_sender_timeout_ms),
             reader: Duration::from_millis(config.slow_reader_timeout_ms),
@@ -76,8 +76,8 @@ impl Patience {
     }
 
     /// Returns the reason to close the connection if a timeout has expired.
-    pub(super) fn check(&mut self, now: Instant, doing: Doing) -> Option<CloseReason> {
-        self.frame = doing.receiving.map(|len| {
+    pub(super) fn check(&mut self, now: Instant, activity: Activity) -> Option<CloseReason> {
+        self.frame = activity.receiving.map(|len| {
             let more = Duration::from_secs((len / FRAME_BYTES_PER_SECOND_MIN) as u64);
             self.frame.unwrap_or(now + self.sender + more)
         });
@@ -86,7 +86,7 @@ impl Patience {
             Some(CloseReason::SlowSender)
         } else if late(self.blocked.map(|since| since + self.reader)) {
             Some(CloseReason::SlowReader)
-        } else if late(self.idle_deadline(doing)) {
+        } else if late(self.idle_deadline(activity)) {
             Some(CloseReason::Idle)
         } else {
             None
@@ -94,18 +94,18 @@ impl Patience {
     }
 
     /// Returns the time at which [`Timeouts::check`] must be called again.
-    pub(super) fn deadline(&self, doing: Doing) -> Option<Instant> {
+    pub(super) fn deadline(&self, activity: Activity) -> Option<Instant> {
         let reader = self.blocked.map(|since| since + self.reader);
-        [self.frame, reader, self.idle_deadline(doing)]
+        [self.frame, reader, self.idle_deadline(activity)]
             .into_iter()
             .flatten()
             .min()
     }
 
-    fn idle_deadline(&self, doing: Doing) -> Option<Instant> {
-        let limit = match doing.full {
+    fn idle_deadline(&self, activity: Activity) -> Option<Instant> {
+        let limit = match activity.full {
             true => Some(UNANSWERED_MAX),
-            false => self.idle.filter(|_| doing.nothing),
+            false => self.idle.filter(|_| activity.nothing),
         };
         Some(self.received + limit?)
     }

@@ -11,15 +11,15 @@ use ottla_controller::record::ConfigResource;
 use ottla_controller::{ControllerError, MetadataImage};
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_replica::purgatory::Waiter;
-use ottla_state::cluster::{self, ClusterThen, Resource, Told, Untold, When};
+use ottla_state::cluster::{self, HistoryError, HistoryResult, PastCluster, Resource, When};
 use parking_lot::Mutex;
 
-use crate::authorize::{Asker, records};
+use crate::authorize::{Requester, records};
 use crate::context::RequestContext;
 use crate::reply::Reply;
 use crate::telemetry::subscription_name;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Handles a metadata history query. Returns `None` if the request does not contain one.
 pub(crate) fn handle(
@@ -33,19 +33,20 @@ pub(crate) fn handle(
         When::AgeMs(age_ms) => now_ms.saturating_sub(age_ms),
     };
     let told = if time_ms > now_ms {
-        Reply::Now(Err(Untold::Future { time_ms, now_ms }))
+        Reply::Now(Err(HistoryError::Future { time_ms, now_ms }))
     } else if ctx.broker.controller.quorum().leader.is_none() {
         let why = "the broker knows no leader of the controllers, so it may have missed changes";
-        Reply::Now(Err(Untold::Failed(why.to_owned())))
+        Reply::Now(Err(HistoryError::Failed(why.to_owned())))
     } else if time_ms == now_ms {
         Reply::Now(Ok(describe(&ctx.broker.metadata.image(), time_ms)))
     } else {
         look_back(ctx, time_ms)
     };
-    let asker = Asker::of(ctx);
+    let requester = Requester::of(ctx);
     Some(told.map(move |mut told| {
-        if let (Some(asker), Ok(then)) = (&asker, &mut told) {
-            then.resources.retain(|one| records::shows_past(asker, one));
+        if let (Some(requester), Ok(then)) = (&requester, &mut told) {
+            then.resources
+                .retain(|one| records::shows_past(requester, one));
         }
         cluster::answer(&told)
     }))
@@ -53,7 +54,7 @@ pub(crate) fn handle(
 
 /// Gets the metadata log's location from the controller and replays the log on a thread that may
 /// block on the disk.
-fn look_back(ctx: &RequestContext<'_>, time_ms: i64) -> Reply<Told> {
+fn look_back(ctx: &RequestContext<'_>, time_ms: i64) -> Reply<HistoryResult> {
     let (slot, waiter) = (Arc::new(Mutex::new(None)), Waiter::new(ctx.signal));
     let (wanted, bell) = (Arc::downgrade(&slot), Arc::clone(&waiter));
     let replicas = Arc::clone(&ctx.broker.replicas);
@@ -67,21 +68,21 @@ fn look_back(ctx: &RequestContext<'_>, time_ms: i64) -> Reply<Told> {
             }
         });
     }));
-    Reply::when(waiter, ctx.now + PATIENCE, move |is_late| {
-        let late = || Untold::Failed("the metadata log was not read in time".to_owned());
+    Reply::when(waiter, ctx.now + READ_TIMEOUT, move |is_late| {
+        let late = || HistoryError::Failed("the metadata log was not read in time".to_owned());
         slot.lock().take().or_else(|| is_late.then(|| Err(late())))
     })
 }
 
-fn replay(history: Result<History, ControllerError>, time_ms: i64) -> Told {
+fn replay(history: Result<History, ControllerError>, time_ms: i64) -> HistoryResult {
     match history.and_then(|history| history.at(time_ms)) {
         Ok(Past::Image(image)) => Ok(describe(&image, time_ms)),
-        Ok(Past::Forgotten { oldest_ms }) => Err(Untold::Forgotten { oldest_ms }),
-        Err(error) => Err(Untold::Failed(error.to_string())),
+        Ok(Past::Forgotten { oldest_ms }) => Err(HistoryError::Forgotten { oldest_ms }),
+        Err(error) => Err(HistoryError::Failed(error.to_string())),
     }
 }
 
-fn describe(image: &MetadataImage, time_ms: i64) -> ClusterThen {
+fn describe(image: &MetadataImage, time_ms: i64) -> PastCluster {
     let topics = image.topics.iter().map(|topic| Resource {
         partitions: Some(topic.partitions.len()),
         replicas: topic.partitions.first().map(|first| first.replicas.len()),
@@ -93,7 +94,7 @@ fn describe(image: &MetadataImage, time_ms: i64) -> ClusterThen {
     let others = others.filter(|other| crate::links::link_name(other).is_none());
     let others = others.map(|other| resource(image, other));
     let resources = topics.chain(others).collect();
-    ClusterThen { time_ms, resources }
+    PastCluster { time_ms, resources }
 }
 
 fn resource(image: &MetadataImage, resource: &ConfigResource) -> Resource {

@@ -8,12 +8,12 @@ use crate::disk::DiskFile;
 const PAGE_BYTES: usize = 4096;
 
 #[derive(Default)]
-pub(super) struct Stretch {
+pub(super) struct ReadBuffer {
     buffer: Vec<u8>,
     filled: Range<usize>,
 }
 
-impl Stretch {
+impl ReadBuffer {
     /// Reads a chunk. It is shorter at the end of the file, and empty after an error.
     pub(super) fn read(
         &mut self,
@@ -34,7 +34,7 @@ impl Stretch {
     }
 }
 
-impl Deref for Stretch {
+impl Deref for ReadBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {

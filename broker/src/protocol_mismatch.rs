@@ -4,7 +4,7 @@
 
 use std::time::Instant;
 
-use crate::seldom::Seldom;
+use crate::log_rate_limiter::LogRateLimiter;
 
 /// An upper bound on API keys: above all current keys, and far below any value that ASCII text
 /// decodes to.
@@ -12,7 +12,7 @@ const API_KEY_MAX: i16 = 1_000;
 
 /// A mismatch between the client's protocol and the listener's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stranger {
+pub enum ProtocolMismatch {
     HttpToKafka,
     TlsToKafka,
     KafkaToHttp,
@@ -22,52 +22,52 @@ pub enum Stranger {
     PlainToSasl,
 }
 
-impl Stranger {
+impl ProtocolMismatch {
     /// Identifies the protocol from the first bytes received instead of a Kafka request.
-    pub fn at_kafka(head: &[u8]) -> Option<Stranger> {
+    pub fn at_kafka(head: &[u8]) -> Option<ProtocolMismatch> {
         const METHODS: [&[u8]; 9] = [
             b"GET ", b"POST", b"HEAD", b"PUT ", b"DELE", b"OPTI", b"PATC", b"CONN", b"PRI ",
         ];
         if METHODS.iter().any(|method| head.starts_with(method)) {
-            Some(Stranger::HttpToKafka)
+            Some(ProtocolMismatch::HttpToKafka)
         } else {
-            is_tls(head).then_some(Stranger::TlsToKafka)
+            is_tls(head).then_some(ProtocolMismatch::TlsToKafka)
         }
     }
 
     /// Identifies the protocol from the first bytes received instead of an HTTP request.
-    pub fn at_http(head: &[u8]) -> Option<Stranger> {
+    pub fn at_http(head: &[u8]) -> Option<ProtocolMismatch> {
         let [0, _, _, _, key @ ..] = head else {
-            return is_tls(head).then_some(Stranger::TlsToHttp);
+            return is_tls(head).then_some(ProtocolMismatch::TlsToHttp);
         };
         let key = i16::from_be_bytes(*key.first_chunk()?);
         (0..API_KEY_MAX)
             .contains(&key)
-            .then_some(Stranger::KafkaToHttp)
+            .then_some(ProtocolMismatch::KafkaToHttp)
     }
 
     fn hint(self) -> &'static str {
         match self {
-            Stranger::HttpToKafka => {
+            ProtocolMismatch::HttpToKafka => {
                 "an HTTP request came to a Kafka listener; health and metrics are on the address \
                  of ottla.http.listeners"
             }
-            Stranger::TlsToKafka => {
+            ProtocolMismatch::TlsToKafka => {
                 "a TLS handshake came to a listener without TLS; set security.protocol=PLAINTEXT \
                  in the client"
             }
-            Stranger::KafkaToHttp => {
+            ProtocolMismatch::KafkaToHttp => {
                 "a Kafka client came to the HTTP listener; its bootstrap.servers must name an \
                  address of listeners"
             }
-            Stranger::TlsToHttp => {
+            ProtocolMismatch::TlsToHttp => {
                 "a TLS handshake came to the HTTP listener, which has no TLS; use http://"
             }
-            Stranger::PlainToSasl => {
+            ProtocolMismatch::PlainToSasl => {
                 "a client did not log in on a listener with SASL; set security.protocol, \
                  sasl.mechanism and its credentials in the client"
             }
-            Stranger::SaslToPlain => {
+            ProtocolMismatch::SaslToPlain => {
                 "a client began with SASL on a listener without it; set security.protocol=PLAINTEXT \
                  in the client"
             }
@@ -82,15 +82,15 @@ fn is_tls(head: &[u8]) -> bool {
 
 /// One log rate limiter for each kind of protocol mismatch.
 #[derive(Debug, Default)]
-pub struct Strangers {
-    said: [Seldom; 6],
+pub struct MismatchLog {
+    said: [LogRateLimiter; 6],
 }
 
-impl Strangers {
+impl MismatchLog {
     /// Logs the mismatch, unless the same kind was logged recently.
-    pub fn note(&self, stranger: Stranger, peer: &dyn std::fmt::Display, now: Instant) {
-        if let Some(left_out) = self.said[stranger as usize].admit(now) {
-            tracing::warn!(%peer, left_out, "{}", stranger.hint());
+    pub fn note(&self, mismatch: ProtocolMismatch, peer: &dyn std::fmt::Display, now: Instant) {
+        if let Some(left_out) = self.said[mismatch as usize].admit(now) {
+            tracing::warn!(%peer, left_out, "{}", mismatch.hint());
         }
     }
 }
@@ -104,33 +104,42 @@ mod tests {
         let tls = [22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3];
         let kafka = [0, 0, 0, 20, 0, 18, 0, 3, 0, 0, 0, 1];
         assert_eq!(
-            Stranger::at_kafka(b"GET / HTTP/1.1\r\n"),
-            Some(Stranger::HttpToKafka)
+            ProtocolMismatch::at_kafka(b"GET / HTTP/1.1\r\n"),
+            Some(ProtocolMismatch::HttpToKafka)
         );
         assert_eq!(
-            Stranger::at_kafka(b"PRI * HTTP/2.0"),
-            Some(Stranger::HttpToKafka)
+            ProtocolMismatch::at_kafka(b"PRI * HTTP/2.0"),
+            Some(ProtocolMismatch::HttpToKafka)
         );
-        assert_eq!(Stranger::at_kafka(&tls), Some(Stranger::TlsToKafka));
-        assert_eq!(Stranger::at_kafka(&[0xff; 20]), None);
-        assert_eq!(Stranger::at_kafka(b""), None);
-        assert_eq!(Stranger::at_http(&kafka), Some(Stranger::KafkaToHttp));
-        assert_eq!(Stranger::at_http(&tls), Some(Stranger::TlsToHttp));
-        assert_eq!(Stranger::at_http(b"GET / HTTP/1.1\r\n"), None);
-        assert_eq!(Stranger::at_http(&[0; 5]), None);
+        assert_eq!(
+            ProtocolMismatch::at_kafka(&tls),
+            Some(ProtocolMismatch::TlsToKafka)
+        );
+        assert_eq!(ProtocolMismatch::at_kafka(&[0xff; 20]), None);
+        assert_eq!(ProtocolMismatch::at_kafka(b""), None);
+        assert_eq!(
+            ProtocolMismatch::at_http(&kafka),
+            Some(ProtocolMismatch::KafkaToHttp)
+        );
+        assert_eq!(
+            ProtocolMismatch::at_http(&tls),
+            Some(ProtocolMismatch::TlsToHttp)
+        );
+        assert_eq!(ProtocolMismatch::at_http(b"GET / HTTP/1.1\r\n"), None);
+        assert_eq!(ProtocolMismatch::at_http(&[0; 5]), None);
     }
 
     #[test]
     fn a_flood_of_strangers_is_one_line_in_ten_seconds_for_each_kind() {
-        let strangers = Strangers::default();
-        let admit = |stranger, now| strangers.said[stranger as usize].admit(now);
+        let protocol_mismatch = MismatchLog::default();
+        let admit = |mismatch, now| protocol_mismatch.said[mismatch as usize].admit(now);
         let now = Instant::now();
-        assert_eq!(admit(Stranger::TlsToKafka, now), Some(0));
+        assert_eq!(admit(ProtocolMismatch::TlsToKafka, now), Some(0));
         for _ in 0..1_000 {
-            assert_eq!(admit(Stranger::TlsToKafka, now), None);
+            assert_eq!(admit(ProtocolMismatch::TlsToKafka, now), None);
         }
-        assert_eq!(admit(Stranger::HttpToKafka, now), Some(0));
-        let later = now + crate::seldom::INTERVAL;
-        assert_eq!(admit(Stranger::TlsToKafka, later), Some(1_000));
+        assert_eq!(admit(ProtocolMismatch::HttpToKafka, now), Some(0));
+        let later = now + crate::log_rate_limiter::INTERVAL;
+        assert_eq!(admit(ProtocolMismatch::TlsToKafka, later), Some(1_000));
     }
 }

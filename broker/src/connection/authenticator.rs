@@ -19,8 +19,8 @@ use ottla_security::{Identity, Principal};
 use super::input::Input;
 use crate::api::{self, Api, Caller};
 use crate::login;
+use crate::protocol_mismatch::ProtocolMismatch;
 use crate::reply::{Answer, CloseReason, Reply};
-use crate::strangers::Stranger;
 
 /// The time allowed from accepting the connection to the first successful authentication.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
@@ -41,7 +41,7 @@ struct Session {
     until: Option<Instant>,
 }
 
-pub(super) struct Gate {
+pub(super) struct SaslAuthenticator {
     offer: Arc<Offer>,
     opened: Instant,
     frames: u8,
@@ -53,9 +53,9 @@ pub(super) struct Gate {
     shut: Option<CloseReason>,
 }
 
-impl Gate {
-    pub(super) fn new(offer: Arc<Offer>, now: Instant) -> Gate {
-        Gate {
+impl SaslAuthenticator {
+    pub(super) fn new(offer: Arc<Offer>, now: Instant) -> SaslAuthenticator {
+        SaslAuthenticator {
             offer,
             opened: now,
             frames: 0,
@@ -67,12 +67,12 @@ impl Gate {
     }
 
     /// Whether the client has never authenticated on this connection.
-    fn is_stranger(&self) -> bool {
+    fn is_unauthenticated(&self) -> bool {
         self.session.is_none()
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        (self.is_stranger() && self.shut.is_none()).then(|| self.opened + LOGIN_MAX)
+        (self.is_unauthenticated() && self.shut.is_none()).then(|| self.opened + LOGIN_MAX)
     }
 
     /// The reason for closing the connection once the pending responses are sent. If it is set, no
@@ -89,9 +89,9 @@ impl Gate {
         frame: BytesMut,
         input: &mut Input,
     ) -> Taken {
-        let (broker, was_stranger) = (caller.broker, self.is_stranger());
+        let (broker, was_unauthenticated) = (caller.broker, self.is_unauthenticated());
         let taken = self.take(caller, frame);
-        if was_stranger && !self.is_stranger() {
+        if was_unauthenticated && !self.is_unauthenticated() {
             input.bound(
                 broker.config.socket_request_max_bytes,
                 &broker.request_memory,
@@ -127,11 +127,12 @@ impl Gate {
     }
 
     fn turn_away(&mut self, caller: &Caller<'_>) {
-        self.shut = Some(if self.is_stranger() {
-            caller
-                .broker
-                .strangers
-                .note(Stranger::PlainToSasl, &caller.client.peer, caller.now);
+        self.shut = Some(if self.is_unauthenticated() {
+            caller.broker.protocol_mismatch.note(
+                ProtocolMismatch::PlainToSasl,
+                &caller.client.peer,
+                caller.now,
+            );
             CloseReason::NoLogin
         } else {
             CloseReason::SessionExpired
@@ -140,7 +141,7 @@ impl Gate {
 
     fn handshake(&mut self, caller: &Caller<'_>, frame: BytesMut) -> Option<Reply<Answer>> {
         let (request, version, id) = decode::<SaslHandshakeRequest>(frame)?;
-        let is_misplaced = self.exchange.is_some() || (version == 0 && !self.is_stranger());
+        let is_misplaced = self.exchange.is_some() || (version == 0 && !self.is_unauthenticated());
         (self.exchange, self.is_bare) = (self.offer.begin(&request.mechanism), version == 0);
         let code = match self.exchange {
             _ if is_misplaced => ErrorCode::ILLEGAL_SASL_STATE,

@@ -9,7 +9,7 @@ use ottla_protocol::private_tags::STATE_QUERY_TAG;
 use ottla_protocol::types::TopicId;
 use serde::{Deserialize, Serialize};
 
-use crate::archive::{ArchivedCut, Lack};
+use crate::archive::{ArchivedCut, MissingCut};
 use crate::placement::Placements;
 use crate::{At, Digest, Offsets, Refusal, StateError};
 
@@ -33,7 +33,7 @@ pub struct Request {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Work {
-    New(Vec<Question>),
+    New(Vec<PartitionQuery>),
     /// Polls work in progress. Work that is not polled for some seconds is cancelled.
     Ticket(u64),
 }
@@ -51,14 +51,14 @@ pub enum Reply {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Question {
+pub struct PartitionQuery {
     pub topic_id: TopicId,
     pub partition: i32,
-    pub ask: Ask,
+    pub ask: Query,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Ask {
+pub enum Query {
     Stand(Edge),
     /// The commit markers whose decision timestamps (stamps) are in this range.
     Commits(RangeInclusive<i64>),
@@ -82,22 +82,25 @@ pub enum Ask {
     Endings(RangeInclusive<i64>),
 }
 
-impl Ask {
+impl Query {
     /// Estimates the progress at `offset`, in thousandths. It never reaches 1000, because the log
     /// may be read more than once.
     pub fn thousandths(&self, offset: i64) -> u64 {
-        let (Ask::State(basis, ..) | Ask::TakeSnapshot(basis)) = self else {
+        let (Query::State(basis, ..) | Query::TakeSnapshot(basis)) = self else {
             return 0;
         };
         let part = (offset as f64 - basis.start as f64) / (basis.end as f64 - basis.start as f64);
         // A digest from the log is computed backwards, starting at the newest record.
-        let is_backwards = matches!(self, Ask::State(_, Via::Best | Via::Log, Want::Digest));
+        let is_backwards = matches!(self, Query::State(_, Via::Best | Via::Log, Want::Digest));
         let part = if is_backwards { 1.0 - part } else { part };
         (part.clamp(0.0, 1.0) * 900.0) as u64
     }
 
     pub fn is_for_archive(&self) -> bool {
-        matches!(self, Ask::ArchivedCut(_) | Ask::State(_, Via::Archive, _))
+        matches!(
+            self,
+            Query::ArchivedCut(_) | Query::State(_, Via::Archive, _)
+        )
     }
 }
 
@@ -189,7 +192,7 @@ pub enum Answer {
     Offsets(Offsets),
     Batches(Batches),
     Snapshots(Vec<SnapshotInfo>),
-    ArchivedCut(Result<ArchivedCut, Lack>),
+    ArchivedCut(Result<ArchivedCut, MissingCut>),
     Decided(i64),
     Endings(Vec<Ending>),
     Times(Vec<Option<i64>>),
@@ -393,7 +396,7 @@ macro_rules! expected {
 expected!(
     Stand: Stand, Commits: Vec<(Commit, i64)>, Committing: Vec<Commit>, Survey: Survey,
     Digest: (Digest, Placements), Offsets: Offsets, Batches: Batches, Snapshots: Vec<SnapshotInfo>,
-    Torn: Vec<Basis>, ArchivedCut: Result<ArchivedCut, Lack>, Decided: i64,
+    Torn: Vec<Basis>, ArchivedCut: Result<ArchivedCut, MissingCut>, Decided: i64,
     Endings: Vec<Ending>, Times: Vec<Option<i64>>
 );
 
@@ -441,7 +444,8 @@ impl Reply {
 
 pub fn encode(value: &impl Serialize, about_bytes: usize) -> Bytes {
     let mut bytes = Vec::with_capacity(about_bytes + 256);
-    rmp_serde::encode::write_named(&mut bytes, value).expect("encoding plain data into memory cannot fail");
+    rmp_serde::encode::write_named(&mut bytes, value)
+        .expect("encoding plain data into memory cannot fail");
     bytes.into()
 }
 

@@ -42,11 +42,11 @@ fn variants<T: DeserializeOwned + std::fmt::Debug>() -> BTreeSet<String> {
 #[test]
 fn released_messages_are_read_and_written_as_before_and_keep_their_levels() {
     for (level, json) in lines() {
-        let word: Result<Word, _> = serde_json::from_value(json.clone());
+        let word: Result<PeerMessage, _> = serde_json::from_value(json.clone());
         let word = word.unwrap_or_else(|error| panic!("{error}: {json}"));
         let written = serde_json::to_value(&word).unwrap();
         assert!(extends(&written, &json), "{written}\nwas\n{json}");
-        if let Word::Command { command, .. } = word {
+        if let PeerMessage::Command { command, .. } = word {
             assert_eq!(command.level(), level, "{json}");
         }
     }

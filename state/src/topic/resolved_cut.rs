@@ -6,9 +6,9 @@ use ottla_protocol::types::TopicId;
 
 use super::cutter::{Cutter, by_stamps};
 use super::window::{Window, window};
-use crate::archive::{ArchivedCut, Lack};
-use crate::brokers::{Addressed, Leaders, Patience};
-use crate::question::{Ask, Basis, Edge, Expected, Question, Via, Want};
+use crate::archive::{ArchivedCut, MissingCut};
+use crate::brokers::{Addressed, Backoff, Leaders};
+use crate::query::{Basis, Edge, Expected, PartitionQuery, Query, Via, Want};
 use crate::{At, Brokers, Cut, Refusal, StateError, TopicLayout, time_text};
 
 pub(super) fn find(
@@ -25,8 +25,8 @@ pub(super) fn find(
 }
 
 /// Builds one query for the leader of each partition.
-pub(super) fn of_each(topic: &TopicLayout, ask: impl Fn(usize) -> Ask) -> Vec<Addressed> {
-    let question = |partition| Question {
+pub(super) fn of_each(topic: &TopicLayout, ask: impl Fn(usize) -> Query) -> Vec<Addressed> {
+    let question = |partition| PartitionQuery {
         topic_id: topic.id,
         partition: partition as i32,
         ask: ask(partition),
@@ -38,7 +38,7 @@ pub(super) fn of_each(topic: &TopicLayout, ask: impl Fn(usize) -> Ask) -> Vec<Ad
 
 /// A topic at one cut. Equal resolved cuts have equal states.
 #[derive(Clone, Debug)]
-pub struct Moment {
+pub struct ResolvedCut {
     pub topic: String,
     pub topic_id: TopicId,
     /// The cut's time, unless the cut is by offsets. Near transactions written by Apache Kafka it
@@ -61,28 +61,28 @@ pub struct Moment {
     pub(super) leaders: Arc<Leaders>,
 }
 
-impl PartialEq for Moment {
-    fn eq(&self, other: &Moment) -> bool {
+impl PartialEq for ResolvedCut {
+    fn eq(&self, other: &ResolvedCut) -> bool {
         self.topic_id == other.topic_id
             && self.is_archived == other.is_archived
             && self.bases == other.bases
     }
 }
 
-impl Moment {
-    pub fn at(brokers: &mut dyn Brokers, topic: &str, at: &At) -> Result<Moment, StateError> {
-        let mut patience = Patience::default();
+impl ResolvedCut {
+    pub fn at(brokers: &mut dyn Brokers, topic: &str, at: &At) -> Result<ResolvedCut, StateError> {
+        let mut backoff = Backoff::default();
         loop {
             match Cutter::new(brokers, topic)?.at(at) {
                 // The cut tore a transaction below the window, because a marker was late or a
                 // leader was replaced. Retry.
                 Err(StateError::OutsideWindow { .. }) if *at == At::Latest => {}
                 Err(StateError::OutsideWindow { topic, window }) if window.has_archive => {
-                    return Moment::before(brokers, topic, window, at);
+                    return ResolvedCut::before(brokers, topic, window, at);
                 }
                 moment => return moment,
             }
-            if !patience.wait(brokers)? {
+            if !backoff.wait(brokers)? {
                 let why = "a leader is behind the others, and may have been replaced";
                 return Err(StateError::Unreachable(why.to_owned()));
             }
@@ -95,8 +95,8 @@ impl Moment {
         brokers: &mut dyn Brokers,
         topic: &str,
         at: &At,
-    ) -> Result<Moment, StateError> {
-        match Moment::at(brokers, topic, at) {
+    ) -> Result<ResolvedCut, StateError> {
+        match ResolvedCut::at(brokers, topic, at) {
             Err(StateError::OutsideWindow { .. } | StateError::NotArchived { .. }) => {
                 let mut cutter = Cutter::new(brokers, topic)?;
                 cutter.allows_partial = true;
@@ -124,21 +124,22 @@ impl Moment {
         topic: String,
         window: Window,
         at: &At,
-    ) -> Result<Moment, StateError> {
+    ) -> Result<ResolvedCut, StateError> {
         let (leaders, layout) = find(brokers, &topic)?;
-        let question = Question {
+        let question = PartitionQuery {
             topic_id: layout.id,
             partition: 0,
-            ask: Ask::ArchivedCut(match at {
+            ask: Query::ArchivedCut(match at {
                 At::Age(age_ms) => At::Time(window.to_ms.saturating_sub(*age_ms)),
                 at => at.clone(),
             }),
         };
-        let answers = leaders.ask_each::<Result<_, Lack>>(brokers, &[(None, question.clone())])?;
+        let answers =
+            leaders.ask_each::<Result<_, MissingCut>>(brokers, &[(None, question.clone())])?;
         match answers.into_iter().next() {
-            Some(Ok(Ok(cut))) => Ok(Moment {
+            Some(Ok(Ok(cut))) => Ok(ResolvedCut {
                 has_times: by_stamps(&Cutter::new(brokers, &topic)?.stands(|_| Edge::Latest)?),
-                ..Moment::archived(layout, cut)
+                ..ResolvedCut::archived(layout, cut)
             }),
             Some(Ok(Err(mut lack))) => {
                 lack.why += &format!(
@@ -160,9 +161,9 @@ impl Moment {
 
     /// Builds a resolved cut from an archived one. The leaders in `layout` are the brokers that
     /// read the archive.
-    pub fn archived(layout: TopicLayout, cut: ArchivedCut) -> Moment {
+    pub fn archived(layout: TopicLayout, cut: ArchivedCut) -> ResolvedCut {
         let (topic, topic_id) = (layout.name.clone(), layout.id);
-        Moment {
+        ResolvedCut {
             leaders: Arc::new(Leaders::new(Some(&topic), vec![layout])),
             topic,
             topic_id,
@@ -181,12 +182,12 @@ impl Moment {
         Cut(self.bases.iter().map(|basis| basis.end).collect())
     }
 
-    pub(super) fn question(&self, partition: i32, via: Via, want: Want) -> Question {
+    pub(super) fn question(&self, partition: i32, via: Via, want: Want) -> PartitionQuery {
         let via = if self.is_archived { Via::Archive } else { via };
-        Question {
+        PartitionQuery {
             topic_id: self.topic_id,
             partition,
-            ask: Ask::State(self.bases[partition as usize].clone(), via, want),
+            ask: Query::State(self.bases[partition as usize].clone(), via, want),
         }
     }
 

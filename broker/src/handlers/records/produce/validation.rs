@@ -19,10 +19,10 @@ use ottla_protocol::error::ErrorCode;
 use ottla_replica::clock::deadline_after_ms;
 use ottla_replica::partition::{Partition, PartitionError};
 use ottla_replica::purgatory::{LOOK_AGAIN, LazyWait, ProduceWait, Waiter};
-use ottla_storage::log::RecordWork;
+use ottla_storage::log::RecordValidator;
 use parking_lot::Mutex;
 
-use super::transaction::Beginning;
+use super::transaction::TransactionStart;
 use super::{ALL_IN_SYNC, Outcome, Produce, Refused};
 use crate::broker::Broker;
 use crate::errors::ToErrorCode;
@@ -30,56 +30,64 @@ use crate::handlers::records::hosted;
 use crate::reply::{Answer, CloseReason, Parked, Reply};
 
 /// One batch that is being validated.
-pub(super) struct Opening {
+pub(super) struct Validation {
     partition: Arc<Partition>,
-    beginning: Option<Beginning>,
+    beginning: Option<TransactionStart>,
     opened: Mutex<Option<Result<RecordBatch, Refused>>>,
 }
 
 /// Notifies the request when dropped, so that the request also completes if the job panics.
-pub(super) struct Tell(pub(super) Arc<ProduceWait>);
+pub(super) struct NotifyOnDrop(pub(super) Arc<ProduceWait>);
 
-impl Drop for Tell {
+impl Drop for NotifyOnDrop {
     fn drop(&mut self) {
         self.0.complete_one();
     }
 }
 
-impl Opening {
+impl Validation {
     pub(super) fn begin(
         produce: &Produce,
-        (partition, beginning): (&Arc<Partition>, Option<Beginning>),
-        (work, batch): (Arc<RecordWork>, RecordBatch),
+        (partition, beginning): (&Arc<Partition>, Option<TransactionStart>),
+        (work, batch): (Arc<RecordValidator>, RecordBatch),
         now_ms: i64,
         wait: Arc<ProduceWait>,
-    ) -> Arc<Opening> {
-        let opening = Arc::new(Opening {
+    ) -> Arc<Validation> {
+        let validation = Arc::new(Validation {
             partition: Arc::clone(partition),
             beginning,
             opened: Mutex::new(None),
         });
-        let (result, sender) = (Arc::clone(&opening), produce.sender);
+        let (result, sender) = (Arc::clone(&validation), produce.sender);
         let plain_bytes_max = work.plain_bytes_max(&batch);
         let broker = Arc::downgrade(&produce.broker);
-        produce.broker.openers.push(plain_bytes_max, move || {
-            let tell = Tell(wait);
-            let Some(broker) = broker.upgrade() else {
-                return;
-            };
-            match work.run(batch, sender, now_ms) {
-                Ok(batch) if broker.schemas.check(&result.partition, &batch).is_err() => {
-                    result.check_schemas_again(&broker, batch, tell);
+        produce
+            .broker
+            .validation_pool
+            .push(plain_bytes_max, move || {
+                let notifier = NotifyOnDrop(wait);
+                let Some(broker) = broker.upgrade() else {
+                    return;
+                };
+                match work.run(batch, sender, now_ms) {
+                    Ok(batch) if broker.schemas.check(&result.partition, &batch).is_err() => {
+                        result.check_schemas_again(&broker, batch, notifier);
+                    }
+                    opened => *result.opened.lock() = Some(opened.map_err(Refused::from)),
                 }
-                opened => *result.opened.lock() = Some(opened.map_err(Refused::from)),
-            }
-        });
-        opening
+            });
+        validation
     }
 
-    fn check_schemas_again(self: Arc<Self>, broker: &Arc<Broker>, batch: RecordBatch, tell: Tell) {
+    fn check_schemas_again(
+        self: Arc<Self>,
+        broker: &Arc<Broker>,
+        batch: RecordBatch,
+        notifier: NotifyOnDrop,
+    ) {
         let weak = Arc::downgrade(broker);
         broker.schemas.after_catching_up(move |caught_up| {
-            let _tell = tell;
+            let _tell = notifier;
             let Some(broker) = weak.upgrade() else { return };
             let checked = caught_up
                 .inspect_err(|_| self.partition.put_off(batch.header()))
@@ -91,10 +99,10 @@ impl Opening {
     /// Creates an entry for a batch that is already validated and waits only for the transaction
     /// coordinator.
     pub(super) fn done(
-        (partition, beginning): (&Arc<Partition>, Option<Beginning>),
+        (partition, beginning): (&Arc<Partition>, Option<TransactionStart>),
         opened: Result<RecordBatch, Refused>,
-    ) -> Arc<Opening> {
-        Arc::new(Opening {
+    ) -> Arc<Validation> {
+        Arc::new(Validation {
             partition: Arc::clone(partition),
             beginning,
             opened: Mutex::new(Some(opened)),
@@ -108,7 +116,7 @@ fn awaits_others(produce: &Produce) -> bool {
         .partitions
         .iter()
         .filter_map(|one| one.awaits.as_ref());
-    produce.broker.config.has_company()
+    produce.broker.config.is_clustered()
         && awaited
             .into_iter()
             .any(|(partition, _)| partition.is_replicated())
@@ -141,7 +149,7 @@ pub(super) struct ParkedProduce {
 }
 
 impl ParkedProduce {
-    pub(super) fn opening(
+    pub(super) fn validation(
         produce: Produce,
         opens: Arc<ProduceWait>,
         timeout_ms: i32,
@@ -190,9 +198,9 @@ impl ParkedProduce {
     fn join(&mut self, now: Instant) -> Option<Result<(), ErrorCode>> {
         if matches!(self.joining, Joining::NotAsked) {
             let openings = self.produce.partitions.iter();
-            let openings = openings.filter_map(|outcome| outcome.opening.as_ref());
+            let openings = openings.filter_map(|outcome| outcome.validation.as_ref());
             let beginnings: Vec<_> = openings
-                .filter_map(|opening| Some((&*opening.partition, opening.beginning?)))
+                .filter_map(|validation| Some((&*validation.partition, validation.beginning?)))
                 .collect();
             self.joining = match self.produce.join(&self.waiter, now, &beginnings) {
                 Reply::Parked(asked) => Joining::Asked(asked),
@@ -222,7 +230,7 @@ impl ParkedProduce {
             // Register this waiter also for the batches that were appended immediately.
             if let Some((partition, promise)) = &outcome.awaits {
                 let wait = commits.add_one();
-                if !partition.watch_promise(*promise, &wait) {
+                if !partition.watch_commit(*promise, &wait) {
                     wait.complete_one();
                 }
             }
@@ -232,13 +240,13 @@ impl ParkedProduce {
                     wait.complete_one();
                 }
             }
-            let Some(opening) = outcome.opening.take() else {
+            let Some(validation) = outcome.validation.take() else {
                 continue;
             };
             let index = outcome.index;
-            let opened = opening.opened.lock().take();
-            let (times, partition) = ((now, now_ms), &opening.partition);
-            self.produce.partitions[at] = match (opened, opening.beginning) {
+            let opened = validation.opened.lock().take();
+            let (times, partition) = ((now, now_ms), &validation.partition);
+            self.produce.partitions[at] = match (opened, validation.beginning) {
                 (Some(opened), Some(beginning)) => {
                     let place = (partition, index);
                     let joined = (beginning, joined);
@@ -248,7 +256,7 @@ impl ParkedProduce {
                 (Some(opened), None) => {
                     let wait = &mut commits;
                     self.produce
-                        .append_opened(partition, index, opened, times, wait)
+                        .append_validated(partition, index, opened, times, wait)
                 }
                 (None, _) => Outcome::failed(index, ErrorCode::UNKNOWN_SERVER_ERROR),
             };
@@ -267,10 +275,10 @@ impl ParkedProduce {
         for outcome in &mut self.produce.partitions {
             if let Some((partition, end_offset)) = &outcome.slowed {
                 match partition.is_flushed(*end_offset) {
-                    Ok(false) | Err(PartitionError::Hangs) if in_time => slowed = true,
+                    Ok(false) | Err(PartitionError::DiskStalled) if in_time => slowed = true,
                     // Flushed, or throttled long enough: the guarantee of the durability class is
                     // already met.
-                    Ok(_) | Err(PartitionError::Hangs) => outcome.slowed = None,
+                    Ok(_) | Err(PartitionError::DiskStalled) => outcome.slowed = None,
                     Err(error) => outcome.not_committed(error.error_code(), None),
                 }
             }
@@ -284,7 +292,7 @@ impl ParkedProduce {
                 Ok(false) if is_over && partition.is_replicated() => {
                     outcome.not_committed(ErrorCode::REQUEST_TIMED_OUT, None);
                 }
-                Ok(false) | Err(PartitionError::Hangs) => pending = true,
+                Ok(false) | Err(PartitionError::DiskStalled) => pending = true,
                 Err(error) => {
                     let code = error.error_code();
                     let leader = hosted::leader_of(&self.produce.broker, partition, code);

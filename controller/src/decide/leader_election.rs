@@ -22,13 +22,13 @@ const UNCLEAN: &str = "unclean.leader.election.enable";
 
 /// The configuration values that govern a topic's leader elections.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rules {
+pub(super) struct ElectionRules {
     pub(super) min_isr: usize,
     pub(super) unclean: bool,
 }
 
-impl Rules {
-    pub(super) fn of(image: &MetadataImage, limits: &Limits, topic: &str) -> Rules {
+impl ElectionRules {
+    pub(super) fn of(image: &MetadataImage, limits: &Limits, topic: &str) -> ElectionRules {
         let value = |key: &str| {
             let own = image
                 .configs
@@ -37,7 +37,7 @@ impl Rules {
             own.or_else(|| image.configs.of(&ConfigResource::BrokerDefault).get(key))
         };
         let min_isr = value(MIN_ISR).and_then(|text| text.trim().parse().ok());
-        Rules {
+        ElectionRules {
             min_isr: min_isr.unwrap_or(limits.min_insync_replicas),
             unclean: match value(UNCLEAN) {
                 Some(text) => text.trim().eq_ignore_ascii_case("true"),
@@ -68,7 +68,7 @@ impl Rules {
 
 /// A partition's next ISR, ELR and leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Next {
+pub(super) struct LeaderAndIsr {
     pub(super) isr: Vec<BrokerId>,
     pub(super) elr: Vec<BrokerId>,
     pub(super) leader: BrokerId,
@@ -85,29 +85,29 @@ pub(super) fn without(
     gone: BrokerId,
     has_lost: bool,
     alive: impl Fn(BrokerId) -> bool,
-    rules: Rules,
-) -> Next {
-    let is_there = |id: BrokerId| id != gone && alive(id);
+    rules: ElectionRules,
+) -> LeaderAndIsr {
+    let is_online = |id: BrokerId| id != gone && alive(id);
     let mut complete = with_all_committed(p);
     complete.retain(|id| *id != gone || !has_lost);
     let others: Vec<_> = p.isr.iter().copied().filter(|id| *id != gone).collect();
-    if others.iter().any(|id| is_there(*id)) {
-        return Next {
-            leader: elect(&p.replicas, &others, p.leader, is_there),
+    if others.iter().any(|id| is_online(*id)) {
+        return LeaderAndIsr {
+            leader: elect(&p.replicas, &others, p.leader, is_online),
             elr: rules.eligible(p, &others, complete),
             isr: others,
         };
     }
     let mut replicas = p.replicas.iter().copied();
-    let heir = replicas.find(|id| p.elr.contains(id) && is_there(*id));
-    if let Some(heir) = heir.filter(|_| !p.compares_logs()) {
-        return Next {
-            isr: vec![heir],
-            elr: rules.eligible(p, &[heir], complete),
-            leader: heir,
+    let successor = replicas.find(|id| p.elr.contains(id) && is_online(*id));
+    if let Some(successor) = successor.filter(|_| !p.compares_logs()) {
+        return LeaderAndIsr {
+            isr: vec![successor],
+            elr: rules.eligible(p, &[successor], complete),
+            leader: successor,
         };
     }
-    if rules.unclean && p.replicas.iter().any(|id| is_there(*id)) {
+    if rules.unclean && p.replicas.iter().any(|id| is_online(*id)) {
         return compare(p);
     }
     // A partition with a single replica has no other copy, so it restarts empty on a new disk.
@@ -120,12 +120,12 @@ pub(super) fn without(
         elr.push(gone);
     }
     let leader = BrokerId::NONE;
-    Next { isr, elr, leader }
+    LeaderAndIsr { isr, elr, leader }
 }
 
 /// Returns the leaderless state in which the partition stays until its replicas have compared logs.
-pub(super) fn compare(p: &PartitionImage) -> Next {
-    Next {
+pub(super) fn compare(p: &PartitionImage) -> LeaderAndIsr {
+    LeaderAndIsr {
         isr: Vec::new(),
         elr: with_all_committed(p),
         leader: BrokerId::NONE,
@@ -134,17 +134,17 @@ pub(super) fn compare(p: &PartitionImage) -> Next {
 
 /// Returns the partition's state after `suspect` has reported possible loss of committed records,
 /// or `None` if nothing has to change.
-pub(super) fn with_doubt(
+pub(super) fn with_possible_loss(
     p: &PartitionImage,
-    doubted: BrokerId,
+    suspect: BrokerId,
     alive: impl Fn(BrokerId) -> bool,
-    rules: Rules,
-) -> Option<Next> {
+    rules: ElectionRules,
+) -> Option<LeaderAndIsr> {
     let complete = with_all_committed(p);
-    if p.replicas.len() == 1 || p.compares_logs() || !complete.contains(&doubted) {
+    if p.replicas.len() == 1 || p.compares_logs() || !complete.contains(&suspect) {
         return None;
     }
-    let next = without(p, doubted, true, alive, rules);
+    let next = without(p, suspect, true, alive, rules);
     Some(match next.leader {
         BrokerId::NONE => compare(p),
         _ => next,
@@ -153,12 +153,12 @@ pub(super) fn with_doubt(
 
 /// Returns the state of a leaderless partition after the broker `back` has come online, or `None`
 /// if the partition must keep waiting.
-pub(super) fn with_back(
+pub(super) fn with_broker_online(
     p: &PartitionImage,
     back: BrokerId,
     alive: impl Fn(BrokerId) -> bool,
-    rules: Rules,
-) -> Option<Next> {
+    rules: ElectionRules,
+) -> Option<LeaderAndIsr> {
     if p.compares_logs() {
         return None;
     }
@@ -172,7 +172,7 @@ pub(super) fn with_back(
     if !isr.contains(&back) {
         isr = vec![back];
     }
-    Some(Next {
+    Some(LeaderAndIsr {
         elr: rules.eligible(p, &isr, complete),
         leader: back,
         isr,
@@ -180,8 +180,12 @@ pub(super) fn with_back(
 }
 
 /// Returns the partition's state with the ISR that its leader has proposed.
-pub(super) fn with_isr(p: &PartitionImage, isr: Vec<BrokerId>, rules: Rules) -> Next {
-    Next {
+pub(super) fn with_isr(
+    p: &PartitionImage,
+    isr: Vec<BrokerId>,
+    rules: ElectionRules,
+) -> LeaderAndIsr {
+    LeaderAndIsr {
         elr: rules.eligible(p, &isr, with_all_committed(p)),
         leader: p.leader,
         isr,
@@ -194,9 +198,9 @@ pub(super) fn change(
     topic_id: TopicId,
     partition: i32,
     p: &PartitionImage,
-    next: Next,
+    next: LeaderAndIsr,
 ) -> Option<MetadataRecord> {
-    let Next { isr, elr, leader } = next;
+    let LeaderAndIsr { isr, elr, leader } = next;
     if (&isr, &elr, leader) == (&p.isr, &p.elr, p.leader) {
         return None;
     }

@@ -4,14 +4,14 @@
 use std::ops::Range;
 
 use ottla_state::Refusal;
-use ottla_state::question::{Basis, Bounds};
+use ottla_state::query::{Basis, Bounds};
 use serde::{Deserialize, Serialize};
 
 use super::Replica;
 
 /// Covers the records in `start..end` that were eventually committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Footing {
+pub(super) struct CoveredRange {
     pub(super) start: i64,
     pub(super) end: i64,
     /// The transaction markers of the covered records are below this offset.
@@ -21,11 +21,11 @@ pub(super) struct Footing {
     epoch: i32,
 }
 
-impl Footing {
+impl CoveredRange {
     /// Returns the range of all records that are stable now.
-    pub(super) fn now(replica: &dyn Replica) -> Result<Footing, Refusal> {
+    pub(super) fn now(replica: &dyn Replica) -> Result<CoveredRange, Refusal> {
         let bounds = replica.bounds()?;
-        Ok(Footing {
+        Ok(CoveredRange {
             start: bounds.log_start,
             end: bounds.last_stable,
             settled: bounds.high_watermark,
@@ -33,8 +33,8 @@ impl Footing {
         })
     }
 
-    pub(super) fn covering(self, Range { start, end }: Range<i64>) -> Footing {
-        Footing { start, end, ..self }
+    pub(super) fn covering(self, Range { start, end }: Range<i64>) -> CoveredRange {
+        CoveredRange { start, end, ..self }
     }
 
     /// Returns true if the range still matches the log. It stops matching permanently if the log

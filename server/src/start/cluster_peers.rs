@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ottla_controller::{Command, Controller};
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock;
-use ottla_storage::layout::is_somebodys;
+use ottla_storage::layout::has_identity;
 use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -17,13 +17,13 @@ use rand::rngs::StdRng;
 use super::{StartError, Storage};
 use crate::executor::wait_until;
 use crate::net;
-use crate::peers::{Entry, Network, NetworkThread, Reminder};
-use ottla_broker::boot::{BootError, Home, Joining, Others};
+use crate::peers::{Network, NetworkThread, PeerAuthenticator, Reminder};
+use ottla_broker::boot::{BootError, Joining, NodeDirectories, PeerWaiter};
 use ottla_broker::broker::Broker;
-use ottla_broker::controller_driver::{Company, Mailbox, News};
+use ottla_broker::controller_driver::{ClusterPeers, ControllerEvent, ControllerQueue};
 use ottla_broker::controller_handle::ControllerHandle as _;
-use ottla_broker::peers::formation::{self, Beginning};
-use ottla_broker::peers::{Greeting, Standing};
+use ottla_broker::peers::formation::{self, Formation};
+use ottla_broker::peers::{Greeting, MembershipState};
 use ottla_replica::task::Notifier;
 
 /// The polling interval while startup is waiting for other nodes.
@@ -34,7 +34,7 @@ const REFUSED_MAX: Duration = Duration::from_secs(10);
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
 /// Quorum discovery and the peer network of a node in a multi-node cluster.
-pub(super) struct Neighbours {
+pub(super) struct QuorumDiscovery {
     node: BrokerId,
     /// The configured voters. If `None`, the voters are the nodes that answer at the configured
     /// bootstrap addresses.
@@ -42,27 +42,27 @@ pub(super) struct Neighbours {
     session: Duration,
     clock: Arc<dyn Clock>,
     network: Arc<Network>,
-    beginning: Option<Beginning>,
+    beginning: Option<Formation>,
     reminder: Mutex<Reminder>,
     refused_since: Mutex<Option<Instant>>,
     _thread: NetworkThread,
 }
 
-impl Neighbours {
+impl QuorumDiscovery {
     /// Connects to the other nodes, if any are configured. A node without data also determines
     /// which cluster it belongs to.
     pub(super) fn meet(
-        entry: &Arc<Entry>,
+        entry: &Arc<PeerAuthenticator>,
         storage: Storage,
-        chance: &mut StdRng,
+        rng: &mut StdRng,
         clock: &Arc<dyn Clock>,
-    ) -> Result<Option<Neighbours>, StartError> {
+    ) -> Result<Option<QuorumDiscovery>, StartError> {
         let config = &entry.config;
-        if !config.has_company() {
+        if !config.is_clustered() {
             return Ok(None);
         }
         let node = BrokerId(config.node_id);
-        let incarnation = uuid::Builder::from_random_bytes(chance.random()).into_uuid();
+        let incarnation = uuid::Builder::from_random_bytes(rng.random()).into_uuid();
         let network = Network::new(entry, incarnation);
         let listener = match config.controller_listeners.first() {
             Some(listener) => match net::bind(listener, config) {
@@ -77,7 +77,7 @@ impl Neighbours {
             None => None,
         };
         let thread = network.start(listener).map_err(StartError::Threads)?;
-        let mut neighbours = Neighbours {
+        let mut discovery = QuorumDiscovery {
             node,
             voters: config.replication.bootstrap.is_empty().then(|| {
                 let voters = config.replication.voters.iter();
@@ -92,31 +92,31 @@ impl Neighbours {
             _thread: thread,
         };
         let metadata = config.metadata_dir().filter(|_| storage == Storage::Disk);
-        if !metadata.is_some_and(|path| is_somebodys(path)) {
-            neighbours.begin(config.cluster_id.clone())?;
+        if !metadata.is_some_and(|path| has_identity(path)) {
+            discovery.begin(config.cluster_id.clone())?;
         }
-        Ok(Some(neighbours))
+        Ok(Some(discovery))
     }
 
     /// Returns the cluster id with which to format a new directory.
     pub(super) fn cluster_id(&self) -> Option<String> {
         match self.beginning.as_ref()? {
-            Beginning::Found(cluster_id) => cluster_id.clone(),
-            Beginning::Join(cluster_id) => Some(cluster_id.clone()),
+            Formation::Found(cluster_id) => cluster_id.clone(),
+            Formation::Join(cluster_id) => Some(cluster_id.clone()),
         }
     }
 
     /// Announces this node's state once the directories are open. If the previous startup ended
     /// before writing metadata, first determines whether to form or join a cluster.
-    pub(super) fn agree(&mut self, home: &Home) -> Result<(), StartError> {
+    pub(super) fn agree(&mut self, home: &NodeDirectories) -> Result<(), StartError> {
         let has_begun = Controller::has_begun(&*home.metadata).map_err(BootError::from)?;
         if !has_begun && self.beginning.is_none() {
             self.begin(Some(home.cluster_id.clone()))?;
         }
         let standing = match self.beginning {
-            Some(Beginning::Found(_)) => Standing::Founded,
-            Some(Beginning::Join(_)) => Standing::Empty,
-            None => Standing::Starting,
+            Some(Formation::Found(_)) => MembershipState::Founded,
+            Some(Formation::Join(_)) => MembershipState::Empty,
+            None => MembershipState::Starting,
         };
         self.network
             .set_standing(standing, Some(home.cluster_id.clone()));
@@ -124,24 +124,25 @@ impl Neighbours {
     }
 
     pub(super) fn joining(&self) -> Joining<'_> {
-        let founders = matches!(self.beginning, Some(Beginning::Found(_)));
+        let founders = matches!(self.beginning, Some(Formation::Found(_)));
         let known = self.voters.clone();
         let found = || self.network.controllers().filter(|_| founders);
         Joining {
-            company: Company {
+            cluster_peers: ClusterPeers {
                 peers: Arc::clone(&self.network) as _,
                 voters: known.or_else(found).unwrap_or_default(),
                 session: self.session,
                 incarnation: self.network.incarnation,
             },
-            joins: matches!(self.beginning, Some(Beginning::Join(_))),
+            joins: matches!(self.beginning, Some(Formation::Join(_))),
             others: self,
         }
     }
 
     /// Waits until it is known whether to form a new cluster or join an existing one.
     fn begin(&mut self, cluster_id: Option<String>) -> Result<(), StartError> {
-        self.network.set_standing(Standing::Empty, cluster_id);
+        self.network
+            .set_standing(MembershipState::Empty, cluster_id);
         loop {
             if let Some(greetings) = self.greetings().map_err(BootError::Unwanted)? {
                 // No cluster is formed until the ids of all voters are known.
@@ -184,9 +185,9 @@ impl Neighbours {
     }
 }
 
-impl Others for Neighbours {
-    fn tell(&self, mailbox: &Arc<Mailbox>) {
-        self.network.serve(mailbox);
+impl PeerWaiter for QuorumDiscovery {
+    fn notify(&self, event_queue: &Arc<ControllerQueue>) {
+        self.network.serve(event_queue);
     }
 
     fn wait(&self, what: &str) -> Result<(), String> {
@@ -198,8 +199,8 @@ impl Others for Neighbours {
 
 /// Controlled shutdown: moves this broker's partition and quorum leaderships to other nodes, if
 /// there are any.
-pub(super) fn leave(broker: &Arc<Broker>, mailbox: &Arc<Mailbox>) {
-    mailbox.set_stopping();
+pub(super) fn leave(broker: &Arc<Broker>, event_queue: &Arc<ControllerQueue>) {
+    event_queue.set_stopping();
     let image = broker.metadata.image();
     let until = broker.clock.now() + LEAVE_MAX;
     if let Some(own) = image.brokers.get(broker.node_id) {
@@ -213,11 +214,11 @@ pub(super) fn leave(broker: &Arc<Broker>, mailbox: &Arc<Mailbox>) {
             broker_id: own.id,
             broker_epoch: own.epoch,
         };
-        mailbox.submit(fence, Box::new(move |_| told.notify()));
+        event_queue.submit(fence, Box::new(move |_| told.notify()));
         done.wait_until(until);
     }
-    mailbox.tell(News::Leaves);
-    let leads = || mailbox.quorum().leader == Some(broker.node_id);
-    let may_hand_over = mailbox.quorum().voters.len() > 1;
+    event_queue.notify(ControllerEvent::Leaves);
+    let leads = || event_queue.quorum().leader == Some(broker.node_id);
+    let may_hand_over = event_queue.quorum().voters.len() > 1;
     wait_until(until, || !may_hand_over || !leads());
 }

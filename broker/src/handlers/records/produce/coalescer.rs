@@ -18,7 +18,7 @@ use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::{ConnectionSignal, LazyWait};
 
 use super::{ALL_IN_SYNC, Produce, Records, Refused, reply, sender, topic_key};
-use crate::authorize::{self, Asker};
+use crate::authorize::{self, Requester};
 use crate::context::RequestContext;
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_internal;
@@ -26,7 +26,7 @@ use crate::reply::{Answer, Reply};
 
 /// The requests that are queued for a coalesced append, and the replies of those already appended.
 #[derive(Default)]
-pub struct Gather {
+pub struct ProduceCoalescer {
     run: Vec<Single>,
     done: Vec<Reply<Answer>>,
 }
@@ -41,7 +41,7 @@ struct Single {
     now: Instant,
 }
 
-impl Gather {
+impl ProduceCoalescer {
     /// Queues a request for coalescing, or returns its body if it must take the normal path.
     pub fn take(&mut self, ctx: &RequestContext<'_>, body: BytesMut) -> Result<(), BytesMut> {
         let Some((view, key, partition)) = simple(ctx, &body) else {
@@ -57,7 +57,7 @@ impl Gather {
         let now_ms = ctx.broker.logs().clock.wall_ms();
         let looked_at = taken.and_then(|batch| {
             produce.link(&batch);
-            let work = partition.record_work();
+            let work = partition.record_validator();
             let kept = work.run(batch, produce.sender, now_ms);
             kept.map_err(Refused::from)
         });
@@ -141,13 +141,13 @@ fn simple(
     let partition = hosted::partition(&logs, &key, Some(&hosted), asked.index).ok()?;
     // A batch with an unparsable header also qualifies, because rejecting it is just as fast.
     let header = BatchHeader::parse(body.get(asked.records()?)?);
-    let work = partition.record_work();
+    let work = partition.record_validator();
     // A transactional batch may require a call to the transaction coordinator.
     let is_special = partition.validates_schemas()
         || header
             .is_ok_and(|header| header.is_transactional() || work.is_long(&header, sender(ctx)));
-    let is_allowed = |asker| authorize::records::may_gather(&asker, &hosted.name);
-    (!is_special && Asker::of(ctx).is_none_or(is_allowed)).then_some((view, key, partition))
+    let is_allowed = |requester| authorize::records::may_coalesce(&requester, &hosted.name);
+    (!is_special && Requester::of(ctx).is_none_or(is_allowed)).then_some((view, key, partition))
 }
 
 impl Single {

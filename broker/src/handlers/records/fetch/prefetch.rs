@@ -46,7 +46,7 @@ pub(super) enum Outcome {
 }
 
 /// The outcome of a cold read, with the target's index and the number of attempts so far.
-pub(super) struct Offer {
+pub(super) struct ColdReadResult {
     pub(super) index: usize,
     pub(super) attempts: u32,
     pub(super) seen: u64,
@@ -54,9 +54,9 @@ pub(super) struct Offer {
 }
 
 /// A cold read in progress. If it is dropped before the read starts, the read is skipped.
-pub(super) struct Warming {
+pub(super) struct Prefetch {
     waiter: Arc<Waiter>,
-    offer: Mutex<Option<Offer>>,
+    cold_result: Mutex<Option<ColdReadResult>>,
 }
 
 impl Outcome {
@@ -81,15 +81,15 @@ impl ColdTarget {
     }
 }
 
-impl Warming {
+impl Prefetch {
     pub(super) fn begin(
         broker: &Arc<Broker>,
         waiter: &Arc<Waiter>,
         cold: ColdTarget,
-    ) -> Arc<Warming> {
-        let warming = Arc::new(Warming {
+    ) -> Arc<Prefetch> {
+        let warming = Arc::new(Prefetch {
             waiter: Arc::clone(waiter),
-            offer: Mutex::new(None),
+            cold_result: Mutex::new(None),
         });
         let wanted = Arc::downgrade(&warming);
         let (reader, began) = (Arc::downgrade(broker), broker.clock.now());
@@ -106,18 +106,18 @@ impl Warming {
     }
 
     /// Takes the result, or returns `None` while the read is in progress.
-    pub(super) fn take(&self) -> Option<Offer> {
-        self.offer.lock().take()
+    pub(super) fn take(&self) -> Option<ColdReadResult> {
+        self.cold_result.lock().take()
     }
 }
 
 /// Performs the read and returns the number of bytes found, or `None` if the connection was closed
 /// first.
-fn carry_out(broker: &Broker, wanted: &Weak<Warming>, cold: ColdTarget) -> Option<u64> {
+fn carry_out(broker: &Broker, wanted: &Weak<Prefetch>, cold: ColdTarget) -> Option<u64> {
     let warming = wanted.upgrade()?;
-    let mut tell = Tell {
+    let mut notifier = NotifyOnDrop {
         warming,
-        offer: Some(Offer {
+        cold_result: Some(ColdReadResult {
             index: cold.index,
             attempts: cold.attempts + 1,
             seen: cold.seen,
@@ -126,22 +126,22 @@ fn carry_out(broker: &Broker, wanted: &Weak<Warming>, cold: ColdTarget) -> Optio
     };
     let outcome = cold.read(broker);
     let found_bytes = outcome.size_bytes();
-    if let Some(offer) = &mut tell.offer {
-        offer.outcome = outcome;
+    if let Some(cold_result) = &mut notifier.cold_result {
+        cold_result.outcome = outcome;
     }
     Some(found_bytes)
 }
 
 /// Stores the result and wakes the fetch when dropped, so that the fetch also completes if the read
 /// panics.
-struct Tell {
-    warming: Arc<Warming>,
-    offer: Option<Offer>,
+struct NotifyOnDrop {
+    warming: Arc<Prefetch>,
+    cold_result: Option<ColdReadResult>,
 }
 
-impl Drop for Tell {
+impl Drop for NotifyOnDrop {
     fn drop(&mut self) {
-        *self.warming.offer.lock() = self.offer.take();
+        *self.warming.cold_result.lock() = self.cold_result.take();
         self.warming.waiter.fire();
     }
 }

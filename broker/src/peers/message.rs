@@ -1,5 +1,5 @@
 //! The messages between nodes and their framing. A new field needs a default value, so that nodes
-//! of different releases can communicate during an upgrade. `word/golden.txt` holds the messages
+//! of different releases can communicate during an upgrade. `message/golden.txt` holds the messages
 //! that released versions send.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -20,7 +20,7 @@ const GREETING_BYTES_MAX: usize = 64 << 10;
 
 /// A node's membership state in the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
+pub enum MembershipState {
     /// The node has not determined its state yet.
     Starting,
     /// The node has no metadata and is waiting to form or join a quorum.
@@ -36,7 +36,7 @@ pub struct Greeting {
     pub node: BrokerId,
     pub incarnation: Uuid,
     pub cluster_id: Option<String>,
-    pub standing: Standing,
+    pub standing: MembershipState,
     /// Whether the node is configured as a voter.
     pub votes: bool,
     /// The quorum state, if the node is the leader. Only the leader knows the progress of all
@@ -74,7 +74,7 @@ impl Greeting {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Word {
+pub enum PeerMessage {
     Greeting(Box<Greeting>),
     /// The last message on the connection to a rejected node.
     Refused {
@@ -103,19 +103,19 @@ pub enum Unknown {
 
 pub enum Frame {
     Raft(Vec<u8>),
-    Word(Word),
+    PeerMessage(PeerMessage),
     Unknown(Unknown),
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     #[error("it does not speak the protocol of controllers")]
-    Stranger,
+    WrongProtocol,
     #[error("it sent a message that this release cannot parse: {0}")]
     Unknown(#[from] serde_json::Error),
 }
 
-impl Word {
+impl PeerMessage {
     pub fn frame(&self) -> Bytes {
         // Serialization cannot fail, because all map keys are strings.
         frame(WORD, &serde_json::to_vec(self).unwrap_or_default())
@@ -145,7 +145,7 @@ pub fn next_frame(input: &mut BytesMut, has_greeted: bool) -> Result<Option<Fram
         false => GREETING_BYTES_MAX,
     };
     if length == 0 || length > most {
-        return Err(FrameError::Stranger);
+        return Err(FrameError::WrongProtocol);
     }
     if input.len() < 4 + length {
         return Ok(None);
@@ -153,11 +153,11 @@ pub fn next_frame(input: &mut BytesMut, has_greeted: bool) -> Result<Option<Fram
     let frame = input.split_to(4 + length);
     let body = &frame[5..];
     Ok(Some(match (frame[4], has_greeted) {
-        (WORD, false) => Frame::Word(serde_json::from_slice(body)?),
-        (_, false) => return Err(FrameError::Stranger),
+        (WORD, false) => Frame::PeerMessage(serde_json::from_slice(body)?),
+        (_, false) => return Err(FrameError::WrongProtocol),
         (RAFT, true) => Frame::Raft(body.to_vec()),
         (WORD, true) => match serde_json::from_slice(body) {
-            Ok(word) => Frame::Word(word),
+            Ok(word) => Frame::PeerMessage(word),
             Err(_) => Frame::Unknown(serde_json::from_slice(body).unwrap_or(Unknown::Other)),
         },
         (_, true) => Frame::Unknown(Unknown::Other),
@@ -180,7 +180,7 @@ mod tests {
             node: BrokerId(2),
             incarnation: Uuid::from_u128(7),
             cluster_id: Some("c".to_owned()),
-            standing: Standing::Founded,
+            standing: MembershipState::Founded,
             votes: true,
             quorum: None,
             answers_at: None,
@@ -189,28 +189,28 @@ mod tests {
             version: Version::current(),
         };
         let sent = [
-            Word::Greeting(Box::new(greeting.clone())).frame(),
+            PeerMessage::Greeting(Box::new(greeting.clone())).frame(),
             raft_frame(b"message"),
         ];
         let (mut input, mut has_greeted, mut seen) = (BytesMut::new(), false, Vec::new());
         for byte in sent.concat() {
             input.put_u8(byte);
             match next_frame(&mut input, has_greeted).unwrap() {
-                Some(Frame::Word(Word::Greeting(told))) => {
+                Some(Frame::PeerMessage(PeerMessage::Greeting(told))) => {
                     assert_eq!(*told, greeting);
                     has_greeted = true;
                 }
                 Some(Frame::Raft(message)) => seen.push(message),
-                Some(Frame::Word(other)) => panic!("{other:?}"),
+                Some(Frame::PeerMessage(other)) => panic!("{other:?}"),
                 Some(Frame::Unknown(other)) => panic!("{other:?}"),
                 None => {}
             }
         }
         assert_eq!(seen, [b"message"]);
         let early = next_frame(&mut BytesMut::from(&raft_frame(b"x")[..]), false);
-        assert!(matches!(early, Err(FrameError::Stranger)));
+        assert!(matches!(early, Err(FrameError::WrongProtocol)));
         let page = next_frame(&mut BytesMut::from(&b"GET / HTTP/1.1"[..]), false);
-        assert!(matches!(page, Err(FrameError::Stranger)));
+        assert!(matches!(page, Err(FrameError::WrongProtocol)));
     }
 
     proptest! {

@@ -60,7 +60,7 @@ mod tests {
 
     use super::*;
     use crate::handlers::testing::TestBroker;
-    use crate::leading::reports_of_logs;
+    use crate::isr_and_elections::reports_of_logs;
 
     const TOPIC: i8 = 2;
 

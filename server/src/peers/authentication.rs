@@ -31,15 +31,18 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
 pub(super) type Stream = Box<dyn Socket>;
 
 /// Authenticates connections between nodes; see the module documentation.
-pub(crate) struct Entry {
+pub(crate) struct PeerAuthenticator {
     pub(crate) config: Arc<Config>,
     pub(super) certificates: Arc<Certificates>,
     broker: OnceLock<Weak<Broker>>,
 }
 
-impl Entry {
-    pub(crate) fn new(config: &Arc<Config>, certificates: &Arc<Certificates>) -> Arc<Entry> {
-        Arc::new(Entry {
+impl PeerAuthenticator {
+    pub(crate) fn new(
+        config: &Arc<Config>,
+        certificates: &Arc<Certificates>,
+    ) -> Arc<PeerAuthenticator> {
+        Arc::new(PeerAuthenticator {
             config: Arc::clone(config),
             certificates: Arc::clone(certificates),
             broker: OnceLock::new(),
@@ -89,7 +92,7 @@ impl Entry {
             None => Box::new(socket),
         };
         if listener.protocol.has_sasl() {
-            let user = self.hear_login(&mut stream, &listener.name, peer).await;
+            let user = self.accept_login(&mut stream, &listener.name, peer).await;
             if user.is_err() {
                 tokio::time::sleep(Duration::from_millis(self.config.sasl.failure_delay_ms)).await;
                 let _ = send(&mut stream, &REFUSED.to_be_bytes()).await;
@@ -103,7 +106,7 @@ impl Entry {
 
     /// Runs the server side of a SASL login. Only users from the static configuration are accepted,
     /// because stored credentials are replicated over these same connections.
-    async fn hear_login(
+    async fn accept_login(
         &self,
         stream: &mut Stream,
         listener: &ListenerName,

@@ -227,7 +227,7 @@ fn log_ends(parts: &Parts) -> Vec<LogEnds> {
 /// one broker does this for the whole cluster.
 fn elect_preferred(parts: &Parts) {
     let config = parts.live_config.get();
-    if !config.replication.leader_rebalance || !speaks_for_all(parts) {
+    if !config.replication.leader_rebalance || !runs_cluster_tasks(parts) {
         return;
     }
     let mut partitions = misplaced(&parts.metadata.image());
@@ -246,7 +246,7 @@ fn elect_preferred(parts: &Parts) {
 /// Raises the replication factor of the coordinator and schema topics towards the configured value
 /// as brokers join. These topics may have been created when fewer brokers existed.
 fn grow_internal_topics(parts: &Parts) {
-    if speaks_for_all(parts) {
+    if runs_cluster_tasks(parts) {
         grow(parts, SCHEMAS_TOPIC, &parts.live_config.get().offsets_topic);
         grow(parts, OFFSETS_TOPIC, &parts.live_config.get().offsets_topic);
         grow(
@@ -294,7 +294,7 @@ fn grow(parts: &Parts, topic: &'static str, wanted: &InternalTopic) {
 }
 
 /// Whether this broker runs the cluster-wide background tasks. They fall to the first live broker.
-fn speaks_for_all(parts: &Parts) -> bool {
+fn runs_cluster_tasks(parts: &Parts) -> bool {
     let image = parts.metadata.image();
     let first = image.brokers.alive().next().map(|first| first.id);
     first == Some(parts.node_id)

@@ -24,7 +24,7 @@ struct Job {
     work: Box<dyn FnOnce() + Send>,
 }
 
-pub struct Openers {
+pub struct ValidationPool {
     jobs: Mutex<VecDeque<Job>>,
     large: Mutex<()>,
     notifier: Arc<Notifier>,
@@ -35,10 +35,10 @@ pub struct Openers {
     metrics: Arc<Metrics>,
 }
 
-impl Openers {
+impl ValidationPool {
     /// The clock is used only for metrics.
-    pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Openers {
-        Openers {
+    pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> ValidationPool {
+        ValidationPool {
             jobs: Mutex::default(),
             large: Mutex::default(),
             notifier: Arc::default(),
@@ -86,7 +86,7 @@ impl Openers {
 }
 
 /// One thread of the pool.
-pub(crate) struct ValidationTask(pub(crate) Arc<Openers>);
+pub(crate) struct ValidationTask(pub(crate) Arc<ValidationPool>);
 
 impl Task for ValidationTask {
     fn run(&mut self, _: &dyn Executor) -> Option<Instant> {

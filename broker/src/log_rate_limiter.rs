@@ -9,15 +9,15 @@ pub const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The rate limiter for one kind of log line.
 #[derive(Debug, Default)]
-pub struct Seldom(Mutex<Said>);
+pub struct LogRateLimiter(Mutex<LimiterState>);
 
 #[derive(Debug, Default)]
-struct Said {
+struct LimiterState {
     last: Option<Instant>,
     left_out: u64,
 }
 
-impl Seldom {
+impl LogRateLimiter {
     /// Returns the number of lines suppressed since the last one if this line may be written, or
     /// `None` if it must be suppressed.
     pub fn admit(&self, now: Instant) -> Option<u64> {

@@ -125,7 +125,7 @@ pub enum Answer {
 }
 
 /// The inputs and outputs of one command.
-pub struct Turn<'a> {
+pub struct CommandContext<'a> {
     pub now_ms: i64,
     pub limits: &'a GroupLimits,
     pub writer: &'a mut dyn PartitionWriter<GroupRecord>,
@@ -242,14 +242,14 @@ pub enum GroupEvent {
     OffsetsExpired { group: String, count: usize },
 }
 
-impl<'a> Turn<'a> {
+impl<'a> CommandContext<'a> {
     pub fn new(
         now_ms: i64,
         limits: &'a GroupLimits,
         writer: &'a mut dyn PartitionWriter<GroupRecord>,
         new_id: &'a mut dyn FnMut() -> Uuid,
-    ) -> Turn<'a> {
-        Turn {
+    ) -> CommandContext<'a> {
+        CommandContext {
             now_ms,
             limits,
             writer,
@@ -268,14 +268,14 @@ impl<'a> Turn<'a> {
 
     /// Sets the cluster's topic metadata. A host that has topics must set it for every command.
     #[must_use]
-    pub fn with_topics(mut self, topics: &'a dyn Topics) -> Turn<'a> {
+    pub fn with_topics(mut self, topics: &'a dyn Topics) -> CommandContext<'a> {
         self.topics = topics;
         self
     }
 
     /// Sets the lookup function for per-group configuration.
     #[must_use]
-    pub fn with_configs(mut self, configs: &'a dyn Fn(&str) -> GroupConfig) -> Turn<'a> {
+    pub fn with_configs(mut self, configs: &'a dyn Fn(&str) -> GroupConfig) -> CommandContext<'a> {
         self.configs = configs;
         self
     }
