@@ -1,4 +1,4 @@
-//! From the client properties of Java or librdkafka to TLS and a login.
+//! Builds the TLS configuration and SASL credentials from Java or librdkafka client properties.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(crate) fn protocol(properties: &Properties) -> Outcome<SecurityProtocol> {
         Error::new(
             Reason::InvalidSecurityConfig,
             ErrorKind::InvalidInput,
-            format!("\"{name}\" is no {PROTOCOL}"),
+            format!("\"{name}\" is not a valid {PROTOCOL}"),
         )
         .hint("write PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
     })

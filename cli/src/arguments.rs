@@ -1,7 +1,7 @@
-//! Options that every client command shares, and how they become [`ClientOptions`].
+//! The options that all client commands share, and their conversion to [`ClientOptions`].
 //!
-//! Precedence: flag, then environment (`OTTLA_BOOTSTRAP`), then `-X`, then the `--command-config`
-//! file, then the profile, then `localhost:9092`. The flag `--profile` goes before the environment.
+//! Precedence, highest first: flag, environment (`OTTLA_BOOTSTRAP`), `-X`, the `--command-config`
+//! file, the profile, `localhost:9092`. The `--profile` flag takes precedence over the environment.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -25,13 +25,13 @@ use crate::{profiles, tips};
 pub(crate) const BOOTSTRAP: &str = "bootstrap.servers";
 pub(crate) const CLIENT_ID: &str = "client.id";
 const REGISTRY: &str = "schema.registry.url";
-/// The client properties that mean something here.
+/// The client properties that the command line uses.
 const USED: [&str; 5] = [BOOTSTRAP, CLIENT_ID, "security.protocol", "ssl.*", "sasl.*"];
 
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct ClientArgs {
-    /// Brokers to ask first, as host:port, separated by commas [default: localhost:9092]
+    /// Bootstrap servers as host:port, separated by commas [default: localhost:9092]
     #[arg(
         short = 'b',
         long = "bootstrap-server",
@@ -39,10 +39,10 @@ pub(crate) struct ClientArgs {
         global = true
     )]
     bootstrap: Option<String>,
-    /// The cluster that `ottla profile` keeps under this name
+    /// Connect to the cluster saved under this name with `ottla profile`
     #[arg(long, value_name = "NAME", env = "OTTLA_PROFILE", global = true)]
     pub(crate) profile: Option<String>,
-    /// The schema registry [default: /schema-registry at a broker's HTTP address]
+    /// URL of the schema registry [default: /schema-registry at a broker's HTTP address]
     #[arg(
         long,
         value_name = "URL",
@@ -54,13 +54,13 @@ pub(crate) struct ClientArgs {
     /// A Kafka client property, for example -X client.id=me
     #[arg(short = 'X', value_name = "KEY=VALUE", global = true)]
     property: Vec<String>,
-    /// A Kafka client properties file, used as it is
+    /// A Kafka client properties file; existing files work unchanged
     #[arg(long, value_name = "FILE", global = true)]
     command_config: Option<PathBuf>,
-    /// How long one step may take
+    /// Timeout for each step of the command
     #[arg(long, default_value = "10s", value_parser = duration, global = true)]
     pub(crate) timeout: Duration,
-    /// How results are shown
+    /// Output format
     #[arg(
         short = 'o',
         long = "output",
@@ -70,7 +70,8 @@ pub(crate) struct ClientArgs {
         global = true
     )]
     pub(crate) output: OutputFormat,
-    /// Read once: the file may be a pipe.
+    /// Caches the result of `read_given`. The properties file may be a pipe, which can be read only
+    /// once.
     #[arg(skip)]
     given: OnceLock<Outcome<Properties>>,
 }
@@ -80,7 +81,7 @@ impl ClientArgs {
         Ok(Cluster::connect(self.options()?)?)
     }
 
-    /// A profile that is typed is meant, whatever address the environment has.
+    /// Lets an explicit `--profile` flag override addresses that come from the environment.
     pub(crate) fn prefer_flags(&mut self, matches: &ArgMatches) {
         let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         if is_typed("profile") && !is_typed("bootstrap") {
@@ -91,8 +92,9 @@ impl ClientArgs {
         }
     }
 
-    /// Of a global flag clap keeps only the values behind the last subcommand that has any, which
-    /// would drop a login. So the line is read again, with an `-X` of its own for each subcommand.
+    /// Collects the `-X` values from every level of the command line. For a global flag, clap keeps
+    /// only the values after the last subcommand that has any, which could drop credentials. The
+    /// command line is therefore parsed again, with a separate `-X` argument for each subcommand.
     pub(crate) fn gather_properties(&mut self, command: fn() -> clap::Command) {
         fn spread(command: clap::Command) -> clap::Command {
             let own = clap::Arg::new("property")
@@ -109,7 +111,8 @@ impl ClientArgs {
         self.property = all.flatten().cloned().collect();
     }
 
-    /// What flags, environment and file say, without any profile.
+    /// Returns the properties from flags, the environment and `--command-config`, ignoring
+    /// profiles.
     pub(crate) fn given(&self) -> Outcome<Properties> {
         self.given.get_or_init(|| self.read_given()).clone()
     }
@@ -129,7 +132,7 @@ impl ClientArgs {
         Ok(given)
     }
 
-    /// The one that is named, if any is. Of several, the first.
+    /// Returns the configured schema registry, if any. If several URLs are listed, uses the first.
     pub(crate) fn registry(&self) -> Outcome<Option<Address>> {
         let (given, all) = (self.given()?, self.properties()?);
         let Some(url) = all.get(REGISTRY).and_then(|urls| urls.split(',').next()) else {
@@ -146,7 +149,7 @@ impl ClientArgs {
         Ok(Some(address))
     }
 
-    /// The registry that a new profile names.
+    /// Returns the schema registry URL to save in a new profile.
     pub(crate) fn registry_to_keep(&self) -> Outcome<Option<String>> {
         let pairs = self.property.iter().filter_map(|pair| pair.split_once('='));
         let typed = pairs
@@ -157,20 +160,21 @@ impl ClientArgs {
             .rfind(|url| !url.is_empty())
         {
             Some(url) if Address::named(url)?.user_info.is_some() => Err(Fault::usage(
-                "a profile does not keep the password of a registry",
+                "a profile cannot store the password of a registry",
             )
             .hint("put basic.auth.user.info into the file of --command-config")),
             url => Ok(url.map(str::to_owned)),
         }
     }
 
-    /// The file that a new profile names. It keeps no password itself.
+    /// Returns the properties file to reference from a new profile. A profile never stores
+    /// passwords itself.
     pub(crate) fn file_to_keep(&self) -> Outcome<Option<PathBuf>> {
         for pair in &self.property {
             let (key, value) = key_value(pair)?;
             if access::is_of_security(&key) && value != "PLAINTEXT" {
                 return Err(Fault::usage(format!("a profile does not keep -X {key}"))
-                    .hint("put it into a file, and name that with --command-config"));
+                    .hint("put the property into a file, and pass that file with --command-config"));
             }
         }
         let file = self.command_config.as_ref().map(std::path::absolute);
@@ -178,7 +182,8 @@ impl ClientArgs {
             .map_err(|error| Fault::usage(error.to_string()))
     }
 
-    /// The current folder, if a new profile's file has paths that begin there and lies elsewhere.
+    /// Returns the current directory, to save in a new profile, if the properties may contain
+    /// relative paths and their file is in another directory.
     pub(crate) fn folder_to_keep(&self) -> Outcome<Option<PathBuf>> {
         let given = self.given()?;
         let may_need = |(key, value): (&String, &String)| {
@@ -190,7 +195,7 @@ impl ClientArgs {
         Ok(folder.and_then(Result::ok).filter(is_elsewhere))
     }
 
-    /// Those with which another process of this program reaches the same cluster.
+    /// Returns the flags that make a child `ottla` process connect to the same cluster.
     pub(crate) fn flags(&self) -> Vec<OsString> {
         let timeout = humantime::format_duration(self.timeout).to_string();
         let single = [
@@ -213,7 +218,7 @@ impl ClientArgs {
         self.options_of(self.given()?)
     }
 
-    /// With what the profile adds to `given`.
+    /// Builds the client options from `given`, with missing properties taken from the profile.
     pub(crate) fn options_of(&self, given: Properties) -> Outcome<ClientOptions> {
         client_options(&self.with_profile(given)?, self.timeout)
     }
@@ -222,7 +227,8 @@ impl ClientArgs {
         self.with_profile(self.given()?)
     }
 
-    /// The current profile has nothing to say about another cluster.
+    /// Returns the profile to use. The current profile is ignored if `given` has bootstrap servers,
+    /// because they may belong to another cluster.
     fn profile_for(&self, given: &Properties) -> Outcome<Option<Profile>> {
         match self.profile.is_some() || !given.contains_key(BOOTSTRAP) {
             true => profiles::chosen(self.profile.as_deref()),
@@ -256,11 +262,12 @@ impl ClientArgs {
 }
 
 fn is_relative_path(key: &str, value: &str) -> bool {
-    // librdkafka's `probe` is no file.
+    // librdkafka's special value `probe` is not a file name.
     key.ends_with(".location") && !["", "probe"].contains(&value) && Path::new(value).is_relative()
 }
 
-/// Paths begin at `folder`. Without one they begin beside the file, or else here.
+/// Reads the properties file of a profile. Relative paths are resolved against `folder`, or else
+/// against the file's directory. A path that exists only in the current directory is left as it is.
 fn of_profile(file: &Path, folder: Option<&Path>) -> Outcome<Properties> {
     let folder = folder.or_else(|| file.parent());
     let folder = folder.unwrap_or_else(|| Path::new(""));
@@ -274,7 +281,8 @@ fn of_profile(file: &Path, folder: Option<&Path>) -> Outcome<Properties> {
     Ok(properties)
 }
 
-/// With its placeholders filled; their paths begin at `folder`.
+/// Reads a properties file and resolves its config provider placeholders. Relative paths in
+/// placeholders are resolved against `folder`.
 fn of_file(path: &Path, folder: &Path, has_login: fn(&Path)) -> Outcome<Properties> {
     let entries = read_properties(path).map_err(|error| {
         let exit = match error.is_not_found() {
@@ -302,7 +310,8 @@ fn of_file(path: &Path, folder: &Path, has_login: fn(&Path)) -> Outcome<Properti
     Ok(properties)
 }
 
-/// Those of `file`, and above them the `pairs` behind `flag`. The caller uses the keys `more`.
+/// Returns the properties in `file`, overridden by the `pairs` given with `flag`. `more` lists
+/// additional keys that the caller uses, which cause no warning.
 pub(crate) fn properties(
     file: Option<&Path>,
     pairs: &[String],
@@ -311,7 +320,8 @@ pub(crate) fn properties(
     gather(file, pairs, flag, tips::use_file)
 }
 
-/// For a second cluster, whose file has no place in the commands that hints suggest.
+/// Like `properties`, but for a second cluster: its file is not added to the commands that hints
+/// suggest.
 pub(crate) fn properties_of_another(
     file: Option<&Path>,
     pairs: &[String],
@@ -334,7 +344,7 @@ fn gather(
         if !used.contains(&key.as_str()) && !access::is_of_security(&key) {
             let used = used.join(", ");
             say(&format!(
-                "{flag} {key} has no effect here; what is used: {used}"
+                "{flag} {key} has no effect here; the properties in use are: {used}"
             ));
         }
         properties.insert(key, value);
@@ -361,7 +371,7 @@ pub(crate) fn client_options(properties: &Properties, timeout: Duration) -> Outc
     })
 }
 
-/// As Kafka reads them, which passes over empty ones and the name of a listener in front.
+/// Parses a bootstrap list as Kafka does: skips empty entries and strips a listener name prefix.
 pub(crate) fn addresses(bootstrap: &str) -> Result<Vec<String>, Error> {
     let addresses = bootstrap.split(',').map(str::trim);
     let addresses = addresses.filter(|address| !address.is_empty());
@@ -376,10 +386,10 @@ pub(crate) fn addresses(bootstrap: &str) -> Result<Vec<String>, Error> {
     Ok(addresses)
 }
 
-/// `host:port`; 9092 where no port is given.
+/// Returns the address as `host:port`. The default port is 9092.
 fn with_port(address: &str) -> Result<String, Error> {
     let port = match address.rsplit_once(':') {
-        // The colons of an IPv6 address are inside of brackets.
+        // The colons of an IPv6 address are inside brackets.
         Some((host, port)) if !port.ends_with(']') && !host.is_empty() => port,
         None if !address.is_empty() => return Ok(format!("{address}:9092")),
         Some(_) if address.starts_with('[') => return Ok(format!("{address}:9092")),
@@ -388,7 +398,7 @@ fn with_port(address: &str) -> Result<String, Error> {
     match port.parse::<u16>() {
         Ok(1..) => Ok(address.to_owned()),
         _ => Err(
-            Error::invalid_input(format!("\"{address}\" is no address of a broker"))
+            Error::invalid_input(format!("\"{address}\" is not a valid broker address"))
                 .hint("write host:port, several separated by commas"),
         ),
     }

@@ -39,14 +39,14 @@ use regex::Regex;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::confirmed;
 
-/// What was typed in any case, as it is written in `known`.
+/// Returns the entries of `known` that match one of `typed`, ignoring case.
 pub(crate) fn spelled(typed: &[String], known: &[&str]) -> Vec<String> {
     let is_meant = |name: &&&str| typed.iter().any(|text| text.eq_ignore_ascii_case(name));
     let meant = known.iter().filter(is_meant);
     meant.map(|name| (*name).to_owned()).collect()
 }
 
-/// Whether a whole name matches one of these regular expressions.
+/// Returns a predicate that tests whether one of the regular expressions matches a whole name.
 pub(crate) fn whole_names(expressions: &[String]) -> Outcome<impl Fn(&str) -> bool + use<>> {
     let mut patterns = Vec::new();
     for expression in expressions {
@@ -59,7 +59,8 @@ pub(crate) fn whole_names(expressions: &[String]) -> Outcome<impl Fn(&str) -> bo
     Ok(move |name: &str| patterns.iter().any(|pattern| pattern.is_match(name)))
 }
 
-/// The first failure; where others succeeded, the exit code says that it was partial.
+/// Returns the first failure, with the others attached. If fewer than `total` operations failed,
+/// the exit code is `Exit::Partial`.
 pub(crate) fn first_of(failures: Vec<impl Into<Fault>>, total: usize) -> Outcome {
     let mut failures: Vec<Fault> = failures.into_iter().map(Into::into).collect();
     let failed = failures.len();
@@ -74,7 +75,7 @@ pub(crate) fn first_of(failures: Vec<impl Into<Fault>>, total: usize) -> Outcome
     Err(first)
 }
 
-/// For a topic or a group that `command` makes for itself and removes again.
+/// Returns a random name for a temporary topic or group that `command` creates and then deletes.
 pub(crate) fn scratch_name(command: &str) -> String {
     format!(
         "ottla-{command}-{:016x}",
@@ -82,7 +83,7 @@ pub(crate) fn scratch_name(command: &str) -> String {
     )
 }
 
-/// Asks, unless --yes was given.
+/// Asks the user to confirm a deletion, unless `--yes` was given.
 pub(crate) fn may_delete(what: &str, yes: bool) -> Outcome {
     if yes || confirmed(&format!("Delete {what}?")) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Files that people name to a command: read as text, however an editor has saved them.
+//! Reads the files named on the command line as text, in any encoding that editors commonly use.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -8,10 +8,10 @@ use ottla_config::text::as_utf8;
 
 use crate::fault::{Exit, Fault, Outcome};
 
-/// Far more than a list of topics or offsets takes: a larger file was named by mistake.
+/// Far more than a list of topics or offsets needs. A larger file was probably named by mistake.
 const TEXT_BYTES_MAX: u64 = 64 << 20;
 
-/// `-` is standard input.
+/// Opens a file, or standard input if `path` is `-`.
 pub(crate) fn open(path: &Path) -> Outcome<Box<dyn Read>> {
     Ok(match path == Path::new("-") {
         true => Box::new(io::stdin()),

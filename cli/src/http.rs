@@ -1,5 +1,6 @@
-//! Requests to a broker's HTTP listener or to a schema registry, with the TLS and the login of the
-//! client properties. Absent on purpose: redirects and proxies, which would take a login elsewhere.
+//! Sends requests to a broker's HTTP listener or to a schema registry, using the TLS settings and
+//! credentials from the client properties. Redirects and proxies are deliberately unsupported,
+//! because they would send credentials to another host.
 
 mod address;
 mod tls;
@@ -20,17 +21,18 @@ use crate::access::{self, Properties};
 use crate::fault::Outcome;
 pub(crate) use address::{Address, Origin};
 
-/// More than the largest group has to say.
+/// The response size limit. It exceeds the description of the largest group.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 pub(crate) struct Site {
     pub(crate) address: Address,
     agent: Agent,
-    /// An `Authorization` that is meant for this site. It goes before `login`.
+    /// An `Authorization` header configured for this server. It takes precedence over `login`.
     pub(crate) own_login: Option<String>,
-    /// That of the Kafka listeners.
+    /// The credentials for the Kafka listeners.
     login: Option<Login>,
-    /// A site that was named may be no broker, and gets the brokers' login only if it asks for one.
+    /// Whether to send `login`. A server that the user named may not be a broker, so it gets the
+    /// brokers' credentials only after it has responded with 401 or 403.
     wants_login: Cell<bool>,
 }
 
@@ -56,14 +58,15 @@ impl Site {
         Ok(Site {
             agent,
             own_login: address.user_info.as_ref().map(|pair| basic(pair.expose())),
-            // HTTP takes no delegation tokens.
+            // Delegation tokens are not accepted over HTTP.
             login: access::login(properties)?.filter(|login| !login.by_token),
             wants_login: Cell::new(address.origin == Origin::Guessed || address.is_loopback()),
             address,
         })
     }
 
-    /// The status and the body. The error is a sentence.
+    /// Sends a request, and returns the response status and body. The error is a message for the
+    /// user.
     pub(crate) fn ask(
         &self,
         method: &str,
@@ -84,14 +87,14 @@ impl Site {
         }
     }
 
-    /// The same for a request without a body, whose answer is JSON.
+    /// Sends a request without a body, and parses the response as JSON.
     pub(crate) fn json(&self, method: &str, path: &str) -> Result<(u16, Value), String> {
         let (status, body) = self.ask(method, path, None)?;
         let other = |_| format!("{} did not answer in JSON", self.address.url);
         Ok((status, serde_json::from_slice(&body).map_err(other)?))
     }
 
-    /// The next step after a 401; `flag` is the one that names this site.
+    /// Returns the hint for a 401 response. `flag` is the flag that sets this server's address.
     pub(crate) fn login_hint(&self, flag: &str) -> String {
         let url = &self.address.url;
         match self.address.takes_passwords() {
@@ -151,7 +154,7 @@ pub(crate) fn bearer(token: &[u8]) -> String {
     format!("Bearer {}", String::from_utf8_lossy(token))
 }
 
-/// A name as one segment of a path.
+/// Percent-encodes a name as one segment of a URL path.
 pub(crate) fn path_segment(name: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
         .remove(b'-')

@@ -1,4 +1,4 @@
-//! Ctrl-C for commands that have something to do before they end.
+//! Ctrl-C handling for commands that must clean up before they exit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,10 +11,12 @@ use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 
 const TOLD_AFTER: Duration = Duration::from_secs(1);
-/// `timeout` signals its command and then the whole process group: that is one request.
+/// Signals within this interval count as one. The `timeout` program signals its command and then
+/// the whole process group.
 const SAME_REQUEST: Duration = Duration::from_millis(100);
 
-/// Set by Ctrl-C or SIGTERM; the second one ends at once. `doing` is said when the end takes long.
+/// Returns a flag that Ctrl-C or SIGTERM sets. A second signal exits immediately. If the cleanup
+/// takes long, `doing` is printed.
 pub(crate) fn stop_signal(doing: &'static str) -> Outcome<Arc<AtomicBool>> {
     let stopped = Arc::new(AtomicBool::new(false));
     let told = Arc::clone(&stopped);

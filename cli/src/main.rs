@@ -1,7 +1,7 @@
-//! The one binary: `ottla server` and `ottla dev` run the broker, everything else is a client of
-//! any Kafka cluster.
+//! The `ottla` binary. `ottla server` and `ottla dev` run the broker; the other commands are
+//! clients of any Kafka cluster.
 //!
-//! Standard output carries data, standard error talk; exit codes are those of [`Fault`].
+//! Data goes to standard output, and messages to standard error. [`Fault`] defines the exit codes.
 
 mod access;
 mod arguments;
@@ -44,7 +44,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run one broker with no configuration at all
+    /// Run a local broker without any configuration
     Dev(dev::DevArgs),
     /// Run a broker from Kafka's server.properties
     Server(server::ServerArgs),
@@ -54,26 +54,26 @@ enum Command {
     /// Create, show and change topics
     #[command(subcommand, visible_alias = "t")]
     Topic(topic::TopicCommand),
-    /// Show groups and how far they are behind, move and delete their offsets
+    /// Show consumer groups and their lag, reset and delete their offsets
     #[command(subcommand, visible_alias = "g")]
     Group(group::GroupCommand),
     /// Show the cluster, its brokers and their disks, and configure them
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Check, show and take over data directories, offline
+    /// Check, dump, repair and adopt data directories, offline
     #[command(subcommand)]
     Storage(storage::StorageCommand),
     /// Write records to a topic
     Produce(produce::ProduceArgs),
-    /// Read records of topics
+    /// Read records from topics
     Consume(consume::ConsumeArgs),
-    /// Read the keys of a topic as they were at any time, compare them, and put them back
+    /// Read, compare and restore the keys of a topic as they were at any time
     #[command(subcommand)]
     State(state::StateCommand),
-    /// Copy the cluster to a directory or an S3 bucket, check the copy, and restore from it
+    /// Back up the cluster to a directory or an S3 bucket, verify backups, and restore from them
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Follow topics of another cluster, and take over from it
+    /// Mirror topics from another cluster, and fail over from it
     #[command(subcommand)]
     Link(link::LinkCommand),
     /// Register, check and compare the schemas of records
@@ -87,40 +87,40 @@ enum Command {
     /// Create, list and delete users who log in with SCRAM
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Allow and deny operations, and ask who may do what
+    /// Manage ACLs, and check what a principal may do
     #[command(subcommand)]
     Acl(acl::AclCommand),
-    /// Limit the bytes, time and connections of clients
+    /// Limit the throughput, request time and connection rate of clients
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Make the topics and settings of a YAML file true, and show the difference first
+    /// Create and update topics to match a YAML file, showing the difference first
     ///
-    /// The file has a list `topics`, each with `name` and any of `partitions`,
-    /// `replication_factor` and `config`. What the file does not name stays as it is, and a key
-    /// whose value is null goes back to its default.
+    /// The file has a list `topics`, each with `name` and any of `partitions`, `replication_factor`
+    /// and `config`. Topics and settings that the file does not mention stay unchanged. A key whose
+    /// value is null is reset to its default.
     Apply(apply::ApplyArgs),
-    /// Connect step by step as a client does, and say what to change
+    /// Diagnose connection problems step by step, and suggest fixes
     Doctor(doctor::DoctorArgs),
     /// Watch brokers, the busiest topics and the groups that are furthest behind
     Top(top::TopArgs),
-    /// Put load on a cluster, and measure rates and latencies
+    /// Generate load, and measure throughput and latency
     #[command(subcommand)]
     Bench(bench::BenchCommand),
-    /// Explain an error of Ottla or of Kafka's protocol
+    /// Explain an Ottla error id or a Kafka error code
     Error(error::ErrorArgs),
-    /// Collect what a report of a problem needs
+    /// Collect diagnostics for a bug report
     #[command(subcommand)]
     Debug(debug::DebugCommand),
-    /// Keep the addresses of clusters under names
+    /// Save cluster addresses as named profiles
     #[command(subcommand)]
     Profile(profile::ProfileCommand),
     /// Make symbolic links that stand in for Kafka's scripts
     #[command(alias = "links")]
     InstallScripts(install_scripts::InstallScriptsArgs),
-    /// Print what a shell needs to complete `ottla`
+    /// Print a shell completion script for `ottla`
     ///
-    /// bash: source <(ottla completion bash). zsh: the same behind compinit. fish: ottla completion
-    /// fish | source. In the shell's start file it is there each time.
+    /// bash: source <(ottla completion bash). zsh: the same with zsh, after compinit. fish: ottla
+    /// completion fish | source. Add the line to the shell's startup file to enable it permanently.
     Completion(completion::CompletionArgs),
 }
 
@@ -187,7 +187,7 @@ fn end(outcome: Outcome, output: OutputFormat) -> ExitCode {
     }
 }
 
-/// The machine-readable form, for `-o json`.
+/// Formats an error for `-o json`.
 fn as_json(fault: &Fault) -> serde_json::Value {
     serde_json::json!({
         "error": { "id": fault.id, "what": fault.what, "why": fault.why,

@@ -1,7 +1,7 @@
-//! How results are shown: tables for people, JSON for programs.
+//! Output formatting: tables for people, JSON for programs.
 //!
-//! A command builds one [`Table`]; the chosen [`OutputFormat`] decides what comes out. Standard
-//! output carries data only; progress and hints go to standard error.
+//! A command builds one [`Table`], and the chosen [`OutputFormat`] determines how it is printed.
+//! Standard output carries only data; progress and hints go to standard error.
 
 use ottla_client::consumer::place::Place;
 use ottla_client::csv;
@@ -20,12 +20,12 @@ use crate::tips::runnable;
 
 pub(crate) const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
-/// What `-o` takes.
+/// The values of `-o`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OutputFormat {
-    /// Columns for people.
+    /// Aligned columns.
     Table,
-    /// One JSON document; of records one object per line.
+    /// One JSON document; for records, one object per line.
     Json,
     /// One JSON object per line.
     Ndjson,
@@ -33,8 +33,8 @@ pub(crate) enum OutputFormat {
     Csv,
 }
 
-/// Reads [`OutputFormat`]; who writes `consume -o end`, as for other consumers, is told of
-/// --offset.
+/// Parses [`OutputFormat`]. For `consume -o end`, where other consumers take an offset, the error
+/// suggests `--offset`.
 #[derive(Clone)]
 pub(crate) struct OutputParser;
 
@@ -65,15 +65,16 @@ impl TypedValueParser for OutputParser {
     }
 }
 
-/// Rows under named columns. Cells are JSON values, so that programs get numbers and lists, not
-/// text.
+/// Rows with named columns. Cells are JSON values, so that JSON output has numbers and lists
+/// instead of strings.
 pub(crate) struct Table {
     columns: Vec<&'static str>,
     rows: Vec<Vec<Value>>,
 }
 
 impl Table {
-    /// `columns` are lower_snake_case names: JSON keys as they are, table headings in capitals.
+    /// Creates an empty table. `columns` are lower_snake_case names, used unchanged as JSON keys
+    /// and in upper case as headings.
     pub(crate) fn new(columns: &[&'static str]) -> Self {
         Self {
             columns: columns.to_vec(),
@@ -98,7 +99,7 @@ impl Table {
         put(&self.text(format));
     }
 
-    /// The table as it is written, with the end of its last line.
+    /// Returns the formatted table, including the final newline.
     pub(crate) fn text(&self, format: OutputFormat) -> String {
         let mut text = match format {
             OutputFormat::Table => self.as_text(),
@@ -119,7 +120,7 @@ impl Table {
         text
     }
 
-    /// Each row as a JSON object.
+    /// Iterates over the rows as JSON objects.
     pub(crate) fn objects(&self) -> impl Iterator<Item = Value> + '_ {
         self.rows.iter().map(|row| {
             let pairs = self.columns.iter().zip(row);
@@ -169,16 +170,16 @@ fn cell_text(cell: &Value) -> String {
     }
 }
 
-/// Why standard output did not take what [`put`] gave it.
+/// The first error that [`put`] got from standard output, other than a broken pipe.
 static NOT_WRITTEN: OnceLock<String> = OnceLock::new();
 
-/// Data to standard output; false when nobody reads it any more (`| head`), which is not an error.
-/// Any other failure is one at the end of the command, see [`all_written`].
+/// Writes data to standard output, and returns false if that fails. A closed pipe (`| head`) is not
+/// an error. Any other failure is reported when the command ends, see [`all_written`].
 pub(crate) fn put(text: &str) -> bool {
     put_bytes(text.as_bytes())
 }
 
-/// The same for what need not be text.
+/// Like [`put`], for binary data.
 pub(crate) fn put_bytes(bytes: &[u8]) -> bool {
     let mut output = io::stdout();
     let written = output.write_all(bytes).and_then(|()| output.flush());
@@ -191,7 +192,7 @@ pub(crate) fn put_bytes(bytes: &[u8]) -> bool {
     written.is_ok()
 }
 
-/// Whether everything that was [`put`] has left.
+/// Fails if a write by [`put`] has failed for a reason other than a closed pipe.
 pub(crate) fn all_written() -> Outcome {
     NOT_WRITTEN
         .get()
@@ -202,19 +203,19 @@ pub(crate) fn not_written(why: &str) -> Fault {
     Fault::new("E1004", Exit::Failed, "cannot write to standard output").why(why)
 }
 
-/// Whoever read a pipe and has gone (`| head`) knows it; what is left of the records did not arrive
-/// all the same, and the exit code says so.
+/// Converts a failure to write records into an error. A closed pipe (`| head`) needs no message,
+/// but the remaining records were not delivered, so the exit code is still nonzero.
 pub(crate) fn lost(error: &io::Error) -> Fault {
     match error.kind() {
         io::ErrorKind::BrokenPipe => {
-            let what = "nobody reads standard output any more";
+            let what = "standard output was closed";
             Fault::new("E1004", Exit::Failed, what).told()
         }
         _ => not_written(&error.to_string()),
     }
 }
 
-/// Which instant a time was taken for, unless the text says so itself.
+/// Prints the UTC time that `text` was parsed as, unless `text` is already an explicit UTC time.
 pub(crate) fn say_instant(text: &str, time_ms: i64) {
     if !text.ends_with('Z') {
         say(&format!("{text} is {}", show_time(time_ms)));
@@ -227,17 +228,19 @@ pub(crate) fn say_place(text: &str, place: Place) {
     }
 }
 
-/// A line for the person at the terminal; standard output stays clean.
+/// Prints a message for the user to standard error. Suggested commands in it are rewritten so that
+/// they can be run as shown.
 pub(crate) fn say(text: &str) {
     say_as_it_is(&runnable(text));
 }
 
-/// The same for programs, whose tips are runnable already.
+/// Prints a line to standard error unchanged. For JSON output, whose hints are already rewritten.
 pub(crate) fn say_as_it_is(text: &str) {
     let _closed_pipe = writeln!(io::stderr(), "{text}");
 }
 
-/// Asks before something that cannot be undone. Without a terminal the answer is no.
+/// Asks the user to confirm an irreversible action. Returns false if standard input is not a
+/// terminal.
 pub(crate) fn confirmed(question: &str) -> bool {
     if !io::stdin().is_terminal() {
         return false;

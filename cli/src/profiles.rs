@@ -1,5 +1,5 @@
-//! Clusters under names, in two files of the same form: the user's, and above it the project's
-//! `.ottla.toml`. Only the user's is ever written.
+//! Named cluster profiles. They come from two files of the same format: the user's file and the
+//! project's `.ottla.toml`, which takes precedence. Only the user's file is ever written.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,13 +17,13 @@ const HEAD: &str = "# `ottla profile` rewrites this file, and keeps no comments.
 pub(crate) struct Profile {
     pub(crate) bootstrap: String,
     pub(crate) client_id: Option<String>,
-    /// The URL of its schema registry.
+    /// The URL of the cluster's schema registry.
     pub(crate) registry: Option<String>,
-    /// Client properties, for TLS and a login.
+    /// A client properties file with TLS settings and credentials.
     pub(crate) command_config: Option<PathBuf>,
-    /// Where the relative paths in that file begin, if not beside it.
+    /// The base directory for relative paths in that file, if it is not the file's own directory.
     pub(crate) folder: Option<PathBuf>,
-    /// Where it was read.
+    /// The file that this profile was read from.
     #[serde(skip)]
     pub(crate) file: PathBuf,
     #[serde(skip)]
@@ -39,13 +39,13 @@ impl Profile {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Profiles {
-    /// The one that is used when none is named.
+    /// The profile to use when none is named.
     pub(crate) current: Option<String>,
     #[serde(default)]
     pub(crate) profiles: BTreeMap<String, Profile>,
 }
 
-/// The profile of this name, or else the current one.
+/// Returns the profile called `name`, or else the current profile.
 pub(crate) fn chosen(name: Option<&str>) -> Outcome<Option<Profile>> {
     let mut all = Profiles::all()?;
     let current = all.current.take();
@@ -68,7 +68,8 @@ impl Profiles {
 
     pub(crate) fn of_project() -> Outcome<Self> {
         let read = Self::read(project_file())?;
-        // Or a repository could have the passwords of whoever clones it sent to its own address.
+        // Otherwise a repository could send the passwords of any user who clones it to a host of
+        // its choice.
         if read
             .profiles
             .values()
@@ -86,7 +87,7 @@ impl Profiles {
             return Ok(Self::default());
         };
         let mut read: Self = toml::from_str(&read_text(&path)?).map_err(|error| {
-            let what = format!("{} is no file of profiles", path.display());
+            let what = format!("{} is not a valid profiles file", path.display());
             Fault::new("E1007", Exit::Usage, what)
                 .why(error.to_string().trim_end())
                 .hint("correct the file, or name the cluster with -b")
@@ -112,13 +113,14 @@ impl Profiles {
         self.profiles.remove(name).ok_or_else(missing)
     }
 
-    /// Replaces the user's file whole, so that a command that starts meanwhile finds its cluster.
+    /// Replaces the user's file atomically, so that a concurrent command never reads a partial
+    /// file.
     pub(crate) fn save(&self) -> Outcome {
         let path = user_file().ok_or_else(|| {
             Fault::new("E1006", Exit::Failed, "there is no folder for profiles")
                 .hint("set HOME or XDG_CONFIG_HOME")
         })?;
-        // A link into somebody's collection of such files stays one.
+        // Resolve symlinks, so that a link into a dotfiles repository is preserved.
         let path = path.canonicalize().unwrap_or(path);
         let beside = path.with_extension(std::process::id().to_string());
         let write = || {
@@ -138,8 +140,9 @@ fn user_file() -> Option<PathBuf> {
     Some(folder.join("ottla").join("config.toml"))
 }
 
-/// From here up to the root of the repository. Outside of one only here: a folder further up may
-/// be anybody's.
+/// Searches for `.ottla.toml` from the current directory up to the repository root. Outside a
+/// repository, only the current directory is searched, because a parent directory may belong to
+/// another user.
 fn project_file() -> Option<PathBuf> {
     let here = std::env::current_dir().ok()?;
     let is_root = |folder: &Path| folder.join(".git").exists();

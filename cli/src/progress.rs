@@ -1,4 +1,4 @@
-//! One line of progress on standard error, where that is a terminal.
+//! A progress line on standard error, shown only if that is a terminal.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Mutex;
@@ -10,9 +10,9 @@ const BAR_WIDTH: usize = 25;
 
 static IS_SHOWN: AtomicBool = AtomicBool::new(false);
 
-/// The line goes with it.
+/// A progress bar. Dropping it erases the line.
 pub(crate) struct Meter {
-    /// When it was shown last; `None`: nobody looks.
+    /// When the line was last drawn. `None` if standard error is not a terminal.
     shown: Option<Mutex<Instant>>,
 }
 
@@ -44,7 +44,7 @@ impl Drop for Meter {
     }
 }
 
-/// Before anything else goes to the terminal.
+/// Erases the progress line. Call it before writing anything else to the terminal.
 pub(crate) fn clear_progress() {
     if IS_SHOWN.swap(false, Ordering::Relaxed) {
         let _nobody_looks = io::stderr().write_all(b"\r\x1b[K");

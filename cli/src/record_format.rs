@@ -1,9 +1,9 @@
-//! The %-grammar for records, for writing them (`consume -f`) and for reading them (`produce -f`).
+//! The `%` format language for printing records (`consume -f`) and parsing them (`produce -f`).
 //!
 //! `%t` topic, `%p` partition, `%o` offset, `%k` key, `%v` value (`%s` is accepted too), `%h`
-//! headers, `%d` timestamp, `%K` and `%V` lengths in bytes, `%%` a percent sign; `%k{hex}`,
-//! `%v{hex}`, `%v{base64}` and `%v{json}` change the form; `\n`, `\t`, `\r`, `\0`, `\\` are as in
-//! C. When reading, a field ends where the text behind it begins.
+//! headers, `%d` timestamp, `%K` and `%V` lengths in bytes, `%%` a percent sign. `%k{hex}`,
+//! `%v{hex}`, `%v{base64}` and `%v{json}` select an encoding. `\n`, `\t`, `\r`, `\0` and `\\` are
+//! as in C. When parsing, a field ends at the first occurrence of the literal text that follows it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -97,7 +97,7 @@ impl RecordFormat {
         }
     }
 
-    /// A format that lines can be read by, not only written.
+    /// Parses a format, and checks that it can be used to parse lines as well as to print them.
     pub(crate) fn for_reading(text: &str) -> Outcome<Self> {
         let format = Self::parse(text)?;
         let is_field = |part: &Part| matches!(part, Part::Field(..));
@@ -113,12 +113,12 @@ impl RecordFormat {
         Ok(format)
     }
 
-    /// The record on a line, which has lost its line end; or why there is none.
+    /// Parses a line, without its line ending, into a record.
     pub(crate) fn read_line(&self, line: &[u8]) -> Result<Record, String> {
         self.read_start(line).map(|(record, _)| record)
     }
 
-    /// The same, with what the line has behind the end of the format.
+    /// Like `read_line`, but also returns the rest of the line after the end of the format.
     pub(crate) fn read_start<'a>(&self, line: &'a [u8]) -> Result<(Record, &'a [u8]), String> {
         let mut record = Record {
             timestamp_ms: -1,
@@ -201,7 +201,7 @@ fn mismatch(text: &[u8], rest: &[u8]) -> String {
     )
 }
 
-/// The beginning of what stands there.
+/// Returns the first bytes of the input, escaped for an error message.
 fn excerpt(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]);
     text.escape_debug().to_string()
@@ -273,13 +273,13 @@ fn read_field(field: Field, form: Form, bytes: &[u8], record: &mut Record) -> Re
         Field::Key => record.key = payload()?,
         Field::Value => record.value = payload()?,
         Field::Headers => record.headers = parse_headers(&text()),
-        // Refused before the first line.
+        // `for_reading` has already rejected these fields.
         Field::Offset | Field::KeySize | Field::ValueSize => {}
     }
     Ok(())
 }
 
-/// `a=1,b=2`; a header without `=` has a null value.
+/// Parses headers such as `a=1,b=2`. A header without `=` has a null value.
 fn parse_headers(text: &str) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
     text.split(',')
         .filter(|pair| !pair.is_empty())
@@ -301,13 +301,13 @@ fn decode_hex(bytes: &[u8]) -> Option<Vec<u8>> {
         .collect()
 }
 
-/// Bytes as JSON: null, text, or base64 in an object where the bytes are not text.
+/// Converts bytes to JSON: null, a string, or an object with base64 if the bytes are not text.
 pub(crate) fn json_text(bytes: Option<&[u8]>) -> serde_json::Value {
     serde_json::to_value(Text(bytes)).unwrap_or_default()
 }
 
-/// The bytes that [`json_text`] has written; any other document, and what is none, is meant as it
-/// is.
+/// The inverse of [`json_text`]. Any other JSON document, and any input that is not JSON, is
+/// returned unchanged.
 fn from_json(written: &[u8]) -> Option<Vec<u8>> {
     match serde_json::from_slice(written) {
         Ok(serde_json::Value::Null) => None,

@@ -1,5 +1,5 @@
-//! A client of any schema registry that speaks Confluent's REST: where it is, its schemas with all
-//! that they refer to, and its refusals as faults.
+//! A client for any schema registry with Confluent's REST API. It locates the registry, fetches
+//! schemas with their references, and converts error responses to faults.
 
 pub(crate) mod archived;
 pub(crate) mod decoding;
@@ -23,7 +23,7 @@ use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, Site, basic, bearer};
 use named::{Named, Subject};
 
-/// The ids of faults that callers tell apart.
+/// The error ids that callers match on.
 pub(crate) const ABSENT: &str = "E1902";
 const INVALID: &str = "E1903";
 pub(crate) const FORBIDDEN: &str = "E1906";
@@ -48,9 +48,10 @@ impl Registry {
             return below(Address::named(first)?);
         }
         let mut cluster = Cluster::connect(client_options(&properties, client.timeout)?)?;
-        let untold = || not_reached("no broker tells this user where it answers HTTP");
+        let untold = || not_reached("no broker reports an HTTP address to this user");
         let registry = below(Address::of_cluster(&mut cluster, &properties)?.ok_or_else(untold)?)?;
-        // Behind a mapped port, the one that a broker tells may be another cluster's.
+        // With port mapping, the port that a broker reports may lead to another cluster, so compare
+        // the cluster ids.
         let ours = cluster.metadata(Some(&[]), false)?.cluster_id;
         let (_, told) = registry
             .0
@@ -65,8 +66,8 @@ impl Registry {
         }
     }
 
-    /// As for Confluent's serializers, a key with `schema.registry.` in front is for the registry
-    /// alone.
+    /// Creates a client for `address`. As in Confluent's serializers, a property with the prefix
+    /// `schema.registry.` applies only to the registry.
     fn at(address: Address, all: &Properties, timeout: Duration) -> Outcome<Registry> {
         let own = all.iter().filter_map(|(key, value)| {
             Some((
@@ -105,7 +106,7 @@ impl Registry {
             Fault::new(
                 FOREIGN,
                 Exit::Unreachable,
-                format!("{url} is no schema registry"),
+                format!("{url} is not a schema registry"),
             )
             .why(format!(
                 "{method} {path} got status {status}, and not a registry's answer"
@@ -124,7 +125,7 @@ impl Registry {
             (401, _) => Fault::new(
                 "E1905",
                 Exit::Auth,
-                "the registry wants a login, or another one",
+                "the registry requires a login, or rejected the one given",
             )
             .hint(self.0.login_hint("--registry")),
             (403, _) => Fault::new(FORBIDDEN, Exit::Auth, "the registry does not allow it"),
@@ -153,7 +154,7 @@ impl Registry {
         self.get(&subject.version_path())
     }
 
-    /// By an id it has neither subject nor version.
+    /// Fetches a schema. If it is named by id, the result has neither subject nor version.
     pub(crate) fn named(&self, named: &Named) -> Outcome<Registered> {
         match *named {
             Named::Subject(ref subject) => self.version(subject),
@@ -165,7 +166,8 @@ impl Registry {
         }
     }
 
-    /// With their ids, newest first. A subject without a version means all, deleted ones too.
+    /// Returns the named schemas with their ids, newest first. A subject without a version selects
+    /// all versions, including deleted ones.
     fn all_named(&self, named: &Named) -> Outcome<Vec<(i32, Arc<Schema>)>> {
         let all = match named {
             Named::Subject(subject) if subject.version.is_none() => {
@@ -185,7 +187,7 @@ impl Registry {
         all.into_iter().map(parsed).collect()
     }
 
-    /// Its references are looked for in the context of `subject`.
+    /// Parses a schema. Its references are resolved in the context of `subject`.
     pub(crate) fn parsed(&self, content: &Content, subject: &str) -> Outcome<Schema> {
         let texts = self.referenced(content, subject)?;
         let referenced = texts.iter().map(|(name, one)| Referenced {
@@ -200,7 +202,7 @@ impl Registry {
         parsed.map_err(|why| invalid().why(why.0))
     }
 
-    /// Each once, after what it needs.
+    /// Fetches all transitive references, each once, with dependencies before their dependents.
     fn referenced(&self, content: &Content, subject: &str) -> Outcome<Vec<(String, Content)>> {
         enum Step {
             Fetch(String, Subject),
@@ -237,7 +239,7 @@ impl Registry {
     }
 }
 
-/// `None` for what the registry does not have.
+/// Converts a "not found" error to `None`.
 pub(crate) fn if_there<T>(answer: Outcome<T>) -> Outcome<Option<T>> {
     match answer {
         Err(fault) if fault.id == ABSENT => Ok(None),

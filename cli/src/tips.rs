@@ -1,7 +1,8 @@
-//! Commands that texts tell people to type, in a form that works where they are read: with the path
-//! this program was started by when it is not on the PATH, and with the cluster in use.
+//! Rewrites the commands that messages suggest, so that the user can run them as shown. It adds the
+//! path of this program if that is not on the PATH, and the flags for the cluster in use.
 //!
-//! Texts write them as `` `ottla topic list` ``; whoever prints a text asks [`runnable`] first.
+//! Messages write commands as `` `ottla topic
+//! list` ``. Code that prints a message passes it through [`runnable`] first.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -10,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ottla_client::values::shell_word;
 
 const COMMAND: &str = "`ottla ";
-/// Commands that ask no cluster.
+/// Commands that connect to no cluster, and therefore get no connection flags.
 const LOCAL: [&str; 9] = [
     "error",
     "profile",
@@ -23,15 +24,15 @@ const LOCAL: [&str; 9] = [
     "produce --help",
 ];
 
-/// The addresses that a person gave to this command alone.
+/// The bootstrap addresses that the user gave for this invocation only.
 static CLUSTER: OnceLock<String> = OnceLock::new();
 
-/// Tips repeat `-b addresses` from now on.
+/// Adds `-b addresses` to all commands suggested from now on.
 pub(crate) fn use_cluster(addresses: &str) {
     CLUSTER.get_or_init(|| addresses.to_owned());
 }
 
-/// The properties without which that cluster lets nobody in.
+/// The `--command-config` flag for the file with the credentials that the cluster requires.
 static FILE: OnceLock<String> = OnceLock::new();
 
 pub(crate) fn use_file(path: &Path) {
@@ -43,7 +44,7 @@ pub(crate) fn use_file(path: &Path) {
     });
 }
 
-/// The profile that names cluster and login, in place of the two above.
+/// The `--profile` flag. If set, it replaces `CLUSTER` and `FILE`.
 static PROFILE: OnceLock<String> = OnceLock::new();
 
 pub(crate) fn use_profile(name: &str) {
@@ -57,7 +58,7 @@ pub(crate) fn use_real_path() {
     IS_STARTED_AS_SCRIPT.store(true, Ordering::Relaxed);
 }
 
-/// `text` with its commands as they can be typed here.
+/// Returns `text` with its suggested commands rewritten for the current environment.
 pub(crate) fn runnable(text: &str) -> String {
     if !text.contains(COMMAND) {
         return text.to_owned();
@@ -70,7 +71,7 @@ pub(crate) fn runnable(text: &str) -> String {
     rewrite(text, &program(), flags.map(String::as_str))
 }
 
-/// How this program can be started again.
+/// Returns the command name or path with which the user can run this program again.
 pub(crate) fn program() -> String {
     let mut started_as = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     if IS_STARTED_AS_SCRIPT.load(Ordering::Relaxed) {

@@ -1,5 +1,6 @@
-//! States from an archive with the real binary: what a broker answered before compaction and
-//! retention ran is answered again, by the command line alone and through every door of the broker.
+//! Tests states read from an archive, with the real binary. Results that a broker returned before
+//! compaction and retention ran must be returned again, by the command line alone and through every
+//! broker interface.
 
 use ottla_testkit::require;
 use std::path::Path;
@@ -9,7 +10,7 @@ use ottla_testkit::dev::Broker;
 
 use crate::OTTLA;
 
-/// `compacted` writes until the cleaner has moved the window.
+/// Shell helpers. `compacted` writes until the log cleaner has moved the window.
 const VERBS: &str = r#"set -Eeo pipefail; shopt -s inherit_errexit
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 put() { ottla produce -K = -Z "$@"; }

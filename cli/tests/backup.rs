@@ -1,4 +1,5 @@
-//! `ottla backup create`, `list` and `verify` on a directory, in a shell, against real brokers.
+//! Tests `ottla backup create`, `list` and `verify` on a directory, with shell scripts and real
+//! brokers.
 
 use ottla_testkit::require;
 use std::path::Path;
@@ -10,8 +11,9 @@ use ottla_testkit::dev::Broker;
 
 use crate::OTTLA;
 
-/// `says CODE TEXT COMMAND...`; `is TEXT` at the end of a pipe; `back` restores `t` and compares.
-/// `verify` gets an address that is no broker.
+/// Shell helpers. `says CODE TEXT COMMAND...` checks a command's exit code and output, `is TEXT`
+/// checks the output of a pipe, and `back` restores `t` and compares the states. `verify` runs with
+/// a bootstrap address that is not a Kafka listener.
 const VERBS: &str = r#"set -exo pipefail
 trap 'kill $(jobs -p) 2>/dev/null || :' EXIT
 unset "${!AWS_@}" OTTLA_BACKUP
@@ -26,7 +28,7 @@ state() { ottla state digest -o ndjson "$@" | jq -r .digest; }
 back() { ottla backup restore a --topics t --rename t=$1 && state $1 | is "$(state t)"; }
 "#;
 
-/// Starts a broker on `data` in the folder, and kills it after the script.
+/// Starts a broker on the `data` subdirectory, runs the script, and kills the broker.
 #[track_caller]
 fn run(folder: &TempDir, script: &str) {
     let broker = Broker::start_set(&folder.path().join("data"), &["log.cleaner.backoff.ms=50"]);
@@ -188,7 +190,8 @@ fn a_copy_that_retention_or_compaction_overtakes_ends_with_a_later_moment() {
         ottla backup create a --rate 8KiB &
         await 'curl -s $HTTP/metrics | grep "bytesout_total{topic=.t.} [1-9]"'
         kill -STOP $! || :"#;
-    // On a machine that is too busy to stop it in time, the backup is exact for an earlier moment.
+    // If the machine is too busy to stop the backup in time, the backup is exact for an earlier
+    // time.
     let end = r#"kill -CONT $! || :; wait $!
         ottla backup restore a --rename t=r
         [ $(state r) = $(state t) ] || ottla consume r -e | grep old"#;
@@ -275,7 +278,8 @@ fn a_bucket_with_locks_encryption_and_rotating_credentials_takes_backups() {
     run(&tempdir().unwrap(), script);
 }
 
-/// The sample is never made anew. Digests and records are what its cluster answered.
+/// The sample archive is never regenerated. The expected digests and records come from the cluster
+/// that wrote it.
 #[test]
 fn an_archive_of_format_1_is_verified_and_restored() {
     require!(JQ);

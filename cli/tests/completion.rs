@@ -1,8 +1,8 @@
-//! What `ottla completion bash` prints, loaded into a real bash.
+//! Loads the output of `ottla completion bash` into a real bash.
 
 use std::process::Command;
 
-/// What bash offers for the last of `words`.
+/// Returns the completions that bash offers for the last of `words`.
 fn offered(words: &[&str]) -> Vec<String> {
     let script = r#"
         set -eu

@@ -1,4 +1,4 @@
-//! Files as people save them, and what the commands say about mistakes.
+//! Tests input files in the formats that users save, and the messages for user mistakes.
 
 use ottla_testkit::require;
 
@@ -52,7 +52,7 @@ Roe "R" Jane={"name":"Roe \"R\" Jane","amount":7}"#;
     for (code, text, flags, told) in [
         (0, r#""a,b",1"#, "-f %k,%v", "--input csv reads them"),
         (0, r"a:1\rb:2\rc:3\r", "-K :", "CR and no LF"),
-        (0, "a:1;b:2;", "-f '%k:%v;'", "left out, first \"b:2;\""),
+        (0, "a:1;b:2;", "-f '%k:%v;'", "ignored, first \"b:2;\""),
         (1, r"v\nx\ry\n", "-i csv", "CR outside of quotes"),
         (0, r"MSH|a\rPID|b\r", "", "1 record to"),
         (

@@ -1,5 +1,5 @@
-//! `ottla group` and `ottla topic trim` against a real broker, with a member that speaks the
-//! protocol from here.
+//! Tests `ottla group` and `ottla topic trim` against a real broker. The test itself acts as a
+//! group member.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -21,14 +21,14 @@ use serde_json::Value;
 use ottla_testkit::dev::Broker;
 
 const SUBSCRIPTION: &[u8] = b"\0\x01\0\0\0\x01\0\x06orders\0\0\0\0";
-/// Partition 0 of orders.
+/// An encoded assignment of partition 0 of `orders`.
 const ASSIGNMENT: &[u8] = b"\0\x01\0\0\0\x01\0\x06orders\0\0\0\x01\0\0\0\0\0\0\0\0";
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// A connection that asks one thing after the other.
+/// A connection that sends one request at a time.
 struct Client(TcpStream);
 
 impl Client {
@@ -45,7 +45,7 @@ impl Client {
         decode_response(Bytes::from(body), version).unwrap().1
     }
 
-    /// Joins `group` alone, and reads partition 0 of orders.
+    /// Joins `group` as its only member, with partition 0 of `orders` assigned.
     fn join(broker: &Broker, group: &str, assignor: &str) -> (Client, StrBytes, i32) {
         let mut client = Client(TcpStream::connect(&broker.address).unwrap());
         loop {
@@ -76,7 +76,8 @@ impl Client {
         self.call(9, &join)
     }
 
-    /// As the leader: gives `assignment` to `member`, and nothing to others.
+    /// Sends SyncGroup as the group leader: `member` gets `assignment`, and other members get
+    /// nothing.
     fn share(
         &mut self,
         group: &str,
@@ -133,14 +134,14 @@ fn rows(broker: &Broker, arguments: &[&str]) -> Vec<Value> {
     serde_json::from_str(&done(broker, &all)).unwrap()
 }
 
-/// The exit code and what was said.
+/// Runs a command that is expected to fail, and returns its exit code and standard error.
 fn refused(broker: &Broker, arguments: &[&str]) -> (i32, String) {
     let output = broker.ottla(arguments);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     (output.status.code().unwrap(), said)
 }
 
-/// A broker with two partitions of five records, and a group that has read a part of them.
+/// Starts a broker with two partitions of five records, and a group that has consumed some of them.
 fn with_group(data: &std::path::Path) -> (Broker, Client) {
     let broker = Broker::start(data);
     done(&broker, &["topic", "create", "orders", "-p", "2"]);
@@ -379,7 +380,7 @@ fn offsets_and_groups_are_deleted() {
     assert_eq!(refused(&broker, &["group", "delete", "billing", "-y"]).0, 3);
 }
 
-/// kafkajs knows no other name, and leads the groups that it was in first.
+/// kafkajs supports only its own assignor name, and is the leader of groups that it joined first.
 #[test]
 fn a_consumer_joins_members_that_share_the_partitions_by_another_name() {
     let data = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! HTTP of a new `ottla dev` as people meet it: the examples of its pages in a shell, its
-//! description under schemathesis, and the console in Chromium.
+//! Tests the HTTP interface of a fresh `ottla dev`: the manual's examples in a shell, the OpenAPI
+//! document with schemathesis, and the console in Chromium.
 
 use ottla_testkit::require;
 use std::path::Path;
@@ -11,7 +11,8 @@ use ottla_testkit::dev::Broker;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// What a command that must succeed prints. The pages' port may be taken here.
+/// Runs a command that must succeed, and returns its output. The manual's ports are replaced,
+/// because they may be in use on this machine.
 fn shell(command: &str, broker: &Broker, folder: &Path) -> String {
     let command = command.replace("localhost:8081", "localhost:8080/schema-registry");
     let output = Command::new("bash")
@@ -80,14 +81,15 @@ fn a_file_is_produced_the_same_however_it_was_saved_and_an_address_needs_no_quot
     });
 }
 
-/// More with `OTTLA_HTTP_EXAMPLES=200`.
+/// Set `OTTLA_HTTP_EXAMPLES=200` for a longer run.
 #[test]
 fn schemathesis_finds_no_answer_that_the_description_does_not_allow() {
     require!(CURL, SCHEMATHESIS);
     with_broker(|run| {
         run(r#"curl -sf localhost:8080/produce/events -d '{"value": {"base64": "/w=="}}'"#);
         run("curl -sf 'localhost:8080/consume/events?group=billing&consumer=consumer1'");
-        // A stream has no end. Deletions come last, or the others would find nothing.
+        // Streaming routes never end, so they are excluded. Deletions run last, or the other routes
+        // would find nothing.
         for routes in [
             "--exclude-path-regex stream --exclude-method DELETE",
             "--include-method DELETE",

@@ -1,4 +1,5 @@
-//! HTTP and the console of a secured broker: the users, ACLs and quotas of the Kafka listeners.
+//! Tests that HTTP and the console of a secured broker use the users, ACLs and quotas of the Kafka
+//! listeners.
 
 use ottla_testkit::needs::{BROWSER, have};
 use ottla_testkit::require;
@@ -6,7 +7,8 @@ use std::process::Command;
 
 use crate::{OTTLA, free_port};
 
-/// Each `is` names the status that a user must get; `has` and `lacks` look at the last body.
+/// In the script, `is` checks the status that a user gets. `has` and `lacks` check the last
+/// response body.
 const SCRIPT: &str = include_str!("http_login.sh");
 
 #[test]

@@ -1,8 +1,8 @@
-//! The container image's files held against the code: paths, ports, names and variables agree, and
-//! the entry script starts a broker by the contract of Kafka's image.
+//! Checks the container image's files against the code: paths, ports, names and variables must
+//! agree, and the entry script must start a broker the way Kafka's image does.
 //!
-//! Runs the scripts of `docker/` as they are, outside a container. `scripts/image-test` builds the
-//! last stage and runs it.
+//! These tests run the scripts in `docker/` unchanged, outside a container. `scripts/image-test`
+//! builds the last stage and runs it.
 
 use ottla_testkit::require;
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ fn variables(pairs: &[(&str, &str)]) -> Variables {
     pairs.iter().map(owned).collect()
 }
 
-/// The Dockerfile's instructions as (word, rest), with continued lines joined.
+/// Returns the Dockerfile's instructions as (keyword, arguments), with continuation lines joined.
 fn instructions() -> Vec<(String, String)> {
     let text = read("docker/Dockerfile").replace("\\\n", " ");
     let lines = text.lines().map(str::trim);
@@ -111,8 +111,8 @@ fn the_image_builds_with_the_rust_that_the_workspace_asks_for() {
     assert_eq!(job["container"]["image"].as_str(), first.split(' ').next());
 }
 
-/// What `docker/run` starts with these variables: a program of the same name writes down its
-/// arguments and variables instead of being a broker.
+/// Returns the arguments and variables with which `docker/run` starts the broker. A stub with the
+/// same name as the binary records them.
 fn started_with(file: Option<&str>, given: &[(&str, &str)]) -> (Vec<String>, Variables) {
     let folder = tempfile::tempdir().unwrap();
     let config = folder.path().join("server.properties");
@@ -139,7 +139,7 @@ fn started_with(file: Option<&str>, given: &[(&str, &str)]) -> (Vec<String>, Var
     )
 }
 
-/// A shell with nothing in its environment but `PATH` and what is given.
+/// Returns a shell whose environment has only `PATH` and the given variables.
 fn shell(program: &Path, config: &Path, given: &Variables) -> Command {
     let path = std::env::var("PATH").unwrap();
     let mut command = Command::new("bash");
@@ -225,7 +225,7 @@ fn an_empty_variable_turns_http_off() {
     assert!(no_port.status.success(), "nothing to ask: {no_port:?}");
 }
 
-/// The documents of a YAML file.
+/// Parses all documents of a YAML file.
 fn yaml(path: &str) -> Vec<Value> {
     let parse = |text| {
         let mut document: Value = serde_norway::from_str(text).unwrap();
@@ -308,7 +308,7 @@ impl Drop for Started {
     }
 }
 
-/// The scripts that the Dockerfile puts into `/etc`, below a folder.
+/// Installs the scripts that the Dockerfile copies to `/etc` under `folder`.
 fn install_scripts(folder: &Path) {
     for copy in arguments_of("COPY") {
         if let Some((rest, target)) = copy.split_once(" /etc/") {
@@ -316,7 +316,8 @@ fn install_scripts(folder: &Path) {
                 rest.rsplit(' ').next().unwrap(),
                 folder.join("etc").join(target),
             );
-            // By another process: a file that this one has open for writing cannot be run.
+            // Copy in a child process: a file that this process has open for writing cannot be
+            // executed.
             let copied = Command::new("install")
                 .arg("-D")
                 .args([root().join(source), target])
@@ -328,7 +329,7 @@ fn install_scripts(folder: &Path) {
     fs::write(folder.join(BASH_CONFIG), "").unwrap();
 }
 
-/// Runs a container's script, for which `/etc` is below the folder.
+/// Runs a container script, with `/etc` redirected to a directory under `folder`.
 fn begin(folder: &Path, script: &str, given: &Variables) -> Started {
     install_scripts(folder);
     let script = script.replace("/etc/", &format!("{}/etc/", folder.display()));
@@ -342,17 +343,17 @@ fn begin(folder: &Path, script: &str, given: &Variables) -> Started {
     Started { process }
 }
 
-/// Standard output up to the line that says it is ready.
+/// Returns standard output up to the line that reports the broker as running.
 fn said_until_ready(Started { process }: &mut Started) -> String {
     let mut lines = BufReader::new(process.stdout.take().unwrap());
     let mut said = String::new();
     while !said.contains("RUNNING") && lines.read_line(&mut said).unwrap() > 0 {}
-    // Nobody reads the rest, but the pipe must stay open.
+    // The remaining output is not needed, but the pipe must stay open.
     std::thread::spawn(move || lines.read_to_end(&mut Vec::new()));
     said
 }
 
-/// What test modules for Kafka's image set, with ports of this test.
+/// Returns the variables that test modules set for Kafka's image, with this test's ports.
 fn test_module_variables(folder: &Path, kafka: u16, http: u16) -> Variables {
     let listeners = format!(
         "PLAINTEXT://0.0.0.0:{kafka},BROKER://127.0.0.1:0,CONTROLLER://127.0.0.1:{}",
@@ -511,10 +512,10 @@ fn the_health_check_asks_an_https_listener_that_the_mounted_file_sets() {
     assert!(!is_healthy(""), "the listener requires a certificate");
 }
 
-/// The ports on the loopback address that stand for a pod's 9092, 9093 and 8080.
+/// The loopback ports that stand in for a pod's ports 9092, 9093 and 8080.
 type Pod = [u16; 3];
 
-/// The variables of a pod as Kubernetes makes them, with the addresses and the volume of this test.
+/// Returns a pod's variables as Kubernetes would set them, with this test's addresses and volume.
 fn pod_variables(container: &Value, pods: &[Pod], number: usize, volume: &Path) -> Variables {
     let local = |port: u16| format!("127.0.0.1:{port}");
     let [clients, controller, http] = pods[number];
@@ -561,7 +562,7 @@ fn the_pods_of_the_stateful_set_become_a_cluster_with_their_numbers_as_ids() {
     let set = yaml("packaging/kubernetes.yaml").pop().unwrap();
     let container = &set["spec"]["template"]["spec"]["containers"][0];
     let [_bash, _option, script]: [String; 3] = typed(&container["command"]);
-    // One more than there are voters.
+    // One more pod than there are voters.
     let pods = [(); 4].map(|()| [(); 3].map(|()| free_port()));
     let folders = pods.map(|_| tempfile::tempdir().unwrap());
     let start = |number: usize| {

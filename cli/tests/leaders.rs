@@ -1,5 +1,5 @@
-//! `ottla consume` where a partition has no leader, or gets another one. A broker that is alone
-//! leads all of its partitions, so there is one of a few answers here.
+//! Tests `ottla consume` when a partition has no leader or its leader changes. A single real broker
+//! leads all of its partitions, so these tests use a mock broker that serves a few APIs.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -26,7 +26,7 @@ const FETCH: i16 = 1;
 const LIST_OFFSETS: i16 = 2;
 const METADATA: i16 = 3;
 const API_VERSIONS: i16 = 18;
-/// Versions whose header ends with the client's name.
+/// Non-flexible versions, whose request header ends with the client id.
 const SERVED: [(i16, i16); 4] = [
     (FETCH, 11),
     (LIST_OFFSETS, 5),
@@ -36,21 +36,21 @@ const SERVED: [(i16, i16); 4] = [
 const NOT_LEADER: i16 = 6;
 const UNSUPPORTED_VERSION: i16 = 35;
 
-/// What is wrong with partition 1 of topic `t`; partition 0 has a new record for whoever asks.
+/// The failure of partition 1 of topic `t`. Partition 0 returns a new record for every fetch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Trouble {
-    /// It has no leader.
+    /// The partition has no leader.
     Away,
-    /// Its leader does not answer for it when it is asked first.
+    /// The leader returns an error for the partition on the first request.
     Starting,
-    /// Somebody else leads it since it was read first, as the metadata says.
+    /// After the first fetch, the metadata names another leader.
     Moved,
 }
 
 struct Cluster {
     address: SocketAddr,
     trouble: Trouble,
-    /// How often each API was asked.
+    /// The number of requests received per API key.
     asked: Mutex<BTreeMap<i16, u32>>,
 }
 
@@ -76,7 +76,7 @@ impl Cluster {
         address
     }
 
-    /// Until the client has gone.
+    /// Serves requests until the client disconnects.
     fn serve(&self, mut client: TcpStream) {
         let mut length = [0; 4];
         while client.read_exact(&mut length).is_ok() {
@@ -185,7 +185,7 @@ fn records(asked: &FetchRequest, moved: bool) -> FetchResponse {
     FetchResponse::default().with_responses(vec![topic])
 }
 
-/// The partitions of the records that were printed, and all that was said.
+/// Returns the partitions of the printed records, and the complete output.
 fn consume(trouble: Trouble, more: &[&str]) -> (String, Output) {
     let address = Cluster::start(trouble).to_string();
     let output = Command::new(env!("CARGO_BIN_EXE_ottla"))

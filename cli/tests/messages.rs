@@ -1,5 +1,4 @@
-//! `ottla produce` and `ottla consume` with the files and pipes that people have, against a real
-//! broker.
+//! Tests `ottla produce` and `ottla consume` with typical files and pipes, against a real broker.
 
 use ottla_testkit::wait::until;
 use std::collections::BTreeSet;
@@ -37,7 +36,7 @@ fn ok(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// What a consumer prints, line by line as it comes.
+/// Iterates over a consumer's output lines as they are printed.
 fn printed(consumer: &mut Child) -> Lines<BufReader<ChildStdout>> {
     BufReader::new(consumer.stdout.take().unwrap()).lines()
 }
@@ -48,7 +47,7 @@ fn interrupt(process: &Child) {
     assert!(told.success());
 }
 
-/// The members of group `g` that own partitions.
+/// Returns the members of group `g` that have partitions assigned.
 fn owners(broker: &Broker) -> BTreeSet<String> {
     let shown = broker.ottla(&["group", "lag", "g", "-o", "ndjson"]);
     let shown = String::from_utf8(shown.stdout).unwrap();
@@ -90,7 +89,7 @@ fn what_cannot_be_produced_is_named_and_everything_else_arrives() {
     ] {
         assert!(said.contains(expected), "{expected}\n{said}");
     }
-    // Many small ones are more than the topic takes at once.
+    // Together, these small records exceed the topic's batch size limit.
     let many: String = (0..1_000).map(|n| format!("k:{n}\n")).collect();
     assert!(
         produce(&broker, &["t", "-K", ":"], many.as_bytes())
@@ -99,7 +98,7 @@ fn what_cannot_be_produced_is_named_and_everything_else_arrives() {
     );
     assert_eq!(consumed(&broker, "t").lines().count(), 1_003);
 
-    // Only the broker knows that a compacted topic takes no record without a key.
+    // Only the broker knows that a compacted topic rejects records without a key.
     ok(&broker.ottla(&[
         "topic",
         "create",
@@ -153,7 +152,7 @@ fn a_disk_that_is_away_costs_only_the_lines_for_its_partitions() {
     assert_eq!(output.status.code(), Some(7), "{said}");
     let refused = said.matches("was not produced: ").count();
     assert!(refused == 2 && said.contains("offline"), "{said}");
-    // Who names no partition does not care.
+    // Records without an explicit partition go to an available one.
     for value in ["c", "d", "e"] {
         ok(&produce(&broker, &["--timeout", "200ms", "t", value], b""));
     }
@@ -165,7 +164,7 @@ fn a_disk_that_is_away_costs_only_the_lines_for_its_partitions() {
         said.contains(&format!("partition {lost} of \"t\"")),
         "{said}"
     );
-    // So does a member that it is assigned to.
+    // A group member that is assigned the offline partition skips it too.
     let in_group = [
         "--timeout",
         "200ms",
@@ -247,7 +246,7 @@ fn a_broker_that_restarts_under_a_producer_has_every_record_once() {
     broker.process.kill().unwrap();
     broker.process.wait().unwrap();
     writeln!(input, "a:4\nb:5\nc:6").unwrap();
-    // It tries in vain before there is a broker again.
+    // Wait until the producer has failed once before restarting the broker.
     let mut said = BufReader::new(producer.stderr.take().unwrap());
     let mut first = String::new();
     said.read_line(&mut first).unwrap();
@@ -279,7 +278,7 @@ fn what_had_arrived_and_is_gone_is_told() {
     let said = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(7), "{said}");
     assert!(
-        said.contains("had reached offset 1 and goes on at 0"),
+        said.contains("had reached offset 1 and continues at 0"),
         "{said}"
     );
 }
@@ -289,7 +288,7 @@ fn a_long_input_shows_at_a_terminal_how_far_it_is() {
     let folder = tempfile::tempdir().unwrap();
     let broker = Broker::start(folder.path());
     let slowly = format!("(echo a; sleep 0.7; echo b; sleep 0.1; echo c) | {OTTLA} produce t");
-    // script(1) gives it a terminal.
+    // script(1) provides a terminal.
     let shown = Command::new("script")
         .args(["-qec", &slowly, "/dev/null"])
         .env("OTTLA_BOOTSTRAP", &broker.address)
@@ -335,8 +334,8 @@ fn records_that_do_not_reach_the_output_are_an_error() {
         assert_eq!(full.status.code(), Some(1), "{said}");
         assert!(said.contains("No space left"), "{said}");
     }
-    // Nothing more comes, and still it ends when its reader has gone: without a word, for the
-    // reader knows, but not as if all had arrived.
+    // The consumer must exit when its reader closes the pipe, even if no more records arrive. It
+    // prints no message, but its exit code is nonzero.
     let mut consumer = spawn(&broker, &["consume", "t"], Stdio::null());
     let mut lines = printed(&mut consumer);
     assert_eq!(lines.next().unwrap().unwrap(), "one");
@@ -388,7 +387,7 @@ fn who_is_overtaken_by_retention_goes_on_with_what_is_left() {
         let said = String::from_utf8(output.stderr).unwrap();
         assert!(said.contains("are gone (retention)"), "{said}");
     }
-    // A table without rows has its columns.
+    // Empty output still has the header line.
     let csv = ok(&broker.ottla(&["consume", "t", "--offset", "end", "-e", "-o", "csv"]));
     assert_eq!(csv, "topic,partition,offset,timestamp,key,value,headers\n");
 }
@@ -408,13 +407,13 @@ fn members_of_a_group_share_the_partitions_and_leave_nothing_behind() {
     for member in &mut members {
         let mut lines = printed(member);
         seen.push(lines.next().unwrap().unwrap());
-        // Ctrl-C: it leaves the group before it ends.
+        // On Ctrl-C, the member leaves the group before it exits.
         interrupt(member);
         assert!(member.wait().unwrap().success());
     }
     seen.sort();
     assert_eq!(seen, ["0 v", "1 v"]);
-    // Everything is committed: another one begins behind it.
+    // All records are committed, so the next member starts after them.
     ok(&produce(&broker, &["t", "-p", "1"], b"next\n"));
     let rest = ok(&broker.ottla(&["consume", "t", "--group", "g", "-n", "1"]));
     assert_eq!(rest, "next\n");
@@ -486,7 +485,7 @@ fn a_group_goes_on_with_new_partitions_and_with_a_topic_made_again() {
     ok(&produce(&broker, &["t", "-p", "1"], b"new\n"));
     assert_eq!(lines.next().unwrap().unwrap(), "new");
 
-    // The new topic ends before where the old one was read.
+    // The end offset of the new topic is below the position reached in the old one.
     ok(&broker.ottla(&["topic", "delete", "t", "-y"]));
     ok(&broker.ottla(&["topic", "create", "t", "-p", "1"]));
     ok(&produce(&broker, &["t"], b"again\n"));

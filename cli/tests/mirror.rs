@@ -1,4 +1,4 @@
-//! Mirrors in real brokers, filled as links and restores fill them.
+//! Tests mirror topics on real brokers, written the way links and restores write them.
 
 use ottla_testkit::wait::until_some;
 use std::path::Path;
@@ -21,7 +21,8 @@ use crate::{OTTLA, free_port};
 /// 2020-01-01
 const THEN_MS: i64 = 1_577_836_800_000;
 
-/// Two records whose keys and values are their offsets. Odd producers are transactional.
+/// Returns a batch of two records whose keys and values are their offsets. Odd producer ids are
+/// transactional.
 fn batch(offset: i64, id: i64, epoch: i16) -> Bytes {
     let batch = BatchBuilder::new()
         .base_offset(Offset(offset))
@@ -63,7 +64,7 @@ fn times(from: i64, end: i64, time_ms: i64) -> Option<Bytes> {
     )
 }
 
-/// Appended `from` seconds into 2020.
+/// Returns a batch range with an append time of `from` seconds into 2020.
 fn stretch(from: i64, end: i64, batches: &[Bytes]) -> Stretch {
     Stretch {
         from,
@@ -88,7 +89,7 @@ fn content(stretch: &Stretch) -> Vec<(i64, u32)> {
         .collect()
 }
 
-/// Of one partition.
+/// A topic with one partition.
 struct Topic {
     bootstrap: String,
     cluster: Cluster,
@@ -186,7 +187,7 @@ impl Topic {
         self.fetch_from(leader, from)
     }
 
-    /// The first batch of a producer of this cluster: its offset, or what the broker says.
+    /// Produces the first batch of a local producer. Returns its offset, or the broker's error.
     fn produce(&mut self, id: i64) -> Result<i64, String> {
         use api::produce_request::{PartitionProduceData, TopicProduceData};
         let data = PartitionProduceData::default().with_records(Some(batch(0, id, 0)));
@@ -207,7 +208,7 @@ impl Topic {
         }
     }
 
-    /// As a coordinator of this cluster would; the error code.
+    /// Writes a commit marker as a local coordinator would, and returns the error code.
     fn commit(&mut self, id: i64) -> i16 {
         use api::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
         let topic = WritableTxnMarkerTopic::default().with_name(topic_name(&self.at.0));
@@ -273,7 +274,7 @@ fn a_mirror_keeps_offsets_and_bytes_and_its_release_frees_the_producer_ids() {
         Reason::MirrorWriteRefused
     );
 
-    // A failover, and the way back.
+    // Fail over, and fail back.
     let mut second = Topic::mirror(&broker.address, "second", FOR_EVER);
     second.write(first.fetch(0).unwrap());
     (0..2).for_each(|_| second.cluster.release("second").unwrap());
@@ -528,7 +529,7 @@ fn three_replicas_agree_on_gaps_starts_and_producers_while_leaders_are_killed() 
         });
         assert!(a.batches == b.batches && b.batches == c.batches);
     };
-    // The source's log start lies inside a batch, twice.
+    // The source's log start offset lies inside a batch, twice.
     topic.write(start_at(0, 101));
     topic.write(stretch(101, 110, &[batch(100, 2, 0), batch(102, 1, 9)]));
     all_agree(&mut topic);
@@ -547,7 +548,7 @@ fn three_replicas_agree_on_gaps_starts_and_producers_while_leaders_are_killed() 
     topic.cluster.release("t").unwrap();
     assert_eq!(until_some(|| topic.produce(2).ok()), 301);
 
-    // This one meets the foreign producers only after the release.
+    // This broker sees the source's producers only after the release.
     nodes[first] = Some(node(data.path(), first, &ports));
     all_agree(&mut topic);
     until_some(|| {

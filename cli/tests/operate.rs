@@ -1,5 +1,5 @@
-//! Files of topics, the doctor, copies, bundles, profiles and links, where they leave the main path
-//! that `docs/command-line.md` shows.
+//! Tests the edge cases of topics files, `doctor`, copies, bundles, profiles and script links.
+//! `docs/command-line.md` covers their main paths.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use ottla_testkit::dev::Broker;
 
 use crate::{OTTLA, free_port};
 
-/// A broker, and a folder in which commands run.
+/// A broker, and the working directory for commands.
 struct Desk {
     broker: Broker,
     folder: TempDir,
@@ -29,7 +29,7 @@ impl Desk {
         std::fs::write(self.folder.path().join(name), content).unwrap();
     }
 
-    /// Runs a line of shell that must end with `code` and say `words`; returns its standard output.
+    /// Runs a shell line that must exit with `code` and print `words`. Returns its standard output.
     #[track_caller]
     fn ends(&self, code: i32, line: &str, words: &str) -> String {
         let output = Command::new("bash")
@@ -144,7 +144,7 @@ fn topics_of_the_file_come_when_the_brokers_they_need_have_started() {
 
 #[test]
 fn the_doctor_warns_of_a_listener_that_is_open_to_others() {
-    // Loopback all the same, in a spelling that passes for the name of a host.
+    // This is still a loopback address, but spelled so that it is taken for a host name.
     let desk = Desk::new(&["ottla.http.listeners=http://127.1:0"]);
     let said = desk.run("ottla doctor --read-only");
     assert!(
@@ -205,7 +205,8 @@ fn a_copy_has_the_committed_records_between_two_times_as_they_were() {
     );
     desk.ends(3, "ottla topic describe none", "");
     desk.ends(7, "ottla topic copy a small", "3 records produced, 1 not");
-    // A member commits what it has passed over, and nothing behind its last record.
+    // A member commits the records that its filter skipped, but nothing after the last printed
+    // record.
     desk.run("ottla produce c x a.b y a.b z");
     assert_eq!(desk.run("ottla consume c -g g --match . -n 1"), "a.b\n");
     assert_eq!(desk.run("ottla consume c -g g -n 1"), "y\n");
@@ -224,7 +225,7 @@ fn a_bundle_has_no_secrets_and_names_what_is_missing() {
         all.contains("ssl.key.password") && all.contains("commitlog_") && all.contains("voters")
     );
     assert!(!all.contains("s3cret"));
-    // A port that the system chose is not in the configuration.
+    // A port that the OS chose does not appear in the configuration.
     assert!(
         desk.run("tar xOf $(ottla debug bundle b.tgz)")
             .contains("broker-1/logs.txt is missing")

@@ -1,4 +1,4 @@
-//! What `scripts/package` builds is installed and started, with the binary of this test inside.
+//! Installs and starts the packages that `scripts/package` builds from this test's binary.
 
 use ottla_testkit::needs::{SYSTEMD, have};
 use ottla_testkit::require;
@@ -31,10 +31,10 @@ fn done(command: &mut Command) -> String {
     said
 }
 
-/// The tarball and the Debian package, built in `folder`.
+/// Builds the tarball and the Debian package in `folder`.
 fn packages(folder: &Path) -> (PathBuf, PathBuf) {
     let mut script = Command::new(root().join("scripts/package"));
-    // The best compression of a debug build takes a minute.
+    // Maximum compression of a debug build takes a minute.
     script.envs([("GZIP", "-1"), ("DPKG_DEB_COMPRESSOR_LEVEL", "1")]);
     let built = done(script.args(["--binary", OTTLA]).arg(folder));
     let mut paths = built.lines().map(PathBuf::from);
@@ -79,7 +79,7 @@ fn the_tarball_runs_where_it_is_unpacked(tarball: &Path, folder: &Path) {
     );
 }
 
-/// On a copy of this machine, which takes root.
+/// Installs the package in a copy of this machine's file system, which requires root.
 fn the_debian_package_serves_as_its_user(package: &Path, folder: &Path) {
     let copy = folder.join("machine");
     fs::create_dir(&copy).unwrap();
@@ -92,7 +92,7 @@ fn the_debian_package_serves_as_its_user(package: &Path, folder: &Path) {
     done(unshare.args(own).arg(script).arg(package).arg(&copy));
 }
 
-/// The first message that a broker of the packaged configuration sends to this socket.
+/// Returns the first message that a broker with the packaged configuration sends to this socket.
 fn told(systemd: &UnixDatagram, name: &OsStr) -> Vec<u8> {
     systemd
         .set_read_timeout(Some(Duration::from_secs(60)))
@@ -122,7 +122,7 @@ fn systemd_is_told_when_the_broker_is_ready() {
     let path = folder.path().join("notify");
     let systemd = UnixDatagram::bind(&path).unwrap();
     assert_eq!(told(&systemd, path.as_os_str()), b"READY=1");
-    // A name that is in no file system.
+    // An abstract socket name, which has no file system entry.
     let name = format!("ottla-{}", std::process::id());
     let address = SocketAddr::from_abstract_name(&name).unwrap();
     let systemd = UnixDatagram::bind_addr(&address).unwrap();

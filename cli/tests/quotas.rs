@@ -1,4 +1,4 @@
-//! Quotas on a running broker. They are so small that no machine is slow enough to stay below them.
+//! Tests quotas on a running broker. The quotas are so low that even a slow machine exceeds them.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -36,7 +36,8 @@ fn connect(broker: &Broker) -> TcpStream {
     socket
 }
 
-/// As the client `slow`, which ignores what it is told. `None`: no answer came.
+/// Sends a request as the client `slow`, which ignores throttling. Returns `None` if no response
+/// arrives.
 fn call<R: Request<Response: Response>>(
     mut socket: &TcpStream,
     version: i16,
@@ -160,7 +161,7 @@ fn check_stamps<R: Response + Default + std::fmt::Debug>() {
                 let wanted = before.replace("throttle_time_ms: 0", "throttle_time_ms: 123456789");
                 assert!(after == wanted && after != before, "{version}: {after}");
             }
-            // The codec has no place for it in this version either.
+            // The codec must not have a throttle time field in this version either.
             (None, Some(newer)) => {
                 let encoded = messages::encode_response(1, version, newer);
                 assert!(

@@ -1,4 +1,5 @@
-//! `docs/reference/cli.md` is what the binary says about itself; `UPDATE=1` rewrites it.
+//! Checks that `docs/reference/cli.md` matches the binary's own help. `UPDATE=1` regenerates the
+//! page.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -34,7 +35,7 @@ before or behind their name.
 ```text
 ";
 const GLOBAL: &str = "\nGlobal options:\n";
-/// At the end of the options of every command.
+/// The text that ends the option list of every command.
 const HELP_OPTIONS: &str = "\n  -h, --help";
 
 #[test]

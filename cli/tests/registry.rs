@@ -1,5 +1,5 @@
-//! The schema registry of the real binary, over HTTP: its codes, its rights, a topic that came from
-//! elsewhere, and a cluster that loses the leader of that topic.
+//! Tests the schema registry of the real binary over HTTP: error codes, authorization, a schemas
+//! topic written by another producer, and failover of that topic's leader.
 
 use ottla_testkit::wait::until_some;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ fn send(method: &str, url: &str, headers: &[(&str, &str)], body: &str) -> Option
     Some(Response::from_parts(head, body.read_to_string().ok()?))
 }
 
-/// The body of a 200.
+/// Returns the response body if the status is 200.
 fn done(method: &str, url: &str, body: &str) -> Option<Value> {
     let answer = send(method, url, &[], body).filter(|answer| answer.status() == 200)?;
     Some(serde_json::from_str(answer.body()).unwrap())
@@ -52,13 +52,13 @@ fn body_of(schema: &str) -> String {
 
 struct Server {
     broker: Broker,
-    /// Of the registry's own listener.
+    /// The URL of the registry's own listener.
     url: String,
     folder: tempfile::TempDir,
 }
 
 impl Server {
-    /// With listeners beside the plain one, and further keys.
+    /// Starts a server with additional `listeners` and `more` configuration keys.
     fn begin(listeners: &str, more: &str) -> Server {
         let folder = tempfile::tempdir().unwrap();
         let [address, http, own] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
@@ -94,7 +94,7 @@ impl Server {
         self
     }
 
-    /// The lines of a file in `cli/tests/registry/`, which `codes.txt` explains.
+    /// Runs a script from `cli/tests/registry/`. `codes.txt` explains the format.
     fn play(&self, script: &str) {
         let mut login = None;
         let mut names = BTreeMap::new();
@@ -286,8 +286,8 @@ fn three_nodes_give_one_id_to_one_schema_and_lose_none_with_their_leader() {
     let mut nodes = three_nodes();
     let urls = nodes.each_ref().map(|node| node.url.clone());
     let told = Mutex::new(Vec::new());
-    // In each round all register the same schema, and each one of its own. As a serializer does,
-    // a writer goes on to the next address when it gets no id.
+    // In each round, all writers register one shared schema and one of their own. Like a
+    // serializer, a writer tries the next address if it gets no id.
     let write = |writer: usize| {
         for field in (0..ROUNDS).flat_map(|at| [format!("all{at}"), format!("own{writer}_{at}")]) {
             let (body, mut urls) = (
@@ -305,7 +305,7 @@ fn three_nodes_give_one_id_to_one_schema_and_lose_none_with_their_leader() {
         for writer in 0..6 {
             scope.spawn(move || write(writer));
         }
-        // Holding the list keeps the writers from finishing before the leader is known.
+        // Holding the lock on the list keeps the writers from finishing before the leader is known.
         let some = until_some(|| Some(told.lock().unwrap()).filter(|told| told.len() >= ROUNDS));
         let topic = format!("http://{}/admin/topics/_schemas", nodes[0].broker.http);
         let leader = until_some(|| done("GET", &topic, "")?["partitions"][0]["leader"].as_u64());

@@ -46,7 +46,7 @@ const AUTHORIZER: &str = "super.users=User:ANONYMOUS
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A broker, and the folder in which commands run; the archive there is `archive`.
+/// A broker, and the working directory for commands. The archive is in its `archive` subdirectory.
 struct Site {
     broker: Broker,
     folder: PathBuf,
@@ -78,7 +78,7 @@ impl Site {
             .unwrap()
     }
 
-    /// Checks the exit code and what is said; gives standard output.
+    /// Runs a command, checks its exit code and standard error, and returns its standard output.
     #[track_caller]
     fn says(&self, line: &str, code: i32, wanted: &[&str]) -> String {
         let output = self.spawn(line).wait_with_output().unwrap();
@@ -119,7 +119,7 @@ impl Site {
             .unwrap()
     }
 
-    /// The file that holds an offset of partition 0.
+    /// Returns the archive file that contains `offset` of partition 0.
     fn object(&self, topic: &str, offset: i64) -> PathBuf {
         let topics = self.catalog().newest().unwrap().topics;
         let parts = self
@@ -167,7 +167,7 @@ impl Writer {
         Writer(cluster, transactions)
     }
 
-    /// The text is key and value.
+    /// Produces one record with `text` as both key and value.
     fn put(&mut self, topic: &str, partition: i32, sequence: i32, text: &str) {
         let Writer(cluster, own) = self;
         own.add(cluster, &(topic.to_owned(), partition)).unwrap();
@@ -195,7 +195,8 @@ impl Writer {
     }
 }
 
-/// Transaction n writes to all partitions of `a` and `b`, and moves its group to n + 1.
+/// Runs transactions in a loop. Transaction n writes to all partitions of `a` and `b`, and commits
+/// offset n + 1 for its group.
 fn load(site: &Site, id: &str, stop: &AtomicBool) {
     let (mut writer, began) = (Writer::new(site, id), Instant::now());
     for n in (0..).take_while(|_| !stop.load(Ordering::Relaxed) && began.elapsed() < PATIENCE) {
@@ -208,8 +209,8 @@ fn load(site: &Site, id: &str, stop: &AtomicBool) {
     }
 }
 
-/// Commits as a slow coordinator would; gives a time at which `a` had the marker and `b` had not.
-/// `between` runs after each of the two.
+/// Writes the commit markers as a slow coordinator would. Returns a time at which `a` had its
+/// marker and `b` did not. `between` runs after each of the two topics.
 fn commit_slowly(site: &Site, between: impl Fn()) -> i64 {
     let mut writer = Writer::new(site, "z");
     for (topic, partition) in PARTITIONS {
@@ -255,7 +256,8 @@ fn a_late_marker_brings_back_its_transaction_and_not_the_records_before_it() {
     );
 }
 
-/// Backs up twice under load; gives random times, one that tears a commit, and the last.
+/// Takes two backups under load. Returns times to restore: random ones, one in the middle of a
+/// commit, and the last one.
 fn times_under_load(source: &Site) -> BTreeSet<i64> {
     let (stop, first_ms) = (&AtomicBool::new(false), now_ms());
     let torn_ms = std::thread::scope(|scope| {
@@ -315,7 +317,7 @@ fn any_time_of_a_backup_under_load_has_whole_transactions_and_the_state_of_the_s
             );
         }
     }
-    // Append times came along, so the copy has the past of its source.
+    // Append times are restored too, so the copy has the same earlier states as its source.
     let (last, earlier) = (times.last().unwrap(), times.iter().nth(1).unwrap());
     let copy = format!("a-{last}");
     let cut = |site: &Site, topic: &str| {
@@ -323,7 +325,7 @@ fn any_time_of_a_backup_under_load_has_whole_transactions_and_the_state_of_the_s
         serde_json::from_str::<Value>(&told).unwrap()[0]["cut"].take()
     };
     assert_eq!(cut(&target, &copy), cut(&source, "a"));
-    // These get the producer ids that the restored batches have.
+    // These producers get the same producer ids as the restored batches.
     let before = target.read(&copy).len();
     for id in ["x", "y"] {
         let mut writer = Writer::new(&target, id);
@@ -333,7 +335,8 @@ fn any_time_of_a_backup_under_load_has_whole_transactions_and_the_state_of_the_s
     until(|| target.read(&copy).len() == before + 2);
 }
 
-/// Who comes without a login is a super user; gives the address for the others, too.
+/// Starts a broker on which anonymous clients are super users. Also returns the address for
+/// authenticated users.
 fn secured(folder: &tempfile::TempDir, name: &str) -> (Site, String) {
     with_logins(folder, name, AUTHORIZER)
 }
@@ -419,7 +422,8 @@ fn users_rights_and_settings_come_back_and_only_cluster_action_moves_keys() {
     );
     billing_cannot_import_keys(&source, &old, &password);
 
-    // This user can do all but the last step, so the restore ends with its topic open already.
+    // This user is authorized for all but the last step, so the restore fails after its topic has
+    // become writable.
     target.run("acl create both all --topic *");
     target.run("acl create both all --group *");
     target.run("acl create both cluster-action,describe,alter-configs --cluster");
@@ -516,7 +520,7 @@ fn acls_that_lock_the_restore_out_leave_no_group_and_can_come_back_alone() {
     let user = login(&address, "u", &target.run("user create u"));
     target.run(&format!("backup restore {user}"));
     assert_eq!(target.run("group list"), source.run("group list"));
-    // As after a kill just before the ACLs.
+    // Simulates a restore that was killed just before it restored the ACLs.
     last.run("backup restore --topics t");
     last.says("backup restore", 4, &["lacks ACLs", "--exclude '.*'"]);
     last.says("backup restore --exclude .*", 0, &["restored 2 ACLs"]);
@@ -627,7 +631,8 @@ fn a_group_goes_on_a_schema_keeps_its_id_and_nothing_is_overwritten() {
     let [old, new] =
         [&source, &target].map(|site| schema(site, "create c string.avsc") + &schema(site, "list"));
     assert_eq!(old, new);
-    // The last backup is not of all topics, which must not pass for the whole cluster.
+    // The last backup covers only some topics, and must not be mistaken for a backup of the whole
+    // cluster.
     source.run("backup create --topics t");
     target.says(
         "backup restore",
@@ -703,7 +708,7 @@ fn a_lost_object_refuses_or_is_named_and_its_abort_marker_still_counts() {
     second.put("t", 0, 0, "aborted");
     site.run("backup create");
     second.end(false);
-    // This waits for the marker, which is then alone in an object.
+    // This call waits for the transaction marker, which then gets an archive object of its own.
     second.1.add(&mut second.0, &("t".to_owned(), 0)).unwrap();
     site.run("backup create");
     site.run("produce t a b");
@@ -733,7 +738,7 @@ fn a_lost_object_refuses_or_is_named_and_its_abort_marker_still_counts() {
     site.says(
         "backup restore --rename t=lost --allow-missing",
         7,
-        &["2 to 2", "3 to 3 gave way"],
+        &["2 to 2", "3 to 3 were replaced"],
     );
     for topic in ["damaged", "lost"] {
         assert_eq!(site.read(topic), ["4=b", "5=committed"]);
@@ -752,7 +757,8 @@ fn a_resumed_run_names_the_damage_that_an_earlier_one_went_around() {
         site.run("backup create");
     }
     damage(&site.object("t", 1));
-    // The first attempt fails after the records, the second after the positions.
+    // The first attempt fails after restoring the records, and the second after restoring the group
+    // offsets.
     let restore = "backup restore --rename t=copy --allow-missing";
     for right in [
         "create,read,write,describe-configs --topic *",
@@ -805,7 +811,7 @@ fn a_compacted_topic_keeps_its_gaps_and_a_time_that_compaction_took_is_refused()
     assert_eq!(site.digest("t2"), site.digest("t"));
 }
 
-/// Partition, offset and checksum of each batch of `t`.
+/// Returns the partition, offset and checksum of each batch of `t`.
 fn batches(site: &Site) -> Vec<(i32, i64, u32)> {
     let mut cluster = site.cluster();
     let leaders = cluster.leaders(&["t".to_owned()].into()).unwrap();
@@ -845,7 +851,7 @@ fn it_goes_on_after_it_or_the_broker_was_killed_and_takes_no_producer_meanwhile(
     };
     (0..8).for_each(|_| grow());
     let (wanted, target) = (batches(&source), start());
-    // So slow that it is caught halfway.
+    // Throttle the restore, so that it can be killed halfway.
     target.run("quota set --client-id slow producer_byte_rate=10000");
     let restore = "backup restore --parallel 2 -X client.id=slow --timeout 2m";
     let mut killed = target.spawn(restore);
@@ -853,8 +859,8 @@ fn it_goes_on_after_it_or_the_broker_was_killed_and_takes_no_producer_meanwhile(
     killed.kill().unwrap();
     killed.wait().unwrap();
     target.says("produce t early", 1, &["restore"]);
-    target.says("backup restore --all-records", 4, &["go on with --at"]);
-    // A newer backup does not move the time of a restore that has begun.
+    target.says("backup restore --all-records", 4, &["resume it with --at"]);
+    // A newer backup does not change the point in time of a restore that has already started.
     grow();
     let (reached, second) = (batches(&target).len(), target.spawn(restore));
     until(|| batches(&target).len() > reached + 4);

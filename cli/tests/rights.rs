@@ -1,4 +1,5 @@
-//! ACLs at work: every API beside Apache Kafka, what only Ottla has, and the audit log.
+//! Tests ACL enforcement: every API in comparison with Apache Kafka, Ottla's own extensions, and
+//! the audit log.
 
 /// Sets fields of a message; `field[..]` adds an entry to a list.
 macro_rules! set {
@@ -65,7 +66,7 @@ fn text<T: From<StrBytes>>(text: &str) -> T {
     StrBytes::from_string(text.to_owned()).into()
 }
 
-/// Of one record; with a producer it is part of a transaction.
+/// Returns a batch of one record. The batch is transactional if `producer` is given.
 fn batch(key: &str, producer: Option<(i64, i16)>) -> Option<Bytes> {
     let mut batch = BatchBuilder::new();
     if let Some((id, epoch)) = producer {
@@ -76,7 +77,8 @@ fn batch(key: &str, producer: Option<(i64, i16)>) -> Option<Bytes> {
     Some(batch.build().unwrap().freeze())
 }
 
-/// Who comes without a login is a super user; others have a listener of their own.
+/// A broker on which anonymous clients are super users. Authenticated users have a separate
+/// listener.
 struct Server {
     broker: Broker,
     for_users: String,
@@ -149,7 +151,8 @@ impl Server {
         });
     }
 
-    /// Gives the ids of the topics `open` and `hidden`, once they and the coordinators answer.
+    /// Creates the topics `open` and `hidden`, waits until they and the coordinators are available,
+    /// and returns the topic ids.
     fn fill(&self) -> [Uuid; 2] {
         let mut admin = self.admin();
         ["open", "hidden"].map(|name| {
@@ -194,7 +197,7 @@ impl Server {
         Client::open(&self.for_users, "test", PATIENCE, &access).ok()
     }
 
-    /// `rule`: as `allow read topic open`, where the name is a prefix.
+    /// Adds an ACL. `rule` has the form `allow read topic open`, where the name is a prefix.
     fn add_acl(&self, user: &str, rule: &str) {
         let words = Vec::from_iter(rule.split(' '));
         let create = request!(CreateAclsRequest: creations[

@@ -1,5 +1,5 @@
-//! Schemas as people use them from a shell, against a new `ottla dev`. Logins and HTTPS are in
-//! `http_login.sh`.
+//! Tests the schema commands from a shell, against a fresh `ottla dev`. `http_login.sh` covers
+//! authentication and HTTPS.
 
 use ottla_testkit::require;
 use std::io::{BufRead, BufReader, Write};
@@ -12,7 +12,8 @@ use ottla_testkit::dev::Broker;
 
 use crate::{OTTLA, free_port};
 
-/// `is` names the exit code of a command; `has` and `prints` look at what it wrote.
+/// Shell helpers. `is` runs a command and checks its exit code. `has` and `prints` check its
+/// output.
 const PRELUDE: &str = r#"set -eEo pipefail
 trap 'echo "line $LINENO: $BASH_COMMAND"; cat -v last out err' ERR
 is() { local got=0; echo "$*" >last; ottla "${@:2}" >out 2>err || got=$?; [ $got = $1 ]; }
@@ -185,7 +186,7 @@ fn people_see_json_and_scripts_the_bytes_unless_they_ask() {
     "#);
 }
 
-/// Stands in for a registry, to count what it is asked.
+/// Starts a mock registry with a fixed response, to count the requests that it receives.
 fn answering(status: u16, body: &'static str) -> (String, Receiver<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, (note, asked)) = (listener.local_addr().unwrap(), channel());

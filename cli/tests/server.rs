@@ -1,5 +1,5 @@
-//! `ottla server`, run as a user runs it: on a file as an editor of Windows saves it, until it is
-//! told to stop, and against everything that keeps it from starting.
+//! Tests `ottla server` as a user runs it: with a file saved by a Windows editor, through a clean
+//! shutdown, and with the errors that prevent a start.
 
 use std::io::{BufRead as _, BufReader, Lines};
 use std::net::TcpListener;
@@ -11,7 +11,7 @@ use serde_json::Value;
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 
-/// A `server.properties` in UTF-16 with a mark and carriage returns.
+/// Writes a `server.properties` in UTF-16, with a byte-order mark and CR LF line endings.
 fn file(folder: &Path, lines: &[&str]) -> PathBuf {
     let path = folder.join("server.properties");
     let data = format!("log.dirs={}", folder.join("data").display());
@@ -48,7 +48,7 @@ impl Server {
         Server { process, log }
     }
 
-    /// The log up to the line that container tooling waits for.
+    /// Returns the log up to the line that container tooling waits for.
     fn until_it_runs(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
         for line in self.log.by_ref().map_while(Result::ok) {
@@ -62,7 +62,7 @@ impl Server {
         panic!("it never ran: {lines:?}");
     }
 
-    /// The rest of the log, after a request to stop.
+    /// Sends SIGTERM, and returns the rest of the log.
     fn stop(mut self) -> Vec<String> {
         kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
         let rest = self.log.by_ref().map_while(Result::ok).collect();
@@ -85,7 +85,7 @@ fn the_log_names_what_runs_where_from_the_start_to_the_end() {
     let port = "listeners=PLAINTEXT://127.0.0.1:0";
     let data = folder.path().join("data").display().to_string();
 
-    // As the start script of Kafka is called.
+    // The same arguments as for Kafka's start script.
     let mut server = Server::start(&[file, "--override", port]);
     let mut log = server.until_it_runs();
     log.extend(server.stop());
@@ -122,7 +122,8 @@ fn the_log_names_what_runs_where_from_the_start_to_the_end() {
     assert!(server.stop().last().unwrap().contains("INFO"));
 }
 
-/// What is said on standard error, where nothing is expected on standard output but the log.
+/// Runs a server that must not start, and returns its exit code and standard error. Standard output
+/// is reserved for the log.
 fn refused(arguments: &[&str]) -> (Option<i32>, String) {
     let arguments = [&["server"], arguments].concat();
     let Output { status, stderr, .. } = Command::new(OTTLA).args(arguments).output().unwrap();
@@ -197,7 +198,8 @@ fn why_it_does_not_start_is_a_line_of_the_log_and_an_exit_code() {
     }
 }
 
-/// Kafka reads letters beyond ASCII as Latin-1, so its data is in a folder with other letters.
+/// Kafka reads non-ASCII characters as Latin-1, so its data is in a directory with a differently
+/// spelled name.
 #[test]
 fn no_empty_folder_is_begun_beside_the_one_that_kafka_made_of_its_name() {
     let folder = tempfile::tempdir().unwrap();

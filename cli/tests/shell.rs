@@ -1,4 +1,4 @@
-//! Scripts that run against a broker of their own.
+//! Runs shell scripts, each against its own broker.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +9,8 @@ use tempfile::TempDir;
 use crate::OTTLA;
 
 pub(crate) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-/// `open_transaction` produces what is written to descriptor 7, and commits when that is closed.
+/// Shell helpers. `open_transaction` produces the lines written to file descriptor 7, and commits
+/// when the descriptor is closed.
 const VERBS: &str = r#"set -eo pipefail
 trap 'kill $(jobs -p) 2>/dev/null || :' EXIT
 create() { ottla topic create "$@" >/dev/null; }
@@ -42,7 +43,8 @@ impl Shell {
         Shell { broker, folder }
     }
 
-    /// Standard output and standard error of a script that must end with this code.
+    /// Runs a script that must exit with `code`, and returns its standard output and standard
+    /// error.
     #[track_caller]
     pub(crate) fn ends(&self, code: i32, script: &str) -> [String; 2] {
         let bin = Path::new(OTTLA).parent().unwrap().display();

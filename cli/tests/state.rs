@@ -1,5 +1,5 @@
-//! `ottla state` and the routes below `/state` as people use them: in a shell, beside kcat, curl,
-//! jq and sqlite3, against real brokers.
+//! Tests `ottla state` and the `/state` routes from a shell, together with kcat, curl, jq and
+//! sqlite3, against real brokers.
 
 use ottla_testkit::require;
 use std::io::{BufRead as _, BufReader};
@@ -77,7 +77,7 @@ fn a_revert_is_all_or_nothing_and_names_what_others_wrote_meanwhile() {
     sh.run("create t -p 1; put t a=1; printf 'big=%02000000d' 0 | put t -z gzip; put t a=2 big=");
     sh.tells(1, "ottla state revert t --at 0:2 -y", "key \"big\"");
     sh.prints("dump t", "a=2");
-    // It stands still until what it prints is read.
+    // The revert blocks until its output is read.
     let [_, talk] = sh.ends(
         7,
         "open_transaction t; echo c=3 >&7; await 'ottla consume t -e | grep ^3'
@@ -123,7 +123,7 @@ fn a_copy_keeps_its_records_and_follows_a_transaction_that_was_open_at_the_cut_o
     sh.run(
         "ottla topic config u | grep 'retention.ms *-1'; ottla topic config u | grep ' compact'",
     );
-    sh.tells(4, "ottla state copy t --into u", "name a new one");
+    sh.tells(4, "ottla state copy t --into u", "choose a name that does not exist yet");
     sh.prints("digest u", &sh.run("digest t"));
 }
 
@@ -250,7 +250,7 @@ fn a_cut_that_cannot_be_had_is_refused_with_one_that_can() {
         "a=1",
     );
     for (cut, code, status, told) in [
-        ("soon", 2, "400", "is no cut"),
+        ("soon", 2, "400", "is not a valid cut"),
         ("2999-01-01", 2, "400", "in the future"),
         ("0:3", 2, "400", "beyond the end"),
         ("0:1,1:0", 2, "400", "names 2 partitions"),
@@ -295,7 +295,8 @@ fn pages_belong_to_one_cut_and_a_stream_that_fails_does_not_look_whole() {
         "curl -sfZ --parallel-immediate $HTTP/state/t?limit=[101-150] | wc -l",
         "1550",
     );
-    // Far more than sockets hold, so the end is not read before the topic is gone.
+    // The state is far larger than the socket buffers, so the topic is deleted before the end is
+    // read.
     sh.run("create big -p 1; printf '%s=%0500000d\n' {1..200} | put big -z lz4");
     let broken = "curl -s $HTTP/state/big | { read -n1; ottla topic delete big --yes; tail -1; }";
     sh.tells(
@@ -345,7 +346,8 @@ fn the_data_of_the_first_release_has_states_by_the_timestamps_of_its_records() {
     );
 }
 
-/// With the process of each.
+/// Retention must keep the records of a topic's state window. Without a window, the remaining state
+/// is partial.
 #[test]
 fn retention_keeps_a_window_for_states_and_without_one_the_rest_is_partial() {
     require!(CURL, JQ);
@@ -595,7 +597,7 @@ fn times_and_snapshots_outlive_a_leader_and_a_damaged_snapshot_is_found_and_pass
     sh.run(&format!("{then} | cmp before"));
     sh.run("ottla state snapshot t --delete; ottla state verify t");
     sh.prints("ottla state snapshot t --list -o json", "[]");
-    // Brokers that outlive the test would write into its folder again.
+    // Stop the brokers, or they would outlive the test and write to its directory again.
     kill_process(Pid::from_child(&sh.broker.process), Signal::TERM).unwrap();
     sh.broker.process.wait().unwrap();
 }

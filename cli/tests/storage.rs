@@ -1,4 +1,4 @@
-//! `ottla storage`, run as a user runs it, on the directory that a real broker left behind.
+//! Tests `ottla storage` as a user runs it, on a directory written by a real broker.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -32,8 +32,8 @@ fn produce(broker: &Broker, topic: &str, lines: &str) {
     assert!(child.wait().unwrap().success());
 }
 
-/// Twenty batches in one partition, and a broker that is gone without a word. It has no journal,
-/// which would undo the damage that these tests do.
+/// Writes twenty batches to one partition and kills the broker. The journal is disabled, because
+/// its replay would undo the damage that these tests cause.
 fn directory(data: &Path) -> PathBuf {
     let broker = Broker::start_set(data, &["ottla.journal.bytes=0"]);
     assert!(
@@ -168,7 +168,7 @@ fn a_damaged_log_is_repaired_as_the_user_chooses_and_the_broker_serves_the_rest(
     ]));
     let position = batches[0]["entries"][5]["position"].as_u64().unwrap() as usize;
     let mut bytes = std::fs::read(&log).unwrap();
-    // The length: where the next batch starts is not told any more.
+    // Corrupt the batch length, so that the start of the next batch is unknown.
     bytes[position + 9] ^= 0x55;
     std::fs::write(&log, bytes).unwrap();
 
@@ -247,7 +247,8 @@ fn zeros_that_a_killed_broker_had_written_ahead_are_worth_a_note_and_no_damage()
     assert_eq!(values(&broker).len(), 21);
 }
 
-/// Nothing is wrong with such a folder, and nothing is said of the data that was meant.
+/// A directory without broker data has no damage, but reporting it as intact would mislead a user
+/// who meant another directory.
 #[test]
 fn a_folder_without_data_of_a_broker_is_no_sound_one() {
     let folder = tempfile::tempdir().unwrap();
@@ -319,7 +320,7 @@ fn the_metadata_of_a_directory_is_checked_too() {
     assert_eq!(of_metadata[0]["severity"], "damage");
     let what = of_metadata[0]["what"].as_str().unwrap();
     assert!(what.contains("hard-state is damaged"), "{what}");
-    // Who asks for a topic is told about that topic.
+    // With `-t`, only that topic is checked, and the damaged metadata is not reported.
     let one = ottla(&["storage", "check", dir, "-t", "orders"]);
     assert!(one.status.success(), "{one:?}");
 }

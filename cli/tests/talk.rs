@@ -1,5 +1,5 @@
-//! What a command says and answers when it cannot do what was asked: the exit codes of
-//! docs/reference/cli.md, and tips that can be typed as they stand.
+//! Tests how commands fail: the exit codes of docs/reference/cli.md, and that suggested commands
+//! can be run as shown.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -8,7 +8,7 @@ use ottla_testkit::dev::Broker;
 
 use crate::{OTTLA, free_port};
 
-/// Told with `-b`, which a tip must repeat.
+/// Passes the address with `-b`, which suggested commands must repeat.
 fn ottla(address: &str, arguments: &[&str]) -> Output {
     Command::new(OTTLA)
         .args(["-b", address])
@@ -66,7 +66,7 @@ fn every_exit_code_means_what_the_page_says() {
         (2, here, &["consume", "t", "-o", "end"], "--offset end"),
         (2, here, &["consume", "t", "--offset", "soon"], "start, end"),
         (2, here, &["consume", "t", "-f", "%x"], "%v"),
-        (2, here, &["--timeout", "0s", "topic", "list"], "longer"),
+        (2, here, &["--timeout", "0s", "topic", "list"], "greater"),
         (3, here, &["topic", "describe", "tt"], "did you mean \"t\""),
         (
             3,
@@ -117,7 +117,7 @@ fn a_tip_can_be_typed_as_it_stands() {
     let folder = tempfile::tempdir().unwrap();
     let broker = Broker::start_set(folder.path(), &["auto.create.topics.enable=false"]);
     let refused: [&[&str]; 5] = [
-        // There is none yet, and its tip makes one.
+        // There is no topic yet, and the suggested command creates one.
         &["topic", "list"],
         &["topic", "describe", "missing"],
         &["group", "describe", "missing"],
@@ -133,7 +133,7 @@ fn a_tip_can_be_typed_as_it_stands() {
         let typed = Command::new("sh").args(["-c", tip]).output().unwrap();
         assert!(typed.status.success(), "{tip}: {typed:?}");
     }
-    // Installed, and told to a program.
+    // With `ottla` on the PATH, and with JSON output.
     let folder = Path::new(OTTLA).parent().unwrap().display();
     let path = format!("{folder}:{}", std::env::var("PATH").unwrap());
     let shell = |command: &str| {
@@ -149,7 +149,7 @@ fn a_tip_can_be_typed_as_it_stands() {
     let tip = told["error"]["hint"].as_str().unwrap();
     let typed = shell(tip.split('`').nth(1).unwrap());
     assert!(typed.status.success(), "{tip}: {typed:?}");
-    // Where nobody listens, the tip starts a broker that does.
+    // If no broker listens on the port, the suggested command starts one.
     let port = free_port();
     let (_, words) = code_and_words(ottla(&format!("127.0.0.1:{port}"), &["topic", "list"]));
     let start = format!("`{OTTLA} dev --port {port}`");

@@ -49,7 +49,7 @@ fn a_topic_is_compacted_by_command_and_what_is_not_compacted_is_refused() {
     produce(&broker, "kept", "a:2\n");
     produce(&broker, "kept", "b:2\nc:1\n");
     assert_eq!(consumed(&broker, "kept"), "a:1\nb:1\na:2\nb:2\nc:1\n");
-    // Once where the broker tells its HTTP address, once where it is given.
+    // Once with the HTTP address that the broker reports, and once with `--http`.
     for more in [&[][..], &["--http", &broker.http]] {
         let asked = [&["topic", "compact", "kept", "-o", "csv"], more].concat();
         let told = ok(&broker, &asked);
@@ -108,7 +108,7 @@ fn a_change_of_the_configuration_is_shown_before_it_is_made() {
             &[&["topic", "config", "t", "-o", "csv"], more].concat(),
         );
         let rows = shown.lines().skip(1);
-        // Without the documentation.
+        // Drop the documentation column.
         let rows = rows.map(|row| row.splitn(4, ',').take(3).collect::<Vec<_>>().join(" "));
         rows.collect::<Vec<_>>()
     };

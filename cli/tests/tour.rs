@@ -34,13 +34,13 @@ const SECURITY: &str = concat!(
 );
 
 enum Step {
-    /// A command, and the lines expected of it.
+    /// A command and its expected output lines.
     Shell(String, Vec<String>),
     /// A file's name and text.
     Program(String, String),
 }
 
-/// What the code blocks of the tour do, one after another.
+/// Returns the steps in the code blocks of the README's tour, in order.
 fn tour() -> Vec<Step> {
     let (_, rest) = README
         .split_once("<!-- tour -->")
@@ -83,7 +83,7 @@ fn commands(text: &str) -> Vec<Step> {
     steps
 }
 
-/// Where `scripts/clients` keeps Python with the clients.
+/// Returns the Python environment in which `scripts/clients` installs the clients.
 fn python() -> PathBuf {
     ottla_testkit::process::cache().join("clients/python")
 }
@@ -156,7 +156,7 @@ fn every_command_has_an_example() {
     );
 }
 
-/// The other programs that the commands call.
+/// Returns the external programs that the steps need.
 fn needs(steps: &[Step]) -> Vec<Need> {
     let calls = |word: &str| {
         let in_step = |step: &Step| matches!(step, Step::Shell(line, _) if line.contains(word));
@@ -183,7 +183,7 @@ fn execute(steps: &[Step]) {
     let file = |name: &str| directory.path().join(name);
     let broker = Broker::start_with(&file("data"), free_port());
     let [second, https, prometheus] = [(); 3].map(|()| format!("localhost:{}", free_port()));
-    // The pages' ports may be taken here.
+    // The ports in the manual may be in use on this machine.
     let here = |text: &str| {
         text.replace("localhost:9092", &broker.address)
             .replace("localhost:8080", &broker.http)
@@ -249,7 +249,7 @@ fn lines(file: &Path) -> Vec<String> {
         .collect()
 }
 
-/// How wide a column is depends on what else is in it.
+/// Normalizes whitespace, because a column's width depends on the other rows.
 fn words(line: &str) -> String {
     line.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -1,5 +1,5 @@
-//! Transactions on the command line: all of an input or nothing, a command between two topics, and
-//! an end for what a producer has left open.
+//! Tests transactions on the command line: producing an input atomically, `ottla transact`, and
+//! aborting a transaction that a producer left open.
 
 use ottla_testkit::wait::until;
 use std::io::Write as _;

@@ -1,8 +1,8 @@
-//! Every command of the binary, found by walking through its help.
+//! Finds every command of the binary by walking its help output.
 
 use std::process::Command;
 
-/// What a command prints, without blanks at the ends of its lines.
+/// Returns a command's output without trailing whitespace on its lines.
 pub(crate) fn printed(arguments: &str) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .args(arguments.split_whitespace())
@@ -17,7 +17,7 @@ pub(crate) fn printed(arguments: &str) -> String {
         .collect()
 }
 
-/// Those below `command` that have none below themselves, such as "topic create".
+/// Returns the leaf commands under `command`, such as "topic create".
 pub(crate) fn commands(command: &str) -> Vec<String> {
     let help = printed(&format!("{command} --help"));
     let is_list = |part: &&str| part.starts_with("Commands:") || part.starts_with("With the flags");

@@ -1,4 +1,5 @@
-//! ACLs to and from the wire. A deletion names each ACL, so that exactly what was shown goes.
+//! Describes, creates and deletes ACLs. A deletion uses one exact filter per ACL, so that it
+//! removes only the ACLs that were shown to the user.
 
 use ottla_protocol::messages::create_acls_request::AclCreation;
 use ottla_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -10,10 +11,11 @@ use ottla_security::filter::ANY;
 use crate::cluster::{Cluster, accepted, str_bytes};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 
-/// The controller looks at every ACL for each filter, and does nothing else meanwhile.
+/// The maximum number of filters per DeleteAcls request. The controller scans all ACLs for each
+/// filter, and is blocked while it does.
 const FILTERS_MAX: usize = 100;
 
-/// All of the cluster's, sorted.
+/// Returns all ACLs of the cluster, sorted.
 pub fn describe(cluster: &mut Cluster) -> Outcome<Vec<Acl>> {
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(ANY)

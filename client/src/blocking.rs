@@ -1,4 +1,4 @@
-//! A connection over TCP that waits for each answer.
+//! A TCP connection to a broker that blocks until each response arrives.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
@@ -12,7 +12,7 @@ use ottla_security::sasl::Login;
 use crate::stream::Stream;
 use crate::{ClientError, Connection, Software};
 
-/// So much is read at once.
+/// The size of the read buffer.
 const PIECE_BYTES: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -21,30 +21,31 @@ pub enum CallError {
     Client(#[from] ClientError),
     #[error(transparent)]
     Unreachable(io::Error),
-    /// Another attempt would be refused as well.
+    /// Authentication failed. Retrying would not help.
     #[error("{0}")]
     Login(String),
-    /// The connection is lost, or an answer did not come in time.
+    /// The connection was lost, or a response timed out.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// Ends the connection of a client that waits on another thread.
+/// A handle that closes the connection of a client that is blocked on another thread.
 pub struct HangUp(TcpStream);
 
 impl HangUp {
     pub fn hang_up(&self) {
-        // One that has ended already is as good.
+        // Ignore the error: the connection may already be closed.
         let _ = self.0.shutdown(Shutdown::Both);
     }
 }
 
-/// What a listener asks of those who connect; the default is nothing.
+/// The TLS configuration and credentials for a listener. The default is plaintext without
+/// authentication.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     pub tls: Option<Arc<rustls::ClientConfig>>,
     pub login: Option<Login>,
-    /// Whose requests these are, if not of the one who logs in.
+    /// The user on whose behalf the requests are sent, if that is not the authenticated user.
     pub speaks_for: Option<Identity>,
 }
 
@@ -53,11 +54,13 @@ pub struct Client {
     stream: Stream,
     connection: Connection,
     piece: Vec<u8>,
-    /// When to log in again, if the broker ends sessions.
+    /// When to re-authenticate, and with which credentials, if the broker limits the session
+    /// lifetime.
     session: Option<(Instant, Login)>,
 }
 
-/// Tries every address of a name; `timeout` is for all of them, and later for each answer.
+/// Tries every address that the name resolves to. `timeout` covers all attempts together, and then
+/// becomes the socket's read and write timeout.
 fn reach(address: impl ToSocketAddrs, timeout: Duration) -> io::Result<TcpStream> {
     let give_up_at = Instant::now() + timeout;
     let mut last = io::Error::other("the name has no address");
@@ -80,7 +83,7 @@ fn reach(address: impl ToSocketAddrs, timeout: Duration) -> io::Result<TcpStream
 }
 
 impl Client {
-    /// To a listener without TLS and SASL.
+    /// Connects to a listener without TLS and SASL.
     pub fn connect(
         address: impl ToSocketAddrs,
         client_id: &str,
@@ -92,7 +95,7 @@ impl Client {
         ))
     }
 
-    /// To `host:port`; `timeout` bounds each step.
+    /// Connects to `host:port` and authenticates. `timeout` applies to each step.
     pub fn open(
         address: &str,
         client_id: &str,
@@ -133,17 +136,18 @@ impl Client {
         due.map_or(Ok(()), |(_, login)| self.log_in(&login))
     }
 
-    /// How long an answer may take.
+    /// Sets how long to wait for a response.
     pub fn set_patience(&self, timeout: Duration) -> io::Result<()> {
         self.stream.socket().set_read_timeout(Some(timeout))
     }
 
-    /// For another thread that may have to end what this one waits for.
+    /// Returns a handle with which another thread can interrupt a blocked call.
     pub fn hang_up(&self) -> io::Result<HangUp> {
         self.stream.socket().try_clone().map(HangUp)
     }
 
-    /// What the broker speaks, once [`Client::learn_versions`] has asked.
+    /// Returns the protocol state. It has the broker's API versions after
+    /// [`Client::learn_versions`].
     pub fn connection(&self) -> &Connection {
         &self.connection
     }
@@ -158,7 +162,7 @@ impl Client {
         }
     }
 
-    /// Sends `request` at `version` and waits for the answer.
+    /// Sends `request` at `version` and waits for the response.
     pub fn call<R>(&mut self, version: i16, request: &R) -> Result<R::Response, CallError>
     where
         R: Request,
@@ -170,8 +174,8 @@ impl Client {
         self.wait_for(|connection| connection.answer(version))
     }
 
-    /// Sends all before it waits for an answer, so they must be few: a broker whose answers are not
-    /// read stops reading.
+    /// Sends all requests before reading any response. There must be only a few, because a broker
+    /// stops reading from a client that does not read its responses.
     pub fn produce(
         &mut self,
         version: i16,
@@ -189,7 +193,7 @@ impl Client {
             .collect()
     }
 
-    /// Sends a request that gets no answer.
+    /// Sends a request that gets no response.
     pub fn tell<R: Request>(&mut self, version: i16, request: &R) -> Result<(), CallError> {
         self.keep_session()?;
         let frame = self.connection.notice(version, request)?;

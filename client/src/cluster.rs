@@ -1,8 +1,8 @@
-//! A small blocking Kafka client: finds brokers and leaders, routes requests to them, one at a
-//! time.
+//! A small blocking Kafka client. It discovers brokers and leaders, and routes requests to them one
+//! at a time.
 //!
-//! It works against any Kafka cluster, not only Ottla. Every reply passes the wire guard like a
-//! request would: what is on the other end is not known.
+//! It works with any Kafka cluster, not only Ottla. The peer is untrusted, so every response is
+//! validated by the wire guard, like a request.
 
 pub mod committed;
 mod configs;
@@ -24,37 +24,38 @@ pub use groups::ListedGroup;
 
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 
-/// At most this many brokers are asked at the same time.
+/// The maximum number of brokers that are queried in parallel.
 const THREADS_MAX: usize = 32;
 
-/// How to reach a cluster; from `-b`, `-X`, `--command-config` and `--timeout`.
+/// The settings for connecting to a cluster, from `-b`, `-X`, `--command-config` and `--timeout`.
 #[derive(Debug, Clone)]
 pub struct ClientOptions {
     pub bootstrap: Vec<String>,
     pub client_id: String,
     pub timeout: Duration,
     pub access: Access,
-    /// Takes what is worth a remark and is no failure.
+    /// The callback for notices that are not errors.
     pub say: fn(&str),
 }
 
 pub struct Cluster {
     options: ClientOptions,
-    /// For what any broker can answer; `None` when the last one was lost.
+    /// The connection for requests that any broker can handle. `None` after it was lost.
     seed: Option<Connection>,
     addresses: BTreeMap<i32, String>,
     connections: BTreeMap<i32, Connection>,
-    /// By the type of their key: of groups, and of transactional ids.
+    /// The cached coordinators, by key type (group or transactional id) and key.
     coordinators: BTreeMap<(i8, String), i32>,
     controller_id: i32,
-    /// The broker that is reached at the first bootstrap address, whatever it advertises.
+    /// The id of the local broker, which is reached at the first bootstrap address instead of its
+    /// advertised address.
     own: Option<i32>,
-    /// Of ListOffsets.
+    /// The isolation level of ListOffsets requests.
     isolation_level: i8,
 }
 
 impl Cluster {
-    /// Connects to the first bootstrap address that answers.
+    /// Connects to the first bootstrap address that responds.
     pub fn connect(options: ClientOptions) -> Outcome<Self> {
         let mut cluster = Self {
             options,
@@ -70,16 +71,16 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// For a client inside broker `node_id`: behind a mapped port a broker cannot reach the address
-    /// that it advertises.
+    /// Connects a client that runs inside broker `node_id`. That broker is reached at the bootstrap
+    /// address, because behind a port mapping it cannot reach its own advertised address.
     pub fn connect_inside(node_id: i32, options: ClientOptions) -> Outcome<Self> {
         let mut cluster = Self::connect(options)?;
         cluster.own = Some(node_id);
         Ok(cluster)
     }
 
-    /// The connection for what any broker can answer, opened anew when it was lost: to a bootstrap
-    /// address, or to a broker that was known before.
+    /// Returns the connection for requests that any broker can handle. If it was lost, reconnects
+    /// to a bootstrap address or to a known broker.
     fn seed(&mut self) -> Outcome<&mut Connection> {
         if self.seed.is_none() {
             let mut first_failure = None;
@@ -105,13 +106,13 @@ impl Cluster {
         (self.options.say)(remark);
     }
 
-    /// The next requests open new connections.
+    /// Closes all connections. Later requests open new ones.
     pub(crate) fn hang_up(&mut self) {
         self.seed = None;
         self.connections.clear();
     }
 
-    /// How long one step may take.
+    /// Returns the timeout for each step.
     pub fn timeout(&self) -> Duration {
         self.options.timeout
     }
@@ -120,12 +121,12 @@ impl Cluster {
         i32::try_from(self.options.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Whether the bootstrap broker serves `api_key` at all.
+    /// Whether the bootstrap broker supports any version of `api_key`.
     pub fn serves(&mut self, api_key: i16) -> bool {
         self.seed().is_ok_and(|seed| seed.serves(api_key))
     }
 
-    /// Asks whichever broker we are connected to. `build` gets the version that will be used.
+    /// Sends a request to any broker. `build` receives the negotiated version.
     pub fn any<R>(&mut self, build: impl FnOnce(i16) -> R) -> Outcome<R::Response>
     where
         R: Request,
@@ -140,7 +141,7 @@ impl Cluster {
         outcome
     }
 
-    /// Asks broker `node_id`, at most at version `highest`.
+    /// Sends a request to broker `node_id`, with a version of at most `highest`.
     pub fn on_broker<R>(
         &mut self,
         node_id: i32,
@@ -164,13 +165,13 @@ impl Cluster {
     ) -> Outcome<T> {
         let outcome = exchange(self.connection(node_id)?);
         if outcome.is_err() {
-            // Whatever happened, the stream may be out of step: start afresh next time.
+            // After any error the stream may be out of sync, so reconnect next time.
             self.connections.remove(&node_id);
         }
         outcome
     }
 
-    /// Runs `ask` for several brokers at the same time, each on a connection of its own.
+    /// Runs `ask` for several brokers in parallel, each on a new connection.
     pub(crate) fn on_each_broker<T: Send>(
         &self,
         node_ids: &[i32],
@@ -213,7 +214,8 @@ impl Cluster {
         })
     }
 
-    /// Asks the controller, which in a Kafka 4 cluster is any live broker.
+    /// Sends a request to the controller. A Kafka 4 cluster reports any live broker as the
+    /// controller.
     pub fn on_controller<R>(&mut self, build: impl FnOnce(i16) -> R) -> Outcome<R::Response>
     where
         R: Request,
@@ -225,7 +227,7 @@ impl Cluster {
         self.on_broker(self.controller_id, i16::MAX, build)
     }
 
-    /// The connection to broker `node_id`, opened when needed.
+    /// Returns the connection to broker `node_id`, and opens it if necessary.
     pub fn connection(&mut self, node_id: i32) -> Outcome<&mut Connection> {
         if !self.connections.contains_key(&node_id) {
             let address = self.reachable_at(node_id)?;
@@ -245,7 +247,7 @@ impl Cluster {
             .ok_or_else(|| Error::invalid_input("unreachable connection"))
     }
 
-    /// Whether there is a broker that somebody has named. Asked after the metadata.
+    /// Fails if the user-supplied `node_id` is not a known broker. Call it after fetching metadata.
     pub fn existing_broker(&self, node_id: i32) -> Outcome {
         if self.addresses.contains_key(&node_id) {
             return Ok(());
@@ -255,7 +257,7 @@ impl Cluster {
             .hint("`ottla cluster describe` shows which brokers there are"))
     }
 
-    /// Metadata of `topics` (`None` = all), which also refreshes the known brokers.
+    /// Fetches the metadata of `topics` (`None` means all), and refreshes the known brokers.
     pub fn metadata(
         &mut self,
         topics: Option<&[String]>,
@@ -268,7 +270,7 @@ impl Cluster {
                 topic.name = Some(topic_name(name));
                 topic
             };
-            // Version 0 has no null; there an empty list means all topics.
+            // Version 0 has no null array. In that version, an empty list means all topics.
             request.topics = match topics {
                 None if version == 0 => Some(Vec::new()),
                 None => None,
@@ -291,7 +293,8 @@ impl Cluster {
             .iter()
             .map(|broker| (broker.node_id.0, format!("{}:{}", broker.host, broker.port)))
             .collect();
-        // A broker answers a change when it knows it, so its next answer shows the change.
+        // Prefer the local broker: it acknowledges a change only after it has applied it, so its
+        // next response reflects the change.
         self.controller_id = self.own.unwrap_or(response.controller_id.0);
         if !self.addresses.contains_key(&self.controller_id)
             && let Some(first) = self.addresses.keys().next()
@@ -301,7 +304,8 @@ impl Cluster {
         Ok(response)
     }
 
-    /// Metadata of topics that must exist; a missing one is a fault with a suggestion.
+    /// Fetches the metadata of topics that must exist. The error for a missing topic suggests a
+    /// similar name.
     pub fn existing_topics(
         &mut self,
         names: &[String],
@@ -347,7 +351,7 @@ impl Cluster {
     }
 }
 
-/// The name that somebody who typed `name` may have meant.
+/// Returns the known name closest to `name`, if it is close enough to be a typo.
 pub fn closest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let by_distance = known.map(|known| (strsim::damerau_levenshtein(known, name), known));
     let (distance, known) = by_distance.min()?;
@@ -362,14 +366,14 @@ pub fn str_bytes(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Error text of a reply, where the broker sent one.
+/// Returns the error message of a response, unless it is null or empty.
 pub fn said(message: Option<&StrBytes>) -> Option<&str> {
     message
         .map(|text| text.as_str())
         .filter(|text| !text.is_empty())
 }
 
-/// What a broker answered to `doing`, as an outcome.
+/// Converts a response's error code and message to a result. `doing` describes the operation.
 pub fn accepted(doing: &str, code: i16, message: Option<StrBytes>) -> Outcome {
     match (code, message) {
         (0, _) => Ok(()),
@@ -377,7 +381,7 @@ pub fn accepted(doing: &str, code: i16, message: Option<StrBytes>) -> Outcome {
     }
 }
 
-/// The name of a topic in a metadata reply.
+/// Returns the name of a topic in a Metadata response.
 pub fn name_of(topic: &api::metadata_response::MetadataResponseTopic) -> &str {
     topic.name.as_ref().map_or("", |name| name.0.as_str())
 }

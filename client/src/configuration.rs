@@ -1,4 +1,4 @@
-//! The whole configuration of a topic, of a broker or of all brokers: described, and changed.
+//! Describes and alters the configuration of a topic, of one broker, or of all brokers.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +17,11 @@ pub const SOURCE_BROKER: i8 = 2;
 pub const SOURCE_CLUSTER: i8 = 3;
 pub const SOURCE_DEFAULT: i8 = 5;
 
-/// Whose configuration.
+/// The resource that a configuration belongs to.
 pub enum Resource<'a> {
     Topic(&'a str),
     Broker(i32),
-    /// What all brokers share.
+    /// The cluster-wide defaults of all brokers.
     Cluster,
 }
 
@@ -41,7 +41,7 @@ impl Resource<'_> {
         }
     }
 
-    /// Where a value comes from that was set on this resource itself.
+    /// Returns the config source of values that are set on this resource itself.
     pub fn own_source(&self) -> i8 {
         match self {
             Resource::Topic(_) => SOURCE_TOPIC,
@@ -58,7 +58,7 @@ impl Resource<'_> {
         }
     }
 
-    /// A broker answers for itself, any of them for everything else.
+    /// Sends a request about a broker to that broker, and any other request to the controller.
     fn ask<R>(&self, cluster: &mut Cluster, build: impl FnOnce(i16) -> R) -> Outcome<R::Response>
     where
         R: api::Request,
@@ -71,7 +71,7 @@ impl Resource<'_> {
     }
 }
 
-/// Keys with their new value; `None` goes back to the default.
+/// Keys with their new values. `None` resets a key to its default.
 pub type Changed = BTreeMap<String, Option<String>>;
 
 pub fn change(
@@ -107,7 +107,7 @@ pub fn change(
             let doing = format!("changing {}", resource.shown());
             let message = said(refused.error_message.as_ref());
             let mut fault = Error::broker(&doing, refused.error_code, message);
-            // Also of a key that is read-only, which Kafka calls an invalid request.
+            // This includes read-only keys, for which Kafka returns INVALID_REQUEST.
             if fault.kind == ErrorKind::Other {
                 fault.kind = ErrorKind::InvalidInput;
             }

@@ -1,4 +1,5 @@
-//! The client's half of the protocol on one connection: correlation, framing, versions.
+//! The client side of the Kafka protocol on one connection: correlation ids, framing and version
+//! negotiation.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read};
@@ -9,16 +10,17 @@ use ottla_protocol::messages::{
     self, ApiVersionsRequest, ApiVersionsResponse, ProduceRequest, Request, Response, StrBytes,
 };
 
-/// Memory that is made ready for the rest of an answer; its pages are touched as bytes come.
+/// The most memory to reserve for the rest of a response. Its pages are touched only as bytes
+/// arrive.
 const RESERVE_BYTES_MAX: usize = 34 << 20;
-/// An answer larger than this is refused; Kafka's own limit for requests is 100 MiB.
+/// Larger responses are rejected. Kafka's own limit for requests is 100 MiB.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 const UNSUPPORTED_VERSION: i16 = 35;
-/// ApiVersions is asked with these, one after the other: a broker that is too old for the first
-/// answers in the form of the last.
+/// The ApiVersions versions to try, in order. A broker that is too old for the first responds in
+/// the format of the last.
 const ASKED_WITH: [i16; 2] = [3, 0];
 
-/// What a client calls itself.
+/// The client software name and version sent in ApiVersions.
 #[derive(Clone, Copy, Debug)]
 pub struct Software {
     pub name: &'static str,
@@ -29,7 +31,7 @@ pub struct Software {
 pub enum ClientError {
     #[error("{0}")]
     Encode(#[from] EncodeError),
-    /// The answer cannot be read, or belongs to nobody.
+    /// The response cannot be decoded, or matches no request.
     #[error("{0}")]
     Garbled(String),
     #[error("it does not serve that API at all")]
@@ -41,20 +43,21 @@ pub enum ClientError {
         min: i16,
         max: i16,
     },
-    /// The broker does not tell its versions.
+    /// The broker responded to ApiVersions with this error code.
     #[error("error {0}")]
     Refused(i16),
 }
 
-/// See the documentation of the crate. Answers come in the order of their requests.
+/// The protocol state of one connection, without I/O. See the crate documentation. Responses arrive
+/// in the order of their requests.
 pub struct Connection {
     client_id: String,
     next_correlation_id: i32,
-    /// Of the requests whose answers are missing.
+    /// The correlation ids of the requests that await a response.
     awaited: VecDeque<i32>,
     input: BytesMut,
     versions: BTreeMap<i16, (i16, i16)>,
-    /// How often ApiVersions was refused.
+    /// The number of ApiVersions requests rejected with UNSUPPORTED_VERSION.
     refusals: usize,
 }
 
@@ -70,21 +73,22 @@ impl Connection {
         }
     }
 
-    /// The bytes of a request that will be answered.
+    /// Encodes a request that expects a response.
     pub fn request<R: Request>(&mut self, version: i16, request: &R) -> Result<Bytes, ClientError> {
         let frame = self.notice(version, request)?;
         self.awaited.push_back(self.next_correlation_id);
         Ok(frame)
     }
 
-    /// The same for one that gets no answer, as Produce with acks=0.
+    /// Encodes a request that gets no response, such as Produce with acks=0.
     pub fn notice<R: Request>(&mut self, version: i16, request: &R) -> Result<Bytes, ClientError> {
         let id = self.new_id();
         let frame = messages::encode_request(id, &self.client_id, version, request)?;
         Ok(frame)
     }
 
-    /// As [`Connection::request`], in parts that share the records of `request`.
+    /// Like [`Connection::request`], but returns the frame in parts that share the record buffers
+    /// of `request`.
     pub fn produce(
         &mut self,
         version: i16,
@@ -101,7 +105,8 @@ impl Connection {
         self.next_correlation_id
     }
 
-    /// Of an answer whose length has come.
+    /// Returns how many bytes of the current response are missing, or 0 if its length prefix has
+    /// not arrived.
     pub(crate) fn missing_bytes(&self) -> usize {
         let length = self
             .input
@@ -110,23 +115,24 @@ impl Connection {
         length.saturating_sub(self.input.len())
     }
 
-    /// Reads the rest of an answer that was asked for in vain, straight into its memory.
+    /// Reads the rest of an incomplete response directly into its buffer. Call it after
+    /// [`Connection::answer`] has returned `None`.
     pub fn read_missing(&mut self, from: impl Read) -> io::Result<usize> {
         let mut rest = from.take(self.missing_bytes() as u64);
-        // Only a vector is filled without being zeroed first. Neither conversion copies.
+        // Only a `Vec` can be read into without zeroing it first. Neither conversion copies.
         let mut input = Vec::from(std::mem::take(&mut self.input));
         let read = rest.read_to_end(&mut input);
         self.input = Bytes::from(input).into();
         read
     }
 
-    /// Takes what came from the broker. Whoever reads asks for an answer after each piece, so that
-    /// a lying length is noticed before it costs memory.
+    /// Appends bytes received from the broker. The caller must poll for a response after each
+    /// chunk, so that an invalid length is detected before much memory is used.
     pub fn received(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
     }
 
-    /// The next answer, once it is here.
+    /// Decodes the next response, or returns `None` if it is still incomplete.
     pub fn answer<R: Response>(&mut self, version: i16) -> Result<Option<R>, ClientError> {
         let Some(frame) = self.frame()? else {
             return Ok(None);
@@ -152,11 +158,12 @@ impl Connection {
         }
         let missing = self.missing_bytes();
         if missing > 0 {
-            // A claim, so not all at once.
+            // The length is untrusted, so limit the reservation.
             self.input.reserve(missing.min(RESERVE_BYTES_MAX));
             return Ok(None);
         }
-        // Usually nothing else has come: then the answer has its memory for itself.
+        // Usually the buffer holds exactly one response, which can then take over the whole
+        // allocation.
         let mut frame = match self.input.len() == 4 + length {
             true => std::mem::take(&mut self.input),
             false => self.input.split_to(4 + length),
@@ -165,7 +172,7 @@ impl Connection {
         Ok(Some(frame.freeze()))
     }
 
-    /// The bytes that ask which versions the broker speaks.
+    /// Encodes an ApiVersions request.
     pub fn ask_versions(&mut self, software: Software) -> Result<Bytes, ClientError> {
         let version = self.asked_with()?;
         let mut request = ApiVersionsRequest::default();
@@ -181,7 +188,8 @@ impl Connection {
         ASKED_WITH.get(self.refusals).copied().ok_or_else(refused)
     }
 
-    /// Reads the answer once it is here; true: the versions are known, false: ask again.
+    /// Decodes the ApiVersions response. Returns `None` if it is incomplete, `Some(true)` if the
+    /// versions are now known, and `Some(false)` if the caller must send the request again.
     pub fn learn_versions(&mut self) -> Result<Option<bool>, ClientError> {
         let version = self.asked_with()?;
         let announced = self.input.get(8..10);

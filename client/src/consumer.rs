@@ -1,4 +1,4 @@
-//! Reading topics, alone or as a member of a group.
+//! Consumes topics, standalone or as a group member.
 
 mod assignor;
 pub mod member;

@@ -1,7 +1,7 @@
-//! CSV, as every command writes and reads it.
+//! The CSV dialect that all commands write and read.
 //!
-//! A cell that a spreadsheet would run as a formula gets a `'` in front, and bytes that are not
-//! UTF-8 are `base64:...`. Null is nothing between the separators, and an empty text is `""`.
+//! A cell that a spreadsheet would evaluate as a formula is prefixed with `'`, and bytes that are
+//! not UTF-8 are written as `base64:...`. Null is an empty cell, and the empty string is `""`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -9,9 +9,9 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 pub const BINARY: &str = "base64:";
 const SEPARATORS: [u8; 4] = *b"|\t;,";
 
-/// In quotes where it needs them, and otherwise as it is.
+/// Appends a cell, quoted only if necessary.
 pub fn put_quoted(bytes: &[u8], into: &mut Vec<u8>) {
-    // A spreadsheet may split at semicolons and tabs, and would begin a new cell there.
+    // Also quote semicolons and tabs, which a spreadsheet may treat as separators.
     if !bytes.iter().any(|byte| b",;\t\"\r\n".contains(byte)) {
         return into.extend_from_slice(bytes);
     }
@@ -33,7 +33,7 @@ pub fn put_cell(bytes: &[u8], into: &mut Vec<u8>) {
     }
 }
 
-/// The cells up to the end of a line.
+/// Appends one row, including its line ending.
 pub fn put_line(cells: &[Option<&[u8]>], into: &mut Vec<u8>) {
     for (index, cell) in cells.iter().enumerate() {
         into.extend((index > 0).then_some(b','));
@@ -46,14 +46,15 @@ pub fn put_line(cells: &[Option<&[u8]>], into: &mut Vec<u8>) {
     into.push(b'\n');
 }
 
-/// A spreadsheet would run it as a formula, or it begins like a cell that we have marked.
+/// Whether a spreadsheet would evaluate the text as a formula, or the text starts like an escaped
+/// or base64 cell.
 fn needs_apostrophe(text: &str) -> bool {
     let is_negative_number = || text.starts_with('-') && text.parse().is_ok_and(f64::is_finite);
     let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']) && !is_negative_number();
     is_formula || text.starts_with(['\t', '\r', '\'']) || text.starts_with(BINARY)
 }
 
-/// The bytes for which [`put_cell`] writes this text.
+/// Decodes a cell. The inverse of [`put_cell`].
 pub fn bytes_of(cell: &str) -> Vec<u8> {
     let binary = cell.strip_prefix(BINARY);
     let binary = binary.and_then(|encoded| BASE64.decode(encoded).ok());
@@ -65,7 +66,8 @@ pub fn without_apostrophe(cell: &str) -> &str {
     rest.filter(|rest| needs_apostrophe(rest)).unwrap_or(cell)
 }
 
-/// The most frequent one outside of quotes in the first line of `text`; a comma if there is none.
+/// Detects the separator: the most frequent one outside quotes in the first line of `text`, or a
+/// comma if there is none.
 pub fn separator_of(text: &[u8]) -> u8 {
     let bare = text.split(|byte| *byte == b'"').step_by(2).flatten();
     let line = bare.take_while(|byte| !b"\r\n".contains(byte));
@@ -80,11 +82,12 @@ pub type Row = Vec<Option<Vec<u8>>>;
 enum Within {
     Text,
     Quotes,
-    /// The quote ends the quotes, or is the first of two.
+    /// After a quote inside a quoted cell. It either closes the cell or is the first half of an
+    /// escaped quote.
     BehindQuote,
 }
 
-/// Takes a text in pieces. A row ends at CR or LF outside of quotes; empty lines are no rows.
+/// An incremental CSV parser. A row ends at CR or LF outside quotes, and empty lines are skipped.
 pub struct Reader {
     separator: u8,
     within: Within,
@@ -102,7 +105,7 @@ impl Reader {
         }
     }
 
-    /// The rows that end in `bytes`.
+    /// Parses the next chunk, and returns the rows that it completes.
     pub fn read(&mut self, bytes: &[u8]) -> Vec<Row> {
         bytes.iter().filter_map(|byte| self.take(*byte)).collect()
     }

@@ -1,5 +1,5 @@
-//! A cut as people write it, on the command line and in HTTP alike: `latest`, a time, an age, or an
-//! offset for each partition. What could mean two things is refused.
+//! Parses a cut for the command line and for HTTP: `latest`, a time, an age, or an offset for each
+//! partition. Ambiguous input is rejected.
 
 use std::time::SystemTime;
 
@@ -14,7 +14,7 @@ pub fn parse(text: &str) -> Outcome<At> {
         Error::new(
             Reason::InvalidCut,
             ErrorKind::InvalidInput,
-            format!("\"{text}\" is no cut"),
+            format!("\"{text}\" is not a valid cut"),
         )
         .why(why)
         .hint(format!(
@@ -23,7 +23,7 @@ pub fn parse(text: &str) -> Outcome<At> {
     })
 }
 
-/// Names the same cut again, as `latest` or an age would not.
+/// Returns text that identifies the same cut later, unlike `latest` or an age.
 pub fn name(moment: &ResolvedCut) -> String {
     moment
         .time_ms
@@ -92,7 +92,7 @@ mod tests {
             ("20261218", "a number alone"),
             ("00:30", "needs its date"),
             ("2026-02-30", "no such date"),
-            ("2026-12-18T03:00+25:00", "no distance"),
+            ("2026-12-18T03:00+25:00", "UTC offset"),
             ("12/18/2026", "neither"),
             ("", "neither"),
         ] {

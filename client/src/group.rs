@@ -1,4 +1,5 @@
-//! A group seen from outside: its members, how far it is behind, and where it is moved to.
+//! Admin operations on a consumer group: describing its members, computing its lag, and resetting
+//! its offsets.
 
 pub mod lag;
 pub mod plan;
@@ -10,10 +11,10 @@ use ottla_protocol::error::ErrorCode;
 use crate::cluster::Cluster;
 use crate::error::{Error, ErrorKind, Reason};
 
-/// What a coordinator's refusal means to somebody who changes a group.
+/// Converts a coordinator's error code for a group change into an error with a hint.
 pub fn refused(cluster: &mut Cluster, group: &str, doing: &str, code: i16) -> Error {
     let fault = match code {
-        // A commit from outside is an unknown member's when the group has members.
+        // A commit by a non-member gets UNKNOWN_MEMBER_ID if the group has members.
         25 | 68 | 113 => Error::new(
             Reason::GroupNotEmpty,
             ErrorKind::Conflict,

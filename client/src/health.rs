@@ -1,8 +1,9 @@
-//! What is wrong with a cluster, and what would be without one of its brokers.
+//! Finds the problems of a cluster, and the problems that stopping one broker would cause.
 //!
-//! Every broker is asked for its own report. Where none gives one (Apache Kafka, or an earlier
-//! release), the problems are derived from Kafka's own responses. Whatever cannot be checked is a
-//! problem too, so a result without problems means that the cluster is healthy.
+//! Every broker is asked for its own health report. If none provides one (Apache Kafka, or an
+//! earlier release), the problems are derived from standard Kafka responses. A check that cannot be
+//! performed also counts as a problem, so a result without problems means that the cluster is
+//! healthy.
 
 mod partitions;
 pub mod strays;
@@ -36,9 +37,9 @@ const NOT_WRITABLE: [Kind; 6] = [
 
 /// The result of a check.
 pub struct Findings {
-    /// What decides the verdict, the worst first.
+    /// The problems that determine the result, most severe first.
     pub problems: Vec<Problem>,
-    /// What is worth knowing and does not change the verdict.
+    /// Informational findings that do not affect the result.
     pub remarks: Vec<Problem>,
 }
 
@@ -59,7 +60,7 @@ pub fn troubles(cluster: &mut Cluster) -> Outcome<Findings> {
 pub fn harm_of_stopping(cluster: &mut Cluster, id: i32) -> Outcome<Findings> {
     let survey = Survey::of(cluster)?;
     let mut problems = Vec::new();
-    // The answer rests on the metadata of the bootstrap broker.
+    // The result depends on the bootstrap broker's metadata, which must be current and complete.
     let prevents_answer = |problem: &Problem| {
         let is_stale = STALE.iter().any(|kind| problem.is(*kind));
         problem.is(health::NOT_AUTHORIZED) || (is_stale && problem.node == survey.bootstrap_id)
@@ -122,7 +123,7 @@ fn harm_to_quorum(survey: &Survey, id: i32) -> Option<Problem> {
     health::STOP_LEAVES_NO_QUORUM.of(left)
 }
 
-/// The node that is to be stopped, and those that cannot be counted on to replace it.
+/// Returns the node to be stopped, and the nodes that cannot be relied on to take over from it.
 fn unreliable(survey: &Survey, id: i32) -> BTreeSet<i32> {
     let mut nodes = survey.nodes_with(&STALE);
     nodes.extend(&survey.absent);
@@ -136,7 +137,8 @@ pub fn fenced(cluster: &mut Cluster) -> Outcome<Vec<i32>> {
     Ok(described.as_ref().map(survey::fenced).unwrap_or_default())
 }
 
-/// `None` where the cluster has no quorum, no leader, or does not tell this client.
+/// Describes the metadata quorum. Returns `None` if there is no quorum or no leader, or if this
+/// client is not authorized.
 pub fn quorum(cluster: &mut Cluster) -> Option<PartitionData> {
     survey::quorum(cluster).ok().flatten()
 }

@@ -1,4 +1,4 @@
-//! Logs a connection in, at its start and again before its session ends.
+//! SASL authentication of a connection, when it opens and again before its session expires.
 
 use std::time::Duration;
 
@@ -9,10 +9,11 @@ use ottla_security::sasl::{Attempt, Login};
 use crate::blocking::{CallError, Client};
 use crate::provider;
 
-/// Of both requests. Every broker since Kafka 2.2 speaks it, so none is asked first.
+/// The version of SaslHandshake and SaslAuthenticate. Every broker since Kafka 2.2 supports it, so
+/// it is not negotiated.
 const VERSION: i16 = 1;
 
-/// How long the session lasts, if it ends.
+/// Authenticates the connection. Returns the session lifetime, if the broker limits it.
 pub(crate) fn log_in(client: &mut Client, login: &Login) -> Result<Option<Duration>, CallError> {
     let mut login = login.clone();
     if let Some(source) = &login.source {
@@ -34,7 +35,8 @@ pub(crate) fn log_in(client: &mut Client, login: &Login) -> Result<Option<Durati
             return Err(CallError::Login(why.to_owned()));
         }
         let Some(next) = attempt.step(&answer.auth_bytes).map_err(unproven)? else {
-            // Longer sessions are renewed early, so that no sum of times overflows.
+            // Cap the lifetime, so that time arithmetic cannot overflow. Longer sessions are
+            // renewed early.
             let ms = answer.session_lifetime_ms.min(i32::MAX.into());
             return Ok((ms > 0).then(|| Duration::from_millis(ms.unsigned_abs())));
         };

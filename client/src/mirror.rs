@@ -1,7 +1,9 @@
-//! Copies of logs, batch for batch: stretches are fetched from Ottla or Apache Kafka, and written
-//! to topics of Ottla that have the key [`MIRROR_OF`]. Links, archives and restores stand on this.
+//! Copies logs batch by batch. Batch ranges are fetched from Ottla or Apache Kafka, and written to
+//! Ottla topics that have the key [`MIRROR_OF`] (mirrors). Links, archives and restores are built
+//! on this module.
 //!
-//! Each call is one attempt with an answer for every partition: one that fails holds up no other.
+//! Each call makes one attempt and returns a result for every partition, so a failing partition
+//! does not block the others.
 
 mod fetch;
 mod write;
@@ -19,34 +21,36 @@ pub use ottla_protocol::mirror::MIRROR_OF;
 use crate::cluster::offsets::{At, Leaders};
 use crate::error::Error;
 
-/// The last version of Fetch and of Produce that names topics.
+/// The last version of Fetch and of Produce that identifies topics by name.
 const VERSION_MAX: i16 = 12;
 
-/// The offsets `from..end` of one partition, with markers and aborted records.
+/// The batches at offsets `from..end` of one partition, including transaction markers and aborted
+/// records.
 #[derive(Clone, Debug, Default)]
 pub struct Stretch {
-    /// The offset that was asked for. A mirror takes the stretch only if its log ends here.
+    /// The requested offset. A mirror accepts the range only if its log ends at this offset.
     pub from: i64,
-    /// Where this lies beyond the last batch, a mirror gets an empty batch that ends here.
+    /// The end offset. If it lies beyond the last batch, the mirror gets an empty batch that ends
+    /// here.
     pub end: i64,
-    /// Whole batches. The first may begin before `from`, where a log start lies inside it.
+    /// Whole batches. The first may begin before `from` if a log start offset lies inside it.
     pub batches: Bytes,
-    /// Append times and window, encoded; Apache Kafka has none.
+    /// The encoded append times and state window. Apache Kafka sends none.
     pub heritage: Option<Bytes>,
     /// [`ottla_protocol::private_tags::REMOVALS_TAG`], encoded; a mirror does not take it.
     pub removals: Option<Bytes>,
-    /// A mirror's start rises to this, and to `end` at most.
+    /// The mirror's log start offset advances to this offset, but not beyond `end`.
     pub log_start_offset: i64,
     pub high_watermark: i64,
     pub last_stable_offset: i64,
-    /// The records are gone, and the last stable offset is not known. A mirror aborts the
-    /// transactions that are open before them.
+    /// The source no longer has these records, and the last stable offset is unknown. A mirror
+    /// aborts the transactions that are open before this range.
     pub is_lost: bool,
 }
 
 impl Stretch {
-    /// Below the first offset the log was compacted, and below the second it may have removed
-    /// tombstones and markers. Apache Kafka tells neither.
+    /// Returns the offset below which the source log was compacted, and the offset below which it
+    /// may have removed tombstones and transaction markers. Apache Kafka reports neither.
     pub fn compaction(&self) -> Option<(i64, i64)> {
         let below = AppendTimeMetadata::decode(self.heritage.as_ref()?)?
             .compaction
@@ -77,7 +81,8 @@ impl Stretch {
         })
     }
 
-    /// Drops what reaches beyond `end`. A cut inside a batch ends before that batch.
+    /// Truncates the range at `end`. If `end` lies inside a batch, the range ends before that
+    /// batch.
     pub fn cut_at(&mut self, mut end: i64) {
         if end >= self.end {
             return;
@@ -95,13 +100,13 @@ impl Stretch {
     }
 }
 
-/// Of one fetch. A batch that is larger comes all the same.
+/// The limits of one fetch. A batch that exceeds them is still returned.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// While there is nothing to read.
+    /// How long the broker waits if there are no records.
     pub wait: Duration,
     pub partition_bytes: usize,
-    /// From each broker.
+    /// The limit per broker.
     pub total_bytes: usize,
 }
 
@@ -115,7 +120,7 @@ impl Default for Limits {
     }
 }
 
-/// Broker -1 gets the partitions that have none.
+/// Groups partitions by broker. Partitions without a broker are listed under -1.
 fn by_broker<'a, T>(
     brokers: &Leaders,
     asked: impl Iterator<Item = (&'a At, T)>,

@@ -1,4 +1,5 @@
-//! The frame of a Produce in parts, so that megabytes of records reach the socket without a copy.
+//! Encodes a Produce request as several buffers, so that large record batches reach the socket
+//! without being copied.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -9,12 +10,12 @@ use ottla_protocol::header::write_request_header;
 use ottla_protocol::messages::{ProduceRequest, Request as _, encode_request};
 use ottla_protocol::wire::{put_array_len, put_nullable_string, put_string, put_unsigned_varint};
 
-/// With tagged fields and names of topics.
+/// The versions that have tagged fields and identify topics by name.
 const VERSIONS: RangeInclusive<i16> = 9..=12;
-/// Fewer records are copied sooner than written by a call of their own.
+/// Below this size, copying the records is cheaper than a separate write call.
 const PART_BYTES_MIN: usize = 64 << 10;
 
-/// Together the bytes of [`encode_request`].
+/// Returns buffers whose concatenation equals the output of [`encode_request`].
 pub(crate) fn parts(
     correlation_id: i32,
     client_id: &str,

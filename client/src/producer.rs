@@ -37,11 +37,13 @@ use verdict::Verdict;
 const PRODUCE_VERSION_MAX: i16 = 11;
 /// Longer than one attempt may take, since a frozen leader answers none.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
-/// New partitions of a topic are used after so long.
+/// How long leaders are cached. New partitions of a topic are used after this time.
 const LEADERS_KEPT: Duration = Duration::from_secs(1);
-/// Brokers close idle connections, and a batch that meets a closed one has an unknown fate.
+/// Idle connections are reopened after this time. Brokers close them, and the result of a batch
+/// sent on a closed connection is unknown.
 const CONNECTIONS_KEPT: Duration = Duration::from_secs(10);
-/// Topics come and go: with more sequence numbers than these, a new producer id begins with none.
+/// Bounds the sequence number map as topics are created and deleted. Above this size, the producer
+/// gets a new id and starts with an empty map.
 const SEQUENCES_MAX: usize = 20_000;
 const TRANSACTION_MS: i32 = 60_000;
 
@@ -69,11 +71,12 @@ pub struct Producer {
     pub config: ProducerConfig,
     pub cluster: Cluster,
     id: Option<(ProducerId, i16)>,
-    /// A batch was given up, which the next one with its sequence number would be taken for.
+    /// A batch was abandoned, so the broker could mistake the next batch with its sequence number
+    /// for a duplicate.
     needs_new_id: bool,
     transaction: Option<Transactions>,
     sequences: BTreeMap<At, i32>,
-    /// Of each topic's partitions; -1: none.
+    /// The leader of each partition by topic, or -1 if there is none.
     leaders: BTreeMap<String, Arc<[i32]>>,
     leaders_since: Instant,
     last_send: Instant,
@@ -105,7 +108,8 @@ impl Producer {
         }
     }
 
-    /// All that it sends is one transaction, which is aborted unless it ends within `timeout_ms`.
+    /// Creates a producer that sends all records in one transaction. The transaction is aborted
+    /// unless it ends within `timeout_ms`.
     pub fn transactional(cluster: Cluster, id: &str, timeout_ms: i32) -> Outcome<Producer> {
         let mut producer = Producer::new(cluster);
         producer.init_transactions(id, timeout_ms)?;
@@ -148,8 +152,8 @@ impl Producer {
         }
     }
 
-    /// Sends the records in one transaction: readers of committed records see all or none. With an
-    /// error it is none.
+    /// Sends the records in one transaction, so that read_committed consumers see all of them or
+    /// none. An error means that none were committed.
     pub fn transact(
         cluster: Cluster,
         id: &str,
@@ -166,7 +170,8 @@ impl Producer {
             Ok(fates)
         });
         match (producer.end_transaction(sent.is_ok()), sent) {
-            // An abort that fails is made up for by the timeout, or by the next one with this id.
+            // If the abort fails, the transaction is aborted by its timeout or by the next producer
+            // with this id.
             (_, Err(fault)) => Err(fault),
             (Ok(()), fates) => fates,
             (Err(fault), _) if fault.kind == ErrorKind::Conflict => Err(fault),
@@ -281,7 +286,7 @@ impl Producer {
         self.batch_limit.as_ref().map(|limit| limit.size_bytes)
     }
 
-    /// A topic that does not exist is made, where the cluster does that.
+    /// Returns the leaders of a topic. A missing topic is auto-created if the cluster allows that.
     fn leaders_of(&mut self, topic: &str) -> Outcome<Arc<[i32]>> {
         if self.config.expires_metadata && self.leaders_since.elapsed() > LEADERS_KEPT {
             self.leaders.clear();
@@ -454,14 +459,15 @@ fn built(batch: &BatchBuilder) -> Outcome<Bytes> {
     Ok(batch.freeze())
 }
 
-/// After `i32::MAX` comes 0.
+/// Returns the next sequence number, which wraps from `i32::MAX` to 0.
 fn sequence_after(sequence: i32, records: usize) -> i32 {
     ((i64::from(sequence) + records as i64) % (1 << 31)) as i32
 }
 
 impl Cluster {
-    /// Appends keys and values as one batch, if the log of an Ottla broker ends at `expected_end`.
-    /// `false`: it ends elsewhere, and nothing was stored. After an error they may be stored.
+    /// Appends keys and values as one batch if the log ends at `expected_end` (Ottla brokers only).
+    /// Returns `false`, and stores nothing, if the log ends elsewhere. After an error, the records
+    /// may or may not be stored.
     pub fn append_at(
         &mut self,
         topic: &str,
@@ -504,7 +510,8 @@ impl Cluster {
         }
     }
 
-    /// A broker that has just started may have none to give yet.
+    /// Gets a producer id, with retries, because a broker that has just started may not have ids to
+    /// allocate yet.
     pub fn new_producer_id(&mut self) -> Outcome<(ProducerId, i16)> {
         Backoff::within(self.timeout()).retry(Error::is_unavailable, || {
             let response = self.any(|_version| {

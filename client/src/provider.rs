@@ -1,5 +1,6 @@
-//! What is asked of an identity provider: a token for a client, the signing keys for a broker.
-//! Time and size are bounded, and only the configured address is asked: no redirect, no proxy.
+//! Requests to an OAuth identity provider: a token for a client, and the signing keys for a broker.
+//! Time and response size are limited, and only the configured address is contacted, without
+//! redirects or proxies.
 
 use std::io::{self, Read};
 use std::sync::{Arc, LazyLock, PoisonError};
@@ -12,7 +13,7 @@ use ottla_security::sasl::{Login, Place, TokenSource};
 use ottla_security::tls;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-/// A broker waits twice as long for a login.
+/// The request timeout. A broker waits twice as long for a login.
 const TIME_MAX: Duration = Duration::from_secs(5);
 const BYTES_MAX: u64 = 1 << 20;
 const KEPT_SECONDS_MAX: u64 = 3600;
@@ -43,10 +44,12 @@ pub fn read(place: &Place) -> io::Result<Vec<u8>> {
     }
 }
 
-/// What the file holds now, or a token for the client credentials in `login`.
+/// Returns the current content of the token file, or fetches a token with the client credentials in
+/// `login`.
 pub fn token(source: &TokenSource, login: &Login) -> io::Result<Secret> {
     let Place::Url(url) = &source.place else {
-        // A token is printable ASCII: this drops line ends, a byte order mark and UTF-16's zeros.
+        // A token is printable ASCII, so this removes line endings, a byte-order mark and the zero
+        // bytes of UTF-16.
         let mut token = read(&source.place)?;
         token.retain(u8::is_ascii_graphic);
         return Ok(Secret::new(token));

@@ -1,5 +1,6 @@
-//! A broker's HTTP routes ask for their users: a connection says once whom it speaks for, in a
-//! tagged field of an empty ListOffsets, and has only that user's rights from then on.
+//! Lets a broker's HTTP routes send Kafka requests on behalf of their users. A connection declares
+//! its user once, in a tagged field of an empty ListOffsets request, and from then on has only that
+//! user's permissions.
 
 use std::io;
 
@@ -14,21 +15,21 @@ use crate::blocking::{CallError, Client};
 const VERSION: i16 = 6;
 const CLAIM_BYTES_MAX: usize = 4096;
 
-/// Fails unless the broker says that it has agreed: one that ignores the field would leave the
-/// connection a broker's rights.
+/// Switches the connection to `user`. Fails unless the broker confirms the switch: if a broker
+/// ignored the field, the connection would keep a broker's permissions.
 pub(crate) fn speak_for(client: &mut Client, user: &Identity) -> Result<(), CallError> {
     let claim = format!("{} {}", user.host, user.principal);
     let request =
         ListOffsetsRequest::default().with_unknown_tagged_field(PROXY_USER_TAG, claim.into());
     let response = client.call(VERSION, &request)?;
-    let why = "to ask for users of HTTP, brokers need CLUSTER_ACTION on the cluster";
+    let why = "to send requests on behalf of HTTP users, brokers need CLUSTER_ACTION on the cluster";
     match response.unknown_tagged_fields.contains_key(&PROXY_USER_TAG) {
         true => Ok(()),
         false => Err(io::Error::other(why).into()),
     }
 }
 
-/// Whom a request wants to speak for.
+/// Returns the user that `request` asks to act for, if any.
 pub fn claim(request: &ListOffsetsRequest) -> Option<Identity> {
     let claim = request.unknown_tagged_fields.get(&PROXY_USER_TAG);
     let claim = str::from_utf8(claim.filter(|claim| claim.len() <= CLAIM_BYTES_MAX)?).ok()?;

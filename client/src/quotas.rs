@@ -1,4 +1,4 @@
-//! Quotas to and from the wire.
+//! Describes and alters client quotas.
 
 use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use ottla_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
@@ -20,7 +20,7 @@ pub fn all(cluster: &mut Cluster) -> Outcome<Vec<Quota>> {
     accepted("cannot list quotas", told.error_code, told.error_message)?;
     let mut all = Vec::new();
     for entry in told.entries.unwrap_or_default() {
-        // Not parsed: Kafka also has quotas of host names.
+        // Do not validate the entity: Kafka also allows quotas for host names.
         let [user, client_id, ip] = ENTITY_TYPES.map(|wanted| {
             let part = entry
                 .entity

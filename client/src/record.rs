@@ -1,4 +1,4 @@
-//! One record with its place, and its form in JSON, which is the same wherever it is shown.
+//! A record with its topic, partition and offset, and the JSON form that all output shares.
 
 pub mod decoded;
 pub mod from_json;
@@ -11,10 +11,11 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use self::decoded::{Decoded, Marks, Shown};
 
-/// At most what a record takes beside its key, value and headers.
+/// An upper bound on the size of a record without its key, value and headers.
 pub const OVERHEAD_BYTES: usize = 36;
 
-/// On its way to a topic, a partition or a timestamp below 0 is left to the producer.
+/// A consumed record, or a record to produce. When producing, a negative partition or timestamp
+/// lets the producer choose.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Record {
     pub topic: String,
@@ -36,7 +37,7 @@ impl Record {
         Shown::new(self.value.as_deref(), &self.decoded.value)
     }
 
-    /// At most what it takes in a batch.
+    /// Returns an upper bound on the record's size in a batch.
     pub fn size_bytes(&self) -> usize {
         let size = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
         let headers = self.headers.iter();
@@ -46,7 +47,8 @@ impl Record {
         size(&self.key) + size(&self.value) + headers + OVERHEAD_BYTES
     }
 
-    /// Whether it has exactly this key, and this text in its key, its value or a header's value.
+    /// Whether the record has exactly `key`, and contains `text` in its key, its value or a header
+    /// value. `None` matches any record.
     pub fn matches(&self, key: Option<&str>, text: Option<&str>) -> bool {
         let headers = self.headers.iter().flat_map(|(_, value)| value);
         let decoded = self.decoded.key.iter().chain(&self.decoded.value);
@@ -58,7 +60,7 @@ impl Record {
         key.is_none_or(|key| self.shown_key().is(key)) && text.is_none_or(has_text)
     }
 
-    /// `now_ms` is for a record without a timestamp.
+    /// Appends the record to `batch`. A record without a timestamp gets `now_ms`.
     pub fn append_to(&self, batch: &mut BatchBuilder, now_ms: i64) {
         let timestamp = if self.timestamp_ms >= 0 {
             self.timestamp_ms
@@ -78,7 +80,7 @@ impl Record {
     }
 }
 
-/// Bytes in JSON: text where they are UTF-8, otherwise `{"base64": "..."}`.
+/// Serializes bytes as a JSON string if they are UTF-8, and otherwise as `{"base64": "..."}`.
 pub struct Text<'a>(pub Option<&'a [u8]>);
 
 impl Serialize for Text<'_> {
@@ -100,11 +102,11 @@ pub fn put_json(value: &impl Serialize, into: &mut Vec<u8>) {
     let written = serde_json::to_writer(into, value);
     assert!(
         written.is_ok(),
-        "memory takes everything, and all keys are text"
+        "writing to a Vec cannot fail, and all map keys are strings"
     );
 }
 
-/// In the order in which people look for them.
+/// The JSON form of a record. The fields are ordered for readability.
 #[derive(serde::Serialize)]
 struct JsonRecord<'a> {
     topic: &'a str,

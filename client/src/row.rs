@@ -1,5 +1,5 @@
-//! The records of a state and its changes as lines of JSON, the same from HTTP and from the command
-//! line. A state may have many millions of records, so a line allocates nothing.
+//! Writes the records and changes of a state as JSON lines, in the same format for HTTP and the
+//! command line. A state may have many millions of records, so writing a line does not allocate.
 
 use ottla_protocol::record::RecordRef;
 use ottla_state::topic::{Change, Entry};
@@ -12,12 +12,12 @@ use crate::record::{Record, Text, put_json};
 pub trait Headers<'a>: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> {}
 impl<'a, T: Iterator<Item = (&'a [u8], Option<&'a [u8]>)>> Headers<'a> for T {}
 
-/// A record with a key, lent from a page or from an entry.
+/// A keyed record, borrowed from a page or an entry.
 pub struct Row<'a, H> {
     pub partition: i32,
     pub offset: i64,
     pub timestamp_ms: i64,
-    /// In a history: the first cut by time that has this record.
+    /// Only in a history: the earliest time whose cut includes this record.
     pub since_ms: Option<i64>,
     pub key: &'a [u8],
     pub value: Option<&'a [u8]>,
@@ -60,7 +60,7 @@ pub fn of_history((entry, since_ms): &(Entry, Option<i64>)) -> Row<'_, impl Head
 }
 
 impl<'a, H: Headers<'a>> Row<'a, H> {
-    /// Key and value.
+    /// Returns the key and the value for display.
     pub fn shown(&self) -> [Shown<'_>; 2] {
         [
             Shown::new(Some(self.key), &self.decoded.key),
@@ -90,7 +90,8 @@ impl<'a, H: Headers<'a>> Row<'a, H> {
         into.extend_from_slice(b"}\n");
     }
 
-    /// For a producer, which names the topic itself.
+    /// Converts the row to a record to produce. The topic is left empty, because the producer sets
+    /// it.
     pub fn into_record(self) -> Record {
         let owned = |(key, value): (&[u8], Option<&[u8]>)| (key.into(), value.map(Vec::from));
         Record {
@@ -128,15 +129,15 @@ fn put_decoded([key, value]: [Shown<'_>; 2], into: &mut Vec<u8>) {
     put_json(&key, into);
     into.extend_from_slice(b",\"value\":");
     put_json(&value, into);
-    // The marks join the line's own object, without their braces.
+    // Merge the fields of `Marks` into the line's object by removing their braces.
     let brace = into.len();
     put_json(&Marks::of(key, Some(value)), into);
     into[brace] = b',';
     into.pop();
 }
 
-/// serde_json looks at one byte after the other. Text in which nothing is to be escaped is found
-/// many bytes at a time, since the compiler vectorises a loop that has no early exit.
+/// Appends bytes as JSON, with a fast path for text that needs no escaping. serde_json checks one
+/// byte at a time, whereas the compiler vectorises this check because its loop has no early exit.
 fn put_text(bytes: Option<&[u8]>, into: &mut Vec<u8>) {
     let is_plain = |byte: u8| (b' '..0x80).contains(&byte) & (byte != b'"') & (byte != b'\\');
     let are_plain = |some: &[u8]| some.iter().fold(true, |all, byte| all & is_plain(*byte));
@@ -150,7 +151,7 @@ fn put_text(bytes: Option<&[u8]>, into: &mut Vec<u8>) {
     }
 }
 
-/// One line of a difference.
+/// One line of a diff.
 #[derive(Serialize)]
 pub struct Changed<'a> {
     pub key: Shown<'a>,
@@ -166,7 +167,7 @@ pub struct Changed<'a> {
 }
 
 impl<'a> Changed<'a> {
-    /// `old` and `new` are what schemas make of its two records.
+    /// Builds the line for a change. `old` and `new` are the decoded forms of its two records.
     pub fn new(Change { before, after }: &'a Change, [old, new]: &'a [Decoded; 2]) -> Self {
         let (before, after) = (before.as_ref(), after.as_ref());
         let (change, named) = match (before, after) {
@@ -190,7 +191,7 @@ impl<'a> Changed<'a> {
     }
 }
 
-/// Its record before, and after.
+/// Returns the records before and after a change.
 pub fn of_change(change: &Change) -> [Option<Row<'_, impl Headers<'_>>>; 2] {
     [&change.before, &change.after].map(|entry| entry.as_ref().map(of_entry))
 }

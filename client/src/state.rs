@@ -1,4 +1,4 @@
-//! The way of [`ottla_state`] to a cluster, and its errors with what to do about them.
+//! Connects [`ottla_state`] to a cluster, and converts its errors to client errors with hints.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,8 @@ impl<'a> Remote<'a> {
         }
     }
 
-    /// `watcher` hears how much of a step is done, and of how much; false gives the work up.
+    /// Sets a progress callback, which receives the completed and the total work of a step.
+    /// Returning false cancels the query.
     #[must_use]
     pub fn watched_by(self, watcher: impl FnMut(u64, u64) -> bool + 'a) -> Remote<'a> {
         Remote {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
-/// rustls asks for 4 KiB at a time.
+/// The size of the read buffer. Without it, rustls would read only 4 KiB per system call.
 const READ_AHEAD_BYTES: usize = 128 << 10;
 
 pub enum Stream {
@@ -16,7 +16,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// Shakes hands with `host` if there is `tls`.
+    /// Wraps `socket`, and performs the TLS handshake with `host` if `tls` is given.
     pub fn new(
         mut socket: TcpStream,
         host: &str,
@@ -48,7 +48,8 @@ impl Read for Stream {
             return self.socket().read(buffer);
         };
         while tls.wants_read() {
-            // Frames have lengths, so an end without TLS's goodbye cannot shorten one unnoticed.
+            // Accept EOF without close_notify: frames are length-prefixed, so a truncated frame is
+            // still detected.
             if tls.read_tls(socket)? == 0 {
                 return Ok(0);
             }

@@ -1,5 +1,5 @@
-//! A point in time as people write it, the same in every command and in HTTP. Without a zone it is
-//! UTC, and what could mean two things is refused.
+//! Parses points in time, with the same syntax in every command and in HTTP. A time without a zone
+//! is UTC, and ambiguous input is rejected.
 
 use std::time::SystemTime;
 
@@ -35,7 +35,8 @@ const WEEKDAYS: [&str; 7] = [
     "saturday",
     "sunday",
 ];
-/// In minutes ahead of UTC. CST and IST are missing: each names several zones.
+/// Time zone abbreviations, by their offset from UTC in minutes. CST and IST are omitted, because
+/// each names several zones.
 const ABBREVIATIONS: [(i32, &[&str]); 17] = [
     (-600, &["HST"]),
     (-480, &["PST"]),
@@ -62,7 +63,7 @@ pub(crate) enum When {
     Age(i64),
 }
 
-/// The words of a date and a time of day, in any order.
+/// The components of a date and a time of day, which may be given in any order.
 #[derive(Default)]
 struct Words<'a> {
     date: Option<Date>,
@@ -105,7 +106,7 @@ pub(crate) fn read(text: &str, now: SystemTime) -> Result<When, String> {
 fn once<T>(place: &mut Option<T>, value: T, word: &str) -> Result<(), String> {
     match place.replace(value) {
         None => Ok(()),
-        Some(_) => Err(format!("\"{word}\" says again what another word has said")),
+        Some(_) => Err(format!("\"{word}\" repeats a part of the time that is already given")),
     }
 }
 
@@ -121,7 +122,7 @@ impl<'a> Words<'a> {
                 once(&mut self.date, date.parse().map_err(no_such)?, word)?;
                 self.add_clock(clock)
             }
-            // In a query, a `+` that was not encoded arrives as a space.
+            // In a URL query, an unencoded `+` arrives as a space.
             (2 | 4, None | Some(b':')) if self.clock.is_some() && self.date.is_some() => {
                 self.add_offset(word)
             }
@@ -142,7 +143,7 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// With the zone that may follow it without a space.
+    /// Parses a time of day, which a zone may follow without a space.
     fn add_clock(&mut self, word: &'a str) -> Result<(), String> {
         let rest = word.trim_start_matches(|c: char| c.is_ascii_digit() || ":.,".contains(c));
         let clock = &word[..word.len() - rest.len()];
@@ -162,7 +163,7 @@ impl<'a> Words<'a> {
         let minutes = match (distance.len(), distance.parse::<u16>()) {
             (1 | 2, Ok(hours @ ..24)) => hours * 60,
             (4, Ok(both @ ..2400)) if both % 100 < 60 => both / 100 * 60 + both % 100,
-            _ => return Err(format!("\"{word}\" is no distance from UTC")),
+            _ => return Err(format!("\"{word}\" is not a valid UTC offset")),
         };
         let sign = if word.starts_with('-') { -60 } else { 60 };
         let offset = Offset::from_seconds(sign * i32::from(minutes)).map_err(|_| NO_SUCH_TIME)?;
@@ -182,7 +183,7 @@ impl<'a> Words<'a> {
         let ambiguous = zone.to_ambiguous_timestamp(local);
         if ambiguous.is_ambiguous() {
             return Err(format!(
-                "clocks there were changed at {local}; write the distance from UTC, as in +01:00"
+                "clocks there were changed at {local}; write the UTC offset, as in +01:00"
             ));
         }
         let time = ambiguous.compatible().ok().filter(|_| local.year() >= 1970);
@@ -217,7 +218,8 @@ impl<'a> Words<'a> {
     }
 }
 
-/// An abbreviation is first that of this machine's zone at that time, as `date` prints it.
+/// Resolves a zone name. An abbreviation is first matched against this machine's zone at that time,
+/// as `date` prints it.
 fn zone(name: &str, local: DateTime) -> Result<TimeZone, String> {
     let (own, upper) = (TimeZone::system(), name.to_ascii_uppercase());
     let times = || own.to_ambiguous_timestamp(local);

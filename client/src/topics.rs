@@ -1,4 +1,4 @@
-//! Creating, growing and deleting topics.
+//! Creates and deletes topics, and adds partitions.
 
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -9,7 +9,8 @@ use crate::cluster::{Cluster, said, str_bytes, topic_name};
 use crate::error::{Error, Outcome};
 use crate::retry::Backoff;
 
-/// -1 is the broker's default, of either number.
+/// Builds a topic for CreateTopics. For `partitions` and `replication_factor`, -1 selects the
+/// broker's default.
 pub fn new_topic(
     name: &str,
     partitions: i32,
@@ -57,7 +58,7 @@ pub fn create(cluster: &mut Cluster, topic: CreatableTopic, dry_run: bool) -> Ou
     }
 }
 
-/// Up to `total`.
+/// Increases the topic's partition count to `total`.
 pub fn add_partitions(cluster: &mut Cluster, name: &str, total: i32, dry_run: bool) -> Outcome {
     let topic = CreatePartitionsTopic::default()
         .with_name(topic_name(name))
@@ -82,7 +83,7 @@ pub fn add_partitions(cluster: &mut Cluster, name: &str, total: i32, dry_run: bo
     }
 }
 
-/// What came of each.
+/// Deletes the topics, and returns the result for each.
 pub fn delete_all(cluster: &mut Cluster, names: &[String]) -> Outcome<Vec<(String, Outcome)>> {
     let request = api::DeleteTopicsRequest::default().with_timeout_ms(cluster.timeout_ms());
     let names = names.iter().map(|name| topic_name(name));
@@ -113,7 +114,8 @@ pub fn accepted(doing: &str, topic: &str, code: i16, message: Option<&api::StrBy
     }
 }
 
-/// Apache Kafka confirms a change before its brokers know of it; the next step needs them to.
+/// Waits until Metadata shows the partitions, or until the timeout. Apache Kafka acknowledges a
+/// change before its brokers know of it, and the caller's next step needs them to.
 fn wait_until_told(cluster: &mut Cluster, name: &str, partitions: i32) -> Outcome {
     let mut backoff = Backoff::within(cluster.timeout());
     loop {

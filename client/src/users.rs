@@ -1,4 +1,5 @@
-//! Users of SCRAM to and from the wire; with Ottla also the keys that are stored for them.
+//! Describes and alters SCRAM users. With Ottla brokers, it can also export and import their stored
+//! keys.
 
 use bytes::Bytes;
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::{Cluster, accepted, str_bytes};
 use crate::error::Outcome;
 
-/// What is stored for one mechanism of a user.
+/// The stored credential of a user for one mechanism.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     pub name: String,
@@ -43,7 +44,7 @@ fn describe(
     Ok(all)
 }
 
-/// The protocol takes one mechanism of a user at a time.
+/// Sends AlterUserScramCredentials. The protocol allows only one mechanism per user in a request.
 pub fn alter(cluster: &mut Cluster, request: AlterUserScramCredentialsRequest) -> Outcome {
     for one in cluster.on_controller(|_| request)?.results {
         let doing = format!("cannot change user \"{}\"", &*one.user);
@@ -52,7 +53,8 @@ pub fn alter(cluster: &mut Cluster, request: AlterUserScramCredentialsRequest) -
     Ok(())
 }
 
-/// `None`: the cluster has users and does not tell their keys to this one.
+/// Exports all users with their keys. Returns `None` if the cluster has users but does not reveal
+/// their keys to this client.
 pub fn export(cluster: &mut Cluster) -> Outcome<Option<Vec<User>>> {
     let request = DescribeUserScramCredentialsRequest::default()
         .with_unknown_tagged_field(KEYS_TAG, Bytes::new());
@@ -71,8 +73,8 @@ pub fn export(cluster: &mut Cluster) -> Outcome<Option<Vec<User>>> {
 }
 
 pub fn import(cluster: &mut Cluster, user: &User) -> Outcome {
-    // The iterations are negated: a broker that does not know the tag refuses them, where it might
-    // otherwise store the empty salted password, with which anybody logs in.
+    // Negate the iteration count, so that a broker that does not know the tag rejects the request.
+    // Otherwise it might store the empty salted password, with which any client could log in.
     let given = ScramCredentialUpsertion::default()
         .with_name(str_bytes(&user.name))
         .with_mechanism(user.mechanism as i8)

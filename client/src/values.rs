@@ -1,13 +1,13 @@
-//! The small grammars of values people type: `7d`, `128MiB`, `key=value`, points in time.
+//! Parsers for the values that users type: `7d`, `128MiB`, `key=value` and points in time.
 //!
-//! Pure functions; the current time is an argument.
+//! All functions are pure; the current time is an argument.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::error::{Error, Outcome};
 use crate::time::{self, FORMS, When};
 
-/// `k=v` into its halves. An empty value is allowed, an empty key is not.
+/// Splits `key=value`. An empty value is allowed, an empty key is not.
 pub fn key_value(text: &str) -> Outcome<(String, String)> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {
@@ -19,18 +19,18 @@ pub fn key_value(text: &str) -> Outcome<(String, String)> {
     }
 }
 
-/// A time to wait, which cannot be nothing.
+/// Parses a duration, which must not be zero.
 pub fn duration(text: &str) -> Result<Duration, String> {
     match humantime::parse_duration(text) {
-        Ok(Duration::ZERO) => Err("it must be longer than nothing".to_owned()),
+        Ok(Duration::ZERO) => Err("it must be greater than zero".to_owned()),
         Ok(duration) => Ok(duration),
         Err(error) => Err(format!("{error}; write for example 500ms, 10s or 2m")),
     }
 }
 
-/// Config values as Kafka wants them: `retention.ms=7d` becomes milliseconds,
-/// `segment.bytes=128MiB` bytes. Anything that already is a number, and any other key, passes
-/// unchanged.
+/// Converts a configuration value to the unit that Kafka expects: `retention.ms=7d` to
+/// milliseconds, and `segment.bytes=128MiB` to bytes. Plain numbers and the values of other keys
+/// are returned unchanged.
 pub fn config_value(key: &str, value: &str) -> Outcome<String> {
     if value.parse::<i64>().is_ok() {
         return Ok(value.to_owned());
@@ -54,7 +54,7 @@ pub fn config_value(key: &str, value: &str) -> Outcome<String> {
     Ok(value.to_owned())
 }
 
-/// A number with a unit, such as 64KiB.
+/// Parses a number with a unit, such as 64KiB.
 pub fn size_bytes(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit())?;
     let (number, unit) = text.split_at(digits);
@@ -75,7 +75,8 @@ pub fn epoch_ms(time: SystemTime) -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// A point in time in milliseconds, in any of its forms; an age counts back from `now`.
+/// Parses a point in time in any supported form, to milliseconds since the epoch. An age counts
+/// back from `now`.
 pub fn time_ms(text: &str, now: SystemTime) -> Outcome<i64> {
     match time::read(text, now) {
         Ok(When::Time(time_ms)) => Ok(time_ms),
@@ -88,7 +89,8 @@ pub fn time_ms(text: &str, now: SystemTime) -> Outcome<i64> {
     }
 }
 
-/// For an argument that may also be one of `others`: `what` says so if it is no time.
+/// Like `time_ms`, for an argument that also accepts the keywords in `others`. `what` completes the
+/// error message if `text` is not a time.
 pub fn time_ms_or(text: &str, now: SystemTime, what: &str, others: &str) -> Outcome<i64> {
     time_ms(text, now).map_err(|fault| {
         let what = format!("\"{text}\" is {what}");
@@ -99,7 +101,7 @@ pub fn time_ms_or(text: &str, now: SystemTime, what: &str, others: &str) -> Outc
 /// Milliseconds since the epoch as RFC 3339 in UTC; `-` where a record has no time.
 pub fn show_time(timestamp_ms: i64) -> String {
     match u64::try_from(timestamp_ms) {
-        // Past the year 9999 RFC 3339 has no form.
+        // RFC 3339 cannot represent years after 9999.
         Ok(ms) if ms < 253_402_300_800_000 => {
             humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms)).to_string()
         }
@@ -107,7 +109,7 @@ pub fn show_time(timestamp_ms: i64) -> String {
     }
 }
 
-/// As one word of a shell.
+/// Quotes `word` for a shell, if necessary.
 pub fn shell_word(word: &str) -> String {
     let is_plain = |letter: char| letter.is_alphanumeric() || "/._-+~".contains(letter);
     match word.chars().all(is_plain) {

@@ -1,4 +1,5 @@
-//! Why a view is refused. Kafka's answers carry only a code, so the cut is looked at once more.
+//! Explains why a broker rejected a view. Kafka responses carry only an error code, so the client
+//! resolves the cut again to find the cause.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_state::topic::ResolvedCut;
@@ -9,7 +10,8 @@ use crate::error::Error;
 use crate::state::Remote;
 
 impl Cluster {
-    /// `fault` of the topic `name`, or its cause if that is a view that was refused.
+    /// If `name` is a view that the broker rejected, returns the cause. Otherwise returns the error
+    /// unchanged.
     pub(crate) fn explained(&mut self, name: &str, fault: Error) -> Error {
         let is_refused = fault.code == Some(ErrorCode::INVALID_TOPIC_EXCEPTION);
         let Some(topic) = view_name::topic_of(name).filter(|_| is_refused) else {

@@ -1,4 +1,4 @@
-//! The ways of large requests and answers around the copies that small ones get.
+//! Tests the zero-copy paths for large requests and responses.
 
 use bytes::Bytes;
 use ottla_client::Connection;

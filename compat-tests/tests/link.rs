@@ -420,7 +420,7 @@ fn a_source_that_is_not_what_it_was_stops_its_topics_and_deletes_nothing() -> Re
     hidden.stop()?;
     let source = Broker::start(settings)?;
     for cause in [
-        "made anew",
+        "was recreated",
         "was deleted",
         "has other records below",
         "ends below offset 2",

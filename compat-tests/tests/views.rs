@@ -1,5 +1,6 @@
-//! Earlier states as Kafka's clients and an operator meet them: views on one broker and on three,
-//! and the past of the cluster and of a group. Each client by itself is in the matrix of groups.
+//! Tests of earlier states through Kafka clients and the CLI: views on one broker and on three, and
+//! the history of the cluster and of a group. The tests of each individual client are in the group
+//! matrix.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
@@ -42,7 +43,7 @@ impl Ran {
     }
 }
 
-/// A line that begins with `ottla` or `kcat`.
+/// Runs a command line that starts with `ottla` or `kcat`.
 fn run(bootstrap: &str, line: &str) -> Result<Ran> {
     let mut words = line.split(' ');
     let program = match words.next() {
@@ -82,7 +83,7 @@ fn a_view_is_its_topics_state_ends_at_its_cut_and_cannot_be_changed() -> Result<
     }
     ensure!(client::read_to_end(at, &view, 0, &[])? == [log[1].clone(), log[3].clone()]);
     ensure!(client::watermarks(at, &view, 0)? == (0, 5));
-    // Who comes back behind the last record reaches the end, too.
+    // A consumer that resumes after the last record also reaches the end.
     ensure!(
         run(at, &format!("kcat -C -e -t {view} -p 0 -o 4"))?
             .ok()?
@@ -117,7 +118,7 @@ fn a_view_is_its_topics_state_ends_at_its_cut_and_cannot_be_changed() -> Result<
     writer.send(open).map_err(|(error, _)| error)?;
     writer.flush(TIMEOUT)?;
     let named = run(at, "ottla state view t")?;
-    ensure!(named.said.contains("go on from 0:7,1:2,2:0"), "{named:?}");
+    ensure!(named.said.contains("continue from 0:7,1:2,2:0"), "{named:?}");
     writer.commit_transaction(TIMEOUT)?;
     ensure!(run(at, &format!("kcat -C -e -t {} -f %k,", named.ok()?))?.ok()? == "a,");
     Ok(())
@@ -130,7 +131,7 @@ fn a_cut_that_cannot_be_had_stops_clients_and_its_cause_is_told() -> Result<()> 
     let at = broker.bootstrap();
     client::create_topic(at, "t", 1, &[])?;
     client::change(at, "t", 0, "a=1 b=1 c=1")?;
-    // The broker has this state at hand when its first record goes.
+    // Makes the broker load this state before its first record is deleted.
     ensure!(client::read_to_end(at, "t@offsets.0-2", 0, &[])?.len() == 2);
     run(at, "ottla topic trim t --before 1 --yes")?.ok()?;
     for (cut, cause) in [
@@ -170,7 +171,7 @@ fn groups_of_both_protocols_read_a_view_to_its_end_while_every_broker_dies() -> 
             ("group.protocol", protocol),
             ("auto.offset.reset", "earliest"),
             ("enable.partition.eof", "true"),
-            // Little is read ahead, so that each new leader has its part to serve.
+            // Prefetch little, so that each new leader has to serve part of the view.
             ("max.partition.fetch.bytes", "5000"),
             ("queued.min.messages", "1"),
             ("fetch.queue.backoff.ms", "5"),
@@ -205,7 +206,7 @@ fn groups_of_both_protocols_read_a_view_to_its_end_while_every_broker_dies() -> 
         read.sort_by_key(|(partition, _)| *partition);
         let state = (0..3).flat_map(|p| (0..KEYS).map(move |key| (p, 2 * key + 1)));
         ensure!(read == Vec::from_iter(state), "{group} read {read:?}");
-        // The first commit may go to a coordinator that is none any more.
+        // The first commit may go to a broker that is no longer the coordinator.
         let commit = || member.commit_consumer_state(CommitMode::Sync);
         commit().or_else(|_| commit())?;
         let committed = client::committed(at, group, &view)?;

@@ -1,4 +1,4 @@
-//! Continuous archiving in a node: what the keeper sees of its broker.
+//! Continuous archiving in a node: gives the archiver access to its broker.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,8 @@ pub(super) fn keep(store: Option<Store>, running: &Running) -> std::io::Result<O
 }
 
 struct Inside {
-    /// A thread that hangs in the store must not keep a stopped broker's files open.
+    /// A weak reference, so that a thread blocked on the store does not keep a stopped broker's
+    /// files open.
     broker: Weak<Broker>,
     address: SocketAddr,
 }
@@ -90,7 +91,7 @@ impl Host for Inside {
         let replicas = &self.broker.upgrade()?.replicas;
         let topic = replicas.partitions.topic_by_id(one.topic_id)?;
         let partition = topic.partition(one.partition)?;
-        // This look gives up on a disk that hangs; the next would not.
+        // This call times out on a stalled disk. The next one would block, so it must come second.
         let high_watermark = partition.marks().ok()?.high_watermark.0;
         let marks = partition.checkpoint_marks()?;
         Some(LocalLog {

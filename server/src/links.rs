@@ -1,4 +1,4 @@
-//! Joins a running broker and its links, which know nothing of each other.
+//! Connects a running broker to its link runners. Neither crate depends on the other.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

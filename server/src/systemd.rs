@@ -1,11 +1,12 @@
-//! Tells systemd that the broker is ready, if it asked (`Type=notify`): one datagram.
+//! Notifies systemd that the broker is ready (`Type=notify`), with a single datagram.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Says so on the socket that `NOTIFY_SOCKET` names, a path or `@` and an abstract name.
+/// Sends `READY=1` to the socket in `NOTIFY_SOCKET`, if set. The value is a path, or `@` and an
+/// abstract name.
 pub fn ready() {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET") else {
         return;
@@ -19,6 +20,6 @@ pub fn ready() {
     };
     if let Err(error) = send() {
         let name = name.display();
-        tracing::warn!("systemd cannot be told that the broker is ready: {name}: {error}");
+        tracing::warn!("could not notify systemd that the broker is ready: {name}: {error}");
     }
 }

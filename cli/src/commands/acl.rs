@@ -1,5 +1,5 @@
-//! `ottla acl`: who may do what. `check` decides here, with the broker's own code, over the ACLs
-//! and the settings that the cluster tells.
+//! `ottla acl`: lists, creates, deletes and checks ACLs. `check` runs the broker's authorizer code
+//! locally, on the ACLs and settings that the cluster reports.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -21,53 +21,53 @@ use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
-    /// List ACLs; of a resource all that apply to it, by prefix and * too
+    /// List ACLs; for a resource, also the prefixed and wildcard ACLs that apply to it
     #[command(visible_alias = "ls")]
     List(Rules),
     /// Allow operations on a resource, or deny them
     Create(Rules),
-    /// Delete the ACLs that have all that is named here
+    /// Delete the ACLs that match all given filters
     Delete {
         #[command(flatten)]
         rules: Rules,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
     },
-    /// Say whether somebody may do something, and which rule decides; exit code 5 if not
+    /// Check whether a principal may perform an operation, and by which rule; exit code 5 if not
     Check(Question),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Rules {
-    /// A user's name, or a principal such as User:billing; * is everybody
+    /// A user name, or a principal such as User:billing; * means all users
     principal: Option<String>,
-    /// Such as read, write, create, describe or all, separated by commas
+    /// Operations such as read, write, create, describe or all, separated by commas
     #[arg(value_delimiter = ',', value_parser = operation)]
     operations: Vec<Operation>,
     #[command(flatten)]
     resource: Resource,
-    /// The resource's name is the beginning of names
+    /// Treat the resource name as a prefix
     #[arg(long, requires = "Resource", conflicts_with = "cluster")]
     prefixed: bool,
-    /// Rules that deny; they win over all that allow
+    /// Deny rules, which take precedence over allow rules
     #[arg(long)]
     deny: bool,
-    /// Only from this address, or network such as 10.0.0.0/8
+    /// Only for clients at this IP address, or in a network such as 10.0.0.0/8
     #[arg(long, value_name = "ADDRESS")]
     host: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Question {
-    /// A user's name, or a principal such as User:billing
+    /// A user name, or a principal such as User:billing
     principal: String,
-    /// Such as read, write, create or describe
+    /// An operation such as read, write, create or describe
     #[arg(value_parser = operation)]
     operation: Operation,
     #[command(flatten)]
     resource: Resource,
-    /// Where the client connects from; needed if one of its rules names a host
+    /// The client's IP address; required if one of the principal's ACLs names a host
     #[arg(long, value_name = "ADDRESS")]
     host: Option<IpAddr>,
 }
@@ -75,7 +75,7 @@ pub(crate) struct Question {
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 struct Resource {
-    /// This topic; * is all
+    /// This topic; * means all topics
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
     /// This group
@@ -136,7 +136,8 @@ fn principal(typed: &str) -> Principal {
 }
 
 impl Rules {
-    /// `patterns`: how the name of a resource is meant without --prefixed.
+    /// Returns the matching ACLs. `patterns` selects how the resource name is matched without
+    /// `--prefixed`.
     fn find(&self, cluster: &mut Cluster, patterns: Patterns) -> Outcome<Vec<Acl>> {
         let (resource_type, name) = self.resource.named().ok().unzip();
         let filter = AclFilter {
@@ -169,13 +170,13 @@ impl Rules {
             && (name != "*" || self.prefixed)
         {
             return Err(Fault::usage(format!("\"{name}\" would match no topic"))
-                .hint("write the beginning of the names without *, and add --prefixed"));
+                .hint("write the prefix without *, and add --prefixed"));
         }
         let host = self.host.as_deref().unwrap_or("*");
         if !can_match(host) {
             return Err(
                 Fault::usage(format!("\"{host}\" is neither an address nor a network"))
-                    .why("names of hosts are not looked up, so the rule would match nobody"),
+                    .why("host names are not resolved, so the rule would match no client"),
             );
         }
         let acls = self.operations.iter().map(|&operation| Acl {
@@ -281,8 +282,8 @@ fn check(question: &Question, client: &ClientArgs) -> Outcome {
     let open = cluster.broker_config(node, "allow.everyone.if.no.acl.found")?;
     if named.is_none() && open.is_none() {
         say(
-            "the broker tells neither super.users nor allow.everyone.if.no.acl.found: \
-             they are taken as unset",
+            "the broker reports neither super.users nor allow.everyone.if.no.acl.found: assuming \
+             that they are unset",
         );
     }
     let policy = Policy {

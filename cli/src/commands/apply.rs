@@ -1,5 +1,5 @@
-//! `ottla apply`: compares a file of topics with the cluster, shows the difference, has the cluster
-//! check all of it, and only then changes anything. No topic is ever deleted.
+//! `ottla apply`: compares a topics file with the cluster, shows the differences, has the cluster
+//! validate all changes, and only then applies them. It never deletes a topic.
 
 pub(super) mod at_start;
 mod difference;
@@ -26,9 +26,9 @@ use file::Topic;
 
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
-    /// Topics in YAML or JSON; - reads standard input
+    /// A YAML or JSON file of topics; - reads standard input
     file: PathBuf,
-    /// Show the difference and check it, without changing anything
+    /// Show and validate the differences, without changing anything
     #[arg(long)]
     dry_run: bool,
 }
@@ -80,13 +80,13 @@ pub(crate) fn run(args: &ApplyArgs, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-/// `None`: the topic is as it is wanted.
+/// Returns `None` if the topic already matches `wanted`.
 fn compare(cluster: &mut Cluster, wanted: &Topic) -> Outcome<Option<Difference>> {
     let name = &wanted.name;
     let mut told = cluster
         .metadata(Some(std::slice::from_ref(name)), false)?
         .topics;
-    // What is wrong with a name is said best by the attempt to create it.
+    // Treat an invalid name as a missing topic: CreateTopics gives the better error message.
     let missing = [
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         ErrorCode::INVALID_TOPIC_EXCEPTION,
@@ -120,7 +120,7 @@ fn compare(cluster: &mut Cluster, wanted: &Topic) -> Outcome<Option<Difference>>
     Ok(Difference::between(Some(present), wanted))
 }
 
-/// Changes the topic so that the difference is gone.
+/// Creates or alters the topic to resolve `difference`.
 fn remove(cluster: &mut Cluster, difference: &Difference, dry_run: bool) -> Outcome {
     let Difference {
         name,

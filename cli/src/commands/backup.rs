@@ -1,4 +1,4 @@
-//! `ottla backup`: its commands, and how each of them finds the archive.
+//! `ottla backup`: the subcommands, and the code that locates the archive for them.
 
 use clap::{Args, Subcommand};
 use ottla_archive::store::Store;
@@ -16,25 +16,25 @@ mod verify;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Copy what the archive does not have yet, and end with a backup of one moment
+    /// Copy new records to the archive, and finish with a point-in-time backup
     Create(create::CreateArgs),
     /// List the backups of an archive, or its topics
     #[command(visible_alias = "ls")]
     List(list::ListArgs),
-    /// Read all of an archive and name what is damaged or missing; needs no cluster
+    /// Read a whole archive and report damaged or missing data; needs no cluster
     Verify(verify::VerifyArgs),
-    /// Bring a cluster, or some topics, back to a moment
+    /// Restore a cluster, or some topics, to a point in time
     Restore(restore::RestoreArgs),
-    /// Remove old backups and what only they need; needs no cluster
+    /// Remove old backups and the objects that only they use; needs no cluster
     Prune(prune::PruneArgs),
 }
 
 #[derive(Debug, Args)]
 struct Location {
-    /// A directory or s3://BUCKET/PREFIX; without it, the directory that the cluster archives to
+    /// A directory or s3://BUCKET/PREFIX [default: the directory that the cluster archives to]
     #[arg(env = "OTTLA_BACKUP", hide_env_values = true)]
     archive: Option<String>,
-    /// An option of the bucket, such as endpoint=https://HOST or region=eu-west-1; can be repeated
+    /// A bucket option, such as endpoint=https://HOST or region=eu-west-1; may be repeated
     #[arg(long = "archive-option", value_name = "NAME=VALUE")]
     options: Vec<String>,
 }
@@ -55,7 +55,7 @@ impl Location {
     }
 }
 
-/// The cluster is asked only without `url`.
+/// Opens the archive at `url`. If `url` is `None`, asks the cluster for its archive.
 pub(crate) fn open_store(
     url: Option<&str>,
     options: &[String],
@@ -69,7 +69,7 @@ pub(crate) fn open_store(
     };
     let mut all = Vec::new();
     for option in options {
-        // What was typed is not repeated: it may be a secret.
+        // Do not echo the option in the error: it may contain a secret.
         all.push(key_value(option).map_err(|_| Fault::usage("--archive-option takes NAME=VALUE"))?);
     }
     Ok(Store::open(&url, &all)?)
@@ -82,7 +82,7 @@ fn of_cluster(client: &ClientArgs) -> Outcome<String> {
         .broker_config(broker, "ottla.archive.url")?
         .unwrap_or_default();
     if url.is_empty() {
-        let what = "no archive is named, and the cluster tells no ottla.archive.url";
+        let what = "no archive is named, and the cluster reports no ottla.archive.url";
         return Err(Fault::new("E2040", Exit::Usage, what));
     }
     if url.starts_with("s3:") {
@@ -93,7 +93,8 @@ fn of_cluster(client: &ClientArgs) -> Outcome<String> {
     Ok(url)
 }
 
-/// What `--topics` means among `names`. A mistyped one must not pass for a topic that is safe.
+/// Returns a predicate for the topics that `--topics` selects. An expression that matches none of
+/// `names` is an error, so that a typo cannot make a topic appear to be backed up.
 fn chosen(expressions: &[String], names: &[&str]) -> Outcome<impl Fn(&str) -> bool + use<>> {
     for expression in expressions {
         let matches = whole_names(std::slice::from_ref(expression))?;

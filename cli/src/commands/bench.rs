@@ -1,6 +1,6 @@
-//! `ottla bench`: load for any Kafka cluster, from the producer and the consumer that the other
-//! commands use, so it goes on when a leader dies. It tells what an application gets; the limits of
-//! a broker are measured by the generators of the crate `ottla-bench`.
+//! `ottla bench`: a load generator for any Kafka cluster. It uses the same producer and consumer as
+//! the other commands, so it survives a leader failure. It measures the performance that an
+//! application would see; the generators in the `ottla-bench` crate measure the limits of a broker.
 
 mod load;
 mod meter;
@@ -24,17 +24,18 @@ use load::{Load, LoadArgs};
 use meter::{LOOK, Meter, together};
 
 const DURATION: Duration = Duration::from_secs(10);
-/// Without a rate, a latency from end to end would be that of a queue that is always full.
+/// The default rate of `e2e`. At an unlimited rate, end-to-end latency would only measure a queue
+/// that is always full.
 const E2E_RATE: u32 = 1_000;
 const ENDING: &str = "waiting for the last answers";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
-    /// Write records; a latency is from when a record was due until it is confirmed
+    /// Produce records; latency runs from a record's scheduled send time to its acknowledgement
     Produce(LoadArgs),
-    /// Read records with the members of a group; the time counts from when the first has joined
+    /// Consume records in a consumer group; timing starts when the first member has joined
     Consume(ConsumeArgs),
-    /// Write and read; a latency is from when a record was due until it is read
+    /// Produce and consume; latency runs from a record's scheduled send time until it is consumed
     E2e(LoadArgs),
 }
 
@@ -42,23 +43,23 @@ pub(crate) enum BenchCommand {
 pub(crate) struct ConsumeArgs {
     /// Name of the topic
     topic: String,
-    /// The group, whose offsets are committed [default: a new one, deleted at the end]
+    /// The consumer group; its offsets are committed [default: a new one, deleted at the end]
     #[arg(short, long)]
     group: Option<String>,
-    /// Members that read at the same time
+    /// Number of group members that consume in parallel
     #[arg(short, long, visible_alias = "parallel", value_name = "N", default_value_t = 1,
           value_parser = value_parser!(u16).range(1..=256))]
     members: u16,
-    /// Where nothing is committed, begin at the start and not at the end
+    /// Read partitions without a committed offset from the start instead of the end
     #[arg(long)]
     from_beginning: bool,
-    /// Stop when everything is read
+    /// Stop at the end of the topic
     #[arg(short = 'e', long)]
     exit_at_end: bool,
-    /// Stop when at least so many records are read
+    /// Stop after reading at least this many records
     #[arg(short = 'n', long, value_name = "COUNT")]
     records: Option<u64>,
-    /// Stop after this time [default: 10s, unless something else ends it]
+    /// Stop after this time [default: 10s, unless --records or --exit-at-end is given]
     #[arg(short, long, value_parser = duration)]
     duration: Option<Duration>,
 }
@@ -107,8 +108,9 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
     }
     let asked_at = Instant::now();
     let take = |step| {
-        // A new group waits seconds for more members, which says nothing about reading. One that
-        // never forms must still come to an end.
+        // Exclude the seconds that a new group waits for more members from the measurement. Start
+        // the clock after the timeout regardless, so that the run ends even if the group never
+        // forms.
         if matches!(step, Step::Asking) || asked_at.elapsed() > client.timeout {
             meter.start_clock();
         }
@@ -162,7 +164,7 @@ fn end_to_end(args: &LoadArgs, client: &ClientArgs) -> Outcome {
         let outcome = together(senders, &stopped, |sender| {
             load.send(sender, &sent, &stopped)
         });
-        // Readers that are behind are waited for as long as they get on.
+        // Wait for lagging readers as long as they make progress.
         let (mut seen, mut seen_at) = (0, Instant::now());
         while seen < sent.records() && seen_at.elapsed() < client.timeout {
             std::thread::sleep(LOOK);
@@ -186,7 +188,8 @@ fn end_to_end(args: &LoadArgs, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-/// One for each leader: a reader waits at one broker at a time, which would count as latency.
+/// Opens one reader per leader. A reader waits on one broker at a time, so a shared reader would
+/// add that wait to the latency.
 fn readers(topic: &str, client: &ClientArgs) -> Outcome<Vec<OpenFeed>> {
     let mut led: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
     for ((_, partition), leader) in client

@@ -1,4 +1,4 @@
-//! `ottla cluster`: what belongs to no topic and no group, on any Kafka cluster.
+//! `ottla cluster`: cluster-wide commands, which work with any Kafka cluster.
 
 mod configure;
 mod describe;
@@ -17,13 +17,13 @@ pub(crate) enum ClusterCommand {
     /// Show the cluster's id, its controller and its brokers
     #[command(visible_alias = "info")]
     Describe(describe::DescribeArgs),
-    /// Say whether every partition has what it needs, and what is wrong
+    /// Check that all partitions are healthy, and list the problems found
     Health(health::HealthArgs),
-    /// Say whether a broker can be stopped without anybody noticing
+    /// Check whether a broker can be stopped without affecting clients
     CanStop(health::CanStopArgs),
     /// Show or change the configuration of brokers
     Config(configure::ConfigArgs),
-    /// Show the log directories of all brokers: state, room, and what takes it
+    /// Show the log directories of all brokers: state, free space and usage
     #[command(visible_alias = "log-dirs")]
     Logdirs(log_dirs::LogDirsArgs),
     /// Show the release of each node, and finalise an upgrade

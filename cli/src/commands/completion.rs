@@ -1,4 +1,4 @@
-//! `ottla completion`: what a shell needs to complete commands, options and their values.
+//! `ottla completion`: prints a shell completion script for commands, options and their values.
 
 use clap::{Args, Command};
 use clap_complete::{Shell, generate};
@@ -8,7 +8,7 @@ use crate::output::put;
 
 #[derive(Debug, Args)]
 pub(crate) struct CompletionArgs {
-    /// The shell that is to complete
+    /// The shell to generate the script for
     #[arg(value_enum)]
     shell: Shell,
 }

@@ -1,4 +1,5 @@
-//! `ottla config check`: what a configuration file means here, without starting anything.
+//! `ottla config check`: reports how Ottla interprets a configuration file, without starting a
+//! broker.
 
 use std::path::PathBuf;
 
@@ -12,10 +13,10 @@ use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Say for each key of a server.properties whether it is used, has no effect, is unknown or
-    /// wrong
+    /// Report for each key of a server.properties whether it is used, has no effect, is unknown or
+    /// is invalid
     Check {
-        /// The file
+        /// The properties file to check
         file: PathBuf,
     },
 }
@@ -79,7 +80,7 @@ pub(crate) fn run(command: &ConfigCommand, output: OutputFormat) -> Outcome {
     Ok(())
 }
 
-/// File and line have columns of their own.
+/// Returns the remark without its `file:line` prefix, which the table already shows.
 fn without_place(remark: &Notice) -> String {
     let text = remark.to_string();
     let place = remark.origin().map(|origin| format!("{origin}: "));

@@ -1,4 +1,4 @@
-//! Showing and changing the configuration of one resource: the same for topics and for brokers.
+//! Shows and changes the configuration of one resource. Shared by the topic and cluster commands.
 
 use clap::Args;
 use ottla_client::cluster::{Cluster, str_bytes};
@@ -18,19 +18,19 @@ pub(crate) struct Changes {
     /// Set a key; times and sizes may be written as 7d and 64MiB
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Go back to the default of a key
+    /// Reset a key to its default
     #[arg(long, value_name = "KEY")]
     reset: Vec<String>,
     /// Show every key, not only those that are set
     #[arg(short, long)]
     all: bool,
-    /// Check the change and show what would be, without making it
+    /// Validate the change and show the result, without applying it
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Whether a value from `source` is shown without `--all`: all that somebody has set, of a
-/// topic only what was set on itself.
+/// Whether a value from `source` is shown without `--all`. For a topic, only its own overrides are
+/// shown; for brokers, every value that is not a default.
 fn is_set(resource: &Resource<'_>, source: i8) -> bool {
     match resource {
         Resource::Topic(_) => source == SOURCE_TOPIC,
@@ -38,12 +38,12 @@ fn is_set(resource: &Resource<'_>, source: i8) -> bool {
     }
 }
 
-/// What shows values when none was set.
+/// Returns the hint to print when no key is set.
 fn more(resource: &Resource<'_>) -> &'static str {
     match resource {
         Resource::Topic(_) | Resource::Broker(_) => "--all shows the defaults",
-        // Kafka tells no defaults for them.
-        Resource::Cluster => "`ottla cluster config --broker ID` shows what one of them uses",
+        // Kafka reports no default values for the cluster-wide resource.
+        Resource::Cluster => "`ottla cluster config --broker ID` shows the values that one broker uses",
     }
 }
 
@@ -84,20 +84,21 @@ pub(crate) fn run(
             let (shown, more) = (resource.shown(), more(resource));
             say(&format!("nothing is set on {shown}; {more}"));
         } else if changes.dry_run {
-            say("nothing was changed; this is what would be");
+            say("nothing was changed; this would be the result");
         }
     }
     table.print(output);
     Ok(())
 }
 
-/// Every key, in the order in which the broker tells them.
+/// Returns all configuration entries, in the order of the broker's response.
 pub(crate) fn entries(resource: &Resource<'_>, cluster: &mut Cluster) -> Outcome<Vec<Entry>> {
     let described = describe(resource, cluster)?.into_iter();
     Ok(described.flat_map(|result| result.configs).collect())
 }
 
-/// Apache Kafka documents a key with up to a page; its first sentence fits in a table.
+/// Shortens the key's documentation to its first sentence. Apache Kafka's can be a page long, which
+/// does not fit in a table.
 fn shorten(config: &mut Entry) {
     if let Some(documentation) = &config.documentation {
         let first = documentation
@@ -109,7 +110,7 @@ fn shorten(config: &mut Entry) {
     }
 }
 
-/// The keys that are set, or `all`, as they would be after `changed`.
+/// Builds a table of the keys that are set, or of `all` keys, with `changed` applied.
 fn show(
     resource: &Resource<'_>,
     described: &[DescribeConfigsResult],
@@ -133,7 +134,7 @@ fn show(
                 now = (shown, resource.own_source());
             }
             Some(None) => {
-                // What the key falls back to stands behind its own value.
+                // After a reset, the key takes the value of the first synonym from another source.
                 let mut behind = config.synonyms.iter();
                 let behind = behind.find(|synonym| synonym.source != resource.own_source());
                 now = match behind {
@@ -154,7 +155,7 @@ fn show(
             json!(documentation),
         ]);
     }
-    // Brokers describe together only what is set already.
+    // The cluster-wide resource lists only keys that are already set, so add the remaining ones.
     for (key, value) in unseen {
         let source = match value {
             Some(_) => resource.own_source(),

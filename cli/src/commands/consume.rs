@@ -1,4 +1,5 @@
-//! `ottla consume`: records of topics to standard output, alone or as a member of a group.
+//! `ottla consume`: prints records to standard output, as a standalone consumer or as a group
+//! member.
 
 pub(super) mod feed;
 pub(super) mod filter;
@@ -34,8 +35,7 @@ pub(crate) struct ConsumeArgs {
     /// Begin at the start, which is the default
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
-    /// Where to stop, in the same words: the first record that is not wanted, for example
-    /// @2026-11-24T09:00
+    /// Where to stop (exclusive), in the same syntax as --offset, for example @2026-11-24T09:00
     #[arg(long, value_name = "OFFSET", allow_hyphen_values = true)]
     until: Option<String>,
     #[command(flatten)]
@@ -43,15 +43,15 @@ pub(crate) struct ConsumeArgs {
     /// Stop after showing this many records
     #[arg(short = 'n', long, value_name = "COUNT")]
     count: Option<u64>,
-    /// Stop at the end that each partition had when we began
+    /// Stop at the end offset that each partition had when the command started
     #[arg(short = 'e', long, conflicts_with = "until")]
     exit_at_end: bool,
-    /// Share the partitions with the other members of this group and commit what was read;
-    /// --offset is for partitions without a committed offset
+    /// Consume as a member of this group and commit offsets; --offset applies only to partitions
+    /// without a committed offset
     #[arg(short, long, conflicts_with = "partitions")]
     group: Option<String>,
-    /// Form of a record: %t topic %p partition %o offset %k key %v value %h headers %d timestamp
-    /// %K %V lengths, %v{hex} %v{base64} %v{json}, \n \t
+    /// Record format: %t topic %p partition %o offset %k key %v value %h headers %d timestamp %K %V
+    /// lengths, %v{hex} %v{base64} %v{json}, \n \t
     #[arg(short, long, conflicts_with = "output")]
     format: Option<String>,
     #[command(flatten)]
@@ -59,17 +59,17 @@ pub(crate) struct ConsumeArgs {
     /// Show only committed records of transactions; the same as --isolation read_committed
     #[arg(long)]
     read_committed: bool,
-    /// Which records of transactions to show, as Kafka's isolation.level
+    /// Which transactional records to show, like Kafka's isolation.level
     #[arg(long, value_enum, conflicts_with = "read_committed")]
     isolation: Option<Isolation>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Isolation {
-    /// All of them, whatever becomes of their transactions
+    /// All records, including those of open and aborted transactions
     #[value(name = "read_uncommitted")]
     ReadUncommitted,
-    /// Those whose transactions were committed
+    /// Omit records of open and aborted transactions
     #[value(name = "read_committed")]
     ReadCommitted,
 }
@@ -142,6 +142,6 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
             printer.flush()
         }
     })?;
-    // The heads of columns, if there was nothing to print below them.
+    // Writes the CSV header if no record was printed.
     printer.flush()
 }

@@ -1,5 +1,6 @@
-//! `ottla debug bundle`: one archive with what a cluster says about itself, and without records or
-//! secrets. It is wanted most when something is down, so what cannot be had is named, not fatal.
+//! `ottla debug bundle`: collects a cluster's diagnostics into one archive, without records or
+//! secrets. A bundle is most needed during an outage, so unavailable parts are reported and are not
+//! fatal.
 
 use std::fs::File;
 use std::io;
@@ -25,7 +26,7 @@ use crate::files::not_made;
 use crate::http::{Address, Site};
 use crate::output::{put, say};
 
-/// Files that hold what another command prints with `-o json`.
+/// Bundle files that contain the `-o json` output of another command.
 const COMMANDS: [(&str, &[&str]); 6] = [
     ("cluster.json", &["cluster", "describe"]),
     ("problems.json", &["cluster", "health"]),
@@ -37,10 +38,12 @@ const COMMANDS: [(&str, &[&str]); 6] = [
 const ROUTES: [(&str, &str); 3] = [
     ("health.json", "/health"),
     ("logs.txt", "/api/v1/logs"),
-    // After a route that asks for the login: without one it would leave out topics and groups.
+    // Must follow a route that demands authentication: without credentials, `/metrics` omits topics
+    // and groups.
     ("metrics.txt", "/metrics"),
 ];
-/// Brokers hide the values they know to be secret. Keys that end so are hidden whatever they say.
+/// Keys with these suffixes are always redacted, in addition to those that the broker marks as
+/// sensitive.
 const SECRET_ENDINGS: [&str; 7] = [
     "password",
     "secret",
@@ -55,16 +58,18 @@ const SECRET_ENDINGS: [&str; 7] = [
 pub(crate) enum DebugCommand {
     /// Write an archive of configuration, logs, metrics, quorum, topics and groups
     ///
-    /// It holds no records and no secret values, but names: of hosts, topics, groups and clients.
-    /// Its contents.txt says what could not be had.
+    /// The archive contains no records and no secret values, but it does contain the names of
+    /// hosts, topics, groups and clients. Its contents.txt lists the parts that could not be
+    /// collected.
     Bundle(BundleArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct BundleArgs {
-    /// The archive to make [default: ottla-bundle-TIME.tar.gz]
+    /// The archive to create [default: ottla-bundle-TIME.tar.gz]
     file: Option<PathBuf>,
-    /// HTTP addresses of brokers, separated by commas; without them the brokers are asked
+    /// HTTP addresses of brokers, separated by commas [default: the addresses that the brokers
+    /// report]
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -74,7 +79,7 @@ pub(crate) struct BundleArgs {
     http: Vec<String>,
 }
 
-/// The content of a file, or why there is none.
+/// The content of a bundle file, or the reason why it could not be collected.
 type Part = Result<Vec<u8>, String>;
 type Parts = Vec<(String, Part)>;
 
@@ -89,7 +94,7 @@ pub(crate) fn run(DebugCommand::Bundle(args): &DebugCommand, client: &ClientArgs
     }
     match of_cluster(client, args.http.is_empty()) {
         Ok(more) => parts.extend(more),
-        // A broker that is still starting answers over HTTP alone.
+        // A broker that is still starting responds only over HTTP.
         Err(fault) if parts.iter().any(|(_, part)| part.is_ok()) => {
             parts.push((
                 "all that is asked over Kafka's protocol".to_owned(),
@@ -157,7 +162,8 @@ fn of_cluster(client: &ClientArgs, finds_http: bool) -> Outcome<Parts> {
         if finds_http {
             let address = cluster.address(id).to_owned();
             let untold = || {
-                "the broker tells no HTTP address to reach from here; --http names one".to_owned()
+                "the broker reports no HTTP address that is reachable from here; pass one with \
+                 --http".to_owned()
             };
             let found = Address::of_broker(cluster, (id, &address), &client.properties()?)
                 .map_err(sentence);
@@ -168,7 +174,8 @@ fn of_cluster(client: &ClientArgs, finds_http: bool) -> Outcome<Parts> {
     Ok(parts)
 }
 
-/// In a process of its own, because commands write to standard output.
+/// Runs an `ottla` command and returns its output. Uses a child process, because commands write
+/// directly to standard output.
 fn printed(words: &[&str], client: &ClientArgs) -> Part {
     let output = std::env::current_exe().and_then(|program| {
         Command::new(program)
@@ -193,7 +200,7 @@ fn over_http(folder: &str, address: Result<Address, String>, client: &ClientArgs
     let site = address.and_then(|address| open(address).map_err(sentence));
     let get = |path| match site.as_ref()?.ask("GET", path, None)? {
         (200, body) => Ok(body),
-        // It says what is wrong.
+        // The body of a 503 response describes the problem.
         (503, body) if path == "/health" => Ok(body),
         (status, _) => Err(format!("GET {path} was answered with status {status}")),
     };
@@ -221,7 +228,7 @@ fn quorum(cluster: &mut Cluster) -> Part {
     })))
 }
 
-/// What is set on each topic itself.
+/// Returns the configuration overrides of every topic.
 fn topic_configs(cluster: &mut Cluster) -> Outcome<Vec<u8>> {
     let mut all = Map::new();
     for (name, _) in matching(cluster, &[".*".to_owned()])? {

@@ -1,5 +1,5 @@
-//! `ottla dev`: one broker with no configuration, for the first minute and for development; or
-//! several (`cluster.rs`).
+//! `ottla dev`: starts one broker without configuration, for a first try and for development, or a
+//! local cluster (`cluster.rs`).
 
 mod cluster;
 
@@ -21,26 +21,26 @@ use crate::tips::program;
 
 #[derive(Debug, Args)]
 pub(crate) struct DevArgs {
-    /// Where the data is kept between runs [default: ./ottla-data]
+    /// Data directory, kept between runs [default: ./ottla-data]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Keep nothing: all data is in memory and gone at the end
+    /// Keep all data in memory; it is lost on exit
     #[arg(long, conflicts_with = "data")]
     memory: bool,
-    /// Port of the Kafka protocol [default: 9092]
+    /// Port for the Kafka protocol [default: 9092]
     #[arg(long)]
     port: Option<u16>,
-    /// Port of HTTP: console, API, health and metrics [default: 8080]
+    /// HTTP port for the console, API, health and metrics [default: 8080]
     #[arg(long)]
     http_port: Option<u16>,
     /// Port of the schema registry [default: 8081; any free one if another port is 0]
     #[arg(long)]
     registry_port: Option<u16>,
-    /// So many brokers, each a process with ports 100 above those of the last, as a cluster
-    /// [default: as many as the data is of, or 1]
+    /// Run a cluster of N broker processes, with ports 100 apart [default: as many as the existing
+    /// data has, or 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
     brokers: Option<u16>,
-    /// This process is one of several and ends with the one that started it
+    /// Run as one broker of a dev cluster, and exit when the parent process does
     #[arg(long, hide = true)]
     member: bool,
     /// Set one key; may be repeated
@@ -55,7 +55,7 @@ const FLAGS: PortFlags = PortFlags {
 };
 const REGISTRY_PORT: u16 = 8081;
 
-/// What a developer wants of a broker, unless the environment or an override says something else.
+/// Defaults for development. The environment and `--override` take precedence.
 const DEFAULTS: &[(&str, &str)] = &[
     ("node.id", "1"),
     ("process.roles", "broker,controller"),
@@ -68,7 +68,8 @@ const DEFAULTS: &[(&str, &str)] = &[
 ];
 
 impl DevArgs {
-    /// Whoever lets the system choose a port starts brokers side by side.
+    /// Returns the registry port. If another port is 0, the user probably runs several brokers side
+    /// by side, so the registry uses a free port too.
     fn registry_port(&self) -> u16 {
         let takes_any = [self.port, self.http_port].contains(&Some(0));
         self.registry_port
@@ -79,7 +80,8 @@ impl DevArgs {
         format!("http://127.0.0.1:{}", self.registry_port())
     }
 
-    /// The options as keys: above the environment, below an override.
+    /// Converts the flags to configuration keys. They take precedence over the environment, but not
+    /// over `--override`.
     fn overrides(&self) -> Vec<String> {
         let kafka = self
             .port
@@ -90,7 +92,8 @@ impl DevArgs {
             .data
             .as_ref()
             .map(|dir| format!("log.dirs={}", dir.display()));
-        // A member is always told a port, and starts also where that is taken.
+        // A cluster member always gets `--registry-port`, but must start even if that port is in
+        // use, so the port stays a default.
         let registry = (self.registry_port.is_some() && !self.member)
             .then(|| format!("{REGISTRY_KEY}={}", self.registry_listener()));
         let options = [kafka, http, registry, data].into_iter().flatten();
@@ -106,7 +109,7 @@ pub(crate) fn run(args: &DevArgs) -> Outcome {
     if args.member {
         cluster::end_with_parent();
     }
-    #[allow(clippy::disallowed_methods)] // how long the start took, for the banner
+    #[allow(clippy::disallowed_methods)] // measures the startup time for the banner
     let began = Instant::now();
     let sources = Sources::from_system(None, &args.overrides());
     let mut sources = sources.map_err(|error| refused(&error))?;
@@ -129,7 +132,7 @@ pub(crate) fn run(args: &DevArgs) -> Outcome {
     run_until_stopped(node, signals)
 }
 
-/// Where the broker is, and what to type next.
+/// Prints the banner: the broker's addresses and commands to try.
 fn greet(Node { running, http, .. }: &Node, storage: Storage, ready_ms: u128) {
     let kept = match storage {
         Storage::Disk => format!("data in {} (kept)", log_dirs(&running.broker().config)),
@@ -168,7 +171,8 @@ fn name_registry(urls: &[String]) {
     }
 }
 
-/// How this program is called, and the address if it is not the one that clients ask anyway.
+/// Returns the command that invokes this program, with `-b` unless the broker is at the default
+/// address.
 fn client_command(addresses: &[String]) -> String {
     let program = program();
     let asks_elsewhere = !matches!(profiles::chosen(None), Ok(None))

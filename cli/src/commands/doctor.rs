@@ -1,5 +1,5 @@
-//! `ottla doctor`: goes the way of a client one step at a time, so that the step that fails can be
-//! named. Steps that build on a failed one are not tried.
+//! `ottla doctor`: performs a client's steps one at a time, so that it can report which step fails.
+//! Steps that depend on a failed step are skipped.
 
 mod exposure;
 
@@ -33,9 +33,9 @@ use crate::output::{OutputFormat, Table, put, say};
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
-    /// Brokers to ask first; the same as -b
+    /// Bootstrap servers; the same as -b
     address: Option<String>,
-    /// Write nothing. Otherwise a topic is made, written, read and deleted
+    /// Skip the steps that create, write, read and delete a test topic
     #[arg(long)]
     read_only: bool,
 }
@@ -72,7 +72,8 @@ pub(crate) fn run(args: &DoctorArgs, client: &ClientArgs) -> Outcome {
 }
 
 impl Doctor {
-    /// `attempt` says what it has found. People see each step at once: the next may take long.
+    /// Runs one step. `attempt` returns a description of its result. In table format the result is
+    /// printed immediately, because the next step may take long.
     fn step(
         &mut self,
         name: &str,
@@ -126,7 +127,8 @@ impl Doctor {
         }
     }
 
-    /// No failure: the network may be trusted. Who may not read the configuration hears nothing.
+    /// Warns about listeners without authentication. This is not a failure, because the network may
+    /// be trusted. Prints nothing if the user may not read the broker's configuration.
     fn warn(&mut self, broker: i32) {
         let found =
             open(&self.options).and_then(|mut one| exposure::open_listeners(&mut one, broker));
@@ -145,7 +147,8 @@ impl Doctor {
         self.has_warned = true;
     }
 
-    /// With as many partitions as there are brokers, each broker leads one.
+    /// Creates, writes, reads and deletes a test topic. With one partition per broker, each broker
+    /// leads one.
     fn round_trip(&mut self, partitions: i32) {
         let topic = scratch_name("doctor");
         let is_made = self.step("create", |options| {
@@ -176,7 +179,7 @@ fn groups(group: &str, options: &ClientOptions) -> Outcome<String> {
     let mut cluster = open(options)?;
     match cluster.coordinator(group) {
         Ok(id) => Ok(format!("broker {id} would coordinate a new group")),
-        // An application's user has rights on its own groups only.
+        // An application's user is usually authorized only for its own groups.
         Err(fault) if fault.kind == ErrorKind::AccessDenied => {
             let why = cluster.lacking(fault, "DESCRIBE", group).why;
             Ok(format!("not known: {}", why.unwrap_or_default()))
@@ -219,8 +222,8 @@ fn connect(address: &str, options: &ClientOptions) -> Outcome<String> {
         )
         .why(why.to_string())
         .hint(
-            "start the broker; if it runs, compare its key listeners with this address, and \
-                 see that the port is published and passes the firewall",
+            "start the broker; if it is running, compare its `listeners` setting with this \
+             address, and check that the port is published and not blocked by a firewall",
         )
     })?;
     Ok(format!("{address} accepts connections"))
@@ -236,7 +239,7 @@ fn versions(address: &str, options: &ClientOptions) -> Outcome<String> {
     let opened = Connection::open(address, options);
     let connection = opened.map_err(|fault| match speaks_http(address, options) {
         true => Fault::new("E1104", Exit::Failed, format!("{address} speaks HTTP"))
-            .hint("Kafka's clients need the port of the key listeners, by default 9092"),
+            .hint("Kafka clients need the port in the `listeners` setting, by default 9092"),
         false => fault.into(),
     })?;
     let served = ottla_protocol::api::all()
@@ -245,7 +248,8 @@ fn versions(address: &str, options: &ClientOptions) -> Outcome<String> {
     Ok(format!("{address} serves {} APIs", served.count()))
 }
 
-/// Clients leave the bootstrap address for the ones in the metadata.
+/// Checks a broker's advertised address. After bootstrapping, clients use only the addresses in the
+/// metadata.
 fn advertised(told: &MetadataResponse, index: usize, options: &ClientOptions) -> Outcome<String> {
     let broker = &told.brokers[index];
     let (id, address) = (broker.node_id.0, format!("{}:{}", broker.host, broker.port));
@@ -282,7 +286,7 @@ fn advertised(told: &MetadataResponse, index: usize, options: &ClientOptions) ->
     };
     let found = open(&there).and_then(|mut there| Ok(there.metadata(Some(&[]), false)?));
     let found = found.map_err(|mut fault| match fault.exit {
-        // It answers, and TLS or the login has advice of its own.
+        // The broker is reachable, and TLS and SASL errors carry their own hints.
         Exit::Auth => {
             fault.what = format!("broker {id} advertises {address}: {}", fault.what);
             fault
@@ -300,7 +304,7 @@ fn health(options: &ClientOptions) -> Outcome<String> {
     let problems = troubles(&mut open(options)?)?.problems;
     match &problems[..] {
         [] => return Ok("every partition has a leader and all replicas in sync".to_owned()),
-        // An application's user need not have the rights of an operator.
+        // An application's user may lack an operator's permissions.
         [only] if only.is(NOT_AUTHORIZED) => return Ok(format!("not known: {}", only.summary(1))),
         _ => {}
     }
@@ -318,7 +322,7 @@ fn produce(topic: &str, partitions: i32, options: &ClientOptions) -> Outcome<Str
     let tally = Tally::new(OutputFormat::Table, "record").with_progress(false);
     let mut sender = Sender::start(open(options)?, SenderOptions::to(topic), tally)?;
     for partition in 0..partitions {
-        // With a key, for clusters whose topics are compacted by default.
+        // Set a key, in case the cluster's topics are compacted by default.
         let (key, value) = (Some(topic.into()), Some(topic.into()));
         sender.add(
             partition as u64 + 1,
@@ -371,6 +375,6 @@ fn delete(topic: &str, options: &ClientOptions) -> Outcome<String> {
         open(options).and_then(|mut cluster| Ok(delete_all(&mut cluster, &[topic.to_owned()])?));
     let deleted = results.and_then(|all| all.into_iter().try_for_each(|(_, outcome)| Ok(outcome?)));
     deleted
-        .map_err(|fault| fault.hint(format!("the topic is left: `ottla topic delete {topic}`")))?;
+        .map_err(|fault| fault.hint(format!("the test topic still exists: `ottla topic delete {topic}`")))?;
     Ok(format!("topic {topic}"))
 }

@@ -1,7 +1,7 @@
-//! `ottla error`: the catalogue of Ottla's error ids and of Kafka's error codes. It also gives the
-//! next step to every failure that has none of its own.
+//! `ottla error`: the catalogue of Ottla's error ids and Kafka's error codes. It also supplies the
+//! hint for every error that has none of its own.
 //!
-//! Each line of the two tables is `codes | what it means | what to do`.
+//! Each line of the two tables has the form `codes | meaning | next step`.
 
 use clap::Args;
 use ottla_protocol::error::ErrorCode;
@@ -15,8 +15,8 @@ const KAFKA_CODES: &str = include_str!("error/codes.txt");
 
 #[derive(Debug, Args)]
 pub(crate) struct ErrorArgs {
-    /// An id such as E1101, or a code or name of Kafka's such as 6 or NOT_LEADER_OR_FOLLOWER;
-    /// without it all are listed
+    /// An error id such as E1101, or a Kafka error such as 6 or NOT_LEADER_OR_FOLLOWER [default:
+    /// list all]
     #[arg(value_name = "CODE|NAME", allow_negative_numbers = true)]
     error: Option<String>,
 }
@@ -47,7 +47,8 @@ fn catalogue() -> Vec<Entry> {
 pub(crate) fn add_next_step(fault: &mut Fault) {
     fault.others.iter_mut().for_each(add_next_step);
     if fault.hint.is_none() {
-        // Kafka's code says more than the id that several codes share.
+        // Prefer the entry for the Kafka error code: it is more specific than the id, which several
+        // codes share.
         let is_meant = |entry: &Entry| {
             entry.code == fault.id || fault.code.is_some() && entry.kafka == fault.code
         };
@@ -122,7 +123,8 @@ fn find(asked: &str) -> Outcome<Entry> {
     })
 }
 
-/// What the protocol's name of an error and the class in a Java program's log have in common.
+/// Normalizes a name so that a protocol error name and the matching Java exception class compare
+/// equal.
 fn letters(name: &str) -> String {
     let class = name.rsplit('.').next().unwrap_or(name);
     class

@@ -1,8 +1,8 @@
-//! `ottla group`: the groups of any Kafka cluster, of the classic protocol and of KIP-848: who is
-//! in them, how far they are behind, and moving and removing their offsets.
+//! `ottla group`: shows the members and lag of consumer groups, and resets or deletes their
+//! offsets. Works with any Kafka cluster, and with both the classic and the KIP-848 protocol.
 //!
-//! Everything here is asked over the Kafka protocol; only why a group last rebalanced is not in it
-//! and comes from an Ottla broker's HTTP listener (see `group/rebalance.rs`).
+//! Everything uses the Kafka protocol, except the reason for the last rebalance, which comes from
+//! an Ottla broker's HTTP listener (see `group/rebalance.rs`).
 
 pub(super) mod delete;
 mod describe;
@@ -30,21 +30,21 @@ pub(crate) enum GroupCommand {
     List(list::ListArgs),
     /// Show groups: state, coordinator, members, offsets, lag, and why they last rebalanced
     Describe(describe::DescribeArgs),
-    /// Show how far groups are behind, in records and in seconds
+    /// Show the lag of groups, in records and in seconds
     ///
     /// Lag is the number of records from the committed offset to the end of the partition. Lag in
     /// seconds is the age of the oldest unread record: the time on this machine's clock minus the
-    /// timestamp of the first record at or after the committed offset (or after the start of the
-    /// log, when the records in between are gone). It is 0 when everything is read, and "-" when
-    /// nothing is committed or the record has no time.
+    /// timestamp of the first record at or after the committed offset (or the log start offset, if
+    /// the records in between were deleted). It is 0 when all records are read, and "-" when no
+    /// offset is committed or the record has no timestamp.
     Lag(describe::LagArgs),
-    /// Show the members of groups and what they read
+    /// Show the members of groups and their assigned partitions
     Members(describe::MembersArgs),
-    /// Move the committed offsets of a group without members
+    /// Reset the committed offsets of a group that has no members
     ///
-    /// Without --topic, the partitions that the group has committed offsets for are moved. An
-    /// offset outside of a partition becomes its start or its end. Where nothing is committed,
-    /// "current" means the end.
+    /// Without --topic, all partitions for which the group has committed offsets are reset. An
+    /// offset that is out of range is clamped to the start or end of the partition. For a partition
+    /// without a committed offset, "current" means the end.
     Seek(seek::SeekArgs),
     /// Delete groups without members, and their offsets
     #[command(visible_alias = "rm")]
@@ -52,7 +52,7 @@ pub(crate) enum GroupCommand {
     /// Delete committed offsets of topics that the group no longer reads
     #[command(visible_alias = "delete-offsets")]
     OffsetDelete(delete::OffsetDeleteArgs),
-    /// Take members out of a group of the classic protocol
+    /// Remove members from a group that uses the classic protocol
     RemoveMember(remove_member::RemoveMemberArgs),
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn run(command: GroupCommand, client: &ClientArgs) -> Outcome {
     }
 }
 
-/// The name of a group that is about to be created may be a typing mistake.
+/// Prints a notice if the group does not exist yet, because its name may be a typo.
 pub(super) fn announce_if_new(cluster: &mut Cluster, group: &str) {
     if !GroupView::of(cluster, group).is_err_and(|fault| fault.reason == Reason::UnknownGroup) {
         return;
@@ -80,8 +80,7 @@ pub(super) fn announce_if_new(cluster: &mut Cluster, group: &str) {
     say(&format!("group \"{group}\" is new{meant}"));
 }
 
-/// The groups meant by `names`: themselves, or with `regex` all whose whole name matches one of
-/// them.
+/// Returns `names`, or with `regex` all groups whose whole name matches one of `names`.
 fn resolve(cluster: &mut Cluster, names: &[String], regex: bool) -> Outcome<Vec<String>> {
     if !regex {
         return Ok(names.to_vec());

@@ -13,7 +13,7 @@ use crate::output::say;
 
 #[derive(Debug, Args)]
 pub(crate) struct InstallScriptsArgs {
-    /// Where the links go, each with and without .sh; it is made if it is missing
+    /// Directory for the links, each created with and without .sh; created if missing
     dir: PathBuf,
 }
 

@@ -21,28 +21,29 @@ const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LinkCommand {
-    /// Follow topics of another cluster, with their offsets, settings and groups' positions
+    /// Mirror topics of another cluster, with their offsets, settings and committed group offsets
     ///
-    /// The copies are read-only until the link is promoted. A topic that exists here goes on where
-    /// it ends if it is a prefix of the source's: that is the way back after a failover.
+    /// The copies are read-only until the link is promoted. If a topic already exists here and is a
+    /// prefix of the source topic, copying resumes at its end. Use this to fail back after a
+    /// failover.
     Create(CreateArgs),
-    /// Show all links and how far they are behind
+    /// Show all links and their lag
     List,
-    /// Show the lag and the last trouble of each partition
+    /// Show the lag and the last error of each partition
     Status(Named),
     /// Stop copying; the topics stay read-only
     Pause(Named),
-    /// Go on copying, and check stopped topics again
+    /// Resume copying, and check stopped topics again
     Resume(Named),
-    /// Catch up if the source lives, make the topics writable, and name what was not copied
+    /// Catch up if the source is reachable, make the topics writable, and report uncopied records
     Promote {
         #[command(flatten)]
         link: Named,
-        /// Take the topics as they are, without asking the source
+        /// Promote the topics as they are, without contacting the source
         #[arg(long)]
         now: bool,
     },
-    /// Forget a link and its passwords; its topics stay as they are
+    /// Delete a link and its passwords; its topics stay unchanged
     Delete(Named),
 }
 
@@ -56,19 +57,20 @@ pub(crate) struct Named {
 pub(crate) struct CreateArgs {
     /// A name for the link
     name: String,
-    /// Brokers of the source, separated by commas
+    /// Bootstrap servers of the source, separated by commas
     #[arg(long, value_name = "HOST:PORT")]
     from: String,
-    /// A regular expression for whole names, also of future topics; may be repeated
+    /// Mirror current and future topics whose whole name matches; may be repeated
     #[arg(long, value_name = "REGEX", required = true)]
     topics: Vec<String>,
-    /// A Kafka client properties file for the source; the files that it names are on every broker
+    /// A Kafka client properties file for the source; files that it names must exist on every
+    /// broker
     #[arg(long, value_name = "FILE")]
     source_config: Option<PathBuf>,
     /// One client property for the source; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     source_property: Vec<String>,
-    /// Move records that only this cluster has to set-aside-N.TOPIC, delete TOPIC and copy it anew
+    /// Move records that only this cluster has to set-aside-N.TOPIC, delete TOPIC and copy it again
     #[arg(long)]
     set_aside: bool,
 }
@@ -112,8 +114,8 @@ pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
             say(&format!("link \"{name}\" is deleted"));
             if !left.is_empty() {
                 say(&format!(
-                    "still read-only: {}\na new link goes on with them, and `ottla link promote \
-                    {name} --now` makes them writable",
+                    "still read-only: {}\na new link resumes mirroring them, and `ottla link \
+                     promote {name} --now` makes them writable",
                     left.join(", ")
                 ));
             }
@@ -159,7 +161,7 @@ pub(super) fn way_to_source(link: &Link, timeout: Duration) -> Result<ClientOpti
     {
         return Err(
             Error::invalid_input(format!("{TOKEN_URL} of a link cannot name a file"))
-                .why("a broker would send what is in one of its files to the source"),
+                .why("a broker would send the content of one of its files to the source"),
         );
     }
     let client_id = link.client.get(CLIENT_ID).cloned();

@@ -1,8 +1,9 @@
-//! `ottla produce`: records from standard input, arguments or files into a topic.
+//! `ottla produce`: writes records from standard input, arguments or files to a topic.
 //!
-//! A thread reads the input, so that records leave after a short linger although the next line has
-//! not come. The sender is idempotent where the cluster allows it: a retry after a lost reply does
-//! not write a record twice. A line that cannot be produced is named and holds up no other.
+//! A separate thread reads the input, so that a batch is sent after a short linger even if the next
+//! line has not arrived. The producer is idempotent if the cluster supports it: a retry after a
+//! lost response does not duplicate records. A line that cannot be produced is reported and does
+//! not block other lines.
 
 pub(super) mod input;
 pub(super) mod sender;
@@ -30,7 +31,7 @@ use sender::{Sender, SenderOptions};
 use structured::{InputArgs, Structured};
 use tally::Tally;
 
-/// How long a record may wait for company before its batch is sent.
+/// How long to wait for more input before sending the pending batches.
 const LINGER: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -56,13 +57,13 @@ impl From<Codec> for Compression {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Acks {
-    /// Do not wait for any answer
+    /// Do not wait for an acknowledgement
     #[value(name = "0")]
     None,
-    /// The leader has it
+    /// Wait until the leader has the record
     #[value(name = "1")]
     Leader,
-    /// Every in-sync replica has it
+    /// Wait until all in-sync replicas have the record
     All,
 }
 
@@ -84,7 +85,7 @@ pub(crate) struct ProduceArgs {
     /// Partition of every record
     #[arg(short, long)]
     partition: Option<i32>,
-    /// Form of an input line, for example '%k:%v' (see `ottla consume --help` for the fields)
+    /// Format of an input line, for example '%k:%v' (see `ottla consume --help` for the fields)
     #[arg(short, long, conflicts_with = "key_delimiter")]
     format: Option<String>,
     #[command(flatten)]
@@ -96,14 +97,14 @@ pub(crate) struct ProduceArgs {
     /// Compression of the batches
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     compression: Codec,
-    /// Whose confirmation to wait for
+    /// Which acknowledgements to wait for
     #[arg(short, long, value_enum, default_value = "all")]
     acks: Acks,
-    /// An empty value is a tombstone (null)
+    /// Produce empty values as tombstones (null)
     #[arg(short = 'Z', long)]
     tombstone: bool,
-    /// Everything that is produced becomes one transaction: consumers that read committed records
-    /// see all of it at its end, or nothing
+    /// Produce all records in one transaction: read_committed consumers see all of them when it
+    /// commits, or none
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
     /// Do not create a missing topic
@@ -166,7 +167,7 @@ pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
     sender.tally.outcome(sender.produced())
 }
 
-/// All of it or nothing.
+/// Commits the transaction if every record was produced, and aborts it otherwise.
 fn end_transaction(sender: &mut Sender, sent: Outcome, output: OutputFormat) -> Outcome {
     let whole = sent.and_then(|()| sender.tally.outcome(sender.produced()));
     let Err(mut fault) = whole else {
@@ -174,14 +175,14 @@ fn end_transaction(sender: &mut Sender, sent: Outcome, output: OutputFormat) -> 
         report(sender, output);
         return Ok(());
     };
-    // What cannot be aborted now is aborted when its time is over.
+    // If this abort fails, the coordinator aborts the transaction when it times out.
     let _aborted_later = sender.end_transaction(false, None);
     fault.exit = Exit::Failed;
     say("the transaction was aborted: nothing of it was produced");
     Err(fault)
 }
 
-/// A failure behind records that have arrived is one of the rest only.
+/// Marks the failure as partial if some records were already produced.
 pub(super) fn partly(mut fault: Fault, produced: u64) -> Fault {
     if produced > 0 {
         fault.exit = Exit::Partial;
@@ -189,7 +190,8 @@ pub(super) fn partly(mut fault: Fault, produced: u64) -> Fault {
     fault
 }
 
-/// Gives `take` each line of standard input, and sends what waits whenever the input pauses.
+/// Calls `take` for each line of standard input, and flushes pending records whenever the input
+/// pauses.
 pub(super) fn from_input(
     sender: &mut Sender,
     take: impl Fn(&mut Sender, Line) -> Outcome,
@@ -228,7 +230,7 @@ fn from_lines(
         let piece = match pieces.recv_timeout(LINGER) {
             Err(RecvTimeoutError::Timeout) => {
                 sender.flush()?;
-                // Nothing is waiting any more: sleep until the next line.
+                // All records are sent, so block until the next line arrives.
                 pieces.recv().ok()
             }
             received => received.ok(),
@@ -241,7 +243,7 @@ fn from_lines(
                 let mut lines = lines.into_iter();
                 lines.try_for_each(|line| take(sender, line))?;
             }
-            // What came before the input broke off is sent.
+            // Send the lines that were read before the input failed.
             Err(fault) => return sender.flush().and(Err(fault)),
         }
     }
@@ -290,22 +292,23 @@ fn report(sender: &Sender, output: OutputFormat) {
     table.print(output);
 }
 
-/// "1 record", "2 records".
+/// Formats a count with its noun: "1 record", "2 records".
 pub(super) fn counted(count: u64, thing: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {thing}{plural}")
 }
 
-/// How one input line becomes a record.
+/// The settings for converting an input line to a record.
 struct Shape {
     format: RecordFormat,
     key: Option<Vec<u8>>,
     partition: Option<i32>,
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     tombstone: bool,
-    /// Of key and value.
+    /// The schema encoders for the key and the value.
     encoders: [Option<Encoder>; 2],
-    /// Lines are split as those of CSV are, and no warning was given yet.
+    /// Lines are split at `,` or `;` like CSV, and the warning about quotes has not been printed
+    /// yet.
     warns_of_quotes: Cell<bool>,
     has_warned_of_rest: Cell<bool>,
 }
@@ -351,14 +354,14 @@ impl Shape {
         if !rest.trim_ascii().is_empty() && !self.has_warned_of_rest.replace(true) {
             let rest = String::from_utf8_lossy(rest);
             say(&format!(
-                "warning: text behind the end of the format is left out, first \"{:.40}\"",
+                "warning: text after the end of the format is ignored, first \"{:.40}\"",
                 rest.escape_debug().to_string()
             ));
         }
         self.completed(record)
     }
 
-    /// With what the flags say of every record.
+    /// Applies the flags that affect every record: key, partition, tombstone, schemas and headers.
     fn completed(&self, mut record: Record) -> Result<Record, String> {
         if record.key.is_none() {
             record.key.clone_from(&self.key);

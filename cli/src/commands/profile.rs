@@ -1,4 +1,5 @@
-//! `ottla profile`: shows and changes what `profiles.rs` keeps. No cluster is asked.
+//! `ottla profile`: shows and changes the profiles that `profiles.rs` stores. It contacts no
+//! cluster.
 
 use std::path::PathBuf;
 
@@ -12,24 +13,24 @@ use crate::profiles::{Profile, Profiles};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProfileCommand {
-    /// Keep -b, --registry, -X client.id and the path of --command-config under a name
+    /// Save -b, --registry, -X client.id and the path of --command-config under a name
     Create {
         /// Name of the profile
         name: String,
     },
-    /// Choose the profile of commands that name no cluster
+    /// Select the profile for commands that do not name a cluster
     Use {
         /// Name of the profile
         #[arg(required_unless_present = "none")]
         name: Option<String>,
-        /// None: they ask localhost:9092 again
+        /// Select no profile: commands connect to localhost:9092 again
         #[arg(long, conflicts_with = "name")]
         none: bool,
     },
-    /// List profiles, and the files they are in
+    /// List profiles and the files that define them
     #[command(visible_alias = "ls")]
     List,
-    /// Forget a profile
+    /// Delete a profile
     #[command(visible_alias = "rm")]
     Delete {
         /// Name of the profile
@@ -68,7 +69,7 @@ fn create(name: &str, client: &ClientArgs) -> Outcome {
             Exit::Conflict,
             format!("profile \"{name}\" exists"),
         )
-        .hint(format!("`ottla profile delete {name}` makes room")));
+        .hint(format!("`ottla profile delete {name}` removes it")));
     }
     own.save()?;
     say(&format!(
@@ -85,17 +86,17 @@ fn choose(name: Option<&str>) -> Outcome {
     own.current = name.map(str::to_owned);
     own.save()?;
     say(&match chosen {
-        Some(profile) => format!("commands ask {} now", profile.bootstrap),
+        Some(profile) => format!("commands now connect to {}", profile.bootstrap),
         None => "no profile is current now".to_owned(),
     });
     for variable in ["OTTLA_BOOTSTRAP", "OTTLA_PROFILE"] {
         if std::env::var_os(variable).is_some() {
-            say(&format!("but {variable} is set here, and goes first"));
+            say(&format!("but {variable} is set here, and takes precedence"));
         }
     }
     if let Some(other) = Profiles::of_project()?.current {
         say(&format!(
-            "but .ottla.toml chooses \"{other}\" here, and goes first"
+            "but .ottla.toml chooses \"{other}\" here, and takes precedence"
         ));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! `ottla quota`: how much users, client ids and addresses may ask of each broker.
+//! `ottla quota`: manages the per-broker quotas of users, client ids and IP addresses.
 
 use clap::{Args, Subcommand};
 use ottla_client::cluster::Cluster;
@@ -15,10 +15,10 @@ pub(crate) enum QuotaCommand {
     /// List all quotas
     #[command(visible_alias = "ls")]
     List,
-    /// Set quotas; each broker grants so much
+    /// Set quotas; each broker enforces them separately
     Set {
         /// producer_byte_rate, consumer_byte_rate, request_percentage or controller_mutation_rate;
-        /// of addresses connection_creation_rate
+        /// for IP addresses, connection_creation_rate
         #[arg(required = true, value_name = "KEY=VALUE")]
         quotas: Vec<String>,
         #[command(flatten)]
@@ -26,7 +26,7 @@ pub(crate) enum QuotaCommand {
     },
     /// Delete quotas
     Delete {
-        /// Only these
+        /// The quota keys to delete [default: all]
         #[arg(value_name = "KEY")]
         keys: Vec<String>,
         #[command(flatten)]
@@ -37,16 +37,16 @@ pub(crate) enum QuotaCommand {
 #[derive(Debug, Args)]
 #[group(required = true)]
 pub(crate) struct Whose {
-    /// Of this user
+    /// The quotas of this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Of this client id
+    /// The quotas of this client id
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
-    /// Of this address
+    /// The quotas of this IP address
     #[arg(long, value_name = "ADDRESS")]
     ip: Option<String>,
-    /// The default: of each that has no quota of its own
+    /// The default quotas, for each entity of this type that has none of its own
     #[arg(long, value_name = "TYPE", value_parser = ENTITY_TYPES, value_delimiter = ',')]
     each: Vec<String>,
 }

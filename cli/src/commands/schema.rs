@@ -1,4 +1,4 @@
-//! `ottla schema`: the subjects of a schema registry, Ottla's or any other.
+//! `ottla schema`: manages the subjects of a schema registry, either Ottla's or another.
 
 mod change;
 mod diff;
@@ -28,7 +28,7 @@ pub(crate) enum SchemaCommand {
     },
     /// Register a file as the next version of a subject, or set the subject's compatibility level
     Create(change::CreateArgs),
-    /// Ask whether a file could be the next version of a subject; exit code 8 if not
+    /// Check whether a file is compatible as the next version of a subject; exit code 8 if not
     Check(change::CheckArgs),
     /// Show how two schemas differ, and whether each can read the other's records
     Diff(diff::DiffArgs),

@@ -1,4 +1,4 @@
-//! Which partitions are meant by `-t TOPIC` and `-t TOPIC:0,2`.
+//! Parses `-t TOPIC` and `-t TOPIC:0,2` into a set of partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,13 +7,13 @@ use ottla_client::cluster::{Cluster, name_of};
 
 use crate::fault::{Exit, Fault, Outcome};
 
-/// Topics, and their partitions where only some are meant.
+/// The selected partitions by topic. `None` selects all partitions of the topic.
 pub(crate) type Scope = BTreeMap<String, Option<BTreeSet<i32>>>;
 
 pub(crate) fn parse(texts: &[String]) -> Outcome<Scope> {
     let mut scope = Scope::new();
     for text in texts {
-        // The name of a view may end with a time, which has colons of its own.
+        // The name of a view may end with a time, which itself contains colons.
         let is_whole = |name: &str| {
             name.split_once('@')
                 .is_none_or(|(_, cut)| !cut.contains('T') || cut.ends_with('Z'))
@@ -40,7 +40,7 @@ pub(crate) fn parse(texts: &[String]) -> Outcome<Scope> {
     Ok(scope)
 }
 
-/// Every partition of the scope; each must exist.
+/// Returns every partition in the scope. Fails if one does not exist.
 pub(crate) fn partitions(cluster: &mut Cluster, scope: &Scope) -> Outcome<BTreeSet<At>> {
     let names: Vec<String> = scope.keys().cloned().collect();
     let mut all = BTreeSet::new();

@@ -1,9 +1,9 @@
-//! Stand-ins for Kafka's scripts: their flags, and on standard output their text, so that health
-//! checks and start scripts go on working without a JVM. Each is reached by a link of its name, or
-//! as `ottla kafka-topics`.
+//! Replacements for Kafka's shell scripts, with the same flags and the same standard output, so
+//! that health checks and start scripts keep working without a JVM. Each is invoked through a
+//! symlink with the script's name, or as a subcommand such as `ottla kafka-topics`.
 //!
-//! They have a grammar of their own, without `ottla`'s global options and profiles. A failure is
-//! told as by any other command, and its exit code is 1.
+//! The scripts have their own argument parser, without `ottla`'s global options and profiles.
+//! Errors are printed as for any other command, but the exit code is always 1.
 
 mod acls;
 mod api_versions;
@@ -45,7 +45,7 @@ const PATIENCE_MS: u32 = 60_000;
     disable_help_subcommand = true
 )]
 enum Script {
-    /// Create, list, describe, grow and delete topics
+    /// Create, list, describe and delete topics, and add partitions
     #[command(name = "kafka-topics")]
     Topics(topics::TopicsArgs),
     /// Show and change the configuration of topics and brokers
@@ -60,26 +60,26 @@ enum Script {
     /// Print the records of topics
     #[command(name = "kafka-console-consumer")]
     Consumer(console_consumer::ConsumerArgs),
-    /// Show and delete groups, move and delete their offsets
+    /// Show and delete groups, reset and delete their offsets
     #[command(name = "kafka-consumer-groups")]
     Groups(groups::GroupsArgs),
     /// Print an offset of each partition
     #[command(name = "kafka-get-offsets")]
     Offsets(offsets::OffsetsArgs),
-    /// Print the requests that each broker serves
+    /// Print the API versions that each broker supports
     #[command(name = "kafka-broker-api-versions")]
     ApiVersions(Connect),
     /// Run a broker, as `ottla server` does
     #[command(name = "kafka-server-start")]
     ServerStart(server::ServerArgs),
-    /// Make up a cluster id, or give one and the first users to a new data directory
+    /// Generate a cluster id, or format a new data directory with a cluster id and initial users
     #[command(name = "kafka-storage")]
     Storage(storage::StorageArgs),
 }
 
 #[derive(Debug, Args)]
 struct Connect {
-    /// Brokers to ask first, separated by commas
+    /// Bootstrap servers, separated by commas
     #[arg(long, alias = "broker-list", value_name = "HOST:PORT")]
     bootstrap_server: String,
     /// A file of client properties
@@ -94,7 +94,7 @@ pub(crate) fn names() -> Vec<String> {
         .collect()
 }
 
-/// The script that a path stands for.
+/// Returns the name of the script that `path` refers to, if any.
 fn named(path: &OsStr) -> Option<String> {
     let name = Path::new(path)
         .file_name()?
@@ -103,7 +103,7 @@ fn named(path: &OsStr) -> Option<String> {
     <Script as clap::Subcommand>::has_subcommand(name).then(|| name.to_owned())
 }
 
-/// For the end of `ottla --help`.
+/// Returns the list of scripts for the end of `ottla --help`.
 pub(crate) fn overview() -> String {
     format!(
         "With the flags and the output of Kafka's scripts:\n  {}",
@@ -111,7 +111,8 @@ pub(crate) fn overview() -> String {
     )
 }
 
-/// For shells to complete. `tree` is built first, so that its global options stay out of them.
+/// Adds the scripts to `tree` for shell completion. `tree` is built first, so that its global
+/// options do not propagate to the scripts.
 pub(crate) fn added_to(mut tree: Command) -> Command {
     tree.build();
     let below = |script: &Command| {
@@ -123,7 +124,7 @@ pub(crate) fn added_to(mut tree: Command) -> Command {
     tree.subcommands(Script::command().get_subcommands().map(below))
 }
 
-/// `None`: neither the program's name nor its first argument is that of a script.
+/// Runs a script. Returns `None` if neither the program name nor the first argument names a script.
 pub(crate) fn run(mut words: Vec<OsString>) -> Option<Outcome> {
     let (at, name) = (0..2).find_map(|at| Some((at, named(words.get(at)?)?)))?;
     if at == 0 {
@@ -153,7 +154,7 @@ fn parse(words: &[OsString]) -> Outcome<Script> {
         match (error.kind(), error.get(ContextKind::InvalidArg)) {
             _ if !error.use_stderr() => error.exit(),
             (ErrorKind::UnknownArgument, Some(flag)) => {
-                // clap names only the first letter of `-daemon`.
+                // For `-daemon`, clap reports only `-d`, so look up the whole word.
                 let flag = flag.to_string();
                 let mut typed = words.iter().filter_map(|word| word.to_str());
                 not_served(
@@ -176,7 +177,8 @@ fn not_served(what: &str) -> Fault {
 }
 
 impl Connect {
-    /// With those of `--command-property`, of which the script uses the keys `used`.
+    /// Returns the client properties, including the `--command-property` values in `pairs`. `used`
+    /// lists the keys that the script supports.
     fn properties(&self, pairs: &[String], used: &[&str]) -> Outcome<Properties> {
         let used = [&["request.timeout.ms", "default.api.timeout.ms"], used].concat();
         let mut all = properties(
@@ -193,7 +195,8 @@ impl Connect {
     }
 }
 
-/// Start scripts rely on it that Kafka's tools wait for a broker that is not there yet.
+/// Connects, retrying until the timeout. Start scripts rely on Kafka's tools waiting for a broker
+/// that is not up yet.
 fn open(properties: &Properties, patience_ms: u32) -> Outcome<Cluster> {
     let time = |key, default: u32| {
         value(properties, key, default).map(|ms| Duration::from_millis(ms.max(1).into()))
@@ -224,7 +227,8 @@ fn value<T: FromStr>(properties: &Properties, key: &str, default: T) -> Outcome<
     properties.get(key).map_or(Ok(default), parse)
 }
 
-/// How lines are read or printed: `defaults` with `pairs` above them. Other keys are refused.
+/// Returns the reader or formatter properties: `defaults`, overridden by `pairs`. Other keys are
+/// rejected.
 fn line_properties(pairs: &[String], defaults: &[(&str, &str)]) -> Outcome<Properties> {
     let mut all: Properties = defaults
         .iter()
@@ -234,7 +238,7 @@ fn line_properties(pairs: &[String], defaults: &[(&str, &str)]) -> Outcome<Prope
         let (key, value) = key_value(pair)?;
         let known = || {
             format!(
-                "what is served: {}",
+                "supported properties: {}",
                 commas(defaults.iter().map(|(key, _)| key))
             )
         };
@@ -244,7 +248,8 @@ fn line_properties(pairs: &[String], defaults: &[(&str, &str)]) -> Outcome<Prope
     Ok(all)
 }
 
-/// The topics that a pattern of Kafka's scripts means, by name: a comma is "or".
+/// Returns the topics that match a pattern, sorted by name. As in Kafka's scripts, a comma means
+/// "or".
 fn topics_like(
     cluster: &mut Cluster,
     pattern: &str,

@@ -1,4 +1,5 @@
-//! `ottla server`: a broker from Kafka's `server.properties`, until it is told to stop.
+//! `ottla server`: runs a broker from a Kafka `server.properties` file until it receives a stop
+//! signal.
 
 use std::io::{ErrorKind, IsTerminal as _};
 use std::path::PathBuf;
@@ -23,20 +24,20 @@ use crate::fault::{Exit, Fault, Outcome};
 
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs {
-    /// Kafka's server.properties, used as it is
+    /// A Kafka server.properties file; existing files work unchanged
     file: Option<PathBuf>,
     /// The same as FILE
     #[arg(short, long, value_name = "FILE", conflicts_with = "file")]
     config: Option<PathBuf>,
-    /// Set one key, above file and environment; may be repeated
+    /// Set one key, overriding the file and the environment; may be repeated
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
-    /// Listen without authentication on addresses that other machines reach
+    /// Allow listeners without authentication on addresses that other machines can reach
     #[arg(long)]
     insecure: bool,
 }
 
-/// What chooses other ports.
+/// The flags that select other ports, for use in error hints.
 pub(super) struct PortFlags {
     pub(super) kafka: &'static str,
     pub(super) http: &'static str,
@@ -63,8 +64,8 @@ pub(crate) fn run(args: &ServerArgs) -> Outcome {
     serve(all).map_err(|fault| in_log(format, fault))
 }
 
-/// Who collects a server's log reads there why it ended. At a terminal the end is told as that of
-/// any command.
+/// Writes a fatal error to the log, so that log collectors record why the server exited. On a
+/// terminal, the error is printed like that of any other command.
 fn in_log(format: LogFormat, mut fault: Fault) -> Fault {
     if std::io::stderr().is_terminal() {
         return fault;
@@ -90,7 +91,7 @@ fn serve(sources: Sources) -> Outcome {
     let config = &node.running.broker().config;
     let scheme = |tls| if tls { "https" } else { "http" };
     let http = node.http.addresses().iter().zip(&config.http_listeners);
-    // What container tooling waits for, in Kafka's words.
+    // Container tooling waits for this line, so it uses Kafka's wording.
     tracing::info!(
         target: logging::ALWAYS,
         version = %env!("CARGO_PKG_VERSION"),
@@ -108,7 +109,7 @@ fn listed(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(",")
 }
 
-/// Starts a broker after saying what there is to say about its configuration.
+/// Sets up logging, logs the configuration notices, and starts a broker.
 pub(super) fn start(
     loaded: Loaded,
     storage: Storage,
@@ -124,14 +125,14 @@ pub(super) fn start(
         NodeError::MisreadLogDir { configured, actual } => {
             let what = format!("{} has no data, but {} has", configured.display(), actual.display());
             Fault::new("E1408", Exit::Conflict, what)
-                .why("both are what log.dirs names: the second is how Kafka reads letters beyond ASCII")
+                .why("log.dirs refers to both: the second is how Kafka reads non-ASCII characters")
                 .hint("rename the folder with the data to the first name")
         }
         NodeError::ArchiveOptions => Fault::new("E1401", Exit::Usage, "the configuration is refused")
-            .why("ottla.archive.options: must be NAME=VALUE, with commas between"),
+            .why("ottla.archive.options: must be NAME=VALUE, separated by commas"),
         NodeError::Archive(error) => error.into(),
         NodeError::ArchiveThread(error) => Fault::new("E1407", Exit::Failed, "the broker did not start")
-            .why(format!("no thread for the archive: {error}")),
+            .why(format!("could not start the archiver thread: {error}")),
         NodeError::Http(error) => no_http(&error, &hints),
         NodeError::Broker(error) => not_started(&error, &hints),
     })?;
@@ -182,7 +183,7 @@ pub(super) fn refused(error: &LoadError) -> Fault {
     }
 }
 
-/// How another port is chosen, depending on who chose this one.
+/// Hints on how to choose another port. Each depends on where the current port was configured.
 struct Hints {
     kafka: String,
     http: String,
@@ -234,7 +235,7 @@ fn not_started(error: &StartError, hints: &Hints) -> Fault {
             let hint = match source {
                 LayoutError::KafkaDirectory => &format!("`ottla storage adopt {}`", path.display()),
                 LayoutError::NotWritable(_) | LayoutError::Io { .. } => {
-                    "log.dirs names folders that the broker may make and write to"
+                    "log.dirs must name directories that the broker may create and write to"
                 }
                 _ => "one directory belongs to one broker of one cluster",
             };

@@ -1,5 +1,6 @@
-//! `ottla state`: the keys of a topic as they were at a cut. [`ottla_state`] rebuilds them; here
-//! are arguments, forms of output, and the commands that write a state back.
+//! `ottla state`: shows the keys of a topic as they were at a cut. [`ottla_state`] rebuilds the
+//! states; this module has the arguments, the output formats, and the commands that write a state
+//! to a topic.
 
 mod cells;
 mod cluster;
@@ -35,17 +36,17 @@ pub(crate) enum StateCommand {
     History(read::HistoryArgs),
     /// Show which keys were added, changed and removed between two cuts; JSON values by field
     Diff(diff::DiffArgs),
-    /// Put an earlier state back: shows the difference, and with --yes appends it
+    /// Restore an earlier state: show the difference, and with --yes append it to the topic
     Revert(revert::RevertArgs),
-    /// Make a new topic that begins with a state
+    /// Create a new topic that starts with a state
     Copy(copy::CopyArgs),
     /// Print the name under which any Kafka client reads a state as a topic
     View(StateArgs),
-    /// Show which topics there were at a time, and what was configured
+    /// Show the topics and configuration that the cluster had at a time
     Cluster(cluster::ClusterArgs),
     /// Show which cuts can be rebuilt
     Window(upkeep::WindowArgs),
-    /// Take, list or delete snapshots, from which states are rebuilt sooner
+    /// Take, list or delete snapshots, which speed up rebuilding states
     Snapshot(upkeep::SnapshotArgs),
     /// Compare every replica, snapshot and index with a plain replay of the leader's log
     Verify(StateArgs),
@@ -83,21 +84,21 @@ pub(crate) struct StateArgs {
 
 #[derive(Debug, Default, Args)]
 struct ArchiveArgs {
-    /// Read this archive instead of the cluster: a directory, or s3://BUCKET/PREFIX. There, latest
-    /// is the topic's last backup
+    /// Read from this archive instead of the cluster: a directory or s3://BUCKET/PREFIX. In an
+    /// archive, latest is the topic's last backup
     #[arg(long, value_name = "URL")]
     archive: Option<String>,
-    /// An option of its store, as for `ottla backup`
+    /// An option of the archive's bucket, as for `ottla backup`
     #[arg(long, value_name = "NAME=VALUE", requires = "archive")]
     archive_option: Vec<String>,
-    /// For a cut before the window: what the log still has of that state
+    /// For a cut before the window, use the part of that state that is still in the log
     #[arg(long, conflicts_with = "archive")]
     partial: bool,
 }
 
 #[derive(Debug, Args)]
 struct PrefixArgs {
-    /// Only keys that begin so
+    /// Only keys with this prefix
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
     /// The prefix is given in base64

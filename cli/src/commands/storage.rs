@@ -1,7 +1,8 @@
-//! `ottla storage`: looks at, checks, repairs and takes over data directories, offline.
+//! `ottla storage`: dumps, checks, repairs and adopts data directories offline.
 //!
-//! Everything but `dump` takes the directory's lock, so that no broker uses it meanwhile. What is
-//! done with the files is in `ottla_storage`; here are arguments, progress and tables.
+//! All subcommands except `dump` take the directory's lock, so that no broker can use it at the
+//! same time. The file operations are in `ottla_storage`; this module has the arguments, progress
+//! and tables.
 
 mod adopt;
 mod check;
@@ -17,11 +18,11 @@ use crate::output::OutputFormat;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StorageCommand {
-    /// Read every batch of a data directory and say what is wrong where
+    /// Read every batch in a data directory, and report problems and their locations
     Check(check::CheckArgs),
-    /// Show what is in segments, indexes, snapshots and checkpoints
+    /// Show the content of segments, indexes, snapshots and checkpoints
     Dump(dump::DumpArgs),
-    /// Rebuild derived files, and take damaged records out of a log; nothing is dropped
+    /// Rebuild derived files, and move damaged records out of a log; no data is deleted
     Repair(repair::RepairArgs),
     /// Take over a directory that Apache Kafka wrote, with all topics, records and groups
     Adopt(adopt::AdoptArgs),

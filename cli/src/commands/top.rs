@@ -1,5 +1,5 @@
-//! `ottla top`: one screen of a cluster, drawn again and again. It reads no keys, so the terminal
-//! is never left in another mode.
+//! `ottla top`: a one-screen overview of a cluster, redrawn periodically. It reads no keyboard
+//! input, so it never leaves the terminal in raw mode.
 
 mod look;
 
@@ -16,17 +16,18 @@ use crate::fault::{Fault, Outcome};
 use crate::output::{CLEAR_SCREEN, OutputFormat, Table, put, say};
 use look::{Ends, Load, Look};
 
-/// Rates need two looks; the first screen does not wait longer for them.
+/// Rates need two samples. The first screen waits at most this long for the second one.
 const FIRST_INTERVAL_MAX: Duration = Duration::from_millis(500);
-/// The headline, and for each table its heads, a blank line and what it leaves out.
+/// The lines that hold no rows: the headline and, per table, a blank line, the header and the "and
+/// N more" line.
 const FRAME_LINES: usize = 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct TopArgs {
-    /// Between two looks
+    /// Time between two refreshes
     #[arg(short, long, default_value = "2s", value_parser = duration)]
     interval: Duration,
-    /// End after so many looks [default: on a terminal never, else 1]
+    /// Exit after this many refreshes [default: never on a terminal, otherwise 1]
     #[arg(short = 'n', long, value_name = "COUNT",
           value_parser = clap::value_parser!(u64).range(1..))]
     looks: Option<u64>,
@@ -55,7 +56,7 @@ pub(crate) fn run(args: &TopArgs, client: &ClientArgs) -> Outcome {
             Ok(look) if client.output == OutputFormat::Table => screen(&look),
             Ok(look) => format!("{}\n", document(&look)),
             Err(fault) if number == looks => return Err(fault),
-            // Who watches a cluster wants to see it come back.
+            // Keep running during an outage, so that the user sees the cluster recover.
             Err(fault) => {
                 say(&format!("{}; trying again", fault.what));
                 continue;

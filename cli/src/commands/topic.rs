@@ -1,5 +1,5 @@
-//! `ottla topic`: create, list, describe, delete, alter, trim and configure topics, on any Kafka
-//! cluster; and have them compacted, by an Ottla broker.
+//! `ottla topic`: creates, lists, describes, deletes, alters, trims and configures topics on any
+//! Kafka cluster, and triggers compaction on an Ottla broker.
 
 pub(super) mod change;
 mod compact;
@@ -30,22 +30,23 @@ pub(crate) enum TopicCommand {
     /// Delete topics and their data
     #[command(visible_alias = "rm")]
     Delete(change::DeleteArgs),
-    /// Raise the number of partitions, or change the number of replicas
+    /// Increase the number of partitions, or change the number of replicas
     Alter(change::AlterArgs),
     /// Compare the replicas of a topic, byte by byte (Ottla brokers)
     Digest(digest::DigestArgs),
     /// Delete the oldest records
     #[command(visible_alias = "delete-records")]
     Trim(trim::TrimArgs),
-    /// Write the records of a topic, or some of them, to another one
+    /// Copy all or some records of a topic to another topic
     ///
-    /// Keys, values, headers and timestamps are kept; records of aborted transactions are left
-    /// out. Between topics with equally many partitions a record keeps its partition, otherwise
-    /// its key chooses one. A missing target is made with as many partitions as the source.
+    /// Keys, values, headers and timestamps are preserved; records of aborted transactions are
+    /// skipped. If both topics have the same number of partitions, each record keeps its partition.
+    /// Otherwise its key determines the partition. A missing target is created with as many
+    /// partitions as the source.
     Copy(copy::CopyArgs),
     /// Show or change the configuration of a topic
     Config(configure::ConfigArgs),
-    /// Have a compacted topic compacted now (an Ottla broker, over HTTP)
+    /// Compact a compacted topic now (Ottla brokers, over HTTP)
     Compact(compact::CompactArgs),
 }
 
@@ -64,8 +65,7 @@ pub(crate) fn run(command: TopicCommand, client: &ClientArgs) -> Outcome {
     }
 }
 
-/// The topics meant by `names`: themselves, or with `regex` all whose whole name matches one of
-/// them.
+/// Returns `names`, or with `regex` all topics whose whole name matches one of `names`.
 fn resolve(cluster: &mut Cluster, names: &[String], regex: bool) -> Outcome<Vec<String>> {
     if !regex {
         return Ok(names.to_vec());

@@ -1,6 +1,6 @@
-//! `ottla transact`: consume, run any command, produce what it prints, all in one transaction,
-//! again and again. However this is interrupted, each record was worked on once as far as the
-//! output and the group's offsets say.
+//! `ottla transact`: repeatedly consumes records, pipes them through a command and produces its
+//! output, one transaction per batch. Even after an interruption, the output and the group's
+//! offsets reflect each record exactly once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -21,7 +21,7 @@ use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 use crate::record_format::RecordFormat;
 
-/// Waited for more records of a batch.
+/// How long to wait for more records to fill a batch.
 const LINGER: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
@@ -29,26 +29,26 @@ pub(crate) struct TransactArgs {
     /// Name of the topic to read; only committed records are read
     #[arg(long, value_name = "TOPIC")]
     from: String,
-    /// Name of the topic for what the command prints
+    /// Name of the topic to write the command's output to
     #[arg(long, value_name = "TOPIC")]
     to: String,
-    /// Whose committed offsets say where to go on. No consumer may be in this group
+    /// The group whose committed offsets track the progress. It must have no members
     #[arg(short, long)]
     group: String,
-    /// Transactional id; whoever has the same one is locked out [default: the group's name]
+    /// Transactional id; another producer with the same id is fenced [default: the group's name]
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
-    /// At most so many records in one transaction
+    /// Maximum number of records per transaction
     #[arg(short = 'n', long, value_name = "COUNT", default_value = "1000")]
     batch: usize,
-    /// Go on when the end is reached, and wait for more
+    /// Wait for more records at the end of the topic
     #[arg(long)]
     follow: bool,
-    /// Form of a line, to the command and back, for example '%k:%v'
+    /// Format of the command's input and output lines, for example '%k:%v'
     #[arg(short, long, default_value = "%v")]
     format: String,
-    /// The command and its arguments: it gets a record on each line of its standard input, and
-    /// each line that it prints becomes a record. It runs anew for each transaction
+    /// The command and its arguments. It receives one record per line on standard input, and each
+    /// line that it prints becomes a record. It is started once per transaction
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }
@@ -70,7 +70,8 @@ pub(crate) fn run(args: &TransactArgs, client: &ClientArgs) -> Outcome {
                 .clone(),
         ),
     };
-    // First: what another instance has left open is decided before the offsets are read.
+    // Start the producer first, so that a transaction left open by another instance is completed
+    // before the offsets are read.
     let mut sender = Sender::start(
         client.connect()?,
         options,
@@ -92,14 +93,14 @@ pub(crate) fn run(args: &TransactArgs, client: &ClientArgs) -> Outcome {
         let printed = work(&args.command, &format, &batch)?;
         let produced = produce(&mut sender, &format, &printed);
         let mut next = reader.next_offsets();
-        // What was read and is not in this transaction is still to come.
+        // Do not commit past records that were fetched but are not part of this transaction.
         for record in waiting.iter().rev() {
             next.insert((record.topic.clone(), record.partition), record.offset);
         }
         let ended = produced
             .and_then(|()| sender.end_transaction(true, Some((args.group.as_str(), &next))));
         if let Err(fault) = ended {
-            // What cannot be aborted now is aborted when its time is over.
+            // If this abort fails, the coordinator aborts the transaction when it times out.
             let _aborted_later = sender.end_transaction(false, None);
             return Err(fault);
         }
@@ -114,7 +115,7 @@ pub(crate) fn run(args: &TransactArgs, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-/// Reads on from the offsets that the group has committed.
+/// Creates a reader that starts at the group's committed offsets.
 fn begin(args: &TransactArgs, client: &ClientArgs) -> Outcome<Reader> {
     let reading = Reading {
         read_committed: true,
@@ -149,7 +150,7 @@ fn begin(args: &TransactArgs, client: &ClientArgs) -> Outcome<Reader> {
     Ok(reader)
 }
 
-/// Enough records for one transaction, or what has come in a while.
+/// Fetches until `waiting` has `enough` records, the end is reached, or `LINGER` has passed.
 fn gather(reader: &mut Reader, enough: usize, waiting: &mut Vec<Record>) -> Outcome {
     let began = Instant::now();
     while waiting.len() < enough && !reader.reached_end() {
@@ -161,7 +162,7 @@ fn gather(reader: &mut Reader, enough: usize, waiting: &mut Vec<Record>) -> Outc
     Ok(())
 }
 
-/// What the command makes of the records.
+/// Pipes `batch` through the command and returns its standard output.
 fn work(command: &[String], format: &RecordFormat, batch: &[Record]) -> Outcome<Vec<u8>> {
     let failed = |why: String| {
         let what = format!(
@@ -182,7 +183,7 @@ fn work(command: &[String], format: &RecordFormat, batch: &[Record]) -> Outcome<
         input.push(b'\n');
     }
     let pipe = running.stdin.take();
-    // It may print before it has read everything.
+    // Write from a separate thread, because the command may print before it has read all input.
     let feeder = std::thread::spawn(move || {
         // A command that reads only some of its input, as `head` does, is fine.
         let _enough = pipe.map(|mut pipe| pipe.write_all(&input));

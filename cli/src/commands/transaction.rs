@@ -1,4 +1,4 @@
-//! `ottla transaction`: what transactional producers have open, and an end for what hangs.
+//! `ottla transaction`: lists and describes transactions, and aborts hanging ones.
 
 use clap::{Args, Subcommand};
 use ottla_client::cluster::offsets::At;
@@ -12,7 +12,7 @@ use crate::commands::{scope, spelled};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, confirmed, say};
 
-/// As the brokers write them; they compare letter by letter.
+/// The transaction states in the brokers' spelling. Brokers compare them case-sensitively.
 const STATES: [&str; 6] = [
     "Empty",
     "Ongoing",
@@ -24,17 +24,17 @@ const STATES: [&str; 6] = [
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TransactionCommand {
-    /// List transactional ids, and what state their last transaction is in
+    /// List transactional ids and the state of their last transaction
     #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Show transactional ids with the partitions of their open transactions
     Describe(DescribeArgs),
     /// Abort an open transaction
     ///
-    /// By its transactional id, which also locks out the producer that has it: use this for a
-    /// producer that is gone. Or in one partition, by its producer id, where readers are kept from
-    /// what follows by a transaction that no coordinator knows (`ottla topic describe` and
-    /// `kafka-transactions.sh find-hanging` show such).
+    /// Aborting by transactional id also fences the producer with that id. Use this for a producer
+    /// that has stopped. Aborting by partition and producer id is for a hanging transaction, which
+    /// no coordinator knows and which blocks read_committed consumers. `ottla topic describe` and
+    /// `kafka-transactions.sh find-hanging` show such transactions.
     Abort(AbortArgs),
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct AbortArgs {
     /// Transactional id
     #[arg(required_unless_present = "partition")]
     id: Option<String>,
-    /// Only in this partition, whatever the coordinator says
+    /// Abort only in this partition, bypassing the coordinator
     #[arg(
         long,
         value_name = "TOPIC:P",
@@ -65,10 +65,10 @@ pub(crate) struct AbortArgs {
         conflicts_with = "id"
     )]
     partition: Option<String>,
-    /// Whose transaction, in that partition
+    /// The producer id of the transaction in that partition
     #[arg(long, value_name = "ID", requires = "partition")]
     producer_id: Option<i64>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -137,7 +137,7 @@ fn describe(args: &DescribeArgs, client: &ClientArgs) -> Outcome {
 fn abort(args: &AbortArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
     let question = match (&args.id, &args.partition) {
-        (Some(id), _) => format!("Abort the transaction of \"{id}\" and lock its producer out?"),
+        (Some(id), _) => format!("Abort the transaction of \"{id}\" and fence its producer?"),
         (None, partition) => {
             let partition = partition.as_deref().unwrap_or_default();
             format!("Abort the transaction in {partition}?")
@@ -147,7 +147,7 @@ fn abort(args: &AbortArgs, client: &ClientArgs) -> Outcome {
         return Err(Fault::usage("nothing was aborted").hint("add --yes to abort without asking"));
     }
     if let Some(id) = &args.id {
-        // Whoever does not exist is not created.
+        // Check that the id exists first, because InitProducerId would create it.
         describe_transaction(&mut cluster, id)?;
         Transactions::start(&mut cluster, id, 60_000)?;
         say(&format!("\"{id}\" has no open transaction now"));
@@ -168,7 +168,7 @@ fn abort(args: &AbortArgs, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-/// Id, producer id, state and coordinator of every transactional id.
+/// Returns every transactional id with its producer id, state and coordinator.
 fn list_transactions(
     cluster: &mut Cluster,
     states: &[String],
@@ -224,7 +224,7 @@ fn describe_transaction(
     }
 }
 
-/// Writes the marker that nobody else will.
+/// Writes the abort marker of a hanging transaction directly, with WriteTxnMarkers.
 fn abort_in_partition(cluster: &mut Cluster, at: &At, producer_id: i64) -> Outcome {
     let topics = std::collections::BTreeSet::from([at.0.clone()]);
     cluster.existing_topics(std::slice::from_ref(&at.0))?;

@@ -1,5 +1,5 @@
-//! `ottla user`: who can log in with SCRAM. A password is salted here and never sent; no flag takes
-//! one, since other users of a machine can read command lines.
+//! `ottla user`: manages SCRAM users. Passwords are salted and hashed locally and never sent. No
+//! flag takes a password, because other users of the machine can read command lines.
 
 use std::path::{Path, PathBuf};
 
@@ -33,11 +33,11 @@ pub(crate) enum UserCommand {
     List,
     /// Create a user for SCRAM-SHA-256 and SCRAM-SHA-512, and print a random password
     Create(CreateArgs),
-    /// Delete a user; its ACLs, quotas, tokens and open connections stay
+    /// Delete a user; its ACLs, quotas, tokens and open connections remain
     Delete {
         /// Name of the user
         name: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
     },
@@ -47,13 +47,13 @@ pub(crate) enum UserCommand {
 pub(crate) struct CreateArgs {
     /// Name of the user
     name: String,
-    /// Take the new password from this file of one line; - is standard input
+    /// Read the new password from this one-line file; - reads standard input
     #[arg(long, value_name = "FILE")]
     password_from: Option<PathBuf>,
-    /// Give a user that exists a new password
+    /// Replace the password of an existing user
     #[arg(long)]
     replace: bool,
-    /// Rounds of hashing, up to 16384; a client computes them at each login
+    /// Hash iterations, up to 16384; the client computes them at each login
     #[arg(long, value_name = "N", default_value_t = *ITERATIONS.start())]
     iterations: u32,
 }

@@ -1,5 +1,5 @@
-//! Where HTTP is asked: an address that a person has named, or one that is guessed from a broker's
-//! `ottla.http.listeners`. It also says whether a password may go there.
+//! An HTTP address, either given by the user or derived from a broker's `ottla.http.listeners`. Its
+//! origin determines whether a password may be sent to it.
 
 use std::net::IpAddr;
 
@@ -15,23 +15,23 @@ const HTTP_LISTENERS: &str = "ottla.http.listeners";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// With its scheme: who writes `http://` means it.
+    /// Given by the user with a scheme. An explicit `http://` counts as consent to plaintext.
     Named,
     Guessed,
-    /// By the file of a repository, which anybody may have written.
+    /// From a repository's `.ottla.toml`, which is untrusted.
     Project,
 }
 
 pub(crate) struct Address {
-    /// Without a password, and without a slash at its end.
+    /// The URL without credentials and without a trailing slash.
     pub(crate) url: String,
-    /// The `USER:PASSWORD` that stood in it.
+    /// The `USER:PASSWORD` part of the original URL.
     pub(crate) user_info: Option<Secret>,
     pub(crate) origin: Origin,
 }
 
 impl Address {
-    /// A URL, or host:port.
+    /// Parses a URL or `host:port`.
     pub(crate) fn named(text: &str) -> Outcome<Address> {
         let text = text.trim();
         let (scheme, rest, origin) = match text.split_once("://") {
@@ -47,7 +47,7 @@ impl Address {
         };
         let url = format!("{scheme}://{}", rest.trim_end_matches('/'));
         if !matches!(scheme.as_str(), "http" | "https") || url.parse::<Uri>().is_err() {
-            return Err(Fault::usage(format!("\"{url}\" is no address of HTTP"))
+            return Err(Fault::usage(format!("\"{url}\" is not an HTTP address"))
                 .hint("write http://HOST:PORT or https://HOST:PORT"));
         }
         Ok(Address {
@@ -57,7 +57,7 @@ impl Address {
         })
     }
 
-    /// Of the broker that is reached at `address` (host:port), as far as its configuration tells.
+    /// Derives the HTTP address of the broker at `address` (host:port) from its configuration.
     pub(crate) fn of_broker(
         cluster: &mut Cluster,
         (node_id, address): (i32, &str),
@@ -70,7 +70,7 @@ impl Address {
         Ok(reachable(&listeners, host, protocol(properties)?.has_tls()))
     }
 
-    /// Of the first broker that tells one.
+    /// Returns the HTTP address of the first broker that reports a reachable one.
     pub(crate) fn of_cluster(
         cluster: &mut Cluster,
         properties: &Properties,
@@ -109,8 +109,9 @@ fn is_loopback(host: &str) -> bool {
     host == "localhost" || number.is_ok_and(|number| number.is_loopback())
 }
 
-/// A listener that can be reached from here, when the broker is reached at `host`. Only who speaks
-/// TLS with the broker is known to trust its certificate.
+/// Picks a listener that is reachable from this machine, given that the broker is reached at
+/// `host`. Prefers HTTPS only if the Kafka connection uses TLS, because only then is the broker's
+/// certificate known to be trusted.
 fn reachable(listeners: &str, host: &str, speaks_tls: bool) -> Option<Address> {
     let all = listeners.split(',').filter_map(|listener| {
         let (scheme, address) = listener.trim().split_once("://")?;
@@ -119,7 +120,7 @@ fn reachable(listeners: &str, host: &str, speaks_tls: bool) -> Option<Address> {
         let host = match bound {
             "" | "0.0.0.0" | "[::]" => host,
             bound if is_loopback(bound) && !is_loopback(host) => return None,
-            // The certificate has the name that the broker advertises.
+            // The certificate is issued for the broker's advertised host name.
             _ if scheme == "https" => host,
             bound => bound,
         };

@@ -1,5 +1,6 @@
-//! TLS under ureq with the configuration that the keys `ssl.*` make. ureq's own knows neither key
-//! stores nor a self-signed certificate that is its own authority, as brokers often have.
+//! A TLS transport for ureq that uses the configuration from the `ssl.*` properties. ureq's
+//! built-in TLS supports neither key stores nor a self-signed certificate that is its own CA, which
+//! brokers often use.
 
 use std::io::{self, Read as _, Write as _};
 use std::sync::Arc;
@@ -44,7 +45,7 @@ impl Transport for Secured {
         &mut self.1
     }
 
-    /// The first one makes the handshake.
+    /// The first call performs the TLS handshake.
     fn transmit_output(&mut self, size_bytes: usize, left: NextTimeout) -> Result<(), Error> {
         let Secured(stream, buffers) = self;
         stream.sock.set_timeout(left);

@@ -1,4 +1,5 @@
-//! The schemas of an archive's own cluster. Another cluster has others under the same ids.
+//! Reads schemas from an archive. They must come from the archived cluster, because another cluster
+//! has different schemas under the same ids.
 
 use std::sync::Arc;
 
@@ -15,12 +16,12 @@ use super::named::Named;
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
 
-/// Where the schemas of some records are.
+/// The source of the schemas for a set of records.
 #[derive(Clone)]
 pub(crate) enum Schemas {
     Registry,
     Archived(ArchivedSchemas),
-    /// With the reason why they cannot be had.
+    /// The schemas are unavailable, for the given reason.
     Unknown(Fault),
 }
 
@@ -28,7 +29,8 @@ pub(crate) enum Schemas {
 pub(crate) struct ArchivedSchemas(Arc<(Index, Cache)>);
 
 impl Schemas {
-    /// A registry that the user has named goes first.
+    /// Chooses the schema source for an archive. A registry that the user has named takes
+    /// precedence.
     pub(crate) fn of_archive(archive: &Archived, client: &ClientArgs) -> Schemas {
         let found = || -> Outcome<Schemas> {
             if client.registry()?.is_some() {
@@ -58,7 +60,7 @@ impl ArchivedSchemas {
         let mut entries = state.records().entries();
         while let Some(entry) = entries.next(brokers)? {
             let (key, value) = (entry.record.key.unwrap_or_default(), entry.record.value);
-            // The registry, too, skips what it cannot read.
+            // Skip undecodable records, as the registry does.
             if let Ok(Some(record)) = Record::decode(&key, value.as_deref()) {
                 index.apply(record);
             }
@@ -74,7 +76,8 @@ impl ArchivedSchemas {
         }
     }
 
-    /// With their ids, newest first. A subject without a version means all of them.
+    /// Returns the named schemas with their ids, newest first. A subject without a version selects
+    /// all versions.
     pub(super) fn all_named(&self, named: &Named) -> Outcome<Vec<(i32, Arc<Schema>)>> {
         let view = self.view();
         let found = || {

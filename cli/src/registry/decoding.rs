@@ -1,5 +1,5 @@
-//! Whether a command decodes records, and the registry as the source of its schemas. Nobody looks
-//! for the registry before a record names a schema.
+//! Decides whether a command decodes records, and fetches their schemas from the registry. The
+//! registry is not contacted until a record refers to a schema.
 
 use std::io::IsTerminal as _;
 use std::sync::{Arc, OnceLock};
@@ -17,29 +17,30 @@ use crate::fault::{Exit, Fault, Outcome};
 use crate::http::path_segment;
 use crate::output::{OutputFormat, say};
 
-/// For decoding that nobody has asked for.
+/// The registry timeout when decoding is on by default and was not requested.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Why `--decode` could not have a schema that may exist.
+/// The first error that prevented `--decode` from fetching a schema that may exist.
 static NOT_DECODED: OnceLock<Fault> = OnceLock::new();
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct DecodeArgs {
-    /// Show keys and values that name a schema as JSON [default: on a terminal, without -o]
+    /// Decode keys and values that carry a schema id to JSON [default: on a terminal, without -o]
     #[arg(long, overrides_with = "no_decode")]
     decode: bool,
-    /// Show their bytes, also on a terminal
+    /// Show the raw bytes, even on a terminal
     #[arg(long)]
     no_decode: bool,
 }
 
 impl DecodeArgs {
-    /// For what is printed.
+    /// Returns the decoder for printed records, with schemas from the registry.
     pub(crate) fn decoder(&self, client: &ClientArgs) -> Decoder {
         self.decoder_with(false, client, || Schemas::Registry)
     }
 
-    /// `is_on_demand`: the bytes are promised unless `--decode` says otherwise.
+    /// Returns a decoder that uses `schemas`. With `is_on_demand`, it decodes only if `--decode` is
+    /// given.
     pub(crate) fn decoder_with(
         &self,
         is_on_demand: bool,
@@ -66,7 +67,8 @@ impl DecodeArgs {
     }
 }
 
-/// A script that has asked for JSON must not take bytes for it.
+/// Fails if `--decode` left records undecoded, so that a script does not mistake raw bytes for
+/// JSON.
 pub(crate) fn all_decoded() -> Outcome {
     NOT_DECODED.get().cloned().map_or(Ok(()), Err)
 }
@@ -74,7 +76,7 @@ pub(crate) fn all_decoded() -> Outcome {
 struct Remote {
     client: ClientArgs,
     registry: Option<Registry>,
-    /// Why the registry must not be asked.
+    /// If set, the registry must not be queried, for this reason.
     refusal: Option<Fault>,
     is_demanded: bool,
     has_complained: bool,
@@ -131,7 +133,7 @@ impl Source for Remote {
             return Err(Missing::Registry);
         }
         self.fetch(id, subject).map(Arc::new).map_err(|fault| {
-            // An older registry has no route for guids, and many binary keys look like one.
+            // Older registries have no route for GUIDs, and many binary keys look like a GUID.
             let is_guid = matches!(id, SchemaId::Guid(_));
             if fault.id == ABSENT || (is_guid && fault.id == FOREIGN) {
                 return Missing::Schema;
@@ -141,7 +143,7 @@ impl Source for Remote {
             if is_of_schema {
                 return Missing::Schema;
             }
-            // Next time another broker may be found.
+            // Locate the registry again next time, possibly on another broker.
             self.registry = None;
             Missing::Registry
         })

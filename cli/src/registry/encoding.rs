@@ -1,4 +1,5 @@
-//! JSON as the bytes that Confluent's serializers would write: `--key-schema` and `--value-schema`.
+//! Encodes JSON in the wire format of Confluent's serializers, for `--key-schema` and
+//! `--value-schema`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,9 +16,9 @@ use super::named::Named;
 use crate::arguments::ClientArgs;
 use crate::fault::Outcome;
 
-/// Each step reads its part of the JSON again.
+/// Limits the depth of error paths, because each step parses its part of the JSON again.
 const PATH_STEPS_MAX: usize = 16;
-/// Every choice among so many fields of a key is tried.
+/// At most this many fields with default values are considered. Every subset of them is tried.
 const DEFAULTS_MAX: usize = 8;
 
 #[derive(Debug, Args)]
@@ -46,7 +47,8 @@ impl KeySchemaArgs {
         self.key_schema.as_ref().map(of).transpose()
     }
 
-    /// For looking a key up: a subject without a version means all its versions, newest first.
+    /// Returns the encoders for looking up a key. A subject without a version selects all its
+    /// versions, newest first.
     pub(crate) fn encoders(
         &self,
         client: &ClientArgs,
@@ -102,16 +104,17 @@ impl Encoder {
         })
     }
 
-    /// With the id in front.
+    /// Encodes `json`, prefixed with the schema id.
     pub(crate) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
         Ok([&SchemaId::prefix(self.id)[..], &self.payload(json)?].concat())
     }
 
-    /// As in a record whose id is in a header, and with it Protobuf's indexes of the message.
+    /// Encodes `json` for a record that carries the schema id in a header: without the id prefix
+    /// and without Protobuf's message indexes.
     pub(crate) fn encode_bare(&self, json: &[u8]) -> Result<Vec<u8>, String> {
         let mut bytes = self.payload(json)?.into_iter();
         if self.schema.format() == Format::Protobuf {
-            // Zig-zag varints: how many there are, then each of them.
+            // Skip the message indexes: a zigzag varint count, followed by that many varints.
             for _ in 0..bytes.next().unwrap_or(0) / 2 {
                 bytes.find(|byte| *byte < 0x80);
             }
@@ -119,8 +122,8 @@ impl Encoder {
         Ok(bytes.collect())
     }
 
-    /// `json` without some of the fields that have their defaults, as an earlier version of the
-    /// schema may want it.
+    /// Returns the variants of `json` that omit fields with default values, because an earlier
+    /// schema version may not have those fields.
     pub(crate) fn shortenings(&self, json: &[u8]) -> Vec<Vec<u8>> {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(json).unwrap_or_default();
         let (whole, mut all) = (self.payload(json), vec![fields.clone()]);
@@ -145,7 +148,7 @@ impl Encoder {
         let json =
             str::from_utf8(json).map_err(|_| format!("the {part} is not UTF-8, as JSON is"))?;
         let encode = |json: &str| self.schema.encode(json, self.message.as_deref());
-        // Nobody puts quotes around a key that is a word.
+        // If a key is a bare word, also try it as a JSON string: users do not quote such keys.
         let is_word = self.part == Part::Key && !json.trim_start().starts_with(['{', '[', '"']);
         let encoded = match encode(json) {
             Err(why) if is_word => encode(&Value::from(json).to_string()).or(Err(why)),
@@ -158,8 +161,8 @@ impl Encoder {
     }
 }
 
-/// serde_json tells where in `json` it stopped, and its "line 1" is not the input's. People look
-/// for a field.
+/// Replaces the position in a serde_json error with the path of the field. The error's "line 1"
+/// refers to `json` and not to the input, and a field name is easier to find.
 fn by_field(why: &str, json: &str) -> Option<String> {
     let (what, place) = why.rsplit_once(" at line ")?;
     let (line, column) = place.split_once(" column ")?;
@@ -175,7 +178,7 @@ fn by_field(why: &str, json: &str) -> Option<String> {
                 .collect(),
             Err(_) => serde_json::from_str::<BTreeMap<_, &RawValue>>(within).unwrap_or_default(),
         };
-        // It may have read the space and the bracket behind the value, too.
+        // The parser may also have consumed the whitespace and the bracket after the value.
         let has_stop = |value: &str| {
             let start = value.as_ptr().addr();
             let rest = &json[start - json.as_ptr().addr() + value.len()..];

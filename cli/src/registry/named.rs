@@ -1,4 +1,4 @@
-//! How people name a schema: `SUBJECT`, `SUBJECT:VERSION`, or its id.
+//! Parses schema names on the command line: `SUBJECT`, `SUBJECT:VERSION`, or an id.
 
 use std::str::FromStr;
 
@@ -22,14 +22,14 @@ pub(crate) enum Named {
 impl FromStr for Subject {
     type Err = String;
 
-    /// A subject may have colons itself.
+    /// The subject name may itself contain colons.
     fn from_str(text: &str) -> Result<Subject, String> {
         let split = text
             .rsplit_once(':')
             .and_then(|(name, version)| Some((name, version.parse().ok()?)));
         let split = split.filter(|(name, _)| !Qualified::parse(name).name.is_empty());
         match split.map_or((text, None), |(name, version)| (name, Some(version))) {
-            ("", _) => Err("a subject has a name".to_owned()),
+            ("", _) => Err("the subject name is empty".to_owned()),
             (name, version) => Ok(Subject {
                 name: name.to_owned(),
                 version,
@@ -63,7 +63,7 @@ impl Subject {
         }
     }
 
-    /// In the context of `other`, unless it names one.
+    /// Qualifies this subject with the context of `other`, unless it names its own context.
     pub(crate) fn beside(mut self, other: &str) -> Subject {
         self.name = Qualified::parse(other).neighbour(&self.name).to_string();
         self

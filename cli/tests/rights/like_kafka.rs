@@ -1,5 +1,5 @@
-//! The same requests under the same ACLs to Ottla and to Apache Kafka. Compared are the refusals,
-//! the authorized operations, and which names an answer tells.
+//! Sends the same requests under the same ACLs to Ottla and to Apache Kafka. Compares the
+//! authorization errors, the authorized operations, and the names that each response reveals.
 
 use ottla_testkit::require;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,8 @@ use regex::Regex;
 
 use super::*;
 
-/// A user for each single right, and some with several. The first two ask in every version.
+/// Returns one user per single permission, and some users with several. The first two users send
+/// every request version.
 fn users() -> Vec<(String, Vec<String>)> {
     let several = [
         ("nobody", ""),
@@ -67,11 +68,11 @@ struct Asking<'a> {
     user: &'a str,
     in_every_version: bool,
     ids: [Uuid; 2],
-    /// By API and number of the request, version, user and the names that were asked for.
+    /// The responses, keyed by API and by request number, version, user and requested names.
     answers: &'a mut BTreeMap<(&'static str, String), Vec<String>>,
 }
 
-/// What a request is about.
+/// The version and the resource of a request.
 struct About {
     version: i16,
     name: &'static str,
@@ -79,7 +80,7 @@ struct About {
 }
 
 impl Asking<'_> {
-    /// `add` puts one name into the request.
+    /// Sends one request in the given versions. `add` adds one resource name to the request.
     fn ask<R>(
         &mut self,
         number: u32,
@@ -146,7 +147,8 @@ fn of_records(asking: &mut Asking<'_>) {
         OffsetForLeaderEpochRequest(..) { topics[topic = text(it.name), partitions[partition = 0]] }
         DescribeProducersRequest(..) { topics[name = text(it.name), partition_indexes = vec![0]] }
     }
-    // Who may replicate is refused here too, unless it is a broker of the cluster.
+    // Skip users with ClusterAction: unlike Kafka, Ottla rejects their replica fetches unless they
+    // are brokers of the cluster.
     if !asking.user.starts_with("clusteraction") {
         ask! { asking, it;
             FetchRequest(..15) { replica_id = 2.into(),
@@ -271,7 +273,7 @@ fn of_the_cluster(asking: &mut Asking<'_>) {
         CreateDelegationTokenRequest(3..) { owner_principal_type = Some(text("User")),
             owner_principal_name = Some(text(it.name)) }
     }
-    // Kafka answers before its broker knows the token, which the next user is to see.
+    // Kafka responds before its broker knows the token, so wait until the next user can see it.
     if asking.user.starts_with("createtokens") {
         let all = request!(DescribeDelegationTokenRequest: owners = None);
         until(|| !asking.client.call(3, &all).unwrap().tokens.is_empty());
@@ -289,7 +291,8 @@ fn every_api_refuses_what_apache_kafka_refuses() {
         for (user, rules) in &users {
             rules.iter().for_each(|rule| server.add_acl(user, rule));
         }
-        // A broker that knows the topics knows the ACLs, which came first.
+        // The ACLs were created before the topics, so a broker that knows the topics also knows the
+        // ACLs.
         let (ids, mut answers) = (server.fill(), BTreeMap::new());
         for (at, user) in names.iter().enumerate() {
             let (client, answers) = (server.user(user), &mut answers);

@@ -1,5 +1,4 @@
-//! What a comparison of single requests does not show: rights that change, states, views, and the
-//! audit log.
+//! Tests what comparing single requests cannot show: ACL changes, states, views, and the audit log.
 
 use ottla_protocol::mirror::{MIRROR_ACKS, Order};
 use ottla_protocol::private_tags::ORDERS_TAG;
@@ -10,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// `reader` may read the topic `open`.
+/// Starts a server on which `reader` may read the topic `open`.
 fn server(more: &str) -> (Server, [Uuid; 2]) {
     let mut server = Server::begin(false, &["reader", "other"], more);
     server.wait();
@@ -19,7 +18,7 @@ fn server(more: &str) -> (Server, [Uuid; 2]) {
     (server, ids)
 }
 
-/// Whether the command succeeds for `reader`, and what it says.
+/// Runs a command as `reader`. Returns whether it succeeded, and its output.
 fn ottla(server: &Server, line: &str) -> (bool, String) {
     let output = Command::new(OTTLA)
         .args(line.split(' '))
@@ -207,7 +206,7 @@ fn states_and_views_need_the_rights_of_their_topic() {
             .1
             .contains("READ on the topic")
     );
-    // No ACL on the name of a view opens it.
+    // An ACL on the name of a view grants no access to it.
     server.add_acl("reader", "allow read topic hidden@");
     for (view, code) in [("open@offsets.0-1.1-0", 0), ("hidden@offsets.0-1.1-0", 29)] {
         let metadata = request!(MetadataRequest: topics[name = Some(text(view))]);
@@ -248,7 +247,7 @@ fn a_transaction_counts_from_its_stamp_also_if_it_reaches_a_hidden_topic_later()
         admin.call(9, &write).unwrap();
     }
     let before = ottla_state::time_text(moment());
-    // As a coordinator stamps all markers of a transaction.
+    // A coordinator puts the same timestamp on all markers of a transaction.
     let stamp = [(10_002, Bytes::copy_from_slice(&moment().to_be_bytes()))];
     let times = ["open", "hidden"].map(|topic| {
         let commit = request!(WriteTxnMarkersRequest: markers[producer_id = 77.into(),
@@ -267,7 +266,7 @@ fn a_transaction_counts_from_its_stamp_also_if_it_reaches_a_hidden_topic_later()
     let stamp_ms = i64::from_be_bytes(stamp[0].1[..].try_into().unwrap());
     let (_, said) = ottla(&server, &format!("state digest open --at {stamp_ms}"));
     assert!(
-        said.contains("names this state, its offsets do not"),
+        said.contains("identifies this state, but its offsets do not"),
         "{said}"
     );
 }

@@ -1,5 +1,4 @@
-//! The offsets that a group has committed: read, and written from outside of the group or as one of
-//! its members.
+//! Fetches and commits the offsets of a group, either as a member or as an admin client.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +12,21 @@ const OFFSET_FETCH_VERSION_MAX: i16 = 9;
 const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
 const GROUP_ID_NOT_FOUND: i16 = 69;
 
-/// Who commits.
+/// The member id and generation with which offsets are committed.
 #[derive(Clone, Copy)]
 pub struct Committer<'a> {
     pub member_id: &'a str,
     pub generation: i32,
 }
 
-/// Nobody in the group, which then must be empty.
+/// Commits as a non-member, which is allowed only while the group is empty.
 pub const OUTSIDER: Committer<'static> = Committer {
     member_id: "",
     generation: -1,
 };
 
 impl Cluster {
-    /// Everything the group has committed.
+    /// Returns all committed offsets of the group.
     pub fn committed(&mut self, group: &str) -> Outcome<BTreeMap<At, i64>> {
         let all = self.committed_with_metadata(group)?.into_iter();
         Ok(all.map(|(at, (offset, _))| (at, offset)).collect())
@@ -94,7 +93,7 @@ impl Cluster {
         Ok(offsets)
     }
 
-    /// Commits `offsets`; the first error code of a partition, or 0.
+    /// Commits `offsets`. Returns the first partition error code, or 0.
     pub fn commit(
         &mut self,
         group: &str,

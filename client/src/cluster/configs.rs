@@ -1,4 +1,4 @@
-//! Single keys of the configuration of a topic or of a broker, as the cluster tells them.
+//! Reads single configuration keys of topics and brokers with DescribeConfigs.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,14 @@ const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
 
 impl Cluster {
-    /// `None` when the cluster does not tell.
+    /// Returns the value of a topic's key, or `None` if the cluster does not report it.
     pub fn topic_config(&mut self, topic: &str, key: &str) -> Option<String> {
         let response = self.any(|_version| request(RESOURCE_TOPIC, topic, key));
         value(&response.ok()?, key)
     }
 
-    /// The same for many topics at once; those of which the cluster does not tell are left out.
+    /// Returns the value of `key` for several topics, with one request. Topics without a reported
+    /// value are omitted.
     pub fn topics_config(&mut self, topics: &[String], key: &str) -> BTreeMap<String, String> {
         let mut request = request(RESOURCE_TOPIC, "", key);
         let template = request.resources.remove(0);
@@ -38,7 +39,7 @@ impl Cluster {
         told.collect()
     }
 
-    /// `None` when the broker does not know or tell that key.
+    /// Returns the value of a broker's key, or `None` if the broker does not know or report it.
     pub fn broker_config(&mut self, node_id: i32, key: &str) -> Outcome<Option<String>> {
         let name = node_id.to_string();
         let response = self.on_broker(node_id, i16::MAX, |_version| {
@@ -47,7 +48,7 @@ impl Cluster {
         Ok(value(&response, key))
     }
 
-    /// Whether a topic may come to be by asking for it, as far as the cluster tells.
+    /// Whether the cluster auto-creates topics. Assumes that it does if the setting cannot be read.
     pub fn makes_missing_topics(&mut self) -> bool {
         let told = self.broker_config(self.controller_id, "auto.create.topics.enable");
         !matches!(told, Ok(Some(value)) if value == "false")

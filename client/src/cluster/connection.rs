@@ -1,6 +1,6 @@
-//! A connection to one broker whose errors say what to do about them.
+//! A connection to one broker, with errors that include a hint for the user.
 //!
-//! Absent on purpose: retries and metadata (see `cluster.rs`).
+//! Retries and metadata are deliberately left to `cluster.rs`.
 
 use std::io;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub struct Connection {
     to: Remote,
 }
 
-/// What an error says of the other side.
+/// The details about the peer that error messages need.
 struct Remote {
     address: String,
     timeout: Duration,
@@ -33,7 +33,7 @@ struct Remote {
 }
 
 impl Connection {
-    /// Connects to `host:port` and asks which versions it speaks.
+    /// Connects to `host:port` and negotiates API versions.
     pub fn open(address: &str, options: &ClientOptions) -> Outcome<Self> {
         let (access, timeout) = (&options.access, options.timeout);
         let to = Remote {
@@ -69,7 +69,7 @@ impl Connection {
         version.map_err(|error| self.to.fault(name_of::<R>(), error.into()))
     }
 
-    /// How long an answer may take.
+    /// Sets how long to wait for a response.
     pub fn set_patience(&mut self, timeout: Duration) -> Outcome {
         let set = self.client.set_patience(timeout);
         set.map_err(|error| self.to.lost(&error))?;
@@ -81,7 +81,7 @@ impl Connection {
         self.client.connection().serves(api_key)
     }
 
-    /// Sends `request` at `version` and waits for the reply.
+    /// Sends `request` at `version` and waits for the response.
     pub fn call<R>(&mut self, version: i16, request: &R) -> Outcome<R::Response>
     where
         R: Request,
@@ -91,7 +91,7 @@ impl Connection {
         answer.map_err(|error| self.to.fault(name_of::<R>(), error))
     }
 
-    /// A few at once, without a copy of their records.
+    /// Sends a few pipelined Produce requests without copying their records.
     pub(crate) fn produce(
         &mut self,
         highest: i16,
@@ -102,7 +102,7 @@ impl Connection {
         answers.map_err(|error| self.to.fault("Produce", error))
     }
 
-    /// Sends a request that has no reply (Produce with acks=0).
+    /// Sends a request that gets no response (Produce with acks=0).
     pub fn tell<R: Request>(&mut self, version: i16, request: &R) -> Outcome {
         let told = self.client.tell(version, request);
         told.map_err(|error| self.to.fault(name_of::<R>(), error))
@@ -142,7 +142,8 @@ impl Remote {
                 Error::new(Reason::MalformedResponse, ErrorKind::Other, what)
                     .why(why)
                     .hint(
-                        "ports of HTTP look like this, and those of TLS without security.protocol",
+                        "this happens with an HTTP port, or with a TLS port when \
+                         security.protocol is not set",
                     )
             }
             ClientError::Refused(code) => Error::broker("asking for API versions", code, None),
@@ -182,7 +183,7 @@ fn name_of<R: Request>() -> &'static str {
     ottla_protocol::api::facts(R::KEY).map_or("?", |facts| facts.name)
 }
 
-/// What to do when nobody answers there.
+/// Returns the hint for a failed connection attempt.
 fn how_to_start(address: &str) -> String {
     let start = match address.rsplit_once(':') {
         Some(("localhost" | "127.0.0.1", "9092")) => "`ottla dev` starts one".to_owned(),

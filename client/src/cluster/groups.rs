@@ -1,5 +1,5 @@
-//! Groups as a client sees them: who coordinates one, what groups there are, and requests to the
-//! coordinator that wait while it is loading or moves.
+//! Finds coordinators, lists groups, and sends requests to a coordinator, with retries while it is
+//! loading or moving.
 
 use std::time::Duration;
 
@@ -13,13 +13,14 @@ use crate::health::fenced;
 use crate::retry::Backoff;
 
 const GROUP_KEY: i8 = 0;
-/// Loading, not available yet, moved; the last transaction is still ending.
+/// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR and
+/// CONCURRENT_TRANSACTIONS.
 const TRANSIENT: [i16; 4] = [14, 15, 16, 51];
-/// ListGroups tells states from here on, and types from the other.
+/// The first ListGroups versions that report group states and group types.
 const STATES_FROM: i16 = 4;
 const TYPES_FROM: i16 = 5;
 
-/// One row of ListGroups; `None`: the broker is too old to tell.
+/// One group in a ListGroups response. A field is `None` if the broker is too old to report it.
 pub struct ListedGroup {
     pub group: String,
     pub protocol_type: String,
@@ -30,12 +31,12 @@ pub struct ListedGroup {
 }
 
 impl Cluster {
-    /// The broker that coordinates `group`.
+    /// Returns the broker that coordinates `group`.
     pub fn coordinator(&mut self, group: &str) -> Outcome<i32> {
         self.coordinator_of((GROUP_KEY, group))
     }
 
-    /// The broker that looks after a key of this type.
+    /// Returns the coordinator for a key of the given type.
     pub fn coordinator_of(&mut self, (key_type, key): (i8, &str)) -> Outcome<i32> {
         let known = (key_type, key.to_owned());
         if let Some(id) = self.coordinators.get(&known) {
@@ -73,8 +74,9 @@ impl Cluster {
         }
     }
 
-    /// Asks the coordinator of `group`, at most at version `highest`; again while `error` of its
-    /// answer says that it is loading or has moved.
+    /// Sends a request to the coordinator of `group`, with a version of at most `highest`. Retries
+    /// while the code that `error` extracts from the response means that the coordinator is loading
+    /// or has moved.
     pub fn on_coordinator<R>(
         &mut self,
         group: &str,
@@ -89,7 +91,7 @@ impl Cluster {
         self.on_coordinator_of((GROUP_KEY, group), highest, build, error)
     }
 
-    /// The same for any type of key.
+    /// Like `on_coordinator`, for any key type.
     pub fn on_coordinator_of<R>(
         &mut self,
         key: (i8, &str),
@@ -106,7 +108,7 @@ impl Cluster {
         loop {
             let id = self.coordinator_of(key)?;
             let response = self.on_broker(id, highest, &build).inspect_err(|_| {
-                // Another broker may have taken over.
+                // The coordinator may have moved to another broker.
                 self.coordinators.remove(&known);
             })?;
             if !TRANSIENT.contains(&error(&response)) || !backoff.wait() {
@@ -116,8 +118,8 @@ impl Cluster {
         }
     }
 
-    /// How long an answer of the coordinator of `group` may take from now on; `None`: as long as
-    /// any other.
+    /// Sets the response timeout of the connection to the coordinator of `group`. `None` restores
+    /// the default.
     pub fn wait_for_coordinator(&mut self, group: &str, patience: Option<Duration>) -> Outcome {
         let id = self.coordinator(group)?;
         let timeout = patience.unwrap_or(self.options.timeout);
@@ -130,7 +132,7 @@ impl Cluster {
         Ok(self.connection(id)?.serves(api_key))
     }
 
-    /// The address of a broker; empty when it is not known.
+    /// Returns the address of a broker, or an empty string if it is unknown.
     pub fn address(&self, node_id: i32) -> &str {
         self.addresses.get(&node_id).map_or("", String::as_str)
     }
@@ -140,7 +142,8 @@ impl Cluster {
         Ok(self.addresses.keys().copied().collect())
     }
 
-    /// The groups of all brokers in these states and of these types (empty: all), by name.
+    /// Lists the groups of all brokers, sorted by name. `states` and `types` are filters; an empty
+    /// filter matches all.
     pub fn list_groups(
         &mut self,
         states: &[String],
@@ -148,7 +151,8 @@ impl Cluster {
     ) -> Outcome<Vec<ListedGroup>> {
         let mut brokers = self.broker_ids()?;
         if brokers.len() > 1 {
-            // Metadata names a dead broker for a while longer; its groups have moved on.
+            // Metadata lists a failed broker for a while after its groups have moved, so skip
+            // fenced brokers.
             let away = fenced(self)?;
             brokers.retain(|id| !away.contains(id));
         }
@@ -210,7 +214,7 @@ impl Cluster {
         }
     }
 
-    /// "There is no such group", with the name that was perhaps meant.
+    /// Builds the error for an unknown group, and suggests a similar name.
     pub fn unknown_group(&mut self, name: &str) -> Error {
         let all = self.list_groups(&[], &[]).unwrap_or_default();
         let closest = all

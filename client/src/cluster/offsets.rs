@@ -1,5 +1,5 @@
-//! Offsets of many partitions at once: where they begin and end, what lies at a point in time, and
-//! when the record at an offset was written. Partitions without a leader are left out.
+//! Offset lookups for many partitions at once: start and end offsets, the offset for a timestamp,
+//! and the timestamp of the record at an offset. Partitions without a leader are omitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,29 +14,31 @@ use crate::error::Outcome;
 pub const EARLIEST: i64 = -2;
 pub const LATEST: i64 = -1;
 
-/// ListOffsets answers one offset up to here, and Fetch names topics.
+/// The highest versions used: up to these, ListOffsets returns one offset per partition, and Fetch
+/// identifies topics by name.
 const LIST_OFFSETS_VERSION_MAX: i16 = 7;
 const FETCH_VERSION_MAX: i16 = 12;
-/// The first look at a batch reads this much of it; most batches fit.
+/// The per-partition size of the first fetch. Most batches fit.
 const PEEK_BYTES: i32 = 16 * 1024;
 const PEEK_PARTITIONS_MAX: usize = 500;
-/// Batches without records (markers, or compacted away) that are passed over in search of one.
+/// The maximum number of batches without records (transaction markers, or emptied by compaction) to
+/// skip in search of a record.
 const EMPTY_BATCHES_MAX: usize = 16;
 
 /// Topic and partition.
 pub type At = (String, i32);
 
-/// The leaders of partitions that exist and have one.
+/// The leader of each partition that exists and has one.
 pub type Leaders = BTreeMap<At, i32>;
 
 impl Cluster {
-    /// Whether partitions end where their oldest open transaction begins, from now on: a reader of
-    /// committed records gets no further.
+    /// Sets whether ListOffsets returns the last stable offset as the end of a partition. A
+    /// read_committed consumer cannot read beyond that offset.
     pub fn end_at_open_transactions(&mut self, does: bool) {
         self.isolation_level = does.into();
     }
 
-    /// Leaders of all partitions of these topics; topics that do not exist are left out.
+    /// Returns the leaders of all partitions of `topics`. Topics that do not exist are omitted.
     pub fn leaders(&mut self, topics: &BTreeSet<String>) -> Outcome<Leaders> {
         if topics.is_empty() {
             return Ok(Leaders::new());
@@ -55,8 +57,8 @@ impl Cluster {
         Ok(leaders)
     }
 
-    /// The offset of each partition at its timestamp (or -1 latest, -2 earliest); -1 where nothing
-    /// is that late.
+    /// Returns the offset for each partition's timestamp, where -1 means latest and -2 earliest.
+    /// The offset is -1 if no record is that recent.
     pub fn list_offsets(
         &mut self,
         leaders: &Leaders,
@@ -95,7 +97,7 @@ impl Cluster {
         Ok(found)
     }
 
-    /// The same timestamp for all of them.
+    /// Like `list_offsets`, with the same timestamp for all partitions.
     pub fn list_offsets_at(
         &mut self,
         leaders: &Leaders,
@@ -106,7 +108,7 @@ impl Cluster {
         self.list_offsets(leaders, &asked.collect())
     }
 
-    /// The first record at or after each offset. Partitions that do not tell are left out.
+    /// Finds the first record at or after each offset. Partitions that return an error are omitted.
     pub fn first_records(
         &mut self,
         leaders: &Leaders,
@@ -133,7 +135,8 @@ impl Cluster {
         Ok(first)
     }
 
-    /// One partition alone gets its first batch whole, however large it is.
+    /// Finds the first record in one partition. A fetch of a single partition always returns its
+    /// first batch whole, whatever its size.
     fn first_record(&mut self, leaders: &Leaders, at: &At, offset: i64) -> Outcome<Option<Found>> {
         let mut next = offset;
         for _ in 0..EMPTY_BATCHES_MAX {
@@ -191,7 +194,7 @@ impl Cluster {
     }
 }
 
-/// What each leader is asked, by topic.
+/// Groups the requested partitions by leader and then by topic.
 fn by_leader(
     leaders: &Leaders,
     asked: &BTreeMap<At, i64>,
@@ -209,13 +212,13 @@ fn by_leader(
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// Its timestamp.
+    /// A record was found, with this timestamp.
     At(i64),
-    /// No record; whole batches were read up to here.
+    /// No record was found in the complete batches before this offset.
     NoneBefore(i64),
 }
 
-/// The first record at or after `offset` in these batches; the last one may be cut short.
+/// Finds the first record at or after `offset` in `data`. The last batch may be truncated.
 fn first_record(mut data: &[u8], offset: i64) -> Found {
     let mut next = offset;
     while let Ok(batch) = RecordBatchView::parse(data) {

@@ -1,4 +1,4 @@
-//! What to tell a user who lacks a right.
+//! Explains authorization errors to the user.
 
 use ottla_protocol::error::ErrorCode;
 
@@ -7,8 +7,8 @@ use crate::error::Error;
 use crate::values::shell_word;
 
 impl ClientOptions {
-    /// Names the user, and the right on a topic, a group or a transactional id that it lacks, if
-    /// that is what `fault` is about.
+    /// If the error is an authorization failure for a topic, group or transactional id, adds the
+    /// user's name and the missing permission to it.
     pub fn lacking(&self, fault: Error, operation: &str, name: &str) -> Error {
         match self.missing_right(fault.code, operation, name) {
             Some((why, hint)) => fault.why(why).hint(hint),
@@ -44,7 +44,8 @@ impl ClientOptions {
             None => ("User:ANONYMOUS".to_owned(), "ANONYMOUS"),
         };
         let (word, user, quoted) = (operation.to_lowercase(), shell_word(user), shell_word(name));
-        // Not in backquotes: the command line would add this user's own login to it.
+        // No backticks around the command, or the command line would add this user's own
+        // credentials to it.
         let hint = format!(
             "unless an ACL denies it, an administrator allows it with: \
              ottla acl create {user} {word} --{flag} {quoted}"

@@ -1,5 +1,6 @@
-//! One transaction after the other under a transactional id, as clients of every Kafka since 0.11
-//! do it: partitions and groups are named to the coordinator before anything is written to them.
+//! Runs consecutive transactions under one transactional id, with the protocol that Kafka supports
+//! since 0.11: partitions and groups are registered with the coordinator before they are written
+//! to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +14,13 @@ use super::{Cluster, str_bytes, topic_name};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 const TRANSACTION_KEY: i8 = 1;
-/// Above these each transaction has its own epoch, and partitions are not named.
+/// The last versions of that protocol. In later versions, each transaction has its own epoch, and
+/// the client does not register partitions.
 const INIT_VERSION_MAX: i16 = 4;
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 const END_VERSION_MAX: i16 = 4;
 const COMMIT_OFFSETS_VERSION_MAX: i16 = 4;
-/// Another producer has the id now.
+/// INVALID_PRODUCER_EPOCH and PRODUCER_FENCED: another producer has taken over the id.
 const LOCKED_OUT: [i16; 2] = [47, 90];
 
 /// A producer with a transactional id.
@@ -26,7 +28,7 @@ pub struct Transactions {
     id: String,
     pub producer_id: ProducerId,
     pub epoch: i16,
-    /// Named in the transaction that is open.
+    /// The partitions added to the open transaction.
     partitions: BTreeSet<At>,
     has_offsets: bool,
 }
@@ -46,8 +48,9 @@ fn check(id: &str, doing: &str, code: i16) -> Outcome {
 }
 
 impl Transactions {
-    /// Locks out whoever had the id before, and aborts what it left open. A transaction of ours is
-    /// aborted when it is open for longer than `timeout_ms`.
+    /// Initializes the producer, which fences the previous producer with this id and aborts its
+    /// open transaction. The coordinator aborts a transaction that stays open for longer than
+    /// `timeout_ms`.
     pub fn start(cluster: &mut Cluster, id: &str, timeout_ms: i32) -> Outcome<Self> {
         let transactional_id = || api::TransactionalId(str_bytes(id));
         let response = cluster.on_coordinator_of(
@@ -90,7 +93,8 @@ impl Transactions {
         check(&self.id, "a transaction", error(&response))
     }
 
-    /// Before the first record of the transaction goes to a partition.
+    /// Adds a partition to the transaction. Call it before producing the first record to that
+    /// partition.
     pub fn add(&mut self, cluster: &mut Cluster, at: &At) -> Outcome {
         if self.partitions.contains(at) {
             return Ok(());
@@ -117,7 +121,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Commits the offsets of a group with the transaction.
+    /// Commits the offsets of a group as part of the transaction.
     pub fn commit_offsets(
         &mut self,
         cluster: &mut Cluster,
@@ -168,7 +172,7 @@ impl Transactions {
         check(&self.id, "committing offsets", error(&response))
     }
 
-    /// Ends the transaction, if anything has happened in it.
+    /// Commits or aborts the transaction. Does nothing if the transaction is empty.
     pub fn end(&mut self, cluster: &mut Cluster, commit: bool) -> Outcome {
         if self.partitions.is_empty() && !self.has_offsets {
             return Ok(());
@@ -189,7 +193,7 @@ impl Transactions {
 }
 
 impl Cluster {
-    /// Asks the coordinator of a transactional id.
+    /// Sends a request to the coordinator of a transactional id.
     pub fn on_transaction_coordinator<R>(
         &mut self,
         id: &str,

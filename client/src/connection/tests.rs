@@ -1,4 +1,5 @@
-//! A broker's half is played with bytes: cut anywhere, out of order, lying.
+//! Feeds a connection raw broker bytes: split at any position, out of order, and with invalid
+//! lengths.
 
 use bytes::{BufMut as _, BytesMut};
 use ottla_protocol::messages::api_versions_response::ApiVersion;

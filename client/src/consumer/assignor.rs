@@ -1,14 +1,15 @@
-//! How a member that leads its group shares out the partitions: as Kafka's range assignor does. Of
-//! each topic every reader gets a run of partitions, and the first ones get one more when they
-//! cannot be shared evenly.
+//! The partition assignment that this client computes as group leader. It matches Kafka's range
+//! assignor: each subscriber gets a contiguous range of each topic's partitions, and the first
+//! members get one more if the partitions do not divide evenly.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::consumer_protocol::Assignment;
 
-/// A group settles on a name that all of its members know. They take whatever the leader gives
-/// them, so this member can be in groups of all clients with their defaults: Java's, C's and
-/// sarama; aiokafka; kafkajs; franz-go.
+/// The assignor names that this member advertises. A group needs a name that all members support,
+/// but members accept any assignment from the leader. With these names, this member can join groups
+/// of other clients with default settings: Java, librdkafka, sarama, aiokafka, kafkajs and
+/// franz-go.
 pub(super) const NAMES: [&str; 5] = [
     "range",
     "roundrobin",
@@ -16,11 +17,11 @@ pub(super) const NAMES: [&str; 5] = [
     "sticky",
     COOPERATIVE,
 ];
-/// Members go on reading while the partitions are shared out again.
+/// With this assignor, members keep consuming during a rebalance.
 pub(super) const COOPERATIVE: &str = "cooperative-sticky";
 
-/// Takes out what another member still reads, in a cooperative group: it gives that up when it is
-/// not assigned it any more, and joins again so that it can go to somebody else.
+/// For a cooperative rebalance, removes from each assignment the partitions that another member
+/// still owns. That member revokes them and rejoins, and the next rebalance assigns them.
 pub(super) fn withhold(
     assigned: &mut BTreeMap<String, Assignment>,
     owned: &BTreeMap<String, Assignment>,
@@ -35,7 +36,8 @@ pub(super) fn withhold(
     }
 }
 
-/// `readers` are the members with the topics that each reads, `partitions` how many a topic has.
+/// Computes a range assignment. `readers` has each member's subscribed topics, and `partitions`
+/// each topic's partition count.
 pub(super) fn range(
     readers: &BTreeMap<String, BTreeSet<String>>,
     partitions: &BTreeMap<String, usize>,

@@ -1,8 +1,9 @@
-//! One member of a group of the classic protocol, which every Kafka cluster speaks and Java's, C's
-//! and Go's consumers use by default, so all of them can share the partitions.
+//! A group member that uses the classic protocol. Every Kafka cluster supports that protocol and
+//! the Java, C and Go consumers use it by default, so all of them can share a group with this
+//! member.
 //!
-//! Offsets are committed when the records before them have left: what a crash or a lost membership
-//! leaves uncommitted comes again.
+//! Offsets are committed only after the records before them have been processed. Records left
+//! uncommitted by a crash or a lost membership are delivered again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -23,32 +24,33 @@ use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::retry::Backoff;
 
 const CONSUMER: &str = "consumer";
-/// Kafka's default, and with it a heartbeat every three seconds.
+/// Kafka's default, which results in a heartbeat every three seconds.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 const HEARTBEATS_PER_SESSION: u32 = 15;
-/// How long the others wait for this member when the partitions are shared out again.
+/// How long the group waits for this member to rejoin during a rebalance.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
-/// And this one for them: consumers may take five minutes between two polls by default.
+/// How long this member waits for a JoinGroup response. By default, other consumers may take five
+/// minutes between two polls.
 const JOIN_PATIENCE: Duration = Duration::from_secs(310);
 const VERSION_MAX: i16 = 5;
 
 pub struct Member {
     group: String,
     topics: BTreeSet<String>,
-    /// Where a partition is begun that has no committed offset.
+    /// The start position of partitions without a committed offset.
     start: Place,
     until: Option<Place>,
     session: Duration,
     member_id: String,
-    /// `None`: not in the group, or about to join again.
+    /// `None` if the member is not in the group, or must rejoin.
     generation: Option<i32>,
     beat: Instant,
     committed: BTreeMap<At, i64>,
-    /// What has left and is not committed yet.
+    /// The offsets that are processed but not committed yet.
     due: BTreeMap<At, i64>,
-    /// What was assigned, while some of it cannot be read.
+    /// The full assignment, while some of its partitions cannot be read.
     incomplete: Option<Assignment>,
-    /// As the leader of the group: how many partitions each topic had when they were shared out.
+    /// Set on the group leader: the partition count of each topic at the last assignment.
     shared: BTreeMap<String, usize>,
 }
 
@@ -70,14 +72,15 @@ impl Member {
         }
     }
 
-    /// For so long the group waits for this member when it is gone without a word.
+    /// Sets the session timeout, after which the group removes a member that has stopped sending
+    /// heartbeats.
     #[must_use]
     pub fn with_session(mut self, session: Duration) -> Self {
         self.session = session;
         self
     }
 
-    /// Commits these offsets, or fails: nothing is left for later.
+    /// Commits `offsets` or fails. Unlike `commit`, it never defers the commit.
     pub fn commit_now(&mut self, cluster: &mut Cluster, offsets: &BTreeMap<At, i64>) -> Outcome {
         let code = match self.generation {
             None => ErrorCode::REBALANCE_IN_PROGRESS.0,
@@ -97,12 +100,12 @@ impl Member {
         if code == 0 {
             return Ok(());
         }
-        let why = "the group shares its partitions out again; nothing was committed";
+        let why = "the group is rebalancing; nothing was committed";
         Err(Error::broker("committing", code, Some(why)))
     }
 
-    /// Keeps the membership alive; joins, and tells `reader` what to read, when that is needed.
-    /// False: it is not in the group, and another attempt is due.
+    /// Sends a heartbeat when one is due. If necessary, joins the group and assigns the partitions
+    /// to `reader`. Returns false if the member is not in the group, and the caller must try again.
     pub fn attend(&mut self, reader: &mut Reader) -> Outcome<bool> {
         let attended = match self.generation {
             Some(_) if self.beat.elapsed() < self.session / HEARTBEATS_PER_SESSION => {
@@ -123,7 +126,8 @@ impl Member {
         }
     }
 
-    /// Commits where the partitions go on. While the broker is away it is left for the next time.
+    /// Commits the next offset of each partition. If the coordinator is unreachable, the commit is
+    /// deferred to the next call.
     pub fn commit(&mut self, cluster: &mut Cluster, next: BTreeMap<At, i64>) -> Outcome {
         self.due = next;
         let committed = &self.committed;
@@ -135,12 +139,12 @@ impl Member {
         }
     }
 
-    /// The last commit, which has no next time.
+    /// Makes the final commit, and retries until the timeout if the coordinator is unreachable.
     pub fn settle(&mut self, cluster: &mut Cluster) -> Outcome {
         let backoff = Backoff::within(cluster.timeout());
         match backoff.retry(Error::is_unavailable, || self.commit_due(cluster)) {
             Err(error) if error.is_unavailable() => {
-                Err(error.hint("the last records are not committed: they come again"))
+                Err(error.hint("the last records are not committed: they will be delivered again"))
             }
             outcome => outcome,
         }
@@ -167,16 +171,18 @@ impl Member {
         self.answered("committing", code)
     }
 
-    /// Only a member of the group as it was could commit this.
+    /// Drops the pending offsets, which only a member of the previous generation could commit.
     fn give_up_due(&mut self, cluster: &Cluster) {
         if !std::mem::take(&mut self.due).is_empty() {
             cluster.say(
-                "the group moved on before the last records were committed; they may come again",
+                "the group rebalanced before the last records were committed; they may be \
+                 delivered again",
             );
         }
     }
 
-    /// Others take the partitions over at once, not when the session has timed out.
+    /// Leaves the group, so that other members take over the partitions without waiting for the
+    /// session timeout.
     pub fn leave(&self, cluster: &mut Cluster) {
         if self.member_id.is_empty() {
             return;
@@ -199,7 +205,7 @@ impl Member {
             |_response| 0,
         );
         if left.is_err() {
-            cluster.say("the group was not told; it notices when the session times out");
+            cluster.say("could not leave the group; it removes this member when the session times out");
         }
     }
 
@@ -217,15 +223,15 @@ impl Member {
             |response: &api::HeartbeatResponse| response.error_code,
         )?;
         self.beat = Instant::now();
-        self.answered("keeping the membership", response.error_code)?;
-        // Only the leader can give new partitions to somebody, by joining again.
+        self.answered("sending a heartbeat", response.error_code)?;
+        // Only the leader can assign new partitions, so rejoin to trigger a rebalance.
         if !self.shared.is_empty() && partition_counts(cluster, &self.shared)? != self.shared {
             self.generation = None;
         }
         Ok(())
     }
 
-    /// What an answer means to the membership; an error when it cannot go on.
+    /// Updates the membership for the error code of a response. Fails if the error is fatal.
     fn answered(&mut self, doing: &str, code: i16) -> Outcome {
         match ErrorCode(code) {
             ErrorCode::NONE => {}
@@ -237,10 +243,10 @@ impl Member {
                 self.generation = None;
             }
             ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {
-                let what = format!("group \"{}\" shares its partitions differently", self.group);
+                let what = format!("group \"{}\" uses an unsupported assignor", self.group);
                 return Err(
                     Error::new(Reason::GroupProtocolMismatch, ErrorKind::Conflict, what)
-                        .why(format!("this member knows {}", NAMES.join(", ")))
+                        .why(format!("this member supports {}", NAMES.join(", ")))
                         .hint("use another group, or add that assignor to the other consumers"),
                 );
             }
@@ -252,7 +258,8 @@ impl Member {
         Ok(())
     }
 
-    /// One attempt; without a generation afterwards, another one is due.
+    /// Makes one attempt to join the group. If there is no generation afterwards, the caller must
+    /// try again.
     fn join(&mut self, reader: &mut Reader) -> Outcome {
         let cluster = &mut reader.cluster;
         cluster.wait_for_coordinator(&self.group, Some(JOIN_PATIENCE))?;
@@ -276,7 +283,7 @@ impl Member {
         };
         self.incomplete = None;
         let synced = self.sync(cluster, &joined, &assignments)?;
-        self.answered("sharing the partitions", synced.error_code)?;
+        self.answered("syncing the assignment", synced.error_code)?;
         if synced.error_code != 0 {
             return Ok(());
         }
@@ -289,7 +296,7 @@ impl Member {
                 self.read(reader, &assigned, true)?;
                 reader
                     .cluster
-                    .say("some partitions cannot be read now; the others are");
+                    .say("some partitions cannot be read now; reading the others");
                 self.incomplete = Some(assigned);
                 break;
             }
@@ -300,7 +307,7 @@ impl Member {
         Ok(())
     }
 
-    /// The leader of a group shares out the partitions of all topics that its members read.
+    /// As the group leader, assigns the partitions of all topics that the members subscribe to.
     fn assign(
         &mut self,
         cluster: &mut Cluster,
@@ -383,7 +390,8 @@ impl Member {
         )
     }
 
-    /// Another look at what could not be read; not while a commit is due, which it would forget.
+    /// Retries the assigned partitions that could not be read. Skipped while a commit is pending,
+    /// because reassigning would reset the positions to the committed offsets.
     fn complete(&mut self, reader: &mut Reader) -> Outcome {
         if self.generation.is_some()
             && self.due.is_empty()
@@ -395,8 +403,8 @@ impl Member {
         Ok(())
     }
 
-    /// Has `reader` read what was assigned, each partition from its committed offset; false while
-    /// one cannot be read, unless `some` will do.
+    /// Assigns the partitions to `reader`, each starting at its committed offset. Returns false if
+    /// a partition cannot be read, unless `some` allows a partial assignment.
     fn read(&mut self, reader: &mut Reader, assigned: &Assignment, some: bool) -> Outcome<bool> {
         let of_topic = |(topic, partitions): (&String, &BTreeSet<i32>)| {
             let at = |index: &i32| (topic.clone(), *index);
@@ -428,7 +436,7 @@ impl Member {
     }
 }
 
-/// How many partitions the topics of `known` have now; 0 where there is no such topic.
+/// Returns the current partition count of each topic in `known`, or 0 if the topic does not exist.
 fn partition_counts(
     cluster: &mut Cluster,
     known: &BTreeMap<String, usize>,

@@ -1,4 +1,4 @@
-//! A place in a topic as people name it, for where reading begins and where it stops.
+//! A position in a topic as the user writes it, for where reading starts or stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -13,7 +13,7 @@ pub enum Place {
     Start,
     End,
     Offset(i64),
-    /// Before the last so many of each partition.
+    /// This many records before the end of each partition.
     Last(i64),
     TimeMs(i64),
 }
@@ -30,24 +30,24 @@ impl Place {
             Ok(back) => Ok(Self::Last(back.saturating_neg())),
             Err(_) => {
                 let others = "start, end, an offset, -10 for the last ten";
-                time_ms_or(text, now, "no place in a topic", others).map(Self::TimeMs)
+                time_ms_or(text, now, "not a position in a topic", others).map(Self::TimeMs)
             }
         }
     }
 
-    /// A place to stop at, which a time can only be when it has passed.
+    /// Parses a stop position. A time must be in the past.
     pub fn parse_until(text: &str, now: SystemTime) -> Outcome<Self> {
         match Self::parse(text, now)? {
             Self::TimeMs(time) if time > epoch_ms(now) => {
-                Err(Error::invalid_input(format!("\"{text}\" lies ahead"))
-                    .why("records that are still to come have no place yet")
+                Err(Error::invalid_input(format!("\"{text}\" is in the future"))
+                    .why("future records have no offsets yet")
                     .hint("read on without --until, and end with Ctrl-C"))
             }
             place => Ok(place),
         }
     }
 
-    /// The offset of this place in each partition that has a leader.
+    /// Resolves this position to an offset in each partition that has a leader.
     pub fn offsets(
         self,
         cluster: &mut Cluster,
@@ -69,7 +69,7 @@ impl Place {
             }
             Self::TimeMs(time) => {
                 let (mut found, ends) = (at(time)?, at(LATEST)?);
-                // -1: nothing that late yet, so it is what comes next.
+                // -1 means that no record is that recent, so use the end offset.
                 for (at, offset) in found.iter_mut().filter(|(_, offset)| **offset < 0) {
                     *offset = ends.get(at).copied().unwrap_or(0);
                 }

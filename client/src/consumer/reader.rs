@@ -1,5 +1,5 @@
-//! Fetches from the leaders of the chosen partitions, one request at a time, follows leaders that
-//! move and waits for brokers that restart. Each partition goes on where it was.
+//! Fetches the assigned partitions from their leaders, one request at a time. It follows leader
+//! changes and waits for restarting brokers, and each partition resumes at its position.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -21,10 +21,10 @@ const FETCH_VERSION_MAX: i16 = 12;
 const FETCH_SIZE_BYTES: usize = 8 * 1024 * 1024;
 const PARTITION_SIZE_BYTES: i32 = 1024 * 1024;
 const WAIT: Duration = Duration::from_millis(500);
-/// Of one step of the client: so long one failure after the other is waited out.
+/// Consecutive failures are retried for this many times the client's timeout.
 const PATIENCE_TIMEOUTS: u32 = 3;
 
-/// What is read of one partition: from here, and up to the first offset that is not wanted.
+/// The offsets still to read in one partition. `stop_offset` is exclusive.
 #[derive(Debug, Clone, Copy)]
 pub struct Span {
     pub next_offset: i64,
@@ -37,7 +37,7 @@ impl Span {
     }
 }
 
-/// The spans from `next` to `stop` of those `partitions` that can be read now.
+/// Returns the span from `next` to `stop` for each of `partitions` that can currently be read.
 pub fn spans(
     partitions: &BTreeSet<At>,
     leaders: &Leaders,
@@ -56,27 +56,27 @@ pub fn spans(
     partitions.iter().filter_map(span).collect()
 }
 
-/// How the partitions are read, whichever they are.
+/// The reader options, which apply to all partitions.
 pub struct Reading {
     pub read_committed: bool,
-    /// Each partition is read up to an offset.
+    /// Each partition has a stop offset.
     pub has_end: bool,
-    /// Nothing ends by itself: a broker that is away is waited for until it is back.
+    /// The read has no end, so an unreachable broker is retried indefinitely.
     pub endless: bool,
-    /// Where a partition goes on that ends before the offset it was to be read from, as when its
-    /// topic was deleted and made again; `None`: that is an error.
+    /// Where to continue if a partition ends before the fetch offset, for example because its topic
+    /// was recreated. With `None`, that is an error.
     pub lost: Option<Place>,
 }
 
-/// How much one poll may bring. What is left over comes with the next.
+/// The limits of one poll. The remaining records are returned by the next poll.
 #[derive(Clone, Copy)]
 pub struct Portion<'a> {
-    /// For the first record.
+    /// How long to wait for the first record.
     pub wait: Duration,
     pub records: usize,
-    /// The record that goes beyond is the last.
+    /// A soft limit: the record that exceeds it is the last one returned.
     pub size_bytes: usize,
-    /// Of this topic only.
+    /// If set, only this topic is fetched.
     pub topic: Option<&'a str>,
 }
 
@@ -91,15 +91,16 @@ pub struct Reader {
     spans: BTreeMap<At, Span>,
     leaders: Leaders,
     reading: Reading,
-    /// How often a portion was used up: then another partition is asked first, so that a busy one
-    /// does not starve the rest.
+    /// The number of polls that reached their limit. It rotates the fetch order, so that a busy
+    /// partition does not starve the others.
     turn: usize,
-    /// The last poll brought records.
+    /// The last poll returned records.
     is_flowing: bool,
     trouble_since: Option<Instant>,
     backoff: Backoff,
     last_trouble: Instant,
-    /// Told when the records before it are out.
+    /// An error that is deferred to the next poll, so that the records fetched before it are
+    /// returned first.
     failure: Option<Error>,
 }
 
@@ -119,13 +120,14 @@ impl Reader {
         }
     }
 
-    /// Reads these partitions from now on, and no others.
+    /// Replaces the assigned partitions.
     pub fn assign(&mut self, spans: BTreeMap<At, Span>, leaders: Leaders) {
         self.spans = spans;
         self.leaders = leaders;
     }
 
-    /// The same for the partitions of one topic, from 0 on.
+    /// Assigns the partitions of one topic. `spans` has one entry per partition, starting at
+    /// partition 0.
     pub fn assign_topic(&mut self, topic: &str, spans: impl Iterator<Item = Span>) -> Outcome {
         let partitions = (0..).map(|index| (topic.to_owned(), index));
         self.spans = partitions.zip(spans).collect();
@@ -133,7 +135,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The last records of a poll come again with the next.
+    /// Rewinds the reader, so that the last `records` of a poll are returned again by the next one.
     pub fn put_back(&mut self, records: &[Record]) {
         for record in records.iter().rev() {
             if let Some(span) = self
@@ -145,19 +147,20 @@ impl Reader {
         }
     }
 
-    /// Whether every partition was read as far as it is wanted; a member may have none.
+    /// Whether every partition has reached its stop offset. Also true for a member without
+    /// partitions.
     pub fn reached_end(&self) -> bool {
         self.reading.has_end && self.spans.values().all(Span::is_read)
     }
 
-    /// Where each partition goes on.
+    /// Returns the next offset to read in each partition.
     pub fn next_offsets(&self) -> BTreeMap<At, i64> {
         let next = |(at, span): (&At, &Span)| (at.clone(), span.next_offset);
         self.spans.iter().map(next).collect()
     }
 
-    /// The next records, in offset order within each partition; none when nothing came within half
-    /// a second.
+    /// Returns the next records, in offset order within each partition. Returns none if no record
+    /// arrives within half a second.
     pub fn poll(&mut self) -> Outcome<Vec<Record>> {
         self.poll_for(Portion {
             wait: WAIT,
@@ -167,7 +170,7 @@ impl Reader {
         })
     }
 
-    /// The same within bounds.
+    /// Like `poll`, with the given limits.
     pub fn poll_for(&mut self, mut left: Portion<'_>) -> Outcome<Vec<Record>> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
@@ -177,7 +180,7 @@ impl Reader {
             std::thread::sleep(left.wait);
             return Ok(Vec::new());
         }
-        // A broker without records must not hold up the others.
+        // Divide the wait, so that a broker without records does not delay the others.
         left.wait = match brokers.len() {
             2.. if self.is_flowing => Duration::ZERO,
             count => left.wait / count as u32,
@@ -204,13 +207,14 @@ impl Reader {
         match trouble {
             None => self.trouble_since = None,
             Some(fault) if records.is_empty() => self.wait_out(fault)?,
-            // However busy the others are.
+            // Refresh the leaders even though other partitions returned records.
             Some(_) => self.find_leaders(),
         }
         Ok(records)
     }
 
-    /// In the order in which they are asked; -1 leads what has no leader.
+    /// Groups the unread partitions by leader, in fetch order. Partitions without a leader are
+    /// listed under -1.
     fn unread_by_leader(&self, topic: Option<&str>) -> Vec<(i32, Vec<At>)> {
         let unread = self.spans.iter().filter(|(_, span)| !span.is_read());
         let mut unread: Vec<&At> = unread.map(|(at, _)| at).collect();
@@ -228,10 +232,12 @@ impl Reader {
         brokers
     }
 
-    /// A moment of patience with a failure that may pass; the failure itself when it does not.
+    /// Backs off after a retriable error and refreshes the leaders. Returns the error if failures
+    /// have lasted too long.
     pub fn wait_out(&mut self, fault: Error) -> Outcome {
         let unreachable = fault.is_unavailable();
-        // Without polls nothing says that an earlier failure has passed, but the time since.
+        // A successful poll normally resets the failure timer. Without polls, reset it once the
+        // last failure is old enough.
         if self.last_trouble.elapsed() > self.cluster.timeout() * PATIENCE_TIMEOUTS {
             self.trouble_since = None;
         }
@@ -252,7 +258,7 @@ impl Reader {
         if !(self.reading.endless && unreachable) {
             return Err(fault);
         }
-        // The broker may be back without the topic.
+        // The broker may be back, but the topic may no longer exist.
         match self.cluster.existing_topics(&Vec::from_iter(self.topics())) {
             Err(gone) if gone.kind == ErrorKind::NotFound => Err(gone),
             _ => Ok(()),
@@ -263,7 +269,7 @@ impl Reader {
         self.spans.keys().map(|at| at.0.clone()).collect()
     }
 
-    /// As far as somebody tells them now.
+    /// Refreshes the leaders, and keeps the old ones if the Metadata request fails.
     fn find_leaders(&mut self) {
         if let Ok(leaders) = self.cluster.leaders(&self.topics()) {
             self.leaders = leaders;
@@ -313,7 +319,8 @@ impl Reader {
             .on_broker(leader, FETCH_VERSION_MAX, |_version| request)
     }
 
-    /// Moves records out of a reply; also what may pass, such as a leader that has moved.
+    /// Moves the records of a Fetch response to `into`. Returns any retriable error, such as a
+    /// leader change.
     fn take(
         &mut self,
         response: &api::FetchResponse,
@@ -357,10 +364,10 @@ impl Reader {
         Ok(trouble)
     }
 
-    /// Past an offset that a partition does not have.
+    /// Handles OFFSET_OUT_OF_RANGE by moving the partition to a valid offset.
     fn go_on(&mut self, at: &At) -> Outcome {
         let this = BTreeSet::from([at.clone()]);
-        // The answer that refuses an offset does not say where the partition begins.
+        // The error response does not include the log start offset.
         let starts = self
             .cluster
             .list_offsets_at(&self.leaders, &this, EARLIEST)?;
@@ -390,8 +397,8 @@ impl Reader {
     }
 }
 
-/// The aborted transactions of one reply: a producer's records are hidden from its first offset to
-/// its marker.
+/// The aborted transactions listed in one Fetch response. A producer's records are hidden from the
+/// first offset of the transaction up to its marker.
 struct Aborted(Vec<(i64, i64)>);
 
 impl Aborted {
@@ -436,7 +443,7 @@ fn unpack(
     into: &mut Vec<Record>,
 ) -> Outcome {
     while !data.is_empty() && !left.is_used_up() {
-        // Kafka may cut the last batch short; it comes whole with the next fetch.
+        // Kafka may truncate the last batch. The next fetch returns it whole.
         let Ok(batch) = RecordBatchView::parse(data) else {
             break;
         };
@@ -448,7 +455,7 @@ fn unpack(
             )
             .why(why)
             .hint(format!(
-                "go on behind it with --offset {}",
+                "skip it with --offset {}",
                 batch.last_offset().0 + 1
             ))
         };

@@ -1,9 +1,9 @@
-//! How far a group is behind, partition by partition.
+//! Computes the lag of a group per partition.
 //!
-//! Lag in records is what is between the committed offset, or the log's start where the records in
-//! between are gone, and the end, as the broker's metrics count it. Lag in seconds is the age of
-//! the oldest unread record: the time now minus the timestamp of the first record there. Both are 0
-//! when no record is left to read, unknown when nothing is committed.
+//! Lag in records is the distance from the committed offset to the end offset, as in the broker's
+//! metrics. If the records at the committed offset were deleted, it counts from the log start
+//! offset. Lag in seconds is the age of the oldest unread record: the current time minus its
+//! timestamp. Both are 0 if no record is left to read, and unknown if no offset is committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -16,7 +16,8 @@ use crate::cluster::offsets::{At, EARLIEST, Found, LATEST};
 use crate::error::Outcome;
 use crate::values::epoch_ms;
 
-/// One partition that the group has committed an offset for, or that one of its members reads.
+/// A partition for which the group has committed an offset, or that is assigned to one of its
+/// members.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LagRow {
     pub topic: String,
@@ -70,7 +71,7 @@ pub fn rows(cluster: &mut Cluster, view: &GroupView) -> Outcome<Vec<LagRow>> {
     Ok(rows.collect())
 }
 
-/// The offset of the oldest record that is unread, where there is one.
+/// Returns the first unread offset of each partition that has one.
 fn oldest_unread(
     committed: &BTreeMap<At, i64>,
     starts: &BTreeMap<At, i64>,
@@ -83,17 +84,17 @@ fn oldest_unread(
     behind.collect()
 }
 
-/// In milliseconds' precision; a record from the future is not behind.
+/// Returns the age in seconds, with millisecond precision. A timestamp in the future gives 0.
 fn seconds_since(written_ms: i64, now_ms: i64) -> f64 {
     now_ms.saturating_sub(written_ms).max(0) as f64 / 1000.0
 }
 
-/// The sum over the partitions where it is known.
+/// Returns the total lag of the partitions whose lag is known.
 pub fn total(rows: &[LagRow]) -> i64 {
     rows.iter().filter_map(|row| row.lag).sum()
 }
 
-/// How old the oldest unread record of all partitions is.
+/// Returns the age of the oldest unread record over all partitions.
 pub fn max_seconds(rows: &[LagRow]) -> Option<f64> {
     rows.iter()
         .filter_map(|row| row.lag_seconds)

@@ -1,6 +1,6 @@
-//! Where a seek moves each partition: pure, from what is committed and where the partitions begin
-//! and end. Also the two forms of a plan as CSV: ours with a header line, and Kafka's without one
-//! (`topic,partition,offset`, with the group in front when there are several).
+//! Computes the new offset of each partition for a seek, from the committed, start and end offsets,
+//! without I/O. Also parses plans in two CSV formats: Ottla's with a header line, and Kafka's
+//! without one (`topic,partition,offset`, preceded by the group if there are several groups).
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::cluster::offsets::At;
 use crate::csv;
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 
-/// Where to.
+/// The position to seek to.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Target {
     Start,
@@ -16,13 +16,13 @@ pub enum Target {
     Current,
     Offset(i64),
     TimeMs(i64),
-    /// By so many records.
+    /// Shift the committed offset by this many records.
     Shift(i64),
-    /// As a file or an earlier state says.
+    /// An offset per partition, from a file or an earlier state.
     Each(BTreeMap<At, i64>),
 }
 
-/// One partition as it is.
+/// The current offsets of one partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Marks {
     pub committed: Option<i64>,
@@ -36,7 +36,7 @@ pub struct Marks {
 pub struct Move {
     pub from: Option<i64>,
     pub to: i64,
-    /// Differs from `to` when it is outside of the partition.
+    /// The requested offset. It differs from `to` if it is out of range.
     pub wanted: i64,
 }
 
@@ -70,7 +70,7 @@ impl Target {
     }
 }
 
-/// Reads a plan for `group`; rows of other groups are passed over.
+/// Parses a plan for `group`. Rows of other groups are skipped.
 pub fn from_csv(text: &str, group: &str) -> Outcome<BTreeMap<At, i64>> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let lines = (1..)
@@ -104,7 +104,7 @@ fn bad_line(number: usize, line: &str) -> Error {
     .hint("write topic,partition,offset, or use what --dry-run -o csv prints")
 }
 
-/// Which field is what.
+/// The index of each field in a row.
 struct Columns {
     group: Option<usize>,
     topic: usize,
@@ -113,7 +113,7 @@ struct Columns {
 }
 
 impl Columns {
-    /// Also whether these fields are a header.
+    /// Determines the columns from the first row, and returns whether that row is a header.
     fn of(first: &[String]) -> Option<(Columns, bool)> {
         let is = |field: &str, name| field.trim().replace('-', "_").eq_ignore_ascii_case(name);
         let named = |name| first.iter().position(|field| is(field, name));

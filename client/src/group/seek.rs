@@ -1,5 +1,5 @@
-//! Moving the offsets of a group: the plan is made from what the cluster says, and committed from
-//! outside of the group.
+//! Resets the offsets of a group: computes the plan from the cluster's current offsets, and commits
+//! it as a non-member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -25,7 +25,7 @@ pub fn parse_to(text: &str, now: SystemTime) -> Outcome<Target> {
     time_ms_or(
         text,
         now,
-        "no place to go to",
+        "not a position to seek to",
         "start, end, current, an offset",
     )
     .map(Target::TimeMs)

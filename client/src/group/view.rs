@@ -1,7 +1,7 @@
-//! One group as its coordinator describes it, whichever protocol it speaks.
+//! The description of one group, for both the classic and the consumer protocol.
 //!
-//! ConsumerGroupDescribe is asked first, as Kafka's own tools do: a group of the other kind is then
-//! described by DescribeGroups.
+//! Like Kafka's own tools, it tries ConsumerGroupDescribe first, and falls back to DescribeGroups
+//! for a classic group.
 
 use ottla_protocol::consumer_protocol::{self, Assignment};
 use ottla_protocol::messages as api;
@@ -15,7 +15,7 @@ const CONSUMER_GROUP_DESCRIBE_VERSION_MAX: i16 = 1;
 const DESCRIBE_GROUPS_VERSION_MAX: i16 = 6;
 const UNSUPPORTED_VERSION: i16 = 35;
 const GROUP_ID_NOT_FOUND: i16 = 69;
-/// The protocol type whose assignments are understood.
+/// The only protocol type whose assignments can be decoded.
 const CONSUMER: &str = "consumer";
 
 pub struct GroupView {
@@ -28,7 +28,7 @@ pub struct GroupView {
     pub protocol: String,
     pub coordinator: i32,
     pub coordinator_address: String,
-    /// Only of consumer groups: the group's and the assignment's.
+    /// The group epoch and the assignment epoch. Only for groups of type "consumer".
     pub epochs: Option<(i32, i32)>,
     pub members: Vec<MemberView>,
 }
@@ -43,14 +43,14 @@ pub struct MemberView {
     pub protocol: Option<&'static str>,
     pub subscribed: Vec<String>,
     pub subscribed_regex: Option<String>,
-    /// `None`: not of a consumer, or not understood.
+    /// `None` if the member is not a consumer, or its assignment cannot be decoded.
     pub assigned: Option<Assignment>,
-    /// Where it is going; only of consumer groups.
+    /// The target assignment. Only for groups of type "consumer".
     pub target: Option<Assignment>,
 }
 
 impl GroupView {
-    /// A group that does not exist is a fault with a suggestion.
+    /// Describes a group. The error for a missing group suggests a similar name.
     pub fn of(cluster: &mut Cluster, group: &str) -> Outcome<GroupView> {
         if cluster.coordinator_serves(group, CONSUMER_GROUP_DESCRIBE)?
             && let Some(view) = consumer(cluster, group)?
@@ -63,7 +63,7 @@ impl GroupView {
         }
     }
 
-    /// The member that a partition is assigned to.
+    /// Returns the member to which a partition is assigned.
     pub fn owner(&self, topic: &str, partition: i32) -> Option<&MemberView> {
         let owns = |member: &&MemberView| {
             let assigned = member.assigned.as_ref().and_then(|all| all.get(topic));
@@ -73,7 +73,8 @@ impl GroupView {
     }
 }
 
-/// Share and streams groups are listed like all others, and described by requests of their own.
+/// Builds the error for a group that neither request describes. Share and streams groups appear in
+/// ListGroups, but have their own describe requests.
 fn other_kind(cluster: &mut Cluster, group: &str) -> Error {
     let listed = cluster.list_groups(&[], &[]).unwrap_or_default();
     let kind = listed
@@ -182,7 +183,7 @@ fn classic(cluster: &mut Cluster, group: &str) -> Outcome<Option<GroupView>> {
         return Ok(None);
     };
     match found.error_code {
-        // Before version 6 a group that does not exist is "Dead".
+        // Before version 6, a group that does not exist is reported as "Dead".
         0 if found.group_state.as_str() == "Dead" => return Ok(None),
         0 => {}
         GROUP_ID_NOT_FOUND => return Ok(None),

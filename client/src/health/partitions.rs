@@ -15,7 +15,8 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    /// How many replicas must be in sync for acks=all; `None` if the configuration was not given.
+    /// Returns the number of in-sync replicas that acks=all requires, or `None` if the topic's
+    /// configuration could not be read.
     pub(super) fn needed(&self) -> Option<usize> {
         Some(self.min_isr?.min(self.told.replica_nodes.len()))
     }
@@ -27,7 +28,8 @@ pub(super) fn find(
     concerned: impl Fn(&MetadataResponsePartition) -> bool,
 ) -> Outcome<Vec<Partition>> {
     let mut all = cluster.metadata(None, false)?;
-    // Only the first few are shown, and people look for their own.
+    // Sort internal topics last: only the first few partitions are shown, and users look for their
+    // own topics.
     all.topics.sort_by_key(|topic| topic.is_internal);
     let mut found = Vec::new();
     for topic in &all.topics {
@@ -57,7 +59,7 @@ pub(super) fn names<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Vec<
     partitions.map(name).collect()
 }
 
-/// The problems of partitions, for a cluster whose brokers give no report.
+/// Derives partition problems from Metadata, for a cluster whose brokers provide no health report.
 pub(super) fn problems(cluster: &mut Cluster) -> Outcome<Vec<Problem>> {
     let incomplete = find(cluster, |one| {
         one.leader_id.0 < 0 || one.isr_nodes.len() < one.replica_nodes.len()

@@ -14,7 +14,7 @@ use crate::error::{Error, Outcome};
 const DESCRIBE_CLUSTER: i16 = 60;
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
-/// `None` if the broker does not list its strays.
+/// Returns the stray folders of a broker, or `None` if the broker does not report them.
 pub fn list(cluster: &mut Cluster, broker: i32) -> Outcome<Option<Vec<StrayFolder>>> {
     if !cluster.connection(broker)?.serves(DESCRIBE_CLUSTER) {
         return Ok(None);
@@ -26,12 +26,13 @@ pub fn list(cluster: &mut Cluster, broker: i32) -> Outcome<Option<Vec<StrayFolde
 /// Asks the broker to remove `folders`, and waits until it lists none of them.
 pub fn remove(cluster: &mut Cluster, broker: i32, folders: &[StrayFolder]) -> Outcome {
     let doing = format!("removing stray folders of broker {broker}");
-    let json = serde_json::to_vec(folders).expect("texts and integers are JSON");
+    let json = serde_json::to_vec(folders).expect("strings and integers always serialize to JSON");
     let response = cluster.on_broker(broker, i16::MAX, |_version| {
         api::AlterReplicaLogDirsRequest::default()
             .with_unknown_tagged_field(REMOVE_STRAYS_TAG, json.into())
     })?;
-    // The response has no error code of its own, and a broker that lists strays knows the tag.
+    // The response has no top-level error code. A broker that lists strays supports the tag, so a
+    // missing tag means that authorization failed.
     let tags = response.unknown_tagged_fields;
     if !tags.contains_key(&REMOVE_STRAYS_TAG) {
         let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;

@@ -1,5 +1,5 @@
-//! Asks the bootstrap broker about the cluster and every broker about itself, and merges the
-//! answers into one list of problems.
+//! Queries the bootstrap broker about the cluster and every broker about itself, and merges the
+//! responses into one list of problems.
 
 use std::collections::BTreeSet;
 
@@ -19,18 +19,18 @@ const DESCRIBE_QUORUM: i16 = 55;
 const DESCRIBE_CLUSTER: i16 = 60;
 const METADATA_TOPIC: &str = "__cluster_metadata";
 const OTTLA_VERSION: &str = "ottla.version";
-/// A voter that is further behind does not count.
+/// A voter whose log is more than this many offsets behind the high watermark counts as lagging.
 const VOTER_LAG_MAX: i64 = 1_000;
-/// Nor does one that was not heard for longer.
+/// A voter whose last fetch is older than this also counts as lagging.
 const VOTER_SILENCE_MAX_MS: i64 = 5_000;
 
 #[derive(Default)]
 pub(super) struct Survey {
-    /// The worst comes first.
+    /// The most severe problem comes first.
     pub(super) problems: Vec<Problem>,
-    /// The id of the bootstrap broker, if it gave a report.
+    /// The id of the bootstrap broker, if it provided a report.
     pub(super) bootstrap_id: Option<i32>,
-    /// Brokers that are fenced or do not answer.
+    /// The brokers that are fenced or unreachable.
     pub(super) absent: BTreeSet<i32>,
     pub(super) voters: BTreeSet<i32>,
     pub(super) voters_behind: BTreeSet<i32>,
@@ -40,10 +40,10 @@ pub(super) struct Survey {
     has_report: bool,
 }
 
-/// What one broker answered.
+/// The response of one broker.
 enum Answer {
     Report(Report),
-    /// It gives no report. These are its offline log directories.
+    /// The broker provides no health report. These are its offline log directories.
     OfflineDirs(Vec<String>),
 }
 
@@ -88,7 +88,8 @@ impl Survey {
         problems.filter_map(|problem| problem.node).collect()
     }
 
-    /// Every broker reports the problems of the cluster; the largest count of each is kept.
+    /// Adds problems. Every broker reports the cluster-wide problems, so for duplicates the largest
+    /// count is kept.
     fn add(&mut self, problems: impl IntoIterator<Item = Problem>) {
         for new in problems {
             let is_same = |old: &&mut Problem| (&old.id, old.node) == (&new.id, new.node);
@@ -112,7 +113,7 @@ impl Survey {
     }
 
     fn ask_brokers(&mut self, cluster: &Cluster, ids: &[i32]) {
-        // A broker that is frozen must not use up the time that the caller has for everything.
+        // An unresponsive broker must not use up the caller's whole timeout.
         let timeout = cluster.timeout() / 3;
         let mut unreachable = Vec::new();
         for (id, answer) in cluster.on_each_broker(ids, timeout, ask_broker) {
@@ -191,7 +192,7 @@ pub(super) fn request(version: i16, tag: Option<i32>) -> api::DescribeClusterReq
     request
 }
 
-/// `None` if the bootstrap broker does not serve DescribeCluster.
+/// Sends DescribeCluster. Returns `None` if the bootstrap broker does not support it.
 pub(super) fn describe(
     cluster: &mut Cluster,
     tag: Option<i32>,
@@ -211,7 +212,7 @@ fn report_in(response: &api::DescribeClusterResponse) -> Outcome<Option<Report>>
     tagged(response, REPORT_TAG)
 }
 
-/// The JSON in a tagged field; `None` if the broker left the field out.
+/// Parses the JSON in a tagged field. Returns `None` if the field is absent.
 pub(super) fn tagged<T: serde::de::DeserializeOwned>(
     response: &api::DescribeClusterResponse,
     tag: i32,
@@ -228,7 +229,8 @@ pub(super) fn tagged<T: serde::de::DeserializeOwned>(
     })
 }
 
-/// A remark if the bootstrap broker supports a higher `ottla.version` than is finalized.
+/// Returns a remark if the bootstrap broker supports a higher `ottla.version` than the finalized
+/// one.
 fn unfinalized_upgrade(cluster: &mut Cluster) -> Outcome<Option<Problem>> {
     let response = cluster.any(Connection::versions_request)?;
     let mut supported = response.supported_features.iter();
@@ -243,7 +245,8 @@ fn unfinalized_upgrade(cluster: &mut Cluster) -> Outcome<Option<Problem>> {
     Ok(health::UPGRADE_NOT_FINALIZED.of((level < newest).then_some(levels)))
 }
 
-/// `None` if the cluster has no metadata quorum. A quorum without a leader is an error.
+/// Describes the metadata quorum, or returns `None` if the cluster has none. A quorum without a
+/// leader is an error.
 pub(super) fn quorum(cluster: &mut Cluster) -> Outcome<Option<PartitionData>> {
     const DOING: &str = "describing the metadata quorum";
     if !cluster.serves(DESCRIBE_QUORUM) {

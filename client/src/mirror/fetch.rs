@@ -1,4 +1,4 @@
-//! Stretches out of a cluster. What a broker sends is checked before anybody keeps it.
+//! Fetches batch ranges from a cluster. All batches are validated before they are returned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,14 +16,16 @@ use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
 use crate::cluster::{Cluster, topic_name};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 
-/// Several of Apache Kafka's quota windows, which are 11 s by default.
+/// How long to wait while throttled: several of Apache Kafka's quota windows, which are 11 s by
+/// default.
 const QUOTA_PATIENCE: Duration = Duration::from_secs(60);
 
 type Fetched = BTreeMap<At, Outcome<Stretch>>;
 
 impl Cluster {
-    /// What is committed from these offsets on. `brokers`: leaders, or other replicas. Where a log
-    /// begins later, its stretch [is lost](Stretch::is_lost) and ends at the log start.
+    /// Fetches the committed batches starting at the offsets in `from`. `brokers` may name leaders
+    /// or other replicas. If a log starts after the requested offset, its range [is
+    /// lost](Stretch::is_lost) and ends at the log start offset.
     pub fn fetch_stretches(
         &mut self,
         brokers: &Leaders,
@@ -42,7 +44,8 @@ impl Cluster {
         fetched
     }
 
-    /// Only a leader can say that an offset is not in the log, and on which side.
+    /// Repeats out-of-range fetches on the leaders. Only a leader can confirm that an offset is out
+    /// of range, and whether it is before the start or after the end.
     fn fetch_from_leaders(&mut self, from: &BTreeMap<At, i64>, limits: Limits) -> Outcome<Fetched> {
         let leaders = self.leaders(&from.keys().map(|at| at.0.clone()).collect())?;
         let wait = Duration::ZERO;
@@ -63,7 +66,7 @@ impl Cluster {
                     let what = format!("{} ends at {end}, and its copy at {from}", named(&at));
                     Err(
                         Error::new(Reason::SourceEndsEarlier, ErrorKind::Conflict, what)
-                            .why("the source has lost records, or the topic was created anew")
+                            .why("the source has lost records, or the topic was recreated")
                             .hint("keep this copy as it is, and begin a new one"),
                     )
                 }
@@ -121,8 +124,9 @@ impl Cluster {
         Ok(answers)
     }
 
-    /// Beyond a quota Apache Kafka answers with a pause and no partition. That is no failure: a
-    /// caller that began anew would spend the quota on the same records again and again.
+    /// Fetches, and waits while throttled. Over quota, Apache Kafka responds with a throttle time
+    /// and no partitions. That is not treated as an error, because a caller that started over would
+    /// spend the quota on the same records repeatedly.
     fn fetch_within_quota(
         &mut self,
         broker: i32,
@@ -146,13 +150,15 @@ impl Cluster {
                 )
             })?;
             std::thread::sleep(pause);
-            // A whole window's bytes never pass while others use the same quota.
+            // Request less: a fetch as large as a whole quota window never succeeds while other
+            // clients share the quota.
             limits.total_bytes = limits.total_bytes.div_ceil(4);
         }
     }
 }
 
-/// Only the first partition with records is sure to get a batch, so any progress changes the order.
+/// Rotates the partitions by a hash of their offsets. Only the first partition with records is
+/// guaranteed a batch, so the order changes whenever any partition makes progress.
 fn take_turns(asked: &mut [(&At, i64)]) {
     const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
     let offsets = asked.iter().map(|(_, from)| from.cast_unsigned());
@@ -193,11 +199,12 @@ fn request(version: i16, asked: &[(&At, i64)], limits: Limits) -> FetchRequest {
 }
 
 impl Stretch {
-    /// The sound batches that an answer to a fetch begins with; a fault only if there is none.
+    /// Returns the valid batches at the start of a partition's Fetch response. An invalid batch is
+    /// an error only if no valid batch precedes it.
     pub fn of_answer(at: &At, from: i64, mut data: PartitionData) -> Outcome<Stretch> {
         match ErrorCode(data.error_code) {
             ErrorCode::NONE => {}
-            ErrorCode::CORRUPT_MESSAGE => return Err(damaged(at, from, "its broker says so")),
+            ErrorCode::CORRUPT_MESSAGE => return Err(damaged(at, from, "the broker reports it as corrupt")),
             error => {
                 return Err(Error::broker(
                     &format!("fetching {}", named(at)),
@@ -211,7 +218,7 @@ impl Stretch {
         let fault = loop {
             let batch = match RecordBatchView::parse(&records[kept.end..]) {
                 Ok(batch) => batch,
-                // Apache Kafka cuts its answer off at the limit.
+                // Apache Kafka truncates its response at the size limit.
                 Err(BatchError::Truncated { .. }) => break None,
                 Err(BatchError::Magic { magic: old @ 0..=1 }) => break Some(too_old(at, end, old)),
                 Err(error) => break Some(damaged(at, end, &error.to_string())),
@@ -253,7 +260,7 @@ fn damaged(at: &At, offset: i64, why: &str) -> Error {
     let what = format!("the batch at offset {offset} of {} is damaged", named(at));
     Error::new(Reason::SourceBatchCorrupt, ErrorKind::Other, what)
         .why(why)
-        .hint("let another replica lead at the source, or repair its log")
+        .hint("make another replica the leader at the source, or repair its log")
 }
 
 fn too_old(at: &At, offset: i64, magic: i8) -> Error {

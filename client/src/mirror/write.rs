@@ -1,4 +1,4 @@
-//! Stretches into mirrors, and the step from a mirror to an ordinary topic.
+//! Writes batch ranges to mirrors, and converts a mirror to an ordinary topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,22 +18,24 @@ use crate::configuration::{self, Resource};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::retry::Backoff;
 
-/// A request is larger only for a single stretch.
+/// The size limit of a request. Only a request with a single range may exceed it.
 const REQUEST_BYTES: usize = 16 << 20;
 const IN_FLIGHT_MAX: usize = 8;
 
-/// An order for a partition, with its batches.
+/// A mirror operation for one partition, with its batches.
 type Ordered<'a> = (&'a At, (Order, Bytes));
 
 impl Cluster {
-    /// Appends each stretch, if its mirror ends where it begins; done when it is committed.
+    /// Appends each range if its mirror ends where the range begins. Returns when the appends are
+    /// committed.
     pub fn write_stretches(
         &mut self,
         leaders: &Leaders,
         stretches: &BTreeMap<At, Stretch>,
     ) -> BTreeMap<At, Outcome> {
         let mut answers = self.order(leaders, stretches.iter().map(|(at, one)| (at, append(one))));
-        // A log start rises only over what is committed, so it may need a second request.
+        // The log start offset advances only over committed records, so a second request may be
+        // needed.
         let starts = stretches.iter().filter_map(|(at, one)| {
             let start = answers.get(at)?.as_ref().ok()?.log_start_offset;
             let rest = Stretch {
@@ -51,8 +53,9 @@ impl Cluster {
             .collect()
     }
 
-    /// Appends stretches that follow each other; one travels while the one before is synced. The
-    /// log start rises only over what was committed before.
+    /// Appends consecutive ranges to one partition. The requests are pipelined, so that one is in
+    /// flight while the previous one is synced. The log start offset advances only over previously
+    /// committed records.
     pub fn write_in_order(&mut self, leaders: &Leaders, at: &At, stretches: &[Stretch]) -> Outcome {
         let leader = leaders.get(at).copied().unwrap_or(-1);
         for some in stretches.chunks(IN_FLIGHT_MAX) {
@@ -68,7 +71,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Where the next stretch of each has to begin.
+    /// Returns the end offset of each mirror partition, where its next range must begin.
     pub fn mirror_ends(
         &mut self,
         leaders: &Leaders,
@@ -83,8 +86,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Makes a mirror an ordinary topic, and waits until its leaders have aborted the transactions
-    /// that were open. To an ordinary topic it does nothing.
+    /// Converts a mirror to an ordinary topic, and waits until its leaders have aborted the open
+    /// transactions. Has no effect on an ordinary topic.
     pub fn release(&mut self, topic: &str) -> Outcome {
         Backoff::within(self.timeout()).retry(Error::is_retriable, || self.try_release(topic))
     }
@@ -100,7 +103,8 @@ impl Cluster {
             .order(&leaders, orders)
             .into_values()
             .filter_map(Result::err);
-        // The leaders do their part also for somebody who may not ask them about it.
+        // Ignore authorization errors: the leaders abort the transactions even if this user may not
+        // query them.
         faults
             .find(|fault| fault.kind != ErrorKind::AccessDenied)
             .map_or(Ok(()), Err)
@@ -141,7 +145,7 @@ impl Cluster {
         outcomes
     }
 
-    /// One request for each slice.
+    /// Sends one Produce request per slice of `orders`.
     fn order_of<'a>(
         &mut self,
         leader: i32,
@@ -219,7 +223,7 @@ fn verdict(at: &At, answer: Option<Answer>) -> Outcome<Answer> {
         },
         ErrorCode::INVALID_RECORD | ErrorCode::POLICY_VIOLATION => refused(fault),
         ErrorCode::INVALID_REQUIRED_ACKS => refused(fault)
-            .why("its broker knows no mirrors: it is Apache Kafka, or an earlier Ottla"),
+            .why("its broker does not support mirrors: it is Apache Kafka, or an earlier Ottla"),
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
             fault.why("this needs WRITE on the topic and CLUSTER_ACTION on the cluster")
         }

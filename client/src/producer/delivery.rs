@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::record::Record;
 use crate::values::epoch_ms;
 
-/// Half of what a topic takes by default.
+/// Half of a topic's default `max.message.bytes`.
 pub const BATCH_SIZE_BYTES: usize = 512 * 1024;
 /// Of the retriable errors, those that a broker returns before it appends anything.
 const BEFORE_APPEND: [ErrorCode; 3] = [
@@ -21,7 +21,7 @@ const BEFORE_APPEND: [ErrorCode; 3] = [
     ErrorCode::NOT_ENOUGH_REPLICAS,
 ];
 
-/// What became of a record.
+/// The delivery result of a record.
 #[derive(Debug, Clone)]
 pub enum Fate {
     /// With `acks=0` the record was only sent, and the offset is -1.
@@ -81,7 +81,8 @@ impl<'a> Delivery<'a> {
     ) -> Self {
         let now_ms = epoch_ms(SystemTime::now());
         let count = leaders.len() as i32;
-        // Records without a key stay together and in order, in a partition that the clock draws.
+        // Records without a key all go to one partition, chosen from the current time, so that they
+        // stay in order.
         let drawn = partition_of_key(&now_ms.to_be_bytes(), count);
         let mut from_drawn = (drawn..count).chain(0..drawn);
         let any = from_drawn
@@ -183,7 +184,7 @@ impl<'a> Delivery<'a> {
     }
 
     pub(super) fn into_fates(self) -> Vec<Fate> {
-        let known = |fate: Option<Fate>| fate.expect("a record leaves its queue with a fate");
+        let known = |fate: Option<Fate>| fate.expect("every record has a delivery result when it leaves its queue");
         self.fates.into_iter().map(known).collect()
     }
 

@@ -1,5 +1,5 @@
-//! What a schema makes of a key or a value. It stands beside the bytes and is only ever shown:
-//! whatever produces, copies or sums up a record takes the bytes.
+//! Keys and values decoded with a schema. The decoded form is kept next to the raw bytes and is
+//! used only for display: producing, copying and digests use the bytes.
 
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -9,11 +9,11 @@ use super::Text;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Json {
-    /// A number, or a guid as text.
+    /// A number, or a GUID as a string.
     pub schema_id: Value,
-    /// One line.
+    /// The decoded JSON, on one line.
     pub text: String,
-    /// Inside other JSON it is a string, for readers that would round its numbers.
+    /// Embed the JSON as a string in other JSON, for parsers that would round its numbers.
     pub is_quoted: bool,
 }
 
@@ -30,7 +30,7 @@ impl Decoded {
     }
 }
 
-/// A key or a value: its JSON if it has been decoded, or else its bytes.
+/// A key or value for display: its JSON if it was decoded, and otherwise its bytes.
 #[derive(Clone, Copy)]
 pub struct Shown<'a> {
     pub bytes: Option<&'a [u8]>,
@@ -51,7 +51,8 @@ impl<'a> Shown<'a> {
         self.json.map(|json| &json.schema_id)
     }
 
-    /// Whether this is what a person means by `typed`. A string needs no quotes.
+    /// Whether `typed` equals the raw bytes or the decoded JSON. A JSON string also matches without
+    /// its quotes.
     pub(super) fn is(self, typed: &str) -> bool {
         let is_meant = |json: &Json| {
             json.text == typed
@@ -71,12 +72,12 @@ impl Serialize for Shown<'_> {
     }
 }
 
-/// The fields that say which parts of a record are decoded.
+/// The JSON fields that indicate which parts of a record are decoded.
 #[derive(Serialize)]
 pub(crate) struct Marks<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     key_schema_id: Option<&'a Value>,
-    /// By these a state is asked for the key.
+    /// The raw bytes of a decoded key, which state queries need to look the key up.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_bytes: Option<Text<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]

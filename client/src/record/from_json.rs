@@ -1,5 +1,5 @@
-//! Keys, values and headers as people write them in JSON: text is its UTF-8, `{"base64": "..."}` is
-//! those bytes, and other JSON is meant as it is written.
+//! Converts JSON input to the bytes of keys, values and headers. A string becomes its UTF-8,
+//! `{"base64": "..."}` is decoded, and any other JSON is used verbatim.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ pub fn headers(json: &RawValue) -> Result<Headers, String> {
     let listed: Vec<Header<'_>> = serde_json::from_str(json.get())
         .map_err(|_| r#"headers are an object, or a list of {"key", "value"}"#)?;
     let header = |one: Header<'_>| {
-        let key = bytes(Some(one.key))?.ok_or("a header has a key")?;
+        let key = bytes(Some(one.key))?.ok_or("a header needs a key")?;
         Ok((key, bytes(one.value)?))
     };
     listed.into_iter().map(header).collect()

@@ -1,7 +1,8 @@
-//! Making a backup: take a [`Goal`], have a [`Copier`] reach it, publish its manifest.
+//! Creates a backup: determines a [`Goal`], has a [`Copier`] copy the records up to it, and
+//! publishes its manifest.
 //!
-//! The archive is the only memory of how far a copy has come, so any writer goes on where any other
-//! has stopped, and two at once only store something twice.
+//! Copy progress is recorded only in the archive itself. Any writer can therefore resume where
+//! another one stopped, and two concurrent writers at worst store the same data twice.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,8 @@ mod plan;
 pub use copier::Copier;
 pub use goal::Goal;
 
-/// So often a backup moves its moment because compaction or retention has overtaken it.
+/// Maximum number of attempts when compaction or retention removes records before they are copied.
+/// Each attempt uses a later backup time.
 const PASSES_MAX: usize = 4;
 
 /// One partition to copy.
@@ -29,7 +31,7 @@ pub struct Task {
     pub topic: String,
     pub topic_id: TopicId,
     pub partition: i32,
-    /// Read in place of the leader, as long as it has what is wanted.
+    /// The replica to fetch from instead of the leader, as long as it has the required records.
     pub replica: Option<i32>,
     pub end: i64,
 }
@@ -44,46 +46,47 @@ impl Task {
     }
 }
 
-/// What came of a [`Task`].
+/// The result of a [`Task`].
 #[derive(Clone, Debug, Default)]
 pub struct Copied {
-    /// The archive needs nothing below from the cluster.
+    /// The archive needs no more records below this offset from the cluster.
     pub end: i64,
     pub size_bytes: u64,
     pub objects: u64,
-    /// What was wanted, and gone.
+    /// Offset ranges that had to be copied but were no longer in the log.
     pub holes: Vec<Hole>,
     pub fault: Option<Error>,
-    /// Compaction had taken records that states before this time need.
+    /// States before this time are inexact, because compaction had removed records that they need.
     exact_from_ms: Option<i64>,
     generation: u32,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
-    /// In offsets.
+    /// The number of offsets copied so far.
     pub done: u64,
     pub total: u64,
     pub size_bytes: u64,
 }
 
-/// Coordinators of transactions are not restored: the markers in the topics tell all.
+/// Returns whether a topic is included in backups. Transaction coordinator state is not restored:
+/// the transaction markers in the topics are sufficient.
 pub fn is_archived(topic: &str) -> bool {
     topic != "__transaction_state" && !topic.contains('@')
 }
 
 #[derive(Default)]
 pub struct Created {
-    /// It was published, unless all topics have failed.
+    /// The manifest of the backup. It has been published, unless every topic failed.
     pub manifest: Manifest,
     pub size_bytes: u64,
     pub objects: u64,
-    /// By topic, partition and first offset.
+    /// The holes, keyed by topic, partition and first offset.
     pub holes: BTreeMap<(String, i32, i64), Hole>,
     pub faults: Vec<Error>,
 }
 
-/// One whole backup. `whole`: with the settings that belong to no topic.
+/// Creates one complete backup. With `whole`, the backup includes the cluster-wide settings.
 pub fn create(
     cluster: &mut Cluster,
     catalog: &Catalog,
@@ -123,7 +126,8 @@ pub fn create(
                     fault.hint("give the topic an ottla.state.window.ms"),
                 );
             } else if copied.generation > 0 || copied.end > task.end {
-                // The backup before is no guide after a new generation or a quicker writer.
+                // The previous backup does not show how far the partition is stored if a new
+                // generation has started or another writer is ahead.
                 goal.stored
                     .insert(task.of(), (copied.generation, copied.end));
             }
@@ -131,7 +135,7 @@ pub fn create(
         for task in goal.unreached(catalog)? {
             goal.fail(
                 task.topic_id,
-                unfinished(&task, "the store does not list what it took"),
+                unfinished(&task, "the store does not list objects that it acknowledged"),
             );
         }
         (created.manifest, created.faults) = (goal.manifest, goal.faults);
@@ -172,6 +176,6 @@ fn diverged(task: &Task, why: &str) -> Error {
         task.topic, task.partition
     );
     Error::new(Reason::LogTruncatedBelowArchive, ErrorKind::Conflict, what).why(format!(
-        "{why}: it was cut, as after an unclean election or a lost disk"
+        "{why}: it was truncated, as happens after an unclean leader election or a lost disk"
     ))
 }

@@ -1,17 +1,18 @@
-//! Memory that one job uses again. The allocator gives freed megabytes back to the system, and the
-//! page faults of fresh ones cost more than reading and checking an object.
+//! A buffer pool for one job. The allocator returns large freed blocks to the operating system, and
+//! the page faults on fresh blocks cost more than reading and verifying an object.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Holds as many buffers as were in use at once, until the last clone and the last loan are gone.
+/// Retains as many buffers as were in use at the same time, until the last clone of the pool and
+/// the last pooled buffer are dropped.
 #[derive(Clone, Default)]
 pub(crate) struct Buffers(Arc<Mutex<Vec<Vec<u8>>>>);
 
 impl Buffers {
-    /// An empty one, for [`Buffers::lend`] when it is filled.
+    /// Returns an empty buffer. Pass it to [`BufferPool::freeze`] after filling it.
     pub(crate) fn take(&self, room_bytes: usize) -> Vec<u8> {
         let mut buffer = self.0.lock().pop().unwrap_or_default();
         buffer.clear();
@@ -19,7 +20,8 @@ impl Buffers {
         buffer
     }
 
-    /// The buffer comes back when the last slice of it is dropped.
+    /// Converts the buffer to `Bytes`. The buffer returns to the pool when the last slice of it is
+    /// dropped.
     pub(crate) fn lend(&self, buffer: Vec<u8>) -> Bytes {
         Bytes::from_owner(Loan(buffer, self.clone()))
     }

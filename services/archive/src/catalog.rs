@@ -1,5 +1,5 @@
-//! An archive that is open: whose it is, its backups, and the objects of each partition, verified
-//! when they are read. Nothing is cached, since others may be writing.
+//! An open archive: the cluster it belongs to, its backups, and the objects of each partition,
+//! which are verified when read. Nothing is cached, because other processes may be writing.
 
 use std::sync::Arc;
 
@@ -27,10 +27,11 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Writes nothing.
+    /// Opens an existing archive without writing to it.
     pub fn open(store: Store) -> Outcome<Catalog> {
         let url = store.url();
-        // In this order, since another writer may be founding the archive: its identity is first.
+        // List before reading the identity file: another writer may be creating the archive, and it
+        // writes the identity file first.
         let other = store.list("", None)?.into_iter().next();
         let foreign = |why: String| {
             Error::new(
@@ -55,21 +56,22 @@ impl Catalog {
             (Some(format), _) if format > VERSION.into() => Err(Error::new(
                 Reason::ArchiveTooNew,
                 ErrorKind::Other,
-                format!("a newer Ottla has written {url}"),
+                format!("{url} was written by a newer version of Ottla"),
             )
             .why(format!(
-                "it has format {format}; this one reads up to {VERSION}"
+                "it has format {format}; this version reads formats up to {VERSION}"
             ))),
             (Some(1..), Some(id)) => Ok(Catalog {
                 store,
                 cluster_id: id.into(),
             }),
             _ => Err(foreign(format!("its {IDENTITY} is damaged"))
-                .hint("it is JSON with `format` and `cluster_id`, which each manifest has, too")),
+                .hint("the file must be JSON with `format` and `cluster_id`; every manifest \
+                     contains both values")),
         }
     }
 
-    /// For a writer: an empty place becomes this cluster's archive.
+    /// Opens the archive for writing. An empty location is initialized as this cluster's archive.
     pub fn open_for(store: Store, cluster_id: &str) -> Outcome<Catalog> {
         let catalog = match Catalog::open(store.clone()) {
             Err(fault) if fault.reason == Reason::NoArchive => {
@@ -85,7 +87,7 @@ impl Catalog {
         Ok(catalog)
     }
 
-    /// Whether it is this cluster's.
+    /// Fails unless the archive belongs to this cluster.
     pub fn check(&self, cluster_id: &str) -> Outcome {
         if self.cluster_id() == cluster_id {
             return Ok(());

@@ -12,9 +12,10 @@ pub use name::{Kind, Name, Seal};
 pub(crate) use object::last_batch;
 pub use object::{Draft, Piece, batches, decode, decode_head};
 
-/// Raised when an older program would misread an archive. New fields of JSON do not raise it.
+/// The format version. Increment it when an older program would misread an archive. New JSON fields
+/// do not require that.
 pub const VERSION: u32 = 1;
-/// Of an object or a manifest.
+/// The maximum size of an object or a manifest.
 pub(crate) const SIZE_BYTES_MAX: u64 = 1 << 30;
 
 fn checksum(bytes: &[u8]) -> u64 {

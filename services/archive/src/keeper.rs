@@ -1,10 +1,12 @@
-//! Continuous archiving: three threads in every broker, for which nobody ever waits.
+//! Continuous archiving. Every broker runs three threads for it, and no other thread ever waits for
+//! them.
 //!
-//! One makes sure of the archive (`place.rs`) and tells the hold of each new backup; in one broker
-//! it also chooses moments and writes their manifests (`scribe.rs`). One copies this broker's
-//! share of the partitions (`share.rs`), and one prunes. Brokers speak to each other through the
-//! store, so a log gives up only what its own broker has read in a manifest. Two brokers that take
-//! the same duty for a moment do some work twice, and no harm.
+//! The first thread verifies the archive's location (`location.rs`) and reports each new backup to
+//! the retention hold. On one broker it also chooses the backup times and writes the manifests
+//! (`manifest_writer.rs`). The second thread copies this broker's share of the partitions
+//! (`share.rs`), and the third prunes. Brokers communicate through the store, so a log releases
+//! only records that its own broker has seen in a manifest. If two brokers briefly take the same
+//! role, some work is done twice, which is harmless.
 
 mod place;
 mod pruner;
@@ -31,20 +33,22 @@ use trouble::Trouble;
 const BEAT_MIN: Duration = Duration::from_millis(100);
 const BEAT_MAX: Duration = Duration::from_secs(5);
 
-/// The broker in which a keeper runs.
+/// The interface to the broker in which an archiver runs.
 pub trait Host: Send + Sync + 'static {
     fn connect(&self) -> Outcome<Cluster>;
-    /// `None` until this broker has joined its cluster and opened its logs.
+    /// Returns the current configuration and metadata, or `None` until this broker has joined its
+    /// cluster and opened its logs.
     fn view(&self) -> Option<View>;
-    /// `None` if the replica here cannot be read.
+    /// Returns the offsets and size of the local replica, or `None` if it cannot be read.
     fn log(&self, partition: &Placement) -> Option<LocalLog>;
-    /// Retention and compaction may touch what these have, and nothing else.
+    /// Allows retention and compaction to remove the records that these topics' backups contain,
+    /// and no others.
     fn release(&self, archived: &[Topic]);
     fn count_copied(&self, size_bytes: u64);
     fn count_failure(&self);
 }
 
-/// Configuration and metadata at one moment.
+/// A snapshot of the configuration and metadata.
 pub struct View {
     pub node_id: i32,
     pub cluster_id: Arc<str>,
@@ -52,15 +56,15 @@ pub struct View {
     pub scribe: i32,
     pub archive_id: Option<String>,
     pub interval: Duration,
-    /// `None`: for ever.
+    /// How long backups are kept. `None` keeps them forever.
     pub keep: Option<Duration>,
     pub max_bytes_per_second: Option<u64>,
-    /// Of the topics that are archived.
+    /// The partitions of the topics that are archived.
     pub partitions: Vec<Placement>,
 }
 
 impl View {
-    /// The time between two looks at the store.
+    /// The interval between two polls of the store.
     fn beat(&self) -> Duration {
         (self.interval / 10).clamp(BEAT_MIN, BEAT_MAX)
     }
@@ -71,7 +75,7 @@ pub struct Placement {
     pub topic_id: TopicId,
     pub partition: i32,
     pub leader: Option<i32>,
-    /// Those that are alive and in sync, in the order of the assignment.
+    /// The followers that are alive and in the ISR, in assignment order.
     pub followers: Vec<i32>,
 }
 
@@ -82,7 +86,8 @@ impl Placement {
         (self.topic_id, self.partition)
     }
 
-    /// Assignments spread first followers over the brokers as they spread leaders.
+    /// Returns the broker that copies this partition. Replica assignment spreads first followers
+    /// over the brokers as evenly as it spreads leaders.
     fn copier(&self) -> Option<i32> {
         let leader = self.leader?;
         Some(self.followers.first().copied().unwrap_or(leader))
@@ -94,12 +99,12 @@ pub struct LocalLog {
     pub compacted_to: i64,
     pub high_watermark: i64,
     pub size_bytes: u64,
-    /// Where its newest backup ends.
+    /// The end offset of the partition's newest backup.
     pub archived_end: Option<i64>,
 }
 
-/// Archives until it is dropped. Its threads are not joined: a mount may hang for ever, and work
-/// that is cut off anywhere leaves a sound archive.
+/// Archives until it is dropped. Its threads are not joined: a mount may hang forever, and
+/// interrupting the work at any point leaves a consistent archive.
 pub struct Keeper(Arc<Shared>);
 
 struct Shared {
@@ -159,7 +164,8 @@ fn watch(shared: &Shared, orders: &mpsc::SyncSender<Order>) {
         }
         if let Some(order) = reaching.note(shared, known.look(shared, &view)) {
             let place = Arc::clone(&order.place);
-            // A copier that is still at work gets a newer order when it is done.
+            // If the copier is still busy, drop the request: the copier gets a newer one when it is
+            // done.
             let _ = orders.try_send(order);
             if view.scribe == view.node_id {
                 let scribe: &mut Scribe = scribe.get_or_insert_default();
@@ -171,11 +177,11 @@ fn watch(shared: &Shared, orders: &mpsc::SyncSender<Order>) {
     }
 }
 
-/// What this broker has seen of one archive.
+/// This broker's knowledge of one archive.
 #[derive(Default)]
 struct Known {
     archive_id: Option<String>,
-    /// `None` after a failure.
+    /// The verified location. `None` after a failure.
     place: Option<Arc<Place>>,
     backup: Manifest,
     beginning: Beginning,

@@ -1,8 +1,9 @@
-//! Copies of a cluster's logs in a directory or an object store, and the ways back from them.
+//! Backs up a cluster's logs to a directory or an object store, and restores or reads them from
+//! there.
 //!
-//! [`store`] keeps bytes under names, [`format`](mod@format) says what they mean, and [`catalog`]
-//! puts the two together for everybody else. All of it is a client of the cluster: no log directory
-//! is opened here.
+//! [`store`] stores bytes under names, [`format`](mod@format) defines their meaning, and
+//! [`catalog`] combines the two for the other modules. The whole crate is a client of the cluster:
+//! it never opens a log directory.
 
 pub mod backup;
 mod buffers;

@@ -1,11 +1,12 @@
-//! The same work for many items on a few threads, since most of a request to a store is waiting.
+//! Runs the same work for many items on a few threads, because store requests spend most of their
+//! time waiting.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ottla_client::error::Outcome;
 
-/// So many requests of one job are under way at a time.
+/// The number of concurrent requests per job.
 pub(crate) const PARALLEL: usize = 4;
 
 pub(crate) fn in_parallel<I: Sync, T: Send>(
@@ -15,8 +16,8 @@ pub(crate) fn in_parallel<I: Sync, T: Send>(
     on_threads(items, PARALLEL, || Ok(()), |(), item| work(item))
 }
 
-/// The results in the order of `items`. After a failure no further item is begun.
-/// `begin` makes what a thread keeps between its items.
+/// Returns the results in the order of `items`. After a failure, no further item is started.
+/// `begin` creates the state that a thread keeps between its items.
 pub(crate) fn on_threads<I: Sync, S, T: Send>(
     items: &[I],
     threads: usize,

@@ -1,10 +1,13 @@
-//! The states of topics as an archive has them. Here a cut is found and judged; its state is then
-//! rebuilt by the code that brokers use, over objects instead of segments.
+//! As-of reads: the state of a topic at a cut, read from an archive. This module finds the cut and
+//! checks that it is exact. The state is then rebuilt by the same code that brokers use, over
+//! objects instead of segments.
 //!
 //! Invariants:
-//! - A cut is read from the first backup that reaches it, with the log starts of its own time: what
-//!   retention had removed by then is in no state, though the archive still has it.
-//! - A state is exact or refused. Only [`Archived::cut`] goes on despite flaws, and names them.
+//! - A cut is read from the first backup that covers it, using the log start offsets of the cut's
+//!   own time. Records that retention had removed by then are not part of the state, even if the
+//!   archive still has them.
+//! - A state is either exact or refused. Only [`Archived::cut`] proceeds despite flaws, and it
+//!   reports them.
 
 mod backups;
 mod cut;
@@ -31,27 +34,29 @@ pub use reading::Reading;
 pub use served::Served;
 use shelf::Shelf;
 
-/// Hears which offset the work has reached; false ends it.
+/// A progress callback that receives the offset reached. Returning false cancels the work.
 type Watch<'a> = &'a dyn Fn(i64) -> bool;
 
-/// An archive up to the backup that was its newest when it was opened.
+/// A view of an archive up to the backup that was the newest when it was opened.
 pub struct Archived {
     shelf: Arc<Shelf>,
     topics: Vec<Topic>,
     pruned: Pruned,
 }
 
-/// A topic at a time, whether or not the archive has all of it.
+/// The cut of a topic at a given time, whether or not the archive has all of its records.
 #[derive(Clone, Debug)]
 pub struct TopicCut {
-    /// As the first backup that reaches the time has it. The cut lies in its objects.
+    /// The topic as recorded by the first backup that covers the time. The cut lies within that
+    /// backup's objects.
     pub topic: Topic,
     pub bases: Vec<Basis>,
-    /// Among Apache Kafka's transactions it may be earlier than the time that was asked for.
+    /// The time of the cut. With transactions written by Apache Kafka, it may be earlier than the
+    /// requested time.
     pub time_ms: i64,
     pub by_timestamps: bool,
     pub may_have_expired: bool,
-    /// Partitions, and why they may not have their state of that time.
+    /// The partitions whose state at that time may be incomplete, each with the reason.
     pub flaws: Vec<(i32, String)>,
 }
 
@@ -71,21 +76,21 @@ impl Archived {
         })
     }
 
-    /// The last of that name that was created by then.
+    /// Returns the last topic of that name that had been created by `time_ms`.
     pub fn topic_at(&self, name: &str, time_ms: i64) -> Option<&Topic> {
         let mut all = self.topics.iter();
         all.rfind(|topic| topic.name == name && created_ms(topic) <= time_ms)
     }
 
-    /// `latest` is the topic's last backup, and an age is by this machine's clock. Its questions go
-    /// to [`Archived::brokers`].
+    /// Resolves a cut. `latest` means the topic's last backup, and an age is measured on this
+    /// machine's clock. Queries about the result must be sent to [`Archived::brokers`].
     pub fn moment(&self, name: &str, at: &At) -> Result<ResolvedCut, StateError> {
         let topic = self.named(name, at).ok_or_else(|| self.no_topic(name))?;
         let cut = Cutter::new(self, topic, &|_| true).exact(at)?;
         Ok(ResolvedCut::archived(reading::layout(topic), cut))
     }
 
-    /// The oldest and the newest exact cut of the last topic of that name.
+    /// Returns the oldest and the newest exact cut of the most recent topic of that name.
     pub fn window(&self, name: &str) -> Result<Window, StateError> {
         let topic = self
             .named(name, &At::Latest)
@@ -96,7 +101,8 @@ impl Archived {
             .ok_or_else(|| cutter.refuse("every backup lacks records".to_owned()))
     }
 
-    /// Refused only for a time that is pruned, or outside the topic's life in the archive.
+    /// Finds a cut even if it has flaws. Fails only if the time is pruned or outside the topic's
+    /// lifetime in the archive.
     pub fn cut(&self, topic_id: TopicId, time_ms: i64) -> Result<TopicCut, StateError> {
         let topic = self.topics.iter().find(|topic| topic.id == topic_id);
         let topic = topic.ok_or_else(|| self.no_topic(&topic_id.0.to_string()))?;
@@ -125,7 +131,8 @@ impl Archived {
         Reading::new(&self.shelf)
     }
 
-    /// For a time before all topics of that name, the first of them says why it is refused.
+    /// Returns the topic that had this name at the cut. For a time before all topics of that name,
+    /// returns the first of them, which then provides the reason for the refusal.
     fn named(&self, name: &str, at: &At) -> Option<&Topic> {
         let then = self.topic_at(name, time_of(at).unwrap_or(i64::MAX));
         then.or_else(|| self.topics.iter().find(|topic| topic.name == name))
@@ -142,7 +149,7 @@ impl Archived {
 }
 
 fn created_ms(topic: &Topic) -> i64 {
-    // The controller's clock may have been ahead of that of the backup.
+    // The controller's clock may have been ahead of the clock that timed the backup.
     topic.id.created_ms().unwrap_or(0).min(topic.since_ms)
 }
 

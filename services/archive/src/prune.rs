@@ -1,8 +1,9 @@
-//! Removes the backups before a time, and the objects that only they need.
+//! Removes the backups before a given time, and the objects that only those backups need.
 //!
-//! The order makes it safe to kill and to repeat: the record of what is given up, then for each
-//! partition a note and its objects, then the manifests. Only offsets that a kept manifest has
-//! passed are deleted, so a writer that runs at the same time loses nothing.
+//! The order of the steps makes a prune safe to interrupt and to repeat: first write the record of
+//! what is pruned, then for each partition write a note and delete its objects, then delete the
+//! manifests. Only offsets that a kept manifest has passed are deleted, so a concurrent writer
+//! loses nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,7 +16,7 @@ use crate::format::{Kind, Manifest, Marks, Name, Topic};
 use crate::parallel::in_parallel;
 use crate::settings::Settings;
 
-/// So many backups are looked through for the last one with the cluster's settings.
+/// How many backups are searched for the last one that has the cluster-wide settings.
 const BACKUPS_MAX: usize = 200;
 
 #[derive(Debug, Default)]
@@ -23,21 +24,21 @@ pub struct Report {
     pub backups: usize,
     pub objects: usize,
     pub size_bytes: u64,
-    /// Every time from here on can still be restored; 0 if nothing was ever pruned.
+    /// Any time from this one on can still be restored. It is 0 if nothing was ever pruned.
     pub kept_from_ms: i64,
 }
 
-/// What the kept backups need of one partition.
+/// The offsets of one partition that the kept backups need.
 struct Needs {
-    /// In the last backup that reaches the oldest kept time. All that follows is needed too.
+    /// The offsets in the last backup up to the oldest kept time. All later offsets are needed too.
     last: Marks,
-    /// False once its topic is deleted: then `last` is not needed.
+    /// False once the topic has been deleted. The records in `last` are then not needed.
     exists: bool,
-    /// In the earlier backups that stay.
+    /// The offsets in the earlier backups that are kept.
     earlier: Vec<Marks>,
 }
 
-/// Keeps every time from `from_ms` on, and so the last backup before it.
+/// Keeps every time from `from_ms` on restorable, which requires keeping the last backup before it.
 pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> {
     catalog.newest()?;
     let before = catalog.pruned()?;
@@ -67,8 +68,8 @@ pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> 
     })
 }
 
-/// With the earlier backups that stay. A topic loses its last backup only if a later one of the
-/// whole cluster shows that it is gone.
+/// Decides what to prune, and also returns the earlier backups that are kept. A topic loses its
+/// last backup only if a later backup of the whole cluster shows that the topic was deleted.
 fn choose(catalog: &Catalog, oldest: &Manifest) -> Outcome<(Pruned, Vec<Manifest>)> {
     let mut whole = None;
     for time_ms in catalog.times(0..=oldest.time_ms)?.rev().take(BACKUPS_MAX) {
@@ -95,7 +96,7 @@ fn choose(catalog: &Catalog, oldest: &Manifest) -> Outcome<(Pruned, Vec<Manifest
 
 fn shows_gone(whole: &Manifest, topic: &Topic) -> bool {
     let is_left_out = |lack: &String| lack.split(' ').next() == Some(&topic.name);
-    // A user without all rights may not have seen it.
+    // A backup made by a user with limited permissions may not have seen the topic.
     let may_be_hidden = |lack: &String| Settings::is_lack_of_cluster(lack);
     whole.time_ms > topic.until_ms
         && !whole.lacks.iter().any(is_left_out)
@@ -115,7 +116,8 @@ fn needs(
     oldest: &Manifest,
     earlier: &[Manifest],
 ) -> Outcome<BTreeMap<(TopicId, i32), Needs>> {
-    // It names the topics that the last prune gave up, and perhaps did not finish.
+    // This manifest lists the topics that the previous prune dropped, and may not have finished
+    // deleting.
     let mut known = if_sound(catalog, before.before_ms)?.unwrap_or_default();
     known.carry(oldest);
     let newest = catalog.newest()?;
@@ -128,7 +130,7 @@ fn needs(
         BTreeMap::new(),
     );
     for topic in &known.topics {
-        // It was excluded for a while and given up, and is archived anew.
+        // The topic was excluded for a while and pruned, and is being archived again.
         if later.contains(&topic.id) && !before.keeps(topic.until_ms) {
             continue;
         }
@@ -167,14 +169,14 @@ impl Needs {
         (*generation, offsets.end) > (last.generation, from) || self.earlier.iter().any(overlaps)
     }
 
-    /// Whether a kept backup or a writer looks at the holes of this generation.
+    /// Returns whether a kept backup or a writer inspects the holes of this generation.
     fn is_read(&self, generation: u32) -> bool {
         let mut all = self.earlier.iter().chain(self.exists.then_some(&self.last));
         all.any(|marks| marks.generation == generation)
     }
 }
 
-/// Answers the sizes of the objects that go.
+/// Prunes one partition. Returns the sizes of the deleted objects.
 fn prune_partition(
     catalog: &Catalog,
     of: (TopicId, i32),

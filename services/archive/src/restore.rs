@@ -1,7 +1,8 @@
-//! From an archive back into a running cluster, as things were at one time.
+//! Restores an archive into a running cluster, as of one point in time.
 //!
-//! [`source`] and [`target`] look, [`choice`] and [`plan`] decide without I/O, [`carry_out`]
-//! writes. A restore keeps no file: how far an interrupted one came is read from the cluster.
+//! [`source`] and [`target`] inspect the archive and the cluster, [`choice`] and [`plan`] decide
+//! without I/O, and [`execute`] writes. A restore keeps no progress file: the progress of an
+//! interrupted restore is read from the cluster.
 
 pub mod choice;
 mod copy;
@@ -24,12 +25,14 @@ use target::Target;
 
 pub type Matcher = Box<dyn Fn(&str) -> bool + Sync>;
 
-/// What the user asks for.
+/// The options of a restore, as given by the user.
 #[derive(Default)]
 pub struct Wish {
-    /// `None`: that of an interrupted restore, or of the last backup of these topics.
+    /// The time to restore. `None` means the time of an interrupted restore, or else that of the
+    /// last backup of these topics.
     pub time_ms: Option<i64>,
-    /// Each with its text. Without any: those that are renamed, or else all.
+    /// The topic patterns, each with its source text. If there are none, the renamed topics are
+    /// restored, or all topics if none is renamed.
     pub topics: Vec<(String, Matcher)>,
     pub exclude: Option<Matcher>,
     pub renames: BTreeMap<String, String>,
@@ -37,16 +40,16 @@ pub struct Wish {
     pub group_suffix: String,
     pub no_groups: bool,
     pub replication_factor: Option<i16>,
-    /// Also those below the log start of that time.
+    /// Also restore the records below the log start offset of that time.
     pub all_records: bool,
     pub keep_retention: bool,
     pub allow_missing: bool,
-    /// Partitions at once.
+    /// The number of partitions that are restored concurrently.
     pub parallel: usize,
 }
 
 impl Wish {
-    /// Whether what belongs to no topic comes back, too.
+    /// Returns whether the cluster-wide settings are restored too.
     fn is_whole(&self) -> bool {
         self.topics.is_empty() && self.renames.is_empty() && self.suffix.is_empty()
     }
@@ -57,7 +60,7 @@ impl Wish {
     }
 }
 
-/// Changes nothing.
+/// Plans a restore without changing anything.
 pub fn prepare(
     catalog: &Catalog,
     cluster: &mut Cluster,

@@ -1,7 +1,7 @@
-//! What a cluster holds beside records, at one moment. It is part of every manifest, so its fields
-//! are stored: new ones need a default.
+//! A snapshot of everything a cluster stores apart from records. It is part of every manifest, so
+//! its fields are a stored format: new fields need a default.
 //!
-//! What the cluster does not tell this user is named in `lacks`.
+//! Anything that this user is not allowed to read is listed in `lacks`.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use ottla_security::acl::Acl;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// The keys by which a cluster with other defaults would delete restored records.
+/// The settings through which a cluster with different defaults would delete restored records.
 const DELETING: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 pub(crate) const SECRET: &str = "it is a secret";
 pub(crate) const KEYS_HIDDEN: &str = "without an authorizer only super.users get their keys";
@@ -27,15 +27,15 @@ pub type Configs = BTreeMap<String, String>;
 #[serde(default)]
 pub struct Settings {
     pub topics: BTreeMap<String, TopicSettings>,
-    /// Whether what belongs to no topic was asked for.
+    /// Whether the cluster-wide settings were requested.
     pub is_whole: bool,
-    /// What was set for all brokers while they ran.
+    /// The dynamic configuration that applies to all brokers.
     pub cluster: Configs,
     pub groups: BTreeMap<String, Vec<Position>>,
     pub users: Vec<User>,
     pub acls: Vec<Acl>,
     pub quotas: Vec<Quota>,
-    /// In sentences.
+    /// One sentence for each thing that could not be read.
     pub lacks: Vec<String>,
 }
 
@@ -45,9 +45,9 @@ pub struct TopicSettings {
     pub id: Uuid,
     pub partitions: i32,
     pub replication_factor: i16,
-    /// Its own.
+    /// The settings made on the topic itself.
     pub configs: Configs,
-    /// Of the keys that delete records, those that it has from the brokers.
+    /// The settings that delete records and that the topic inherits from the brokers.
     pub inherited: Configs,
 }
 
@@ -65,7 +65,7 @@ impl TopicSettings {
         self.configs.get(key).or_else(|| self.inherited.get(key))
     }
 
-    /// A limit of retention, if it is in force.
+    /// Returns a retention limit, if it is in effect.
     pub(crate) fn limit(&self, key: &str) -> Option<i64> {
         let limit = self.get(key)?.trim().parse().ok()?;
         (limit >= 0 && self.get("cleanup.policy")?.contains("delete")).then_some(limit)
@@ -73,21 +73,22 @@ impl TopicSettings {
 }
 
 impl Settings {
-    /// Of these topics and their groups; if `whole`, also what belongs to no topic.
+    /// Reads the settings of these topics and the offsets of their groups. With `whole`, also reads
+    /// the cluster-wide settings.
     pub fn of(cluster: &mut Cluster, topics: &[String], whole: bool) -> Outcome<Settings> {
         let mut settings = match whole {
             true => Settings::of_cluster(cluster)?,
             false => Settings::default(),
         };
         settings.read_topics(cluster, topics)?;
-        // A coordinator that is away must not cost the backup of the records.
+        // An unavailable group coordinator must not prevent the backup of the records.
         if let Err(fault) = settings.read_groups(cluster) {
             settings.lack("positions of some groups", &fault.what);
         }
         Ok(settings)
     }
 
-    /// What belongs to no topic.
+    /// Reads the cluster-wide settings: configuration, ACLs, quotas and users.
     pub(crate) fn of_cluster(cluster: &mut Cluster) -> Outcome<Settings> {
         let mut all = Settings {
             is_whole: true,
@@ -103,7 +104,8 @@ impl Settings {
         Ok(all)
     }
 
-    /// Whether one of `lacks` is about what belongs to no topic, and could have been backed up.
+    /// Returns whether an entry of `lacks` concerns cluster-wide settings that could have been
+    /// backed up.
     pub(crate) fn is_lack_of_cluster(lack: &str) -> bool {
         let configs = format!("settings of {}", Resource::Cluster.shown());
         ["users", "ACLs", "quotas", &configs]
@@ -115,7 +117,7 @@ impl Settings {
         let topics = cluster.metadata(Some(names), false)?.topics;
         for topic in topics.iter().filter(|topic| !topic.partitions.is_empty()) {
             let (configs, inherited) = self.configs(cluster, &Resource::Topic(name_of(topic)))?;
-            // A partition that is moving has more replicas than it will keep.
+            // A partition that is being reassigned has more replicas than it will keep.
             let replicas = topic.partitions.iter().map(|one| one.replica_nodes.len());
             let settings = TopicSettings {
                 id: topic.topic_id,
@@ -148,7 +150,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Its own, and the inherited ones that delete records.
+    /// Returns the resource's own settings, and the inherited settings that delete records.
     fn configs(&mut self, cluster: &mut Cluster, of: &Resource<'_>) -> Outcome<(Configs, Configs)> {
         let what = format!("settings of {}", of.shown());
         let told = self.told(&what, configuration::describe(of, cluster))?;
@@ -171,7 +173,7 @@ impl Settings {
     fn told<T: Default>(&mut self, what: &str, answer: Outcome<T>) -> Outcome<T> {
         let Err(fault) = answer else { return answer };
         match fault.code {
-            // There are no ACLs without an authorizer.
+            // A cluster without an authorizer has no ACLs.
             Some(ErrorCode::SECURITY_DISABLED) => {}
             Some(
                 code @ (ErrorCode::CLUSTER_AUTHORIZATION_FAILED

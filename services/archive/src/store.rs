@@ -1,6 +1,6 @@
-//! Where an archive lies: a directory, or a prefix in an S3-compatible bucket. Calls block.
+//! The storage of an archive: a directory, or a prefix in an S3-compatible bucket. All calls block.
 //!
-//! An object is there whole or not at all, and durable when [`Store::put`] returns.
+//! An object is written atomically, and is durable when [`Store::put`] returns.
 
 use std::sync::Arc;
 
@@ -29,7 +29,8 @@ enum Place {
 }
 
 impl Store {
-    /// Reaches nothing yet. `options` count before those in the URL, and these before `AWS_*`.
+    /// Opens a store without accessing it. `options` take precedence over options in the URL, which
+    /// take precedence over the `AWS_*` variables.
     pub fn open(url: &str, options: &[(String, String)]) -> Outcome<Store> {
         let (url, place) = match url.split_once("://") {
             Some(("s3", rest)) => {
@@ -50,7 +51,7 @@ impl Store {
         })
     }
 
-    /// For a job that reads many objects and keeps none.
+    /// Returns a clone with a buffer pool, for a job that reads many objects and retains none.
     pub(crate) fn reusing_memory(&self) -> Store {
         Store {
             buffers: Some(Buffers::default()),
@@ -58,19 +59,19 @@ impl Store {
         }
     }
 
-    /// Without options.
+    /// Returns the URL without its options.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// Ends all waiting for a bucket, in all clones and for good.
+    /// Permanently cancels all pending and future bucket requests, in all clones.
     pub fn cancel(&self) {
         if let Place::Bucket(bucket) = &*self.place {
             bucket.cancel();
         }
     }
 
-    /// The first `max_bytes` of an object, if it exists.
+    /// Returns the first `max_bytes` of an object, or `None` if it does not exist.
     pub fn get(&self, path: &str, max_bytes: u64) -> Outcome<Option<Bytes>> {
         let buffers = self.buffers.clone().unwrap_or_default();
         self.either(
@@ -80,7 +81,7 @@ impl Store {
         )
     }
 
-    /// Replaces what has that name.
+    /// Writes an object, replacing any existing object of that name.
     pub fn put(&self, path: &str, chunks: Vec<Bytes>) -> Outcome {
         self.either(
             ("write", path),
@@ -97,7 +98,8 @@ impl Store {
         )
     }
 
-    /// The names in `folder`, sorted. With `after`, only those of objects that sort behind it.
+    /// Returns the sorted names in `folder`. With `after`, returns only the names of objects that
+    /// sort after it.
     pub(crate) fn list(&self, folder: &str, after: Option<&str>) -> Outcome<Vec<String>> {
         let mut names = self.either(
             ("list", folder),
@@ -110,7 +112,7 @@ impl Store {
         Ok(names)
     }
 
-    /// Makes the directory, and removes what writers that died have left in it.
+    /// Creates the directory, and removes the partial files of crashed writers.
     pub(crate) fn prepare(&self) -> Outcome {
         self.either(("make", ""), Directory::prepare, |_| Ok(()))
     }
@@ -134,7 +136,8 @@ impl Store {
     }
 }
 
-/// The URL is not repeated: a wrong one may hold a secret.
+/// Returns the error for an invalid URL. The URL is not included, because an invalid one may
+/// contain a secret.
 fn unusable(why: impl Into<String>) -> Error {
     Error::new(
         Reason::InvalidArchiveUrl,

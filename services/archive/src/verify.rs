@@ -1,7 +1,7 @@
-//! Reads a whole archive, without a cluster, and names what is not as it was written.
+//! Reads a whole archive, without a cluster, and reports everything that is damaged or missing.
 //!
-//! Beside a damaged object it leaves a note, by which readers go around it and the next backup
-//! copies its offsets again. It deletes no object.
+//! A note is written next to each damaged object, so that readers skip the object and the next
+//! backup copies its offsets again. No object is deleted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,7 +19,7 @@ pub struct Finding {
     /// Topic, partition and offsets; `None` for a manifest.
     pub place: Option<(String, i32, Range<i64>)>,
     pub cause: Cause,
-    /// False for removed records that only times between backups need.
+    /// False for removed records that are needed only for times between backups.
     pub is_failure: bool,
     pub detail: String,
 }
@@ -30,14 +30,14 @@ pub struct Report {
     pub objects: usize,
     pub size_bytes: u64,
     pub findings: Vec<Finding>,
-    /// Why a note could not be left or taken back.
+    /// The error, if a damage note could not be written or deleted.
     pub unnoted: Option<Error>,
 }
 
-/// By topic, partition and generation.
+/// The required offsets, keyed by topic, partition and generation.
 type Promises = BTreeMap<(String, TopicId, i32), BTreeMap<u32, Promised>>;
 
-/// The offsets that the log had at some backup, as ranges that do not touch.
+/// The offsets that the log contained at the time of any backup, as non-adjacent ranges.
 #[derive(Default)]
 struct Promised(Vec<Range<i64>>);
 
@@ -64,7 +64,7 @@ impl Promised {
     }
 }
 
-/// `watcher` hears how many bytes are read, and of how many.
+/// Verifies the archive. `watcher` receives the number of bytes read so far and the total.
 pub fn verify(
     catalog: &Catalog,
     wanted: &dyn Fn(&str) -> bool,
@@ -89,7 +89,7 @@ pub fn verify(
         let flaws = read_objects(catalog, of, &mut names, &count, &mut report)?;
         for (generation, promised) in ends {
             let end = promised.end();
-            // Damage that other objects make up for leaves no hole.
+            // Damage leaves no hole if other objects cover the same offsets.
             for part in arrange(of, &names, generation, 0..end) {
                 let Part::Hole(hole) = part else { continue };
                 let is_failure = hole.cause != Cause::Removed || promised.has(&hole.offsets);
@@ -153,7 +153,8 @@ fn read_manifests(catalog: &Catalog, pruned: &Pruned, report: &mut Report) -> Ou
     Ok(promises.into_inner())
 }
 
-/// Brings the notes up to date, in the store and in `names`; tells what is wrong with which.
+/// Verifies the objects and updates the damage notes, both in the store and in `names`. Returns
+/// each damaged object with a description of the damage.
 fn read_objects(
     catalog: &Catalog,
     of: (TopicId, i32),
@@ -191,7 +192,7 @@ fn flaw_of(catalog: &Catalog, object: &Object) -> Outcome<Option<String>> {
         Err(fault) if fault.reason == Reason::ArchiveDamaged => return Ok(Some(fault.what)),
         other => other?,
     };
-    // The producers' own checksums also cover the way from the broker into the object.
+    // Also check the producers' batch CRCs, which cover the path from the broker into the object.
     let mut all = pieces.iter().flat_map(|piece| batches(&piece.batches));
     let bad = all
         .find(|batch| !batch.crc_is_valid())

@@ -1,4 +1,5 @@
-//! The format of an archive: what is written is read back, and nothing else passes for it.
+//! Tests of the archive format: written data is read back unchanged, and any other data is
+//! rejected.
 
 use bytes::Bytes;
 use ottla_archive::catalog::{Catalog, Cause, Part, arrange};
@@ -18,7 +19,7 @@ const OF: (TopicId, i32) = (TopicId(Uuid::from_u128(1)), 0);
 const NOON_MS: i64 = 1_797_595_200_000;
 const DAY_MS: i64 = 86_400_000;
 
-/// Of one record each, behind a gap of compaction.
+/// Generates pieces of one record each, preceded by a compaction gap.
 fn pieces() -> impl Strategy<Value = Vec<Piece>> {
     prop::collection::vec((0..3_i64, any::<Vec<u8>>(), any::<bool>()), 1..6).prop_map(|all| {
         let mut next = 0;
@@ -175,7 +176,7 @@ fn the_latest_backup_knows_all_topics_and_is_found_without_a_look_at_other_days(
     let folder = tempfile::tempdir().unwrap();
     let store = Store::open(folder.path().to_str().unwrap(), &[]).unwrap();
     let catalog = Catalog::open_for(store, "c").unwrap();
-    // The last one began before the second, and ended after it.
+    // The last backup started before the second one and finished after it.
     for (day, topic) in [(0, 1), (300, 2), (200, 3)] {
         catalog
             .publish(manifest(NOON_MS + day * DAY_MS, topic))

@@ -1,5 +1,6 @@
-//! States from an archive against a model, by seed: transactions whose markers reach two topics at
-//! different times, retention and compaction before and after backups, and objects that get lost.
+//! Compares states read from an archive with a model, by seed. Covers transactions whose markers
+//! reach two topics at different times, retention and compaction before and after backups, and lost
+//! objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -21,7 +22,7 @@ use tempfile::TempDir;
 const CREATED_MS: i64 = 1_800_000_000_000;
 const TOPICS: [&str; 2] = ["orders", "stock"];
 
-/// Keys, and the partition and offset of their values.
+/// Maps each key to the partition and offset of its value.
 type Table = BTreeMap<u8, (usize, i64)>;
 
 #[derive(Clone, Copy)]
@@ -34,7 +35,7 @@ enum What {
 struct Append {
     what: What,
     time_ms: i64,
-    /// Each has its own producer id.
+    /// The transaction, if any. Each transaction has its own producer id.
     transaction: Option<i64>,
     is_compacted: bool,
 }
@@ -44,16 +45,16 @@ struct Log {
     appends: Vec<Append>,
     deletions: Vec<Edge>,
     compaction: Edge,
-    /// As of the last backup.
+    /// The offsets as of the last backup.
     marks: Marks,
 }
 
 struct World {
     rng: StdRng,
     now_ms: i64,
-    /// Two of each topic.
+    /// Two partitions for each of the two topics.
     logs: [Log; 4],
-    /// Markers on their way: to which log, and of which transaction.
+    /// The pending transaction markers, each with its log and its transaction.
     ending: Vec<(usize, i64, What)>,
     open: BTreeMap<i64, BTreeSet<usize>>,
     folder: TempDir,
@@ -162,14 +163,15 @@ impl World {
         }
     }
 
-    /// `is_held`: nothing is removed before it is archived.
+    /// Builds a world with a random history. With `is_held`, no record is removed before it is
+    /// archived.
     fn lived(seed: u64, is_held: bool) -> World {
         let mut world = World::new(seed);
         for _ in 0..4 {
             (0..10).for_each(|_| world.step());
             world.now_ms += 1;
             for (at, log) in world.logs.iter_mut().enumerate() {
-                // Markers that retention took from another topic are done without.
+                // Reads have to work without the markers that retention removed from another topic.
                 let most = if is_held || at >= 2 {
                     log.marks.end
                 } else {
@@ -208,7 +210,8 @@ impl World {
         });
     }
 
-    /// To any partition, so that append times decide between them.
+    /// Writes to a random partition, so that append times decide which partition has a key's latest
+    /// value.
     fn write(&mut self, transaction: Option<i64>) -> usize {
         let (log, key) = (self.rng.random_range(0..4), self.rng.random_range(0..5));
         let what = if self.rng.random_bool(0.2) {
@@ -248,7 +251,7 @@ impl World {
 
     fn back_up(&mut self) {
         let time_ms = self.now_ms;
-        // A backup waits until the coordinators' clocks have passed its time.
+        // A backup waits until the coordinators' clocks have passed the backup time.
         self.now_ms += 1;
         while !self.ending.is_empty() {
             self.deliver();
@@ -303,7 +306,7 @@ impl World {
         let mut next = end.max(start);
         log.marks.end = log.appends.len() as i64;
         while next < log.marks.end {
-            // As if a second writer had begun a little earlier.
+            // Overlap the previous object, as if a second writer had started slightly earlier.
             let mut from = (next - self.rng.random_range(0..2)).max(start);
             next = (next + self.rng.random_range(1..8)).min(log.marks.end);
             let mut draft = Draft::default();
@@ -365,7 +368,7 @@ impl World {
         table
     }
 
-    /// Every cut of the first topic is exact or refused; tells how many were which.
+    /// Checks that every cut of the first topic is either exact or refused. Returns the two counts.
     fn check(&self, seed: u64) -> [usize; 2] {
         let archived = Archived::open(self.catalog.clone()).unwrap();
         let (mut counts, mut oldest) = ([0, 0], None);
@@ -386,7 +389,7 @@ impl World {
             }
         }
         let window = archived.window(TOPICS[0]).ok();
-        // The search strides over the commits that a lost object leaves in doubt.
+        // The search may step over exact cuts near commits that a lost object leaves undecided.
         if !self.has_lost {
             assert_eq!(
                 window.as_ref().map(|one| one.from_ms),
@@ -421,7 +424,7 @@ fn table(archived: &Archived, at: &At) -> Result<Table, StateError> {
     Ok(table)
 }
 
-/// `SEEDS=500` for more.
+/// Set `SEEDS=500` to run more seeds.
 fn seeds() -> std::ops::Range<u64> {
     0..std::env::var("SEEDS").map_or(5, |count| count.parse().unwrap())
 }
@@ -487,7 +490,7 @@ fn a_commit_counts_from_its_stamp_and_is_in_doubt_when_its_marker_may_be_lost() 
     assert!(
         flaws()
             .iter()
-            .any(|(_, why)| why.contains("a commit may have been under way"))
+            .any(|(_, why)| why.contains("a commit may have been in progress"))
     );
 }
 

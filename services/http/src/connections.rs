@@ -1,5 +1,5 @@
-//! A listener with bounds: so many connections at a time, each closed when it is idle for too long.
-//! A slow or silent client costs one of the places and nothing else.
+//! A listener that limits the number of concurrent connections and closes idle ones. A slow or
+//! silent client uses up one connection permit and nothing else.
 
 use std::future::Future as _;
 use std::io;
@@ -21,7 +21,8 @@ use crate::state::{LOGGER, Node};
 use crate::transport::{Tls, Transport};
 
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// After an error that does not concern one connection, such as no free descriptor.
+/// The pause after an accept error that is not specific to one connection, such as running out of
+/// file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Bounded {
@@ -50,7 +51,8 @@ impl Listener for Bounded {
         loop {
             match self.listener.accept().await {
                 Ok((stream, address)) => {
-                    // An event of a stream must not wait for the receipt of the last one.
+                    // Disable Nagle's algorithm: a stream event must not wait for the
+                    // acknowledgement of the previous one.
                     let _it_works_without = stream.set_nodelay(true);
                     let idle = Box::pin(tokio::time::sleep(IDLE_MAX));
                     return (
@@ -77,12 +79,12 @@ impl Listener for Bounded {
     }
 }
 
-/// Where a request comes from.
+/// The client connection on which a request arrived.
 #[derive(Clone)]
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
-    /// While a route holds this, the silence is ours and the connection is not idle: the first pass
-    /// over a large log may take minutes.
+    /// While a handler holds this, the client is waiting for the server and the connection does not
+    /// count as idle. The first pass over a large log may take minutes.
     pub(crate) unanswered: Weak<()>,
 }
 
@@ -95,18 +97,19 @@ impl Connected<IncomingStream<'_, Bounded>> for Peer {
     }
 }
 
-/// A connection that fails its reads and writes once nothing moved for `IDLE_MAX`.
+/// A connection whose reads and writes fail once no bytes have been transferred for `IDLE_MAX`.
 pub(super) struct Connection {
     stream: Transport,
     idle: Pin<Box<Sleep>>,
     unanswered: Arc<()>,
-    /// Until the first bytes came: they tell whether this is HTTP at all.
+    /// Set until the first bytes arrive, which show whether the client speaks HTTP at all.
     greeting: Option<(Arc<Node>, SocketAddr)>,
     _place: OwnedSemaphorePermit,
 }
 
 impl Connection {
-    /// Passes a result on, or an error when the connection waited for too long.
+    /// Returns the I/O result and resets the idle timer if it is ready. Returns an error if the
+    /// connection has been idle for too long.
     fn watch<T>(
         &mut self,
         context: &mut Context<'_>,
@@ -118,7 +121,7 @@ impl Connection {
         self.watch_wait(context, result)
     }
 
-    /// The same for a result that shows no movement.
+    /// Like `watch`, for operations whose completion does not count as activity.
     fn watch_wait<T>(
         &mut self,
         context: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! The files of `console/`, as they are written there, from inside the binary.
+//! Serves the files of `console/`, which are embedded unchanged in the binary.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,8 @@ pub(crate) const HTML: &str = "text/html; charset=utf-8";
 pub(crate) const SCRIPT: &str = "text/javascript; charset=utf-8";
 pub(crate) const STYLE: &str = "text/css; charset=utf-8";
 pub(crate) const PICTURE: &str = "image/svg+xml";
-/// Nothing from another host, no markup made of text, and no frame of another site around it.
+/// The content security policy: no resources from other hosts, no HTML built from strings, and no
+/// framing by other sites.
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; \
                       frame-ancestors 'none'; require-trusted-types-for 'script'";
 
@@ -44,9 +45,9 @@ fn served(kind: &'static str, text: &'static str) -> Response {
         .into_response()
 }
 
-/// The console for a browser, a list of the paths for a program.
+/// Serves the console to a browser, and a list of the paths to any other client.
 pub(crate) fn index(headers: &HeaderMap, routes: &[Route]) -> Response {
-    // Java's own HTTP client also asks for text/html first, but not for this.
+    // Java's built-in HTTP client also lists text/html first, but does not list XHTML.
     if accepted(headers).contains("application/xhtml+xml") || accepted(headers) == "text/html" {
         return served(HTML, PAGE);
     }

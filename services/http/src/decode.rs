@@ -1,4 +1,5 @@
-//! `?decode`: records as JSON by the schemas of this node's registry that the user may read.
+//! `?decode`: shows records as JSON, using the schemas in this node's registry that the user may
+//! read.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ pub(crate) enum Decode {
     No,
 }
 
-/// It waits when it is used, so not on the thread of the listeners.
+/// Creates a decoder. Using it blocks, so do not use it on the listener thread.
 pub(crate) fn decoder(node: &Visit, asked: Option<Decode>) -> Decoder {
     match asked {
         None | Some(Decode::No) => Decoder::default(),

@@ -1,5 +1,5 @@
-//! The pages of `docs/reference/` that are generated from the tables of routes and their
-//! description in OpenAPI. A test keeps pages and tables equal.
+//! Generates pages of `docs/reference/` from the route tables and their OpenAPI descriptions. A
+//! test checks that the pages match the tables.
 
 use std::fmt::Write as _;
 
@@ -32,7 +32,7 @@ Beside its own answers a route may give these:
 
 ";
 
-/// By the names of their files.
+/// Returns the pages, each with its file name.
 pub(crate) fn pages() -> [(&'static str, String); 2] {
     [
         ("http.md", page(&API, INTRODUCTION)),

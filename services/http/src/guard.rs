@@ -1,8 +1,9 @@
-//! Keeps other sites' pages out. Browsers send a login by themselves, and bodies need no content
-//! type, so without this any page that an operator opens could write to a broker.
+//! Rejects cross-site requests. Browsers send credentials automatically, and request bodies need no
+//! particular content type, so without this check any page that an operator opens could write to a
+//! broker.
 //!
-//! A page of another site shows in `Origin` or `Sec-Fetch-Site`. A site that has its own name
-//! resolve to the broker's address (DNS rebinding) shows in `Host`.
+//! A page of another site is recognized by `Origin` or `Sec-Fetch-Site`. A site whose own name
+//! resolves to the broker's address (DNS rebinding) is recognized by `Host`.
 
 use std::net::IpAddr;
 
@@ -11,23 +12,23 @@ use ottla_config::{Config, Listener};
 
 use crate::problem::{Answer, Problem};
 
-/// Nobody can register a name that ends so.
+/// Domain names with these suffixes cannot be registered publicly.
 const LOCAL_ENDINGS: [&str; 4] = [".localhost", ".local", ".internal", ".svc"];
 
-/// Who may use a route.
+/// Which cross-site checks apply to a route.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Probes, scrapers and links reach it under any name. What changes something is still closed
-    /// to other sites: browsers send an `Origin` with it.
+    /// Reachable under any host name, for probes, scrapers and links. Modifying requests from other
+    /// sites are still rejected, because browsers send an `Origin` with them.
     AnyName,
     Guarded,
-    /// A GET that changes something. The image of another site's page asks so without an `Origin`,
-    /// so a browser must show that it comes from this site.
+    /// A GET with side effects. An image on another site's page sends such a request without an
+    /// `Origin`, so a browser must prove that the request comes from this site.
     ChangingGet,
 }
 
-/// Whoever keeps Kafka clients on this machine and opens HTTP for a scraper has not opened the
-/// topics to the network.
+/// Rejects remote clients if all Kafka listeners are on loopback. An operator who opens the HTTP
+/// port for a scraper does not thereby intend to expose the topics to the network.
 pub(crate) fn admit_address(access: Access, peer: IpAddr, config: &Config) -> Answer<()> {
     if access == Access::AnyName
         || peer.to_canonical().is_loopback()
@@ -47,7 +48,7 @@ pub(crate) fn admit(
     headers: &HeaderMap,
     config: &Config,
 ) -> Answer<()> {
-    // A header that is no text equals nothing.
+    // A header that is not valid text gets a value that matches nothing.
     let text = |name: &str| {
         headers
             .get(name)
@@ -68,7 +69,7 @@ pub(crate) fn admit(
         site.is_some_and(|site| site.eq_ignore_ascii_case(host))
     };
     let is_admitted = match (text("sec-fetch-site"), origin) {
-        // The browser's own word holds also where a proxy has changed the host.
+        // The browser's `Sec-Fetch-Site` is reliable even if a proxy has changed the host.
         (Some(site), _) => site == "same-origin" || (site == "none" && origin.is_none()),
         (None, Some(origin)) => is_this_site(origin),
         (None, None) => {
@@ -83,12 +84,12 @@ pub(crate) fn admit(
         true => Ok(()),
         false => refused(
             "the request comes from a page of another site".to_owned(),
-            "use the console at /, or a program that is no browser",
+            "use the console at /, or a client other than a browser",
         ),
     }
 }
 
-/// Without the port, and without the brackets of an IPv6 address.
+/// Returns the host name without the port, and without the brackets of an IPv6 address.
 fn name_in(host: &str) -> &str {
     match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next(),

@@ -1,5 +1,6 @@
-//! The answers to produces that came with an `Idempotency-Key`, so that a client who missed one can
-//! ask again without writing twice. They are in this broker's memory only, the oldest go first.
+//! Caches the responses to produce requests that had an `Idempotency-Key`, so that a client that
+//! missed the response can retry without writing twice. The cache is only in this broker's memory,
+//! and evicts the oldest entries first.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -13,13 +14,13 @@ use tokio::sync::OwnedMutexGuard;
 use crate::problem::{Answer, Problem};
 
 const KEPT_BYTES_MAX: usize = 64 << 20;
-/// About what a key costs beside its text and its answer.
+/// The approximate overhead of an entry, in addition to its key and its response.
 const ENTRY_BYTES: usize = 256;
 
-/// The status and the body of an answer after which records may be stored.
+/// The status and body of a response to a request that may have stored records.
 pub(crate) type Receipt = (StatusCode, Bytes);
 
-/// With the fingerprint of the request that it answered.
+/// The cached response, with the fingerprint of the request that it answered.
 type Slot = Option<(u64, Receipt)>;
 
 #[derive(Default)]
@@ -31,7 +32,7 @@ pub(crate) struct Keys {
 #[derive(Default)]
 struct Kept {
     slots: BTreeMap<Arc<str>, Arc<tokio::sync::Mutex<Slot>>>,
-    /// Keys that have an answer, the oldest first, each with its bytes.
+    /// The keys that have a response, oldest first, each with its size in bytes.
     answered: VecDeque<(Arc<str>, usize)>,
     size_bytes: usize,
 }
@@ -41,9 +42,10 @@ impl Keys {
         self.hasher.hash_one(request)
     }
 
-    /// Runs `produce` unless that was done under this key; true: the receipt is the earlier one. A
-    /// request waits for another with its key. After an error nothing is stored, and the key is
-    /// free. This must be polled to its end.
+    /// Runs `produce` unless it has already run under this key. The returned flag is true if the
+    /// receipt comes from the earlier run. A request waits for any other request with the same key.
+    /// After an error nothing is cached, and the key can be used again. The future must be polled
+    /// to completion.
     pub(crate) async fn once(
         &self,
         key: Arc<str>,
@@ -58,7 +60,7 @@ impl Keys {
             }
             Some(_) => {
                 let detail = "this Idempotency-Key was used for another request";
-                let hint = "give each request a key of its own, and repeat it byte for byte";
+                let hint = "use a unique key for each request, and repeat a request byte for byte";
                 return Err(Problem::new(
                     StatusCode::UNPROCESSABLE_ENTITY,
                     "E1607",
@@ -75,7 +77,7 @@ impl Keys {
                 *slot = Some((fingerprint, receipt.clone()));
                 kept.note(key, receipt.1.len());
             }
-            // Held by the map and by this request, so nobody waits.
+            // Only the map and this request hold the entry, so no other request is waiting for it.
             Err(_) if Arc::strong_count(OwnedMutexGuard::mutex(&slot)) == 2 => {
                 kept.slots.remove(&key);
             }

@@ -1,5 +1,5 @@
-//! What a request says in its path, its query and its body, read within bounds. Whatever is wrong
-//! with it becomes a [`Problem`].
+//! Extractors for the path, query and body of a request, with size limits. Invalid input becomes a
+//! [`Problem`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::state::Node;
 const BODY_PATIENCE: Duration = Duration::from_secs(30);
 const NAME_BYTES_MAX: usize = 1024;
 
-/// The names in a path, checked.
+/// The validated path parameters.
 pub(crate) struct Path<T>(pub(crate) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T> {
@@ -56,7 +56,7 @@ pub(crate) fn check_topic(name: &str) -> Answer<()> {
 }
 
 pub(crate) fn check_name(what: &str, name: &str) -> Answer<()> {
-    // Groups are also made by Kafka clients, with any id that the protocol can carry.
+    // Kafka clients also create groups, with any id that the protocol can carry.
     let most = if what == "group" {
         i16::MAX as usize
     } else {
@@ -70,7 +70,8 @@ pub(crate) fn check_name(what: &str, name: &str) -> Answer<()> {
     }
 }
 
-/// `value`, or `default` without one, if it is from `least` to `most`.
+/// Returns `value`, or `default` if it is absent. Fails unless the result is between `least` and
+/// `most`.
 pub(crate) fn within(
     what: &str,
     value: Option<u32>,
@@ -100,7 +101,8 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
     }
 }
 
-/// JSON, whatever the content type says: `curl -d` calls it a form. No body is `{}`.
+/// A JSON body. The content type is ignored, because `curl -d` declares it as a form. An empty body
+/// is treated as `{}`.
 pub(crate) struct Body<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Body<T>
@@ -120,7 +122,7 @@ where
     }
 }
 
-/// A body, also one that was saved with a byte order mark or as UTF-16.
+/// A body converted to UTF-8. It may have been sent with a byte order mark or as UTF-16.
 pub(crate) struct Text {
     pub(crate) utf8: Vec<u8>,
     /// Its part of [`crate::limits::LARGE_BODIES_BYTES`].
@@ -150,10 +152,11 @@ impl Text {
                 let detail = format!("the body was not read within {BODY_PATIENCE:?}");
                 Problem::usage(detail).told_as(StatusCode::REQUEST_TIMEOUT, "send it again")
             })?;
-        // The other reason is a connection that broke, where nobody reads the answer.
+        // The only other possible cause is a broken connection, and then the response is never
+        // read.
         let bytes: Bytes = bytes.map_err(|_| too_large(bytes_max))?;
         let utf8 = as_utf8(bytes.into());
-        let utf8 = utf8.map_err(|why| Problem::usage(format!("the body is no text: {why}")))?;
+        let utf8 = utf8.map_err(|why| Problem::usage(format!("the body is not valid text: {why}")))?;
         Ok(Text { utf8, room })
     }
 }
@@ -168,16 +171,16 @@ pub(crate) fn too_large(bytes_max: usize) -> Problem {
     )
 }
 
-/// serde would also take an array for an object, by the order of its fields.
+/// Parses a JSON object. serde alone would also accept an array, matching the fields by position.
 pub(crate) fn object<'a, T: Deserialize<'a>>(json: &'a [u8], what: &str) -> Answer<T> {
     if !json.trim_ascii_start().starts_with(b"{") {
-        return Err(Problem::usage(format!("{what} is no JSON object")));
+        return Err(Problem::usage(format!("{what} is not a JSON object")));
     }
     serde_json::from_slice(json)
-        .map_err(|why| Problem::usage(format!("{what} is not understood: {why}")))
+        .map_err(|why| Problem::usage(format!("{what} is invalid: {why}")))
 }
 
-/// The media types that a client takes.
+/// Returns the `Accept` header: the media types that the client accepts.
 pub(crate) fn accepted(headers: &HeaderMap) -> &str {
     let accept = headers.get(header::ACCEPT);
     accept

@@ -1,9 +1,10 @@
-//! HTTP: records, administration, health, metrics and the console, on listeners that are up from
-//! the first moment of a start.
+//! The HTTP service: records, administration, health, metrics and the console. Its listeners are up
+//! from the very beginning of startup.
 //!
-//! What concerns this node alone is read from the broker's core. Everything else is asked of the
-//! broker as any Kafka client would ask it, so every node answers for the whole cluster and there
-//! is no second way to the data. Connections, bodies, threads and idle time are bounded.
+//! Information about this node alone is read directly from the broker. Everything else is requested
+//! from the broker through the Kafka protocol, like any client would, so every node can answer for
+//! the whole cluster and there is no second path to the data. Connections, bodies, threads and idle
+//! time are all limited.
 
 mod app;
 mod connections;

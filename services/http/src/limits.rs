@@ -1,12 +1,13 @@
 //! Limits on connections and request bodies that several parts of the server depend on.
 
 pub(crate) const CONNECTIONS_MAX: usize = 256;
-/// The last places are for one request each: clients that keep their connections must not lock
-/// probes out.
+/// The last free connections serve only one request each, so that clients with keep-alive
+/// connections cannot lock out health probes.
 pub(crate) const PASSING_PLACES: usize = 32;
 
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 10;
-/// For records: room for the largest that a topic takes by default, also in base64.
+/// The body limit for produce requests. It fits the largest record that a topic accepts by default,
+/// even in base64.
 pub(crate) const LARGE_BODY_BYTES_MAX: usize = 4 << 20;
-/// All large bodies together; further ones wait.
+/// The limit for all large bodies together. Further requests wait.
 pub(crate) const LARGE_BODIES_BYTES: usize = 64 << 20;

@@ -1,5 +1,5 @@
-//! Who sent a request: by a password (`Basic`) or a token (`Bearer`), as the Kafka listeners would
-//! take them. There are no cookies and no sessions.
+//! Authenticates requests by password (`Basic`) or token (`Bearer`), accepting the same credentials
+//! as the Kafka listeners. There are no cookies and no server-side sessions.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -19,17 +19,19 @@ use tokio::sync::Semaphore;
 use crate::problem::{Answer, Problem};
 use crate::state::{Node, in_turn};
 
-/// A password takes milliseconds to check. A changed one, or an expired token, holds this long.
+/// How long a successful login is cached, since checking a password takes milliseconds. A changed
+/// password or an expired token remains valid for this long.
 const KEPT_FOR: Duration = Duration::from_secs(2);
 const KEPT_MAX: usize = 1024;
 const HEADER_BYTES_MAX: usize = 16 << 10;
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct Logins {
-    /// By a hash of header and host, with the header itself and when it was checked.
+    /// Recent logins, keyed by a hash of the header and the host. Each has the header itself and
+    /// the time of the check.
     kept: Mutex<BTreeMap<u64, (Secret, Identity, Instant)>>,
     hasher: RandomState,
-    /// One at a time: wrong passwords take one core at most.
+    /// Allows one check at a time, so that wrong passwords use at most one core.
     checks: Arc<Semaphore>,
 }
 
@@ -59,7 +61,8 @@ impl Logins {
     }
 }
 
-/// `None` on a broker for which all are the same; a header is then meant for some proxy.
+/// Authenticates a request. Returns `None` on a broker that does not distinguish users, where an
+/// `Authorization` header is assumed to be meant for a proxy.
 pub(crate) async fn identify(
     node: &Node,
     logins: &Arc<Logins>,
@@ -81,7 +84,8 @@ pub(crate) async fn identify(
         return Ok(Some(user));
     }
     let (broker, shared, began) = (node.broker()?, Arc::clone(logins), Instant::now());
-    // All connections of a busy user come here at the same moment, and one check serves them.
+    // All connections of a busy user get here at the same time. Look in the cache again, so that
+    // one check serves them all.
     let checked = in_turn(&logins.checks, move || {
         Ok(shared.recall(key, &header).or_else(|| {
             check(&broker, &header, host).inspect(|user| shared.keep(key, header, user))

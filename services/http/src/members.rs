@@ -1,5 +1,5 @@
-//! Consumers that came over HTTP. Each is an ordinary member of its group, with a thread that keeps
-//! the membership alive between requests and carries them out one by one.
+//! HTTP consumers. Each is an ordinary member of its group. It has a thread that keeps the
+//! membership alive between requests and executes the requests one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,22 +20,22 @@ use crate::state::TIMEOUT;
 use crate::visit::Visit;
 
 pub(crate) const MEMBERS_MAX: usize = 128;
-/// For so long a group waits for the members of a broker that died.
+/// The session timeout: how long a group waits for the members of a broker that crashed.
 const SESSION_MS: i32 = 10_000;
-/// How often a member without requests looks whether a heartbeat is due.
+/// How often an idle member checks whether a heartbeat is due.
 const STEP: Duration = Duration::from_millis(200);
 const WAITING_MAX: usize = 64;
 
-/// What a consumer reads, and how.
+/// The topics that a consumer reads, and its options.
 pub(crate) struct Subscription {
     pub(crate) topics: BTreeSet<String>,
     pub(crate) start: Place,
     pub(crate) read_committed: bool,
-    /// Without a request for so long it leaves its group.
+    /// The consumer leaves its group after this long without a request.
     pub(crate) idle_max: Duration,
 }
 
-/// A consumer while it is in its group.
+/// The state of a consumer while it is a member of its group.
 pub(crate) struct Seat {
     pub(crate) member: Member,
     pub(crate) reader: Reader,
@@ -43,22 +43,23 @@ pub(crate) struct Seat {
 
 type Job = Box<dyn FnOnce(&mut Seat) + Send>;
 
-/// The way to a consumer's thread.
+/// A handle to a consumer's thread.
 pub(crate) struct Consumer {
     pub(crate) group: String,
     pub(crate) id: String,
     pub(crate) subscription: Subscription,
     owner: Option<Identity>,
     jobs: SyncSender<Job>,
-    /// Why it is gone, once it is.
+    /// The reason why the consumer ended, once it has.
     ended: watch::Sender<Option<Problem>>,
 }
 
-/// Group, id and owner: a consumer reads with the rights of who began it, from where.
+/// Group, consumer id and owner. A consumer reads with the permissions of the principal and host
+/// that created it.
 type Name = (String, String, Option<Identity>);
 
 pub(crate) struct Members {
-    /// A consumer that is taken out of here leaves its group.
+    /// A consumer that is removed from this map leaves its group.
     consumers: Mutex<BTreeMap<Name, Arc<Consumer>>>,
     places: Arc<Semaphore>,
 }
@@ -95,7 +96,7 @@ impl Members {
         found.ok_or_else(|| absent(group, id))
     }
 
-    /// Has it leave, if it has not been replaced.
+    /// Makes the consumer leave its group, unless it has already been replaced.
     pub(crate) fn dismiss(&self, consumer: &Arc<Consumer>) {
         self.consumers
             .lock()
@@ -108,7 +109,7 @@ impl Members {
     }
 }
 
-/// Starts a consumer, in the place of any with its name.
+/// Starts a consumer, replacing any consumer of the same name.
 pub(crate) fn enrol(
     members: &Arc<Members>,
     node: &Visit,
@@ -145,8 +146,9 @@ pub(crate) fn enrol(
 }
 
 impl Consumer {
-    /// Has `work` done when the consumer is in its group. `None`: it was not within `patience`.
-    /// `undo` gets what was done for a request that has gone away meanwhile.
+    /// Runs `work` on the consumer's thread once it has joined its group. Returns `None` if the
+    /// work did not start within `timeout`. If the request has been dropped in the meantime, `undo`
+    /// receives the result.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         patience: Duration,
@@ -168,7 +170,8 @@ impl Consumer {
             )));
         }
         if tokio::time::timeout(patience, &mut begun).await.is_err() {
-            // From here on the work cannot begin; if it just has, its result must not be lost.
+            // After this the work can no longer start. If it has just started, its result must not
+            // be lost.
             begun.close();
             if begun.try_recv().is_err() {
                 return Ok(None);
@@ -178,7 +181,7 @@ impl Consumer {
         answered.await.map(Some).map_err(why)
     }
 
-    /// Resolves when it has left its group.
+    /// Resolves when the consumer has left its group.
     pub(crate) async fn left(&self) {
         let _ = self.ended.subscribe().wait_for(Option::is_some).await;
     }

@@ -1,4 +1,5 @@
-//! Records in JSON: the body of a produce becomes records, and what is read is described.
+//! Records in JSON: parses the body of a produce request, and describes the schema of consumed
+//! records.
 
 use std::collections::BTreeMap;
 
@@ -13,23 +14,24 @@ use crate::problem::{Answer, Problem};
 
 pub(crate) const MESSAGES_MAX: usize = 10_000;
 
-/// One message, or several in `messages`; or one such object a line. Of a key or a value, text is
-/// stored as UTF-8, `{"base64": "..."}` as those bytes, other JSON as it is written.
+/// One message, or several in `messages`, or one such object per line. In a key or a value, a
+/// string is stored as UTF-8, `{"base64": "..."}` as the decoded bytes, and any other JSON exactly
+/// as written.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Message<'a> {
-    /// Chooses the partition as Kafka's Java client does.
+    /// The key. It determines the partition in the same way as in Kafka's Java client.
     #[serde(borrow)]
     #[schemars(with = "Option<serde_json::Value>")]
     key: Option<&'a RawValue>,
-    /// `null` is a tombstone.
+    /// The value. `null` is a tombstone.
     #[serde(borrow, default, deserialize_with = "also_null")]
     #[schemars(with = "Option<serde_json::Value>")]
     value: Option<&'a RawValue>,
-    /// Instead of the key's partition.
+    /// The partition to write to, overriding the key's partition.
     #[schemars(range(min = 0))]
     partition: Option<i32>,
-    /// Milliseconds since 1970; now without it.
+    /// Milliseconds since 1970. Defaults to the current time.
     #[schemars(range(min = 0))]
     timestamp: Option<i64>,
     /// An object of names and values, or a list of `{"key", "value"}`.
@@ -40,23 +42,24 @@ pub(crate) struct Message<'a> {
     #[serde(borrow)]
     #[schemars(with = "Option<Vec<BTreeMap<String, serde_json::Value>>>")]
     messages: Option<Vec<&'a RawValue>>,
-    /// Makes the request one transaction, and aborts what is still open under this id.
+    /// Writes the request as one transaction, and aborts any transaction still open under this id.
     transaction_id: Option<String>,
-    // What was consumed can be produced as it is.
+    // Accepted so that a consumed record can be produced again unchanged.
     #[serde(rename = "topic")]
-    #[schemars(description = "Passed over.")]
+    #[schemars(description = "Ignored.")]
     _topic: Option<String>,
     #[serde(rename = "offset")]
-    #[schemars(description = "Passed over.")]
+    #[schemars(description = "Ignored.")]
     _offset: Option<i64>,
 }
 
-/// A value that is left out is a mistake, and must not delete a key as `null` does.
+/// Distinguishes `null` from an omitted value. An omitted value is a mistake, and must not delete a
+/// key as `null` does.
 fn also_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
     Deserialize::deserialize(from).map(Some)
 }
 
-/// What the body of a produce asks for.
+/// The parsed body of a produce request.
 #[derive(Default)]
 pub(crate) struct Order {
     pub(crate) records: Vec<Record>,
@@ -67,12 +70,12 @@ impl Order {
     pub(crate) fn parse(body: &[u8]) -> Answer<Order> {
         let mut order = Order::default();
         for json in serde_json::Deserializer::from_slice(body).into_iter::<&RawValue>() {
-            let json = json.map_err(|why| Problem::usage(format!("the body is no JSON: {why}")))?;
+            let json = json.map_err(|why| Problem::usage(format!("the body is not valid JSON: {why}")))?;
             let mut message: Message<'_> = object(json.get().as_bytes(), "the body")?;
             if let Some(id) = message.transaction_id.take()
                 && *order.transaction_id.get_or_insert_with(|| id.clone()) != id
             {
-                return Err(Problem::usage("a request has one transaction_id"));
+                return Err(Problem::usage("all messages of a request must have the same transaction_id"));
             }
             let Some(messages) = message.messages.take() else {
                 order.add(&message)?;
@@ -80,7 +83,7 @@ impl Order {
             };
             let raw = message.key.or(message.value).or(message.headers);
             if raw.is_some() || message.partition.is_some() || message.timestamp.is_some() {
-                return Err(Problem::usage("beside messages stands only transaction_id"));
+                return Err(Problem::usage("only transaction_id is allowed next to messages"));
             }
             for one in messages {
                 order.add(&object(one.get().as_bytes(), "one of the messages")?)?;
@@ -114,7 +117,7 @@ impl Message<'_> {
             return Err("messages and transaction_id belong to the whole request".to_owned());
         }
         if self.partition.unwrap_or(0) < 0 || self.timestamp.unwrap_or(0) < 0 {
-            return Err("partition and timestamp are not below 0".to_owned());
+            return Err("partition and timestamp must not be negative".to_owned());
         }
         let value = self
             .value
@@ -130,7 +133,7 @@ impl Message<'_> {
     }
 }
 
-/// Stands for [`Record`] in schemas.
+/// Represents [`Record`] in JSON schemas.
 pub(crate) struct RecordSchema;
 
 impl JsonSchema for RecordSchema {
@@ -143,15 +146,15 @@ impl JsonSchema for RecordSchema {
             "type": "object", "required": ["base64"], "properties": {"base64": {"type": "string"}},
         });
         let bytes = serde_json::json!({
-            "description": "Text where the bytes are UTF-8.",
+            "description": "A string if the bytes are valid UTF-8.",
             "anyOf": [{"type": ["string", "null"]}, binary],
         });
         let shown = serde_json::json!({
-            "description": "Text where the bytes are UTF-8. Any JSON where it is decoded.",
+            "description": "A string if the bytes are valid UTF-8. Any JSON value if decoded.",
             "anyOf": [{"type": ["string", "null"]}, binary, {}],
         });
         let id = serde_json::json!({
-            "description": "Only where that part is decoded: a number, or a guid.",
+            "description": "Present only if that part is decoded: a numeric id or a GUID.",
             "type": ["integer", "string"],
         });
         schemars::json_schema!({

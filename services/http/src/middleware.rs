@@ -23,7 +23,7 @@ use crate::route::{Api, Right, Route};
 use crate::state::Node;
 use crate::visit::{Stranger, Visit};
 
-/// Clients find their requests again by these.
+/// Request headers that are copied to the response, so that clients can correlate the two.
 const ECHOED: [HeaderName; 2] = [
     HeaderName::from_static("x-request-id"),
     HeaderName::from_static("traceparent"),
@@ -71,7 +71,7 @@ async fn handle(
     let mut response = answer.unwrap_or_else(api.refuse);
     let headers = response.headers_mut();
     headers.extend(echoed.into_iter().flatten());
-    // A record must not be taken for a page or a script, nor be shown again from a cache.
+    // A browser must neither interpret a record as a page or a script, nor serve it from a cache.
     headers.insert(
         header::X_CONTENT_TYPE_OPTIONS,
         HeaderValue::from_static("nosniff"),
@@ -91,18 +91,19 @@ fn admit(node: &Node, route: &Route, peer: &Peer, request: &Request) -> Answer<(
         request.headers(),
         &node.config,
     )?;
-    // It would take records and show none.
+    // A HEAD request would consume records without returning them.
     if route.access == Access::ChangingGet && request.method() == Method::HEAD {
         return Err(Problem::not_allowed(request.method(), request.uri()));
     }
-    // Nobody waits for a body that says it is too large; one that does not say is cut off.
+    // Reject a body that is declared too large without reading it. A body of undeclared length is
+    // cut off at the limit while it is read.
     if request.body().size_hint().lower() > route.body_bytes_max as u64 {
         return Err(too_large(route.body_bytes_max));
     }
     Ok(())
 }
 
-/// Hands the route its [`Visit`].
+/// Authenticates and authorizes the request, and attaches the [`UserSession`] for the handler.
 async fn receive(
     node: &Arc<Node>,
     logins: &Arc<Logins>,

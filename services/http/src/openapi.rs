@@ -1,4 +1,4 @@
-//! `/openapi.json`, made from a table of routes and from the types that the routes read and write.
+//! Generates `/openapi.json` from a route table and from the routes' request and response types.
 
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
@@ -100,7 +100,7 @@ fn parameters(route: &Route, schemas: &mut SchemaGenerator) -> Vec<Value> {
     all
 }
 
-/// A query has no `null`: what is optional is left out.
+/// Removes `null` from a schema. A query string has no `null`: optional parameters are omitted.
 fn without_null(mut schema: Value) -> Value {
     for key in ["type", "enum"] {
         if let Some(Value::Array(choices)) = schema.get_mut(key) {
@@ -119,7 +119,7 @@ fn responses(api: &Api, route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let problem = json!({api.error_media: {"schema": (api.error)(schemas)}});
     let mut responses = json!({});
     for answer @ (status, when) in api.answers_of_all.iter().chain(route.answers) {
-        // A probe's own 503 has the body of its 200.
+        // A probe's own 503 response has the same body as its 200 response.
         let is_result = *status < 300 || (*status == 503 && route.answers.contains(answer));
         responses[status.to_string()] = match status {
             204 => json!({"description": when}),

@@ -1,4 +1,5 @@
-//! Errors as `application/problem+json` (RFC 9457): the cause, the next step, and Kafka's code.
+//! Errors as `application/problem+json` (RFC 9457), with the cause, the next step, and Kafka's
+//! error code.
 
 use axum::Json;
 use axum::http::{Method, StatusCode, Uri, header};
@@ -12,36 +13,36 @@ use serde::Serialize;
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 /// Makes a browser ask for a password.
 const CHALLENGE: &str = r#"Basic realm="Ottla", charset="UTF-8""#;
-/// A detail may quote what a client sent.
+/// The maximum length of a detail, which may quote the client's input.
 const DETAIL_LETTERS_MAX: usize = 1_000;
 
 pub(crate) type Answer<T> = Result<T, Problem>;
 
-/// An answer that is not what was asked for, and why.
+/// An error response.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct Problem {
     #[serde(rename = "type")]
     kind: &'static str,
     title: &'static str,
     pub(crate) status: u16,
-    /// Stable; `ottla error ID` explains it.
+    /// A stable error id. `ottla error ID` explains it.
     id: &'static str,
     /// What went wrong, and why.
     pub(crate) detail: Box<str>,
     /// What to do next.
     pub(crate) hint: Box<str>,
-    /// Kafka's name of the error, where a broker refused.
+    /// The name of the Kafka error, if a broker rejected the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     kafka_error: Option<&'static str>,
-    /// Kafka's number of it.
+    /// The numeric Kafka error code.
     #[serde(skip_serializing_if = "Option::is_none")]
     kafka_code: Option<i16>,
-    /// With 410: the oldest cut that can be rebuilt.
+    /// For status 410: the oldest cut that can be rebuilt.
     #[serde(skip_serializing_if = "Option::is_none")]
     oldest: Option<Box<Oldest>>,
 }
 
-/// Under the names of the parameters that take them.
+/// The oldest cut. The fields are named after the query parameters that accept them.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 struct Oldest {
     at: String,
@@ -68,7 +69,7 @@ impl Problem {
         }
     }
 
-    /// A request that cannot be understood.
+    /// The error for a malformed request.
     pub(crate) fn usage(detail: impl AsRef<str>) -> Problem {
         Problem::new(StatusCode::BAD_REQUEST, "E1001", detail, SEE_DOCS)
     }
@@ -90,24 +91,24 @@ impl Problem {
         Problem::new(StatusCode::METHOD_NOT_ALLOWED, "E1602", detail, SEE_ROUTES)
     }
 
-    /// A bound on what runs at once is reached.
+    /// The error for a concurrency limit that has been reached.
     pub(crate) fn busy(detail: impl AsRef<str>) -> Problem {
         let hint = "try again later, ask another broker, or use a Kafka client";
         Problem::new(StatusCode::TOO_MANY_REQUESTS, "E1605", detail, hint)
     }
 
-    /// The work for a request ended without an answer.
+    /// The error for a request whose handler panicked or ended without a response.
     pub(crate) fn defect() -> Problem {
-        let detail = "the request ended by a defect of the broker; it may have been carried out";
+        let detail = "the request failed with an internal error; it may have been carried out";
         Problem::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "E1200",
             detail,
-            "the broker's log says more",
+            "see the broker's log for details",
         )
     }
 
-    /// The same failure with another status and another next step.
+    /// Returns the same error with a different status and hint.
     pub(crate) fn told_as(self, status: StatusCode, hint: &str) -> Problem {
         Problem {
             kafka_error: self.kafka_error,
@@ -117,13 +118,13 @@ impl Problem {
     }
 }
 
-const SEE_DOCS: &str = "GET /docs shows what each route takes";
-const SEE_ROUTES: &str = "GET /docs shows the routes; probes and scrapers want /ready and /metrics";
+const SEE_DOCS: &str = "GET /docs shows the parameters of each route";
+const SEE_ROUTES: &str = "GET /docs shows the routes; probes and scrapers should use /ready and /metrics";
 
 impl From<Error> for Problem {
     fn from(fault: Error) -> Problem {
         let (status, hint) = status_and_hint(&fault);
-        // Hints that name commands or their options are for the command line.
+        // Hints that mention commands or their options apply only to the command line.
         let own = fault.hint.as_deref();
         let own = own.filter(|own| !own.contains(" --") && !own.contains("`ottla"));
         let detail = match &fault.why {
@@ -170,28 +171,28 @@ fn status_and_hint(fault: &Error) -> (StatusCode, &'static str) {
         ),
         (E::INVALID_RECORD | E::INVALID_TIMESTAMP, _) => (
             S::BAD_REQUEST,
-            "mend the record; GET /admin/topics/{topic}/config has the topic's rules",
+            "correct the record; GET /admin/topics/{topic}/config shows the topic's rules",
         ),
         (E::TOPIC_ALREADY_EXISTS, _) => (S::CONFLICT, "use that topic, or choose another name"),
         (E::PRODUCER_FENCED | E::INVALID_PRODUCER_EPOCH | E::INVALID_TXN_STATE, _) => (
             S::CONFLICT,
-            "send it again; requests at the same time need different transaction ids",
+            "send it again; concurrent requests need different transaction ids",
         ),
         (E::GROUP_ID_NOT_FOUND, _) => (S::NOT_FOUND, "GET /admin/consumer-groups lists the groups"),
         (_, ErrorKind::NotFound) => (S::NOT_FOUND, "GET /admin/topics shows what exists"),
         (_, ErrorKind::Conflict) => (S::CONFLICT, "stop the group's consumers first"),
         (E::REBALANCE_IN_PROGRESS | E::ILLEGAL_GENERATION | E::UNKNOWN_MEMBER_ID, _) => (
             S::CONFLICT,
-            "consume again: what is not committed comes again",
+            "consume again: uncommitted records are delivered again",
         ),
         (E::THROTTLING_QUOTA_EXCEEDED, _) => (S::TOO_MANY_REQUESTS, "try again later"),
         (_, ErrorKind::AccessDenied) => (S::FORBIDDEN, "ask the cluster's operator"),
         (_, kind) if kind == ErrorKind::Unavailable || code.retriable() => (
             S::SERVICE_UNAVAILABLE,
-            "try again; GET /api/v1/cluster says what is wrong",
+            "try again; GET /api/v1/cluster shows what is wrong",
         ),
         (E::NONE | E::UNKNOWN_SERVER_ERROR | E::OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorKind::Other) => {
-            (S::BAD_GATEWAY, "try again; the brokers' logs say more")
+            (S::BAD_GATEWAY, "try again; see the brokers' logs for details")
         }
         _ => (S::BAD_REQUEST, SEE_DOCS),
     }
@@ -199,12 +200,13 @@ fn status_and_hint(fault: &Error) -> (StatusCode, &'static str) {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let status = StatusCode::from_u16(self.status).expect("it was one");
+        let status = StatusCode::from_u16(self.status).expect("the number came from a StatusCode");
         error_response(status, PROBLEM_JSON, &self)
     }
 }
 
-/// With the header that tells a client what to do about this status.
+/// Builds an error response, with the header (`WWW-Authenticate` or `Retry-After`) that the status
+/// calls for.
 pub(crate) fn error_response(
     status: StatusCode,
     media: &'static str,

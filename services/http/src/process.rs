@@ -1,9 +1,9 @@
-//! What the system knows of this process: memory, processor time, open files. Read from `/proc`
-//! when somebody asks; the names are those of Prometheus' client libraries.
+//! Process metrics: memory, CPU time and open files. They are read from `/proc` on demand, and
+//! named as in Prometheus' client libraries.
 
 use ottla_metrics::ProcessSample;
 
-/// `None` where there is no `/proc`.
+/// Returns `None` on systems without `/proc`.
 pub(super) fn sample() -> Option<ProcessSample> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;

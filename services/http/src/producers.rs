@@ -1,5 +1,6 @@
-//! Requests that produce to one topic wait in a line and go to the broker together: while one batch
-//! is on its way the next fills, so single records share requests and syncs without a linger.
+//! Produce requests for one topic are queued and sent to the broker together. While one batch is in
+//! flight the next one fills, so single records share Produce requests and fsyncs without a linger
+//! time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,11 +17,13 @@ use crate::problem::{Answer, Problem};
 use crate::state::{CLIENT_ID, in_turn};
 use crate::visit::Visit;
 
-/// A leader that is silent for so long has usually been replaced.
+/// The timeout of one attempt. A leader that does not respond for this long has usually been
+/// replaced.
 const ATTEMPT: Duration = Duration::from_secs(3);
-/// So many topics are written at once, each by a producer with a thread.
+/// The number of topics that are written concurrently, each by a producer with its own thread.
 const PRODUCERS_MAX: usize = 16;
-/// Requests go on when their clients have gone, so the number of connections does not bound them.
+/// Requests continue after their clients disconnect, so the connection limit does not bound their
+/// number.
 const REQUESTS_MAX: usize = 1024;
 
 struct Waiting {
@@ -28,13 +31,14 @@ struct Waiting {
     answer: oneshot::Sender<Answer<Vec<Fate>>>,
 }
 
-/// A topic and who writes: users do not share batches.
+/// The key of a queue: a topic and a user. Users do not share batches.
 type Line = (String, Option<Identity>);
 
 pub(crate) struct Producers {
-    /// A topic is here for as long as a task serves its line.
+    /// A queue is in this map for as long as a task serves it.
     lines: Mutex<BTreeMap<Line, VecDeque<Waiting>>>,
-    /// Each with the user for whom its connections speak; the last used is first.
+    /// The idle producers, most recently used first, each with the user on whose behalf its
+    /// connections act.
     idle: Mutex<VecDeque<(Option<Identity>, Producer)>>,
     places: Arc<Semaphore>,
     requests: Arc<Semaphore>,
@@ -61,10 +65,10 @@ impl Producers {
         self.lines.lock().is_empty()
     }
 
-    /// The requests that go together next; with none the line is gone.
+    /// Takes the requests to send together next. If there are none, removes the queue.
     fn next_of(&self, key: &Line) -> Vec<Waiting> {
         let mut lines = self.lines.lock();
-        let line = lines.get_mut(key).expect("only its task removes a line");
+        let line = lines.get_mut(key).expect("a queue is removed only by its own task");
         let (mut taken, mut size_bytes) = (Vec::new(), 0);
         while let Some(next) = line.pop_front_if(|_| size_bytes < LARGE_BODY_BYTES_MAX) {
             size_bytes += next.records.iter().map(Record::size_bytes).sum::<usize>();
@@ -77,7 +81,7 @@ impl Producers {
     }
 }
 
-/// The fate of each record. With an error none was sent.
+/// Produces the records and returns the delivery result of each. An error means that none was sent.
 pub(crate) async fn send(
     producers: &Arc<Producers>,
     node: &Visit,
@@ -103,7 +107,7 @@ pub(crate) async fn send(
 async fn serve(producers: Arc<Producers>, node: Visit, topic: Arc<str>) {
     let line = (topic.to_string(), node.user.clone());
     loop {
-        // Requests that have arrived are read first, and go along.
+        // Yield first, so that requests which have already arrived are read and join this batch.
         tokio::task::yield_now().await;
         let mut taken = producers.next_of(&line);
         if taken.is_empty() {

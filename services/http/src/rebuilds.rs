@@ -1,5 +1,5 @@
-//! The work behind `/state`. It is done in steps, each of which waits for its turn and has a thread
-//! only while it runs: a slow reader holds no thread, and one who goes away ends the work.
+//! Executes `/state` requests in steps. Each step waits for a permit and occupies a thread only
+//! while it runs, so a slow reader holds no thread, and a disconnect cancels the work.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,12 +20,14 @@ use crate::problem::{Answer, Problem};
 use crate::state::{CLIENT_ID, TIMEOUT, in_turn};
 use crate::visit::Visit;
 
-/// Under way or waiting. Each holds a connection, and half of those are left to other routes.
+/// The limit on running and waiting requests. Each holds a connection, and half of the connections
+/// are left for other routes.
 const REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
 const KEPT_STATES: usize = 16;
 const KEPT_BYTES: usize = 64 << 20;
 
-/// Each kind of step has its own queue, so that a page does not wait behind a pass over a log.
+/// Each kind of step has its own queue, so that reading a page does not wait behind a pass over a
+/// log.
 #[derive(Clone, Copy)]
 pub(crate) enum Step {
     Short,
@@ -33,16 +35,17 @@ pub(crate) enum Step {
     Pass,
 }
 
-/// Who pages, and by which prefix.
+/// Identifies a paged listing by its user and key prefix.
 type Listing = (Option<Principal>, Vec<u8>);
 
 pub(crate) struct Rebuilds {
     requests: Arc<Semaphore>,
-    /// By [`Step`].
+    /// One semaphore per kind of [`Step`].
     turns: [Arc<Semaphore>; 3],
-    /// A difference holds the places of all changed keys until it has been read.
+    /// Limits concurrent diffs. A diff holds the positions of all changed keys until the client has
+    /// read it.
     pub(crate) differences: Arc<Semaphore>,
-    /// The states that are being paged through; the last used is first.
+    /// A cache of the states that are being paged through, most recently used first.
     kept: Mutex<VecDeque<(Listing, State)>>,
 }
 
@@ -80,19 +83,20 @@ impl Rebuilds {
     }
 }
 
-/// The work for one request.
+/// The execution of one `/state` request.
 pub(crate) struct Rebuild {
     rebuilds: Arc<Rebuilds>,
     node: Visit,
     cluster: Option<Cluster>,
-    /// A step that runs sees by this whether the request is still there.
+    /// A running step holds a weak reference to this permit, to detect that the request has been
+    /// dropped.
     place: Arc<OwnedSemaphorePermit>,
 }
 
 impl Rebuild {
     pub(crate) fn begin(rebuilds: &Arc<Rebuilds>, node: &Visit) -> Answer<Rebuild> {
         let place = Arc::clone(&rebuilds.requests).try_acquire_owned();
-        let busy = |_| Problem::busy(format!("{REQUESTS_MAX} requests for states are under way"));
+        let busy = |_| Problem::busy(format!("{REQUESTS_MAX} state requests are in progress"));
         Ok(Rebuild {
             rebuilds: Arc::clone(rebuilds),
             node: node.clone(),
@@ -148,8 +152,9 @@ impl Rebuild {
             .await
     }
 
-    /// What `fill` writes, piece by piece, until it writes nothing. A failure is a last line with
-    /// `error`, and then the connection is broken off: no client takes the body for whole.
+    /// Streams the output of `fill`, chunk by chunk, until it writes nothing. On failure, a last
+    /// line with `error` is sent and the connection is aborted, so that no client mistakes the body
+    /// for complete.
     pub(crate) fn lines(
         self,
         fill: impl FnMut(&mut dyn Brokers, &mut Vec<u8>) -> Result<(), StateError> + Send + 'static,
@@ -165,13 +170,13 @@ impl Rebuild {
         let told = pieces.flat_map(|piece: Answer<Vec<u8>>| {
             let breach = piece
                 .is_err()
-                .then(|| Err(io::Error::other("a state broke off")));
+                .then(|| Err(io::Error::other("the state stream was aborted")));
             let line = |problem| format!("{}\n", serde_json::json!({"error": problem})).into();
             stream::iter([Ok(piece.unwrap_or_else(line))].into_iter().chain(breach))
         });
         Body::from_stream(told.then(async |piece| {
             if piece.is_err() {
-                // hyper drops what it has not sent yet.
+                // Wait before aborting, because hyper drops any data that it has not sent yet.
                 tokio::time::sleep(std::time::Duration::from_secs(1)).await;
             }
             piece

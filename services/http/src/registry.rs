@@ -19,7 +19,7 @@ use crate::middleware;
 use refusal::Refusal;
 use table::API;
 
-/// For a listener of its own.
+/// Returns the router for a dedicated registry listener.
 pub(crate) fn router(app: &App) -> Router {
     routes(app, "").fallback(not_found).with_state(app.clone())
 }
@@ -31,11 +31,12 @@ pub(crate) fn routes(app: &App, prefix: &str) -> Router<App> {
             route.path.trim_end_matches('/'),
             middleware::wrap(app, &API, route),
         );
-        // A client is put into a context by its URL. `DELETE /contexts/{context}` has one already.
+        // A client's base URL can select a context. `DELETE /contexts/{context}` already has one in
+        // its path.
         let in_context =
             (!path.contains("{context}")).then(|| format!("{prefix}/contexts/{{context}}"));
         for base in in_context.as_deref().into_iter().chain([prefix]) {
-            // Clients end a path with a slash, or append it to a URL that ends with one.
+            // Clients may end a path with a slash, or append the path to a URL that ends with one.
             let spellings = [
                 format!("{base}{path}"),
                 format!("{base}{path}/"),

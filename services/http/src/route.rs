@@ -14,43 +14,44 @@ pub(crate) type Shape = fn(&mut SchemaGenerator) -> Schema;
 
 pub(crate) const JSON: &str = "application/json";
 
-/// Who may use a route of a broker that tells users apart.
+/// The authorization that a route requires on a broker that distinguishes users.
 #[derive(Clone, Copy)]
 pub(crate) enum Right {
     Open,
-    /// Its Kafka requests are checked like any others.
+    /// Requires a login. The route's Kafka requests are authorized like any others.
     Login,
     OnCluster(Operation),
-    /// The same where a login is needed; without one, and during a start, a part is answered.
+    /// Like `OnCluster` if HTTP requires a login, except that a request without credentials, or
+    /// during startup, gets a partial response.
     InPart(Operation),
 }
 
-/// A table of routes, with what its rows have in common.
+/// A route table, with the properties that its rows share.
 pub(crate) struct Api {
     pub(crate) title: &'static str,
-    /// Where `ottla dev` serves it.
+    /// The address at which `ottla dev` serves this API.
     pub(crate) address: &'static str,
     pub(crate) routes: &'static [Route],
     pub(crate) answers_of_all: &'static [(u16, &'static str)],
-    /// Media type and shape of its errors, and how a [`Problem`] becomes one.
+    /// The media type and schema of this API's errors, and the conversion from a [`Problem`].
     pub(crate) error_media: &'static str,
     pub(crate) error: Shape,
     pub(crate) refuse: fn(Problem) -> Response,
 }
 
-/// One row.
+/// One row of a route table.
 pub(crate) struct Route {
     pub(crate) method: &'static str,
     pub(crate) path: &'static str,
     pub(crate) help: &'static str,
     pub(crate) access: Access,
     pub(crate) right: Right,
-    /// A header that it heeds, and what for.
+    /// A request header that the route supports, with its description.
     pub(crate) header: Option<(&'static str, &'static str)>,
     pub(crate) query: Option<Shape>,
     pub(crate) body: Option<Shape>,
     pub(crate) body_bytes_max: usize,
-    /// Of an answer that is no problem.
+    /// The schema of a successful response.
     pub(crate) result: Option<Shape>,
     pub(crate) media: &'static [&'static str],
     /// Status and what it means, beside [`Api::answers_of_all`].
@@ -62,11 +63,11 @@ pub(crate) struct Route {
 pub(crate) struct Example {
     pub(crate) query: &'static str,
     pub(crate) body: &'static str,
-    /// `...` stands for anything.
+    /// The expected output, in which `...` matches anything.
     pub(crate) output: &'static str,
 }
 
-/// The names in paths: what each means, and what it is in the examples.
+/// The path parameters, each with its description and its value in the examples.
 pub(crate) const NAMES: [(&str, &str, &str); 11] = [
     ("topic", "The topic's name.", "events"),
     ("key", "The key, percent-encoded.", "order123"),
@@ -184,7 +185,7 @@ impl Route {
         self
     }
 
-    /// The example as it is typed.
+    /// Returns the example as a curl command line.
     pub(crate) fn curl(&self, address: &str) -> String {
         let named = |path: String, (name, _, example): (&str, &str, &str)| {
             path.replace(&format!("{{{name}}}"), example)

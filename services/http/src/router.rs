@@ -14,7 +14,7 @@ pub(crate) fn router(app: &App) -> Router {
     let mut router = Router::new();
     for route in API.routes {
         let served = middleware::wrap(app, &API, route);
-        // A key may be empty, and a parameter of a path may not.
+        // A key may be empty but a path parameter may not, so the empty key needs its own route.
         if route.path.contains("/keys/{key}") {
             router = router.route(&route.path.replace("{key}", ""), served.clone());
         }

@@ -1,5 +1,6 @@
-//! Reading a topic without a group: from a place, up to a place, only the records that match. Where
-//! a scan stands is a cursor such as `0:120,1:98`, the next offset of each partition.
+//! Scans a topic without a group, from a start position to an end position, returning only the
+//! matching records. The position of a scan is a cursor such as `0:120,1:98`, which has the next
+//! offset of each partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
@@ -18,14 +19,14 @@ use serde::Deserialize;
 use crate::decode::Decode;
 use crate::problem::{Answer, Problem};
 
-/// What is read in one go, and so how soon a reader that has gone is noticed.
+/// The limits of one read. They also determine how quickly a disconnected client is noticed.
 pub(crate) const PORTION: Portion<'static> = Portion {
     wait: Duration::from_millis(150),
     records: 10_000,
     size_bytes: 1 << 20,
     topic: None,
 };
-/// How often a scan without an end looks for new partitions.
+/// How often a scan without an end checks for new partitions.
 const LOOK_AROUND: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -42,10 +43,10 @@ pub(crate) struct Selection {
     /// `start`, `end`, an offset, `-10` for the last ten of each partition, or a time:
     /// `@2026-11-24T09:00:00Z`, `@-2h`, `@1795510800000`.
     from: Option<String>,
-    /// The first record that is not wanted, in the words of `from`.
+    /// The first record to exclude, in the same notation as `from`.
     until: Option<String>,
-    /// Goes on where an earlier answer ended, whatever `from` says: `0:120,1:98` has the next
-    /// offset of each partition. Others are read from their start.
+    /// Continues where an earlier response ended, overriding `from`. `0:120,1:98` has the next
+    /// offset of each partition. Partitions that are not listed are read from their start.
     pub(crate) cursor: Option<String>,
     /// Only this partition.
     partition: Option<i32>,
@@ -54,12 +55,13 @@ pub(crate) struct Selection {
     /// Only records with this text in their key, their value or a header's value.
     #[serde(rename = "match")]
     text: Option<String>,
-    /// So many records at most.
+    /// The maximum number of records.
     #[schemars(range(min = 1))]
     pub(crate) limit: Option<u32>,
     /// `read_uncommitted` also shows the records of open and aborted transactions.
     isolation: Option<Isolation>,
-    /// Shows keys and values that name a schema as `json`, or as that JSON in a `text`.
+    /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
+    /// JSON with `text`.
     pub(crate) decode: Option<Decode>,
 }
 
@@ -76,7 +78,7 @@ impl Cursor {
         let pairs: Option<_> = text.split(',').map(pair).collect();
         pairs
             .map(Cursor)
-            .ok_or_else(|| Problem::usage(format!("\"{text}\" is no cursor such as 0:120,1:98")))
+            .ok_or_else(|| Problem::usage(format!("\"{text}\" is not a cursor such as 0:120,1:98")))
     }
 }
 
@@ -97,12 +99,12 @@ pub(crate) struct Scan {
     selection: Selection,
     until: Option<Place>,
     looked_around: Instant,
-    /// Records that were looked at, matching or not.
+    /// The number of records examined, whether they matched or not.
     pub(crate) scanned: usize,
 }
 
 impl Scan {
-    /// `from` and `until` are for a selection that names none.
+    /// Starts a scan. `from` and `until` are the defaults if the selection does not specify them.
     pub(crate) fn begin(
         mut cluster: Cluster,
         decoder: Decoder,
@@ -143,7 +145,8 @@ impl Scan {
         Ok(scan)
     }
 
-    /// Partitions that `cursor` does not name are read `from` there.
+    /// Assigns the topic's partitions to the reader. Those that `cursor` does not list start at
+    /// `from`.
     fn assign(&mut self, from: Place, cursor: &Cursor) -> Answer<()> {
         let (cluster, topic) = (&mut self.reader.cluster, &self.topic);
         let told = cluster.existing_topics(std::slice::from_ref(topic))?;
@@ -198,11 +201,12 @@ impl Scan {
         Cursor(next.map(|(at, offset)| (at.1, offset)).collect())
     }
 
-    /// What matches in the next portion, `at_most` records.
+    /// Reads the next portion and returns up to `at_most` matching records.
     pub(crate) fn next(&mut self, at_most: usize) -> Answer<Vec<Record>> {
         if self.until.is_none() && self.looked_around.elapsed() > LOOK_AROUND {
             self.looked_around = Instant::now();
-            // A leader that is away is the reader's to wait for, a deleted topic is the end.
+            // Only a deleted topic ends the scan. The reader itself waits for an unavailable
+            // leader.
             let assigned = self.assign(Place::Start, &self.cursor());
             assigned.or_else(|problem| {
                 if problem.status == 404 {

@@ -13,8 +13,8 @@ use crate::problem::Answer;
 use crate::process;
 use crate::state::{Node, in_turn};
 
-/// With more partitions than are shown one by one an answer takes a core for many milliseconds,
-/// during which producers may wait for it. So it also serves those who ask soon after.
+/// How long a rendered response is reused if there are more partitions than are reported
+/// individually. Rendering then occupies a core for many milliseconds, which can delay producers.
 const SHARED_FOR: Duration = Duration::from_secs(1);
 
 struct LastScrape {
@@ -24,7 +24,7 @@ struct LastScrape {
 }
 
 pub(crate) struct Scraper {
-    /// One at a time, so that however many there are they take one core at most.
+    /// Allows one scrape at a time, so that scrapes use at most one core.
     permit: Arc<Semaphore>,
     last: Arc<Mutex<Option<LastScrape>>>,
 }

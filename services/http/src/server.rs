@@ -1,5 +1,5 @@
-//! The listeners on a thread of their own: they never take a worker from the data path, and answer
-//! while the broker still starts.
+//! Runs the HTTP listeners on a dedicated thread, so that they never take a worker from the data
+//! path and can respond while the broker is still starting.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,8 +20,8 @@ use crate::state::{LOGGER, Node, NodeParts};
 use crate::transport::Tls;
 use crate::{registry, router};
 
-/// How long a stop waits for answers on their way. In tests it is long enough to tell a stop that
-/// waited from a slow machine.
+/// How long shutdown waits for responses in flight. In tests it is long enough to distinguish a
+/// shutdown that waited from a slow machine.
 pub(crate) const STOP_PATIENCE: Duration = Duration::from_secs(if cfg!(test) { 120 } else { 5 });
 
 const HTTP_KEY: &str = "ottla.http.listeners";
@@ -31,18 +31,18 @@ pub const REGISTRY_KEY: &str = "ottla.schema.registry.listeners";
 pub enum HttpError {
     #[error("cannot listen on {listener}: {error}")]
     Bind {
-        /// Which names the listener.
+        /// The configuration key that defines the listener.
         key: &'static str,
         listener: HttpListener,
         error: io::Error,
     },
     #[error("HTTPS cannot be served: {0}")]
     Tls(String),
-    #[error("the thread for HTTP cannot be started: {0}")]
+    #[error("cannot start the HTTP thread: {0}")]
     Thread(#[from] io::Error),
 }
 
-/// The running listeners; stopped by dropping.
+/// The running listeners. Dropping this stops them.
 pub struct Http {
     app: App,
     addresses: Vec<SocketAddr>,
@@ -107,23 +107,25 @@ impl Http {
         self.app.node.schema_catalog()
     }
 
-    /// From now on the routes tell of this broker, for as long as it is there.
+    /// Connects the routes to this broker for as long as it exists.
     pub fn show(&self, broker: &Arc<Broker>) {
         self.app.node.show(broker);
     }
 
-    /// In the order of the configuration, with the port that the system chose for 0.
+    /// Returns the bound addresses in configuration order, with the actual port where 0 was
+    /// configured.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// What a serializer is given: the registry's own listeners, or else its place on the others.
+    /// Returns the URLs for a serializer's configuration: the registry's own listeners, or else the
+    /// registry's path on the other listeners.
     pub fn registry_urls(&self) -> &[String] {
         &self.registry_urls
     }
 
-    /// Before the broker stops, while it still answers: records on their way are stored, and
-    /// consumers leave their groups.
+    /// Waits until in-flight records are stored and consumers have left their groups. Call it
+    /// before the broker stops, while it still serves requests.
     pub fn drain(&self) {
         self.app.drain();
     }
@@ -134,7 +136,7 @@ impl Drop for Http {
         if let Some((stop, thread)) = self.thread.take() {
             drop(stop);
             if thread.join().is_err() {
-                tracing::error!(target: LOGGER, "the HTTP thread ended by a defect");
+                tracing::error!(target: LOGGER, "the HTTP thread panicked");
             }
         }
     }
@@ -174,8 +176,8 @@ impl Bound {
     }
 }
 
-/// All listeners of `key`, or none. An unchanged Kafka file says nothing of HTTP: where a port that
-/// nobody asked for is taken, the broker starts `without`.
+/// Binds all listeners of `key`, or none. An unchanged Kafka configuration does not mention HTTP,
+/// so if a default port is in use, the broker logs `without` and starts without these listeners.
 async fn bind(
     config: &Config,
     key: &'static str,
@@ -210,7 +212,7 @@ async fn bind(
     Ok(all)
 }
 
-/// Until the sender of `stopped` is dropped; then answers on their way may finish.
+/// Serves until the sender of `stopped` is dropped, then lets responses in flight finish.
 async fn serve(sockets: Vec<(Bounded, Router)>, stopped: watch::Receiver<()>) {
     let until_stop = || {
         let mut stopped = stopped.clone();

@@ -1,4 +1,4 @@
-//! What the routes share: this node's broker, once there is one, and the bounds on their work.
+//! The state that the routes share: this node's broker, once it exists, and the concurrency limits.
 
 mod registry;
 
@@ -26,20 +26,23 @@ use self::registry::{ForBroker, registry_of};
 use crate::limits::{CONNECTIONS_MAX, LARGE_BODIES_BYTES};
 use crate::problem::{Answer, Problem};
 
-/// The name by which the level of this crate's log lines has been set since the first release.
+/// The logger name of this crate's log lines. It is kept stable because operators set log levels by
+/// it.
 pub(crate) const LOGGER: &str = "ottla_broker::http";
-/// How long a broker may take to answer.
+/// The timeout for a request to a broker.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-/// What the routes are called in the list of clients.
+/// The client id under which the routes appear in the list of clients.
 pub(crate) const CLIENT_ID: &str = "ottla-http";
-/// Each has a thread while it asks the cluster; further requests wait.
+/// The limit on concurrent requests to the cluster, each of which occupies a thread. Further
+/// requests wait.
 const REQUESTS_MAX: usize = 16;
-/// Each has a thread for as long as it lasts; further ones are refused.
+/// The limit on concurrent streams, each of which occupies a thread. Further streams are rejected.
 pub(crate) const STREAMS_MAX: usize = 64;
-/// Of the schema registry, so many reads and as many writes have a thread; further ones wait.
+/// The limit on concurrent schema registry reads, and separately on writes. Each occupies a thread,
+/// and further ones wait.
 const SCHEMA_TURNS_MAX: usize = 8;
 
-/// How a route that is open to all gets the node.
+/// The extractor that gives an unauthenticated route access to the node.
 pub(crate) type This = State<Arc<Node>>;
 
 /// The parts of a node that exist before its broker does.
@@ -65,7 +68,7 @@ pub(crate) struct Node {
     pub(crate) schema_reads: Arc<Semaphore>,
     pub(crate) schema_writes: Arc<Semaphore>,
     broker: OnceLock<Weak<Broker>>,
-    /// The listener on which brokers reach each other; a node that is only a controller has none.
+    /// The address of the inter-broker listener. A controller-only node has none.
     pub(crate) kafka: Option<SocketAddr>,
 }
 
@@ -96,7 +99,8 @@ impl Node {
         let _shown_already = self.broker.set(Arc::downgrade(broker));
     }
 
-    /// Where this node answers Kafka requests, if it does now.
+    /// Returns the address at which this node serves Kafka requests, or an error if it currently
+    /// does not.
     pub(crate) fn kafka(&self) -> Answer<SocketAddr> {
         self.must_be_ready()?;
         self.kafka.ok_or_else(|| {
@@ -165,7 +169,7 @@ impl Node {
     }
 }
 
-/// Runs `work` on a thread that may wait, once it has one of the `places`.
+/// Acquires one of the `permits`, then runs `work` on a blocking thread.
 pub(crate) async fn in_turn<T: Send + 'static>(
     places: &Arc<Semaphore>,
     work: impl FnOnce() -> Answer<T> + Send + 'static,
@@ -182,7 +186,7 @@ fn not_ready() -> Problem {
     Problem::new(
         StatusCode::SERVICE_UNAVAILABLE,
         "E1604",
-        "the broker starts or stops",
-        "try again, or ask another broker; GET /ready tells how far it is",
+        "the broker is starting or stopping",
+        "try again, or ask another broker; GET /ready shows the progress",
     )
 }

@@ -1,5 +1,5 @@
-//! `ROUTES`: one row per method and path. The router, `/openapi.json` and the reference page are
-//! made from it. A test runs the examples in the order of the rows, against one new broker.
+//! `ROUTES` has one row per method and path. The router, `/openapi.json` and the reference page are
+//! generated from it. A test runs the examples in row order against one new broker.
 
 use axum::Json;
 use axum::http::HeaderMap;
@@ -32,21 +32,21 @@ pub(crate) static API: Api = Api {
 pub(crate) const ANSWERS_OF_ALL: [(u16, &str); 9] = [
     (
         400,
-        "the request is not understood, or asks for what cannot be",
+        "the request is malformed or invalid",
     ),
-    (401, "it needs a login, or that is wrong"),
+    (401, "credentials are missing or wrong"),
     (
         403,
-        "its user lacks a right, or it comes from another site or by an unknown name",
+        "the user lacks a permission, or the request is cross-site or uses an unknown host name",
     ),
-    (404, "what it names does not exist"),
-    (408, "its body did not arrive within 30 s"),
-    (413, "its body, or a record, is too large"),
-    (429, "too much is under way"),
+    (404, "the requested resource does not exist"),
+    (408, "the body did not arrive within 30 s"),
+    (413, "the body or a record is too large"),
+    (429, "too many requests are in progress"),
     (502, "a broker failed"),
     (
         503,
-        "this broker starts or stops, or one that is needed is away",
+        "this broker is starting or stopping, or a required broker is offline",
     ),
 ];
 
@@ -77,44 +77,46 @@ pub(crate) const ROUTES: &[Route] = &[
     route("POST", "/admin/topics", || post(topics::create))
         .help("Creates a topic.")
         .body::<topics::NewTopic>(r#"{"name": "events", "partitions": 3, "replication_factor": 2}"#)
-        .answers(&[(201, "it is there"), (409, "it was there before")])
+        .answers(&[(201, "the topic was created"), (409, "the topic already exists")])
         .result::<topics::Created>(
             r#"{"name":"events","partitions":3,"replication_factor":1,"note":"...lowered..."}"#,
         ),
     route("POST", "/produce/{topic}", || post(produce::produce))
         .help(
-            "Writes messages, and answers when all replicas in sync have them. A missing topic is \
-             created if `auto.create.topics.enable` allows it. After any error but 504 nothing is \
-             stored, or its transaction is aborted.",
+            "Writes messages, and responds when all in-sync replicas have them. A missing topic \
+             is created if `auto.create.topics.enable` allows it. After any error except \
+             504, nothing is stored or the transaction is aborted.",
         )
         .header(
             produce::IDEMPOTENCY_KEY,
-            "A request that is repeated with this key gets the first answer, and writes nothing.",
+            "A request that is repeated with the same key gets the first response, and writes \
+             nothing.",
         )
         .query::<produce::Manner>("")
         .body::<Message<'_>>(r#"{"key": "order123", "value": "paid", "partition": 0}"#)
         .large()
         .answers(&[
-            (200, "all are stored"),
-            (207, "some are; the others have an `error` in `offsets`"),
-            (409, "another request has taken the transaction id"),
+            (200, "all messages are stored"),
+            (207, "some messages are stored; the others have an `error` in `offsets`"),
+            (409, "another request has taken over the transaction id"),
             (422, "the idempotency key belongs to another request"),
-            (504, "no leader said in time whether they are stored"),
+            (504, "the leader did not respond in time, so the messages may or may not be stored"),
         ])
         .result::<produce::Produced<'_>>(
             r#"{"topic":"events",..."offsets":[{"partition":0,"offset":0}]}"#,
         ),
     route("GET", "/api/v1/topics/{topic}/records", || get(records::page))
-        .help("A page of records: without parameters the first 100.")
+        .help("A page of records. Without parameters, the first 100.")
         .query::<Selection>("match=paid")
         .result::<records::Page>(
             r#"{"records":[{..."value":"paid"...}],"cursor":"0:1,1:0,2:0","done":true,...}"#,
         ),
     route("GET", "/api/v1/topics/{topic}/stream", || get(records::stream))
         .help(
-            "Records as they come, from the end unless `from` says otherwise: one a line, or with \
-             `Accept: text/event-stream` as server-sent events whose ids are cursors. A failure on \
-             the way is a last line with `error`, or an event `problem`.",
+            "Streams records as they arrive, starting at the end unless `from` is given. Sends \
+             one record per line or, with `Accept: text/event-stream`, server-sent events \
+             whose ids are cursors. A failure during the stream is reported as a last line \
+             with `error`, or as a `problem` event.",
         )
         .header(records::LAST_EVENT_ID, "The same as `cursor`.")
         .query::<Selection>("from=start&until=end")
@@ -122,22 +124,23 @@ pub(crate) const ROUTES: &[Route] = &[
         .prints(r#"{"topic":"events","partition":0,"offset":0,..."value":"paid","headers":[]}"#),
     route("GET", "/state/{topic}", || get(state::list))
         .help(
-            "The last record of each key at a cut, one a line, by partition and offset. The header \
-             `Ottla-Next` is there while more follow.",
+            "The last record of each key at a cut, one per line, ordered by partition and offset. \
+             The header `Ottla-Next` is present if more records follow.",
         )
         .query::<state::asked::Listing>("prefix=order&limit=100")
         .answers(ANSWERS_AT_A_CUT)
         .media(&[records::NDJSON])
         .prints(RECORD_OF_STATE),
     route("GET", "/state/{topic}/keys/{key}", || get(state::key))
-        .help("The record of one key at a cut; 404 if the key is absent there. The key may be empty.")
+        .help("The record of one key at a cut, or 404 if the key is absent at that cut. The key \
+             may be empty.")
         .query::<state::asked::OfKey>("offsets=0:1,1:0,2:0")
         .answers(ANSWERS_AT_A_CUT)
         .prints(RECORD_OF_STATE),
     route("GET", "/state/{topic}/keys/{key}/history", || get(state::history))
         .help(
-            "The records of one key up to a cut, oldest first; a tombstone has the value `null`. \
-             `since` is the first time whose state has the record.",
+            "The records of one key up to a cut, oldest first. A tombstone has the value `null`. \
+             `since` is the earliest time at which the state contains the record.",
         )
         .query::<state::asked::OfKey>("")
         .answers(ANSWERS_AT_A_CUT)
@@ -157,47 +160,47 @@ pub(crate) const ROUTES: &[Route] = &[
             r#"{..."cut":"0:1,1:0,2:0","partitions":[{..."offset":1,"keys":1,"digest":"..."}],...}"#,
         ),
     route("GET", "/state/{topic}/window", || get(state::window))
-        .help("The cuts that can be rebuilt exactly.")
+        .help("The range of cuts that can be rebuilt exactly.")
         .result::<state::Window>(
             r#"{"from":"0:0,1:0,2:0","to":"0:1,1:0,2:0","from_time":"...","to_time":"..."}"#,
         ),
     route("POST", "/state/{topic}/snapshots", || post(state::take_snapshots))
-        .help("Has every replica in sync take a snapshot of the latest state, and waits for them.")
+        .help("Makes every in-sync replica take a snapshot of the latest state, and waits for them.")
         .result::<state::Snapshots>(SNAPSHOTS),
     route("GET", "/state/{topic}/snapshots", || get(state::snapshots))
-        .help("The snapshots of the replicas in sync.")
+        .help("The snapshots of the in-sync replicas.")
         .result::<state::Snapshots>(SNAPSHOTS),
     route("POST", "/consumers/{group}", || post(consume::join))
         .help(
-            "Joins a group, whose partitions are shared with all its members, over HTTP or not. \
-             The consumer lives on this broker.",
+            "Joins a group. Partitions are shared among all its members, whether they use HTTP or \
+             the Kafka protocol. The consumer exists only on this broker.",
         )
         .body::<consume::Join>(r#"{"consumer_id": "consumer1", "topics": ["events"]}"#)
-        .answers(&[(200, "it is a member"), (409, "the group uses an unknown assignor")])
+        .answers(&[(200, "the consumer has joined"), (409, "the group uses an unknown assignor")])
         .result::<consume::Joined>(
             r#"{"group":"billing",..."assignment":[{"topic":"events","partition":0,...}]}"#,
         ),
     route("GET", "/consume/{topic}", || get(consume::consume))
         .help(
-            "The consumer's next records. Nothing is committed by this: after a rebalance, what \
-             is not committed comes again.",
+            "The consumer's next records. This commits nothing: after a rebalance, uncommitted \
+             records are delivered again.",
         )
         .access(Access::ChangingGet)
         .query::<consume::Poll>("group=billing&consumer=consumer1")
-        .answers(&[(200, "the records, or none in time"), (409, "it does not read this topic")])
+        .answers(&[(200, "the records, or none if the wait timed out"), (409, "the consumer is not subscribed to this topic")])
         .result::<consume::Consumed>(
             r#"{"group":"billing",..."messages":[{..."key":"order123","value":"paid"...}]}"#,
         ),
     route("POST", "/consumers/{group}/{consumer}/offsets", || post(consume::commit))
         .help("Commits offsets.")
         .body::<consume::Commit>(r#"{"offsets": [{"partition": 0, "offset": 1}]}"#)
-        .answers(&[(200, "they are committed"), (409, "a partition is not, or no longer, its own")])
+        .answers(&[(200, "the offsets are committed"), (409, "a partition is not, or no longer, assigned to the consumer")])
         .result::<consume::Committed>(
             r#"{"committed":[{"topic":"events","partition":0,"offset":1}]}"#,
         ),
     route("DELETE", "/consumers/{group}/{consumer}", || delete(consume::leave))
-        .help("Leaves the group, without a commit.")
-        .answers(&[(204, "it has left")]),
+        .help("Leaves the group without committing.")
+        .answers(&[(204, "the consumer has left")]),
     route("GET", "/admin/consumer-groups", || get(groups::list))
         .help("The groups with their lag, 100 at a time.")
         .query::<groups::Listing>("")
@@ -205,15 +208,16 @@ pub(crate) const ROUTES: &[Route] = &[
             r#"{"groups":[{"group":"billing","state":"Empty",..."lag":0,...}],"more":0}"#,
         ),
     route("GET", "/admin/consumer-groups/{group}", || get(groups::describe))
-        .help("State, members, offsets and lag of a group; its coordinator adds the last rebalance.")
+        .help("The state, members, offsets and lag of a group. The group's coordinator also \
+             reports the last rebalance.")
         .access(Access::AnyName)
         .result::<groups::Group>(
             r#"{..."offsets":[{..."committed":1,"end":1,"lag":0,"lag_seconds":0.0,...}],...}"#,
         ),
     route("POST", "/admin/consumer-groups/{group}/reset", || post(groups::reset))
-        .help("Moves the offsets of a group that has no members.")
+        .help("Resets the offsets of a group that has no members.")
         .body::<groups::Reset>(r#"{"to": "start"}"#)
-        .answers(&[(200, "what was moved, or would be"), (409, "the group has members")])
+        .answers(&[(200, "the offsets that were changed, or would be in a dry run"), (409, "the group has members")])
         .result::<groups::Moves>(
             r#"{"moved":true,"offsets":[{"topic":"events","partition":0,"from":1,"to":0}]}"#,
         ),
@@ -228,66 +232,67 @@ pub(crate) const ROUTES: &[Route] = &[
             r#"{"name":"events",..."leader":1,..."start_offset":0,"end_offset":1,...}"#,
         ),
     route("GET", "/admin/topics/{topic}/config", || get(configs::of_topic))
-        .help("Every key of a topic, with its value, its source and what it means.")
+        .help("Every configuration key of a topic, with its value, source and documentation.")
         .result::<configs::Configuration>(
             r#"{"config":[{"key":"cleanup.policy","value":"delete","source":"default",...}]}"#,
         ),
     route("PATCH", "/admin/topics/{topic}/config", || patch(configs::change_topic))
-        .help("Sets the keys that are named, all or none.")
+        .help("Sets the given keys atomically.")
         .body::<configs::Settings>(r#"{"cleanup.policy": "compact", "segment.ms": "1h"}"#)
         .result::<configs::Configuration>(
             r#"{"config":[...{"key":"segment.ms","value":"3600000","source":"topic",...}]}"#,
         ),
     route("POST", "/admin/topics/{topic}/compact", || post(topics::compact))
         .help(
-            "Has this broker's replicas of a topic compacted soon, whatever its \
+            "Schedules compaction of this broker's replicas of a topic, regardless of \
              `min.cleanable.dirty.ratio`.",
         )
         .access(Access::AnyName)
         .answers(&[
-            (202, "accepted, with how many of its partitions are here"),
+            (202, "accepted; the body has the number of the topic's partitions on this broker"),
             (409, "the topic has no `cleanup.policy=compact`, or the cleaner is off"),
         ])
         .prints(r#"{"partitions":3,"status":"accepted","topic":"events"}"#),
     route("GET", "/api/v1/cluster", || get(cluster::overview))
         .needs(Operation::Describe)
-        .help("A verdict on the whole cluster with its reasons, and the brokers.")
+        .help("The health of the whole cluster with its reasons, and the brokers.")
         .result::<cluster::Overview>(
             r#"{"verdict":"healthy","reasons":[],..."brokers":[{"id":1,..."alive":true,...}"#,
         ),
     route("GET", "/api/v1/brokers/{broker}/config", || get(configs::of_broker))
-        .help("Every key of a broker, with its value, its source and what it means.")
+        .help("Every configuration key of a broker, with its value, source and documentation.")
         .result::<configs::Configuration>(r#"{"config":[...{"key":"node.id","value":"1",...}]}"#),
     route("GET", "/api/v1/clients", || get(cluster::connected))
         .needs(Operation::Describe)
         .help("The Kafka clients that are connected to this broker.")
         .result::<cluster::Clients>(r#"{"node_id":1,"clients":[{..."client_id":"ottla-http"...}]}"#),
     route("GET", "/live", || get(health::live))
-        .help("Whether the process runs and answers, also while it starts or stops.")
+        .help("Whether the process is running and responding, even while it starts or stops.")
         .open()
         .prints(r#"{"status":"live"}"#),
     route("GET", "/ready", || get(health::ready))
         .help(
-            "Whether Kafka clients are served, how far a start has come, and the state of each \
-             log directory.",
+            "Whether Kafka clients are served, the progress of startup, and the state of each log \
+             directory.",
         )
         .open()
-        .answers(&[(200, "they are"), (503, "it starts or stops")])
+        .answers(&[(200, "clients are served"), (503, "the broker is starting or stopping")])
         .prints(r#"{"log_dirs":[{..."state":"online"...}],"phase":"ready",..."status":"ready"}"#),
     route("GET", "/health", || get(health::health))
         .help(
-            "As `/ready`, with the problems that this node knows of itself and of the cluster. \
-             With `reasons` the status is `degraded`. `problems` is there unless it is empty, and \
-             gives the id, the cause and the next step of each reason and remark.",
+            "Like `/ready`, with the problems that this node knows of in itself and in the \
+             cluster. If there are `reasons`, the status is `degraded`. `problems` is \
+             omitted if empty, and gives the id, the cause and the next step for each reason \
+             and remark.",
         )
         .open()
-        .answers(&[(200, "clients are served, with or without reasons to worry"), (503, "they are not")])
+        .answers(&[(200, "clients are served, even if the status is `degraded`"), (503, "clients are not served")])
         .prints(r#"{"phase":"ready","reasons":[],"status":"ok"}"#),
     route("GET", "/metrics", || get(metrics::scrape))
         .help(
-            "Metrics for Prometheus, also while the broker starts: plain text, or OpenMetrics if \
-             the request accepts it. Where HTTP needs a login, series that name a topic or a group \
-             need one with `DESCRIBE` on the cluster.",
+            "Metrics for Prometheus, available even during startup: plain text, or OpenMetrics if \
+             the request accepts it. If HTTP requires a login, series that name a topic or a \
+             group require a user with `DESCRIBE` on the cluster.",
         )
         .open_in_part(Operation::Describe)
         .query::<metrics::Scrape>("")
@@ -295,28 +300,29 @@ pub(crate) const ROUTES: &[Route] = &[
         .prints("...\ncommitlog_messages_produced_total{topic=\"events\",partition=\"0\"} 1\n..."),
     route("GET", "/api/v1/log-levels", || get(logs::levels))
         .needs(Operation::DescribeConfigs)
-        .help("The loggers with their levels. Each inherits from the one above it, and all from `root`.")
+        .help("The loggers with their levels. Each logger inherits from its parent, and \
+             ultimately from `root`.")
         .access(Access::AnyName)
         .result::<logs::Levels>(r#"{"ottla":"WARN",..."root":"WARN"}"#),
     route("PUT", "/api/v1/log-levels", || put(logs::set_levels))
         .needs(Operation::AlterConfigs)
         .help(
-            "Sets levels until the broker ends, all that are named or none: `OFF`, `ERROR`, \
-             `WARN`, `INFO`, `DEBUG`, `TRACE`, or `null` for the level that a logger inherits.",
+            "Sets the given log levels atomically, until the broker stops: `OFF`, `ERROR`, \
+             `WARN`, `INFO`, `DEBUG`, `TRACE`, or `null` to inherit the level.",
         )
         .access(Access::AnyName)
         .body::<logs::WantedLevels>(r#"{"ottla_broker::net": "DEBUG"}"#)
         .result::<logs::Levels>(r#"{..."ottla_broker::net":"DEBUG",...}"#),
     route("DELETE", "/admin/topics/{topic}", || delete(topics::delete))
         .help("Deletes a topic with all its records.")
-        .answers(&[(204, "it is gone")]),
+        .answers(&[(204, "the topic is deleted")]),
     route("GET", "/api/v1/logs", || get(logs::lines))
         .needs(Operation::DescribeConfigs)
         .help("The last lines of this broker's log.")
         .media(&["text/plain"])
         .prints(r#"{"level":"WARN","msg":"...}"#),
     route("GET", "/", || get(index))
-        .help("The console in a browser; for a program the broker's name, version and paths.")
+        .help("The console for a browser. Other clients get the broker's name, version and paths.")
         .open()
         .media(&[JSON, console::HTML])
         .prints(r#"{"name":"ottla","paths":[..."/live",...],"version":"..."}"#),
@@ -330,7 +336,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .open()
         .prints(r#"{..."openapi":"3.1.0","paths":{...},"security":[...]}"#),
     route("GET", "/docs", || get(console::page))
-        .help("The same for a browser.")
+        .help("The documentation of these routes, for a browser.")
         .open()
         .media(&[console::HTML])
         .prints("<!doctype html>..."),

@@ -1,5 +1,5 @@
-//! What the listeners do before there is a broker, over real sockets on loopback. With brokers
-//! they are tried in `compat-tests/tests/http.rs` and `cli/tests/http.rs`.
+//! Tests of the listeners before a broker exists, over real sockets on loopback. Tests with brokers
+//! are in `compat-tests/tests/http.rs` and `cli/tests/http.rs`.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -26,7 +26,7 @@ impl Answer {
     }
 }
 
-/// One request on a connection of its own.
+/// Sends one request on a new connection.
 fn ask(server: &Http, request: &str) -> Answer {
     let mut stream = TcpStream::connect(server.addresses()[0]).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
@@ -111,7 +111,8 @@ fn other_sites_and_unknown_names_are_refused_and_programs_are_not() {
         (read, "10.0.0.1", browser, true),
         (read, "10.0.0.1", &from_here, false),
         (read, "localhost", "sec-fetch-site: none", false),
-        // These were released without a rule for names.
+        // These routes were released without a host name check, and must stay reachable under any
+        // name.
         ("GET /metrics", "example.com", "a: b", false),
         (compact, "example.com", "a: b", false),
         (compact, "example.com", "origin: http://example.com", true),

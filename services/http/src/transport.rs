@@ -1,5 +1,5 @@
-//! A socket, with TLS or without. The handshake happens in the connection's first read, so a slow
-//! one holds up no other.
+//! A socket with or without TLS. The handshake takes place in the connection's first read, so a
+//! slow handshake does not delay other connections.
 
 use std::io;
 use std::pin::Pin;
@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::{Accept, TlsAcceptor};
 
-/// Gives the certificates that are in force.
+/// Returns the TLS configuration with the current certificates.
 pub(crate) type Tls = Arc<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -32,7 +32,7 @@ impl Transport {
         }
     }
 
-    /// `work`, once the handshake is over.
+    /// Completes the handshake if necessary, then polls `work`.
     pub(crate) fn poll<T>(
         &mut self,
         context: &mut Context<'_>,

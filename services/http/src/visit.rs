@@ -1,5 +1,5 @@
-//! This node as one user sees it. All that a route asks of the cluster goes through here, and so
-//! has that user's rights and quotas.
+//! A user's session with this node, for one request. Every request that a route sends to the
+//! cluster goes through it, so that user's ACLs and quotas apply.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use crate::state::{CLIENT_ID, Node, TIMEOUT, in_turn};
 #[derive(Clone)]
 pub(crate) struct Visit {
     pub(crate) node: Arc<Node>,
-    /// `None` on a broker that does not tell users apart.
+    /// The authenticated user. `None` on a broker that does not distinguish users.
     pub(crate) user: Option<Identity>,
 }
 
-/// Marks a request that gets only the open part of a route.
+/// Marks a request that gets only the public part of a route's response.
 #[derive(Clone)]
 pub(crate) struct Stranger;
 
@@ -38,19 +38,20 @@ impl Deref for Visit {
 impl<S: Sync> FromRequestParts<S> for Visit {
     type Rejection = Problem;
 
-    /// A route that is open to all gets none.
+    /// Takes the session that the middleware attached. Unauthenticated routes have none.
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Answer<Visit> {
         parts.extensions.remove().ok_or_else(Problem::defect)
     }
 }
 
 impl Visit {
-    /// Whose consumers and idempotency keys these are.
+    /// Returns the principal that owns this session's consumers and idempotency keys.
     pub(crate) fn principal(&self) -> Option<Principal> {
         self.user.as_ref().map(|user| user.principal.clone())
     }
 
-    /// For what is read from the broker's core, where no Kafka request is checked.
+    /// Authorizes access to data that is read directly from the broker, where no Kafka request
+    /// would be authorized.
     pub(crate) fn must_be_allowed(
         &self,
         operation: Operation,
@@ -72,12 +73,12 @@ impl Visit {
         }
     }
 
-    /// A new client of this broker. It waits, so this is not for the thread of the listeners.
+    /// Connects a new client to this broker. Blocking. Do not call it on the listener thread.
     pub(crate) fn connect(&self, client_id: &str, timeout: Duration) -> Answer<Cluster> {
         self.node.connect_as(self.user.clone(), client_id, timeout)
     }
 
-    /// Runs `work` with a client of its own, on a thread that may wait.
+    /// Runs `work` with a new client on a blocking thread.
     pub(crate) async fn ask<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Cluster) -> Answer<T> + Send + 'static,
@@ -85,7 +86,7 @@ impl Visit {
         self.with_client(|mut cluster| work(&mut cluster)).await
     }
 
-    /// The same for work that keeps the client.
+    /// Like `ask`, for work that takes ownership of the client.
     pub(crate) async fn with_client<T: Send + 'static>(
         &self,
         work: impl FnOnce(Cluster) -> Answer<T> + Send + 'static,

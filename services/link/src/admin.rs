@@ -1,4 +1,5 @@
-//! What an operator does to links. Each step leaves a state from which its command can be repeated.
+//! Administrative operations on links. Every step leaves a state from which the command can safely
+//! be repeated.
 
 mod create;
 mod promote;
@@ -16,24 +17,25 @@ pub use stored::names;
 
 use crate::definition::{Keys, Link, STATE, STOPPED_PREFIX, State, unproven_mark};
 
-/// Returns when nothing is written any more.
+/// Pauses a link. Returns once the brokers have stopped writing.
 pub fn pause(here: &mut Cluster, name: &str) -> Outcome {
     not_promoted(here, name)?;
     status::halt(here, name, State::Paused).map(drop)
 }
 
-/// Topics that were stopped are checked again.
+/// Resumes a link. Topics that were stopped are checked again.
 pub fn resume(here: &mut Cluster, name: &str) -> Outcome {
     let stopped = not_promoted(here, name)?.stopped.into_keys();
     let forgotten = stopped.map(|id| (format!("{STOPPED_PREFIX}{id}"), None));
     stored::change(here, name, forgotten.chain([state(State::Following)]))
 }
 
-/// The topics that it leaves read-only.
+/// Deletes a link. Returns the topics that remain read-only.
 pub fn delete(here: &mut Cluster, name: &str) -> Outcome<Vec<String>> {
     let (link, copies) = (stored::existing(here, name)?, stored::copies(here, name)?);
     for (topic, id) in &copies {
-        // The cause goes with the link, and the next one may not find it at the copy's end.
+        // The reason for the stop is deleted with the link, and a later link may not detect it at
+        // the end of the copy. Mark the topic as unverified.
         if link.stopped.contains_key(id) {
             stored::set_mark(here, topic, unproven_mark(name))?;
         }
@@ -55,7 +57,7 @@ fn not_promoted(here: &mut Cluster, name: &str) -> Outcome<Link> {
         let what = format!("link \"{name}\" is {}", link.state.name());
         return Err(
             Error::new(Reason::LinkNotFollowing, ErrorKind::Conflict, what)
-                .hint("to follow the source again, delete the link and create it anew"),
+                .hint("to follow the source again, delete the link and create it again"),
         );
     }
     Ok(link)

@@ -1,10 +1,11 @@
-//! Whether two logs have the same history, though each side compacts and trims on its own.
+//! Checks whether two logs have the same history, given that each side applies compaction and
+//! retention independently.
 
 use bytes::Bytes;
 use ottla_protocol::batch::{BatchHeader, RecordBatchView};
 use ottla_protocol::record::{RecordLimits, Records};
 
-/// Offset, length and leader epoch stand in front.
+/// The size of the base offset, length and leader epoch at the start of a batch.
 const AFTER_EPOCH: usize = 16;
 
 pub struct Batch {
@@ -12,7 +13,7 @@ pub struct Batch {
     bytes: Bytes,
 }
 
-/// Those with records: an empty one only stands for a gap.
+/// Iterates over the batches that have records. An empty batch only represents a gap.
 pub fn batches(mut bytes: Bytes) -> impl Iterator<Item = Batch> {
     let all = std::iter::from_fn(move || {
         let header = *RecordBatchView::parse(&bytes).ok()?.header();
@@ -39,12 +40,13 @@ impl Batch {
         .ok()
     }
 
-    /// Whether both come from one append; `None` if they have no offset in common to tell by.
+    /// Returns whether both batches come from the same append, or `None` if they have no offset in
+    /// common to compare.
     pub fn is_same(&self, other: &Batch) -> Option<bool> {
         if self.end() <= other.start() || other.end() <= self.start() {
             return None;
         }
-        // What compaction leaves as it was.
+        // The header fields that compaction does not change.
         let origin = |one: &Batch| {
             let header = &one.header;
             (
@@ -74,8 +76,9 @@ impl Batch {
     }
 }
 
-/// The offset from which the records of `ours` cannot be shown to have been in `theirs`; `None`:
-/// it is a prefix. A batch that they lack was removed there only if a later one is in both.
+/// Returns the first offset from which the records of `ours` cannot be shown to have been in
+/// `theirs`, or `None` if `ours` is a prefix. A batch that `theirs` lacks counts as removed there
+/// only if a later batch is in both logs.
 pub fn parting<E>(
     ours: impl Iterator<Item = Result<Batch, E>>,
     mut theirs: impl Iterator<Item = Result<Batch, E>>,

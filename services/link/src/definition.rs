@@ -1,4 +1,4 @@
-//! A link as the metadata keeps it, and the mark by which a topic belongs to one.
+//! A link as stored in the cluster metadata, and the mark that assigns a topic to a link.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -25,7 +25,7 @@ pub enum State {
     #[default]
     Following,
     Paused,
-    /// Nothing is copied any more, and some topics may be writable already.
+    /// Copying has stopped, and some topics may already be writable.
     Promoting,
     Promoted,
 }
@@ -45,27 +45,31 @@ impl State {
     }
 }
 
-/// Not `Debug`: inside a broker it has passwords.
+/// The definition and state of a link. It does not implement `Debug`, because inside a broker it
+/// contains passwords.
 #[derive(Clone, Default)]
 pub struct Link {
     pub name: String,
-    /// Tells it from an earlier link of this name.
+    /// The creation time, which distinguishes this link from an earlier one of the same name.
     pub created_ms: i64,
     pub from: String,
-    /// A regular expression for whole names.
+    /// A regular expression that must match the whole topic name.
     pub topics: String,
     pub source_cluster_id: String,
     pub client: Keys,
     pub state: State,
-    /// Raised by whoever needs a look at the source that begins after now; reports repeat it.
+    /// A counter that a command increments to request a fresh check of the source. Reports echo it.
     pub round: i64,
-    /// Causes that could not be seen again later, by the id of the topic here.
+    /// The reasons why topics were stopped, for causes that could not be detected again later.
+    /// Keyed by the local topic id.
     pub stopped: Keys,
-    /// What a copy has gone on without, by the id of the topic here, a dot and the kind of loss.
+    /// Notes about data that a copy has skipped. Keyed by the local topic id, a dot, and the kind
+    /// of loss.
     pub missed: Keys,
-    /// What the promotion left at the source: lists of a report's lines as JSON.
+    /// The data that was not copied at the time of the promotion, as JSON lists of report lines.
     pub lacks: Keys,
-    /// By the name of a topic: [`crate::follow::record`] of the settings that it last took.
+    /// For each topic name, the [`crate::follow::record`] of the settings last copied from the
+    /// source.
     pub followed: Keys,
     /// `topics`, compiled when it is first needed.
     pub pattern: OnceLock<Result<Regex, regex::Error>>,
@@ -87,7 +91,7 @@ impl Link {
             topics: text(TOPICS),
             source_cluster_id: text(SOURCE),
             client: below(CLIENT_PREFIX),
-            // In a state of a later version nothing is copied.
+            // Treat an unknown state, written by a later version, as paused.
             state: states
                 .find(|one| one.name() == text(STATE))
                 .unwrap_or(State::Paused),
@@ -100,7 +104,7 @@ impl Link {
         }
     }
 
-    /// Those that a new link has.
+    /// Returns the metadata keys of a new link.
     pub(crate) fn first_keys(&self) -> Keys {
         let own = [
             (CREATED, self.created_ms.to_string()),
@@ -116,7 +120,8 @@ impl Link {
             .collect()
     }
 
-    /// What was missed of these topics, given as names and ids. A copy made anew has another id.
+    /// Returns the notes about skipped data for these topics, given as names and ids. A recreated
+    /// copy has a different id.
     pub(crate) fn missed_of(&self, copies: &Keys) -> Vec<String> {
         let exists = |key: &str| copies.values().any(|id| key.starts_with(id));
         let missed = self.missed.iter().filter(|(key, _)| exists(key));
@@ -128,12 +133,13 @@ impl Link {
         self.pattern.get_or_init(compile)
     }
 
-    /// Topics with two underscores in front are each cluster's own.
+    /// Returns whether the link follows this topic. Topics that start with two underscores are
+    /// internal to each cluster, and never match.
     pub fn matches(&self, name: &str) -> bool {
         !name.starts_with("__") && self.compiled().as_ref().is_ok_and(|it| it.is_match(name))
     }
 
-    /// [`Link::matches`], if the pattern is one.
+    /// Returns [`Link::matches`] as a closure, or an error if the pattern is invalid.
     pub fn matcher(&self) -> Outcome<impl Fn(&str) -> bool> {
         if let Err(error) = self.compiled() {
             let what = format!("\"{}\" is not a regular expression", self.topics);
@@ -145,12 +151,14 @@ impl Link {
     }
 }
 
-/// The value of `ottla.mirror.of`. The id is in it so that a copy is never without it.
+/// Returns the value of `ottla.mirror.of`. It includes the source's topic id, so that a copy never
+/// exists without that id.
 pub fn mark(link: &str, source_topic: TopicId) -> String {
     format!("link:{link}:{source_topic}")
 }
 
-/// Keeps out producers, and every link until the topic has been compared with its source.
+/// Returns a mark that blocks producers, and blocks every link until the topic has been compared
+/// with its source.
 pub(crate) fn unproven_mark(link: &str) -> String {
     format!("link:{link}:")
 }

@@ -1,12 +1,13 @@
-//! Which settings and which positions of groups a copy takes from its source.
+//! Decides which topic settings and which group offsets a copy takes from its source.
 
 use ottla_client::configuration::Changed;
 use ottla_client::mirror::MIRROR_OF;
 
 use crate::definition::Keys;
 
-/// Followed also where the source's brokers set them: with this cluster's defaults a copy would
-/// lose records that the source keeps, or treat producers otherwise after a promotion.
+/// Settings that are copied even if the source topic inherits them from its brokers. With this
+/// cluster's defaults, a copy could lose records that the source keeps, or treat producers
+/// differently after a promotion.
 const EFFECTIVE: [&str; 10] = [
     "cleanup.policy",
     "compression.type",
@@ -20,7 +21,7 @@ const EFFECTIVE: [&str; 10] = [
     "retention.ms",
 ];
 
-/// Beginnings of the keys that speak of one cluster's brokers and stores.
+/// Prefixes of the settings that are specific to one cluster's brokers and storage.
 const OF_EACH_CLUSTER: [&str; 7] = [
     MIRROR_OF,
     "follower.replication.",
@@ -39,18 +40,20 @@ pub fn is_followed(key: &str, is_set_on_topic: bool) -> bool {
     EFFECTIVE.contains(&key) || is_set_on_topic && is_shared(key)
 }
 
-/// These say how much of the past a topic has, so a copy may have values of its own.
+/// Returns whether a copy may override this setting. These settings control how much history a
+/// topic keeps.
 fn may_be_own(key: &str) -> bool {
     key.starts_with("ottla.state.") || key.starts_with("retention.")
 }
 
-/// The source's values of those keys. A value here that differs from them was set here.
+/// Serializes the source's values of the settings that a copy may override. A local value that
+/// differs from the recorded one was set locally.
 pub fn record(wanted: &Keys) -> String {
     let pairs = wanted.iter().filter(|(key, _)| may_be_own(key));
     Vec::from_iter(pairs.map(|(key, value)| format!("{key}={value}"))).join(",")
 }
 
-/// The settings of a copy that its link has not put there.
+/// Returns the settings of a copy that were set locally and not by its link.
 pub fn own<'a>(here: &'a Keys, record: &'a str) -> impl Iterator<Item = (&'a String, &'a String)> {
     let is_followed = |key: &str, value: &str| {
         record
@@ -61,7 +64,7 @@ pub fn own<'a>(here: &'a Keys, record: &'a str) -> impl Iterator<Item = (&'a Str
         .filter(move |(key, value)| may_be_own(key) && !is_followed(key, value))
 }
 
-/// What turns the settings of a copy into the `wanted` ones.
+/// Returns the changes that turn the settings of a copy into `wanted`.
 pub fn changes(here: &Keys, wanted: &Keys) -> Changed {
     let gone = here
         .keys()
@@ -73,8 +76,8 @@ pub fn changes(here: &Keys, wanted: &Keys) -> Changed {
     gone.map(|key| (key.clone(), None)).chain(other).collect()
 }
 
-/// Whether a group's position `here` is replaced. It goes back only from where the link itself has
-/// put it: any other is the work of somebody who has read the copy.
+/// Returns whether a group's local offset `here` is replaced. An offset moves backwards only if the
+/// link itself committed it. Any other offset was committed by a consumer of the copy.
 pub fn moves_position(here: Option<i64>, wanted: i64, last_put: Option<i64>) -> bool {
     here.is_none_or(|here| here <= wanted || Some(here) == last_put)
 }

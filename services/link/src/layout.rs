@@ -1,4 +1,5 @@
-//! The topics of both sides, and whether a copy still belongs to what the source has.
+//! The topics of both clusters, and the check whether a copy still corresponds to the source's
+//! topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use ottla_protocol::types::TopicId;
 
 use crate::definition::{Keys, Link, mark, unproven_mark};
 
-/// A cluster as Metadata tells it.
+/// A cluster as described by a Metadata response.
 pub struct Layout {
     pub cluster_id: String,
     pub addresses: BTreeSet<String>,
@@ -25,16 +26,16 @@ pub struct Topic {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Leader {
-    /// -1: nobody.
+    /// The leader's broker id, or -1 if there is no leader.
     pub broker: i32,
     pub epoch: i32,
 }
 
-/// A topic of this cluster, as its broker knows it.
+/// A topic of this cluster, as known to the local broker.
 pub struct LocalTopic {
     pub name: String,
     pub id: TopicId,
-    /// What is set on the topic itself.
+    /// The settings made on the topic itself.
     pub settings: Keys,
     pub leaders: Vec<i32>,
 }
@@ -44,7 +45,8 @@ impl LocalTopic {
         self.settings.get(MIRROR_OF).map_or("", String::as_str)
     }
 
-    /// How long compaction leaves tombstones and markers, if the topic is compacted.
+    /// Returns how long compaction keeps tombstones and transaction markers, if the topic is
+    /// compacted.
     pub(crate) fn delete_retention_ms(&self) -> Option<i64> {
         let is_compacted = self.settings.get("cleanup.policy")?.contains("compact");
         self.settings
@@ -106,28 +108,29 @@ impl Layout {
         all.collect()
     }
 
-    /// Why this is not the link's source, if it is not.
+    /// Returns an error message if this cluster is not the link's source.
     pub(crate) fn stranger(&self, link: &Link) -> Option<String> {
         let (from, is, was) = (&link.from, &self.cluster_id, &link.source_cluster_id);
         (is != was).then(|| format!("another cluster answers at {from}: {is}, not {was}"))
     }
 
-    /// Why nothing of this source may go into `copy`.
+    /// Returns the reason, if any, why no records from this source may be written to `copy`.
     pub fn stops(&self, link: &Link, copy: &LocalTopic) -> Option<String> {
         let known = link.stopped.get(&copy.id.to_string()).cloned();
         known.or_else(|| self.stranger(link)).or_else(|| {
-            // Whoever has set the mark must not read other topics with the link's login.
+            // A user who can set the mark must not be able to read other topics with the link's
+            // credentials.
             if !link.matches(&copy.name) {
                 return Some("the topic does not match the link's --topics".to_owned());
             }
-            // Topics of Kafka before 2.8 have no id, and get one with an upgrade.
+            // Topics in Kafka before 2.8 have no id, and get one when the cluster is upgraded.
             let is_of = |id| copy.mark() == mark(&link.name, id);
             let cause = match self.topics.get(&copy.name) {
                 Some(topic) if is_of(topic.id) || is_of(TopicId::ZERO) => return None,
                 Some(_) if copy.mark() == unproven_mark(&link.name) => {
-                    "the copy is not compared with the source's topic: create the link again"
+                    "the copy has not been compared with the source's topic: create the link again"
                 }
-                Some(_) => "the topic was made anew at the source",
+                Some(_) => "the topic was recreated at the source",
                 None => "the topic was deleted at the source, or the link's user may not see it",
             };
             Some(cause.to_owned())

@@ -1,7 +1,8 @@
-//! Links: topics of another cluster, followed with the same offsets, settings and positions.
+//! Cluster links: topics of another cluster are replicated with the same offsets, settings and
+//! group offsets.
 //!
-//! [`run`] is what a broker does for its links, [`admin`] what the command line does to them. Both
-//! are clients of two clusters. The other modules decide, and touch neither socket nor clock.
+//! [`run`] is the broker's side of links, and [`admin`] is the command line's. Both are clients of
+//! two clusters. The other modules contain only decisions, and use neither sockets nor clocks.
 
 pub mod admin;
 pub mod compare;

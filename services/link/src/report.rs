@@ -1,37 +1,38 @@
-//! How far a link has come: what each broker keeps in memory, and tells when it is asked.
+//! The progress of a link, which each broker keeps in memory and reports on request.
 
 use ottla_client::cluster::offsets::At;
 use ottla_client::error::Error;
 use serde::{Deserialize, Serialize};
 
-/// The other cluster chooses some of the words, and a line has to fit into one of Kafka's strings.
+/// The maximum length of a message. Part of the text comes from the other cluster, and a line must
+/// fit into a Kafka protocol string.
 const SENTENCE_CHARS_MAX: usize = 500;
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Line {
-    /// Begins each report. A broker that is starting has none.
+    /// The first line of every report. A broker that is still starting returns no lines.
     Ready,
-    /// A topic with the link's mark, also one that the asking user may not see.
+    /// A topic with the link's mark, even one that the requesting user may not describe.
     Copy {
         id: String,
         name: String,
     },
     Partition(Progress),
     Round(Round),
-    /// Something that the link leaves out.
+    /// A note about something that the link does not copy.
     Note(String),
-    /// The broker is changing this cluster for the link right now.
+    /// The broker is currently writing to this cluster for the link.
     Writing,
 }
 
-/// The last look at topics, settings and groups.
+/// The result of the last sync of topics, settings and groups.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Round {
     pub number: i64,
     pub trouble: Option<String>,
     pub has_reached_source: bool,
-    /// Nobody answers at the source's addresses, or another cluster.
+    /// The source's addresses do not respond, or a different cluster responds there.
     pub is_source_gone: bool,
 }
 
@@ -39,36 +40,39 @@ pub struct Round {
 #[serde(default)]
 pub struct Progress {
     pub at: At,
-    /// Where the copy ends.
+    /// The end offset of the copy.
     pub end: Option<i64>,
-    /// The source's high watermark, when it was heard, and in which round.
+    /// The source's high watermark. The next two fields say when and in which round it was
+    /// received.
     pub source_end: Option<i64>,
     pub heard_ms: Option<i64>,
     pub round: i64,
-    /// The copy has what the source had at this time.
+    /// The copy has all records that the source had at this time.
     pub as_of_ms: Option<i64>,
-    /// When the copy last had no record that waits for an older tombstone or marker.
+    /// The last time at which the copy had no record that was waiting for an older tombstone or
+    /// transaction marker.
     #[serde(skip)]
     pub fresh_ms: Option<i64>,
-    /// When a fetch was sent whose answer showed that the copy had everything.
+    /// The send time of the last fetch whose response showed that the copy had caught up.
     #[serde(skip)]
     pub copied_ms: Option<i64>,
-    /// Up to this time the source's topic had no partition that the copy lacks. It is 0 while
-    /// every look at the source has shown such a partition.
+    /// Up to this time, the source topic had no partition that the copy lacks. It is 0 as long as
+    /// every check of the source has found such a partition.
     #[serde(skip)]
     pub counted_ms: Option<i64>,
-    /// The link has followed without a break since the copy was empty or whole.
+    /// Whether the link has run without interruption since the copy was empty or caught up.
     #[serde(skip)]
     pub is_watched: bool,
-    /// Below here a source that tells it was compacted before the copy got its first record.
+    /// The source had been compacted below this offset before the copy got its first record. Known
+    /// only if the source reports it.
     #[serde(skip)]
     pub compacted_below: i64,
-    /// The lag counts from here while nothing else is known.
+    /// When this broker became the leader. The lag is measured from this time until more is known.
     pub led_since_ms: i64,
-    /// Filled in when it is told, by the broker's clock.
+    /// The lag, computed by the broker's clock when the report is made.
     pub lag_ms: i64,
     pub health: Health,
-    /// The last one, with its time; it may be over.
+    /// The last error and its time. The error may have been resolved since.
     pub trouble: Option<(i64, String)>,
 }
 
@@ -98,7 +102,8 @@ impl Progress {
         self.health == Health::Well && self.lag_records() == Some(0)
     }
 
-    /// `stamp_ms` is of the newest record just copied: all that tells the age of a backlog.
+    /// Records copy progress. `stamp_ms` is the timestamp of the newest record just copied, which
+    /// is the only indication of a backlog's age.
     pub fn advance(&mut self, end: i64, source_end: i64, stamp_ms: Option<i64>, now_ms: i64) {
         let had_all_at = match self.source_end {
             _ if end >= source_end => Some(now_ms),
@@ -110,7 +115,7 @@ impl Progress {
         self.health = Health::Well;
     }
 
-    /// Whether it is news.
+    /// Records a failure. Returns whether it differs from the previous one.
     pub fn fail(&mut self, health: Health, cause: &str, now_ms: i64) -> bool {
         let is_known = self.trouble.as_ref().is_some_and(|(_, last)| last == cause);
         let is_news = self.health != health || !is_known;

@@ -1,8 +1,9 @@
-//! The links of one broker. Each has a planner thread, a copier for each broker of the source that
-//! leads something it needs, and a steward, which works on one broker of the cluster only.
+//! Runs the links on one broker. Each link has a planner thread, a copier thread for each source
+//! broker that leads a needed partition, and a metadata sync thread, which is active on only one
+//! broker of the cluster.
 //!
-//! Without links there is no thread. Nothing is remembered on disk: a copy goes on where its log
-//! ends. Nobody waits for these threads, so a source that hangs delays no shutdown.
+//! Without links there are no threads. No progress is stored on disk: a copy resumes at the end of
+//! its log. The threads are never joined, so a hung source does not delay shutdown.
 
 mod copier;
 mod planner;
@@ -23,29 +24,30 @@ use crate::definition::{Link, State};
 use crate::layout::{Layout, LocalTopic};
 use crate::report::{Health, Line, Progress};
 
-/// How long after its time a record may become readable at the source, by this broker's clock.
+/// The maximum delay between a record's time and its becoming readable at the source, by this
+/// broker's clock.
 const SOURCE_LAG_MS: i64 = 250;
 
-/// The broker in which links run.
+/// The interface to the broker in which links run.
 pub trait Node: Send + Sync {
     fn id(&self) -> i32;
-    /// True on one living broker of the cluster.
+    /// Returns true on exactly one live broker of the cluster.
     fn is_steward(&self) -> bool;
     fn link_names(&self) -> Vec<String>;
     fn link(&self, name: &str) -> Option<Link>;
-    /// The topics that have the mark of this link.
+    /// Returns the topics that carry the mark of this link.
     fn copies(&self, link: &str) -> Vec<LocalTopic>;
     fn has_topic(&self, name: &str) -> bool;
-    /// Whether a topic can have this setting here.
+    /// Returns whether this is a valid topic setting in this cluster.
     fn takes(&self, key: &str, value: &str) -> bool;
-    /// To this cluster, with the broker's rights.
+    /// Connects to this cluster with the broker's own permissions.
     fn connect(&self) -> Outcome<Cluster>;
     fn way_to_source(&self, link: &Link) -> Outcome<ClientOptions>;
 }
 
 pub struct Links {
     node: Arc<dyn Node>,
-    /// `None` once the broker stops.
+    /// The running links. `None` once the broker is stopping.
     runs: Mutex<Option<BTreeMap<String, Arc<Run>>>>,
 }
 
@@ -55,7 +57,7 @@ impl Links {
         Links { node, runs }
     }
 
-    /// Starts the links that are new, and wakes the others.
+    /// Starts new links, and wakes the threads of the existing ones.
     pub fn look_again(&self) {
         let Some(runs) = &mut *self.runs.lock() else {
             return;
@@ -100,7 +102,8 @@ impl Links {
         lines.iter().flat_map(serde_json::to_string).collect()
     }
 
-    /// Of a copy that is led here: it has all that its source had at this time.
+    /// For a copy that this broker leads, returns a time up to which the copy has all of the
+    /// source's records.
     pub fn copied_ms(&self, at: &At) -> Option<i64> {
         let of_each = self
             .all()
@@ -117,14 +120,15 @@ impl Links {
             .max()
     }
 
-    /// Of each link that is not promoted, the partitions led here, in order.
+    /// Returns the progress of the partitions that this broker leads, in order, for each link that
+    /// is not promoted.
     pub fn progress(&self) -> Vec<(String, Vec<Progress>)> {
         let running = self.all().into_iter().filter(|run| run.link().is_some());
         running.map(|run| (run.name.clone(), run.told())).collect()
     }
 }
 
-/// What the threads of one link share. No lock is held while another is taken.
+/// The state shared by the threads of one link. No lock is held while another is acquired.
 struct Run {
     node: Arc<dyn Node>,
     name: String,
@@ -133,7 +137,7 @@ struct Run {
     writers: AtomicUsize,
     progress: Mutex<BTreeMap<At, Progress>>,
     of_steward: Mutex<Vec<Line>>,
-    /// The brokers of the source, as last heard.
+    /// The last known addresses of the source's brokers.
     addresses: Mutex<BTreeSet<String>>,
     rings: Mutex<u64>,
     bell: Condvar,
@@ -162,7 +166,7 @@ impl Run {
         let run = Arc::clone(self);
         let thread = std::thread::Builder::new().name(name.to_owned());
         if let Err(error) = thread.spawn(move || work(&run)) {
-            tracing::error!(link = self.name, %error, "a link gets no thread; restart the broker");
+            tracing::error!(link = self.name, %error, "could not start a thread for a link; restart the broker");
         }
     }
 
@@ -172,15 +176,16 @@ impl Run {
             .filter(|link| link.created_ms == self.created_ms)
     }
 
-    /// `None` when its threads are to end.
+    /// Returns the current definition of the link, or `None` if its threads must exit.
     fn link(&self) -> Option<Link> {
         let is_stopped = self.is_stopped.load(Ordering::SeqCst);
         self.stored()
             .filter(|link| !is_stopped && !link.state.has_ended())
     }
 
-    /// Every change of this cluster goes through here. A writer is counted before it reads the
-    /// state: a broker that reports another state and no writer will write nothing more.
+    /// Runs a change to this cluster. Every such change goes through here. The writer is counted
+    /// before it reads the link's state, so a broker that reports a state other than following and
+    /// no writers will write nothing more.
     fn write<T>(&self, change: impl FnOnce() -> Outcome<T>) -> Outcome<T> {
         self.writers.fetch_add(1, Ordering::SeqCst);
         let outcome = match self.link().map(|link| link.state) {
@@ -188,7 +193,7 @@ impl Run {
             _ => Err(Error::new(
                 Reason::LinkNotFollowing,
                 ErrorKind::Conflict,
-                "the link does not follow any more",
+                "the link is no longer following",
             )),
         };
         self.writers.fetch_sub(1, Ordering::SeqCst);
@@ -200,8 +205,8 @@ impl Run {
         self.bell.notify_all();
     }
 
-    /// Calls `step` until the link ends or it says `None`, after each pause that it asks for or as
-    /// soon as a configuration changes.
+    /// Calls `step` repeatedly until the link ends or `step` returns `None`. Between calls, waits
+    /// for the pause that `step` returned, or until a configuration changes.
     fn repeat(&self, mut step: impl FnMut(&Link) -> Option<Duration>) {
         loop {
             let heard = *self.rings.lock();
@@ -238,7 +243,8 @@ impl Run {
         all.values().map(|one| one.told(now_ms)).collect()
     }
 
-    /// All topics of the source. A connection that has died does not mean that the source has.
+    /// Fetches the metadata of all source topics. If the cached connection fails, tries all known
+    /// brokers: a dead connection does not mean that the source is down.
     fn look(&self, link: &Link, kept: Option<Cluster>) -> Outcome<(Cluster, Layout)> {
         let (source, layout) = match kept.map(with_layout) {
             Some(Ok(seen)) if seen.1.stranger(link).is_none() => seen,
@@ -250,7 +256,8 @@ impl Run {
         Ok((source, layout))
     }
 
-    /// Asks all known brokers at once: a site that has gone silent costs one timeout, not one each.
+    /// Contacts all known source brokers in parallel, so that an unreachable site costs one timeout
+    /// instead of one per broker.
     fn search(&self, link: &Link) -> Outcome<(Cluster, Layout)> {
         let options = self.node.way_to_source(link)?;
         let mut addresses = self.addresses.lock().clone();
@@ -263,7 +270,7 @@ impl Run {
                 ..options.clone()
             };
             let ask = move || drop(tell.send(Cluster::connect(options).and_then(with_layout)));
-            // One that gets no thread gives no answer.
+            // If the thread cannot be started, that address simply produces no result.
             let _ = std::thread::Builder::new().spawn(ask);
         }
         drop(tell);
@@ -274,7 +281,8 @@ impl Run {
                 other => others.push(other),
             }
         }
-        // A refusal says more than silence, and the same cause is not logged again.
+        // Prefer a rejection to a timeout because it is more informative, and choose
+        // deterministically so that the same cause is not logged again.
         let most_telling = others.into_iter().min_by_key(|answer| {
             let fault = answer.as_ref().err()?;
             Some((fault.is_unavailable(), fault.what.clone()))
@@ -283,7 +291,7 @@ impl Run {
             Err(Error::new(
                 Reason::LinkSourceUnreachable,
                 ErrorKind::Other,
-                "no thread is left",
+                "no thread could be started",
             ))
         })
     }

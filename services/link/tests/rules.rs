@@ -1,4 +1,4 @@
-//! The decisions of links, without a cluster.
+//! Tests of the decision logic of links, without a cluster.
 
 #![allow(clippy::unwrap_used)]
 
@@ -13,7 +13,8 @@ use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use proptest::prelude::*;
 
-/// A letter for each offset, two in a batch; `_` has been removed.
+/// Returns where two logs diverge. Each log has one letter per offset and two per batch. `_` is a
+/// removed record.
 fn parted(ours: &str, theirs: &str) -> Option<i64> {
     let log = |letters: &str, epoch| {
         let mut bytes = Vec::new();

@@ -1,5 +1,6 @@
-//! The JSON of requests and answers, for the routes and for their clients. Unknown properties are
-//! ignored and `null` is as good as nothing: clients of all ages send both.
+//! The JSON bodies of requests and responses, for both the routes and their clients. Unknown
+//! properties are ignored and `null` is treated as absent, because clients of all versions send
+//! both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,7 +22,7 @@ where
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-/// An enum that is written by its names, and read in any case of letters.
+/// Defines an enum that is serialized by its names and parsed case-insensitively.
 macro_rules! named {
     ($(#[$doc:meta])* $name:ident, $what:literal, $code:ident, $($one:ident $text:literal),+) => {
         $(#[$doc])*
@@ -44,7 +45,7 @@ macro_rules! named {
                     $($text => Ok($name::$one),)+
                     _ => {
                         let all = [$($text),+].join(", ");
-                        let message = format!("'{text}' is no {}; there are {all}", $what);
+                        let message = format!("'{text}' is not a valid {}; the choices are {all}", $what);
                         Err(Error::new(Code::$code, message))
                     }
                 }
@@ -54,7 +55,8 @@ macro_rules! named {
 }
 
 named! {
-    /// Which earlier versions a new one must read, or be read by.
+    /// The compatibility level: which earlier versions a new version must be able to read, or be
+    /// readable by.
     Level, "compatibility level", INVALID_LEVEL,
     None "NONE", Backward "BACKWARD", Forward "FORWARD", Full "FULL",
     BackwardTransitive "BACKWARD_TRANSITIVE", ForwardTransitive "FORWARD_TRANSITIVE",
@@ -62,7 +64,7 @@ named! {
 }
 
 named! {
-    /// Which changes are taken.
+    /// The mode of a subject or registry, which determines the changes that are accepted.
     Mode, "mode", INVALID_MODE,
     ReadWrite "READWRITE", ReadOnly "READONLY", ReadOnlyOverride "READONLY_OVERRIDE",
     Import "IMPORT", Forward "FORWARD"
@@ -70,11 +72,11 @@ named! {
 
 named! {
     /// How strictly JSON Schemas are compared.
-    Policy, "compatibility policy that is served here", INVALID_LEVEL,
+    Policy, "compatibility policy in this registry", INVALID_LEVEL,
     Strict "STRICT", Lenient "LENIENT"
 }
 
-/// As a path names it.
+/// A version as it is written in a URL path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
     Latest,
@@ -90,7 +92,7 @@ impl FromStr for Version {
             Ok(-1) => Ok(Version::Latest),
             _ if text.trim().eq_ignore_ascii_case("latest") => Ok(Version::Latest),
             _ => {
-                let message = format!("'{text}' is no version; give a number from 1, or latest");
+                let message = format!("'{text}' is not a valid version; give a number from 1, or latest");
                 Err(Error::new(Code::INVALID_VERSION, message))
             }
         }
@@ -106,7 +108,7 @@ impl fmt::Display for Version {
     }
 }
 
-/// Whether an answer has the versions that are soft-deleted.
+/// Whether a response includes soft-deleted versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deleted {
     Without,
@@ -114,34 +116,35 @@ pub enum Deleted {
     Only,
 }
 
-/// A schema that another one uses.
+/// A reference from one schema to another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Reference {
     /// Avro's full name, the path of an `import`, or the URL of a `$ref`.
     pub name: String,
     pub subject: String,
-    /// In a request -1 is the latest.
+    /// In a request, -1 means the latest version.
     pub version: i32,
 }
 
-/// What a data contract says about a schema.
+/// The metadata of a schema's data contract.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Metadata {
-    /// By the path of a field.
+    /// Tags, keyed by the path of a field.
     #[serde(default, deserialize_with = "or_default")]
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, BTreeSet<String>>,
     #[serde(default, deserialize_with = "texts")]
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub properties: BTreeMap<String, String>,
-    /// Names of properties.
+    /// The names of the sensitive properties.
     #[serde(default, deserialize_with = "or_default")]
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub sensitive: BTreeSet<String>,
 }
 
-/// People write `"major": 2` where a text is meant.
+/// Deserializes a map of strings, converting other values. Users write `"major": 2` where a string
+/// is expected.
 fn texts<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
     let values: BTreeMap<String, serde_json::Value> = or_default(from)?;
     let texts = values.into_iter().map(|(key, value)| match value {
@@ -151,7 +154,7 @@ fn texts<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>,
     Ok(texts.collect())
 }
 
-/// The rules of a data contract. The registry keeps them; serializers carry them out.
+/// The rules of a data contract. The registry stores them, and serializers execute them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RuleSet {
@@ -197,7 +200,7 @@ pub struct Rule {
     pub disabled: bool,
 }
 
-/// Tags of a record or a field, which stand in the text of a schema.
+/// The tags of a record or a field. They are stored in the schema text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SchemaTags {
@@ -216,11 +219,11 @@ pub struct SchemaEntity {
     pub entity_type: EntityKind,
 }
 
-/// A schema that is to be registered, looked up or checked.
+/// A schema to register, look up or check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NewSchema {
-    /// Without it, the latest version is registered again with other metadata, rules or tags.
+    /// If omitted, the latest version is registered again with different metadata, rules or tags.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schema: Option<String>,
     /// AVRO (the default), PROTOBUF or JSON.
@@ -233,13 +236,13 @@ pub struct NewSchema {
     pub metadata: Option<Metadata>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule_set: Option<RuleSet>,
-    /// Only in mode IMPORT.
+    /// Allowed only in mode IMPORT.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<i32>,
-    /// Any in mode IMPORT, else only the next one.
+    /// Any version in mode IMPORT. Otherwise only the next version is allowed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<i32>,
-    /// They are written into the schema's text.
+    /// Tags to write into the schema text.
     #[serde(default, deserialize_with = "or_default")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub schema_tags_to_add: Vec<SchemaTags>,
@@ -252,7 +255,7 @@ pub struct NewSchema {
     pub propagate_schema_tags: bool,
 }
 
-/// All that an id stands for.
+/// Everything that a schema id identifies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Content {
@@ -270,7 +273,7 @@ pub struct Content {
     pub schema: Arc<str>,
 }
 
-/// The schema of an id or a guid.
+/// The schema for an id or a GUID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SchemaText {
@@ -279,15 +282,15 @@ pub struct SchemaText {
     pub guid: Option<Uuid>,
     #[serde(flatten)]
     pub content: Content,
-    /// With `findTags`.
+    /// Present if `findTags` was given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schema_tags: Option<Vec<SchemaTags>>,
-    /// With `fetchMaxId`.
+    /// Present if `fetchMaxId` was given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_id: Option<i32>,
 }
 
-/// A version of a subject. Older registries answer a registration with the id alone.
+/// A version of a subject. Older registries respond to a registration with only the id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Registered {
@@ -304,10 +307,10 @@ pub struct Registered {
     #[serde(default, deserialize_with = "or_default")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
-    /// With `findTags`.
+    /// Present if `findTags` was given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schema_tags: Option<Vec<SchemaTags>>,
-    /// With `aliases`.
+    /// Present if `aliases` was given.
     #[serde(default, deserialize_with = "or_default")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
@@ -325,37 +328,38 @@ pub struct ContextId {
     pub id: i32,
 }
 
-/// What a check of compatibility found.
+/// The result of a compatibility check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Verdict {
     pub is_compatible: bool,
-    /// With `verbose`.
+    /// Present if `verbose` was given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages: Option<Vec<String>>,
 }
 
-/// A configuration but for its level, which requests and answers name differently.
+/// A configuration without its compatibility level, which has different names in requests and
+/// responses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Settings {
-    /// The subject that this one stands for.
+    /// The subject that this subject is an alias of.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alias: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub normalize: Option<bool>,
-    /// Enforces the names in the property `confluent:reserved` of the metadata.
+    /// Enforces the reserved field names in the metadata property `confluent:reserved`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub validate_fields: Option<bool>,
-    /// Refuses a new Avro schema with a default that does not fit.
+    /// Rejects a new Avro schema with a default that does not match its field's type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub validate_new_schemas: Option<bool>,
-    /// Only kept: rule sets are always checked.
+    /// Stored but ignored: rule sets are always validated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub validate_rules: Option<bool>,
     /// STRICT (the default) or LENIENT.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compatibility_policy: Option<String>,
-    /// A property of the metadata: only versions with the same value are compared.
+    /// The name of a metadata property. Only versions with the same value of it are compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compatibility_group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -368,7 +372,7 @@ pub struct Settings {
     pub override_rule_set: Option<RuleSet>,
 }
 
-/// Of a subject, a context or the registry.
+/// The configuration of a subject, a context or the registry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(rename = "RegistryConfig")]
@@ -379,12 +383,12 @@ pub struct Config {
     pub settings: Settings,
 }
 
-/// What it leaves out stays as it is.
+/// A change of configuration. Omitted properties stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(rename = "RegistryConfigChange")]
 pub struct ConfigChange {
-    /// A level.
+    /// The compatibility level.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compatibility: Option<String>,
     #[serde(flatten)]
@@ -398,7 +402,7 @@ pub struct ModeBody {
     pub mode: Option<String>,
 }
 
-/// A body that lacks the property must not remove anything.
+/// The default for a missing `mode`. Unlike `null`, a missing property must not remove the mode.
 fn no_mode_named() -> Option<String> {
     Some(String::new())
 }

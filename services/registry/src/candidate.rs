@@ -1,5 +1,6 @@
-//! A schema that somebody sent: whether it is known already, and whether it fits the versions of
-//! its subject. Stored texts are compared as we would lay them out, whoever wrote them.
+//! A schema sent by a client: checks whether it is already registered, and whether it is compatible
+//! with the versions of its subject. Stored schemas are compared in our canonical form, whichever
+//! registry wrote them.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ pub(crate) struct Candidate<'a> {
     view: &'a View<'a>,
     pub subject: Subject,
     pub sent: Stored,
-    /// With the metadata and rules that it would be stored with.
+    /// The schema with the metadata and rules that it would be stored with.
     pub completed: Content,
     pub normalize: bool,
     pub level: Level,
@@ -30,7 +31,7 @@ pub(crate) struct Candidate<'a> {
 }
 
 impl View<'_> {
-    /// The latest version of the subject that is this schema.
+    /// Returns the latest version of the subject that has this schema.
     pub fn lookup(
         &self,
         subject: &str,
@@ -51,7 +52,7 @@ impl View<'_> {
         Ok(found.registered())
     }
 
-    /// What [`View::lookup`] has answered before; it parses and searches nothing.
+    /// Returns the cached result of an earlier [`View::lookup`], without parsing or searching.
     pub fn looked_up(
         &self,
         subject: &str,
@@ -65,7 +66,8 @@ impl View<'_> {
         found.map(Found::registered)
     }
 
-    /// Why it does not fit this version, or without one those that a registration would look at.
+    /// Returns the reasons why the schema is incompatible with `version`, or by default with the
+    /// versions that a registration would check.
     pub fn compatibility(
         &self,
         subject: &str,
@@ -124,7 +126,8 @@ impl<'a> Candidate<'a> {
         self.view.cache.parse(&self.source()?)
     }
 
-    /// The first that is this schema, with the metadata and rules of one of `contracts`.
+    /// Returns the first version that has this schema, with the metadata and rules of one of
+    /// `contracts`.
     pub(crate) fn version_among<'b>(
         &self,
         versions: &[Found<'b>],
@@ -147,7 +150,7 @@ impl<'a> Candidate<'a> {
         Ok(self.same_in(Form::Resolved, &versions)?.first().copied())
     }
 
-    /// The first whose id can stand for this schema as it is completed.
+    /// Returns the first version whose id can be reused for the completed schema.
     pub(crate) fn id_among<'b>(&self, mut all: Vec<Found<'b>>) -> Result<Option<Found<'b>>> {
         all.retain(|one| {
             let (new, old) = (&self.completed, &one.entry.stored.content);
@@ -164,7 +167,8 @@ impl<'a> Candidate<'a> {
             old.schema_type == self.sent.content.schema_type
                 && sorted(&old.references) == references
         });
-        // This also finds what another registry took and our parser would not.
+        // An exact text match also finds schemas that another registry accepted and our parser
+        // would reject.
         if let Some(exact) = all
             .iter()
             .find(|one| one.entry.stored.digest == self.sent.digest)
@@ -175,7 +179,8 @@ impl<'a> Candidate<'a> {
             true => (Form::ComparableNormalized, Form::Normalized),
             false => (Form::Comparable, Form::Canonical),
         };
-        // Schemas that only Confluent's libraries print alike can have an id each.
+        // Schemas that are equal only as printed by Confluent's libraries may have separate ids, so
+        // prefer the stricter match.
         let alike = self.same_in(wide, &all)?;
         Ok(self
             .same_in(narrow, &alike)?
@@ -195,7 +200,8 @@ impl<'a> Candidate<'a> {
         Ok(all.iter().copied().filter(is_same).collect())
     }
 
-    /// With `validateFields`: a name stays reserved, and no outermost field has it.
+    /// With `validateFields`, checks that reserved names stay reserved and that no top-level field
+    /// uses one.
     fn reservations(&self, previous: Option<&Found<'_>>) -> Result<Vec<String>> {
         if self.settings.validate_fields != Some(true) {
             return Ok(Vec::new());
@@ -205,7 +211,7 @@ impl<'a> Candidate<'a> {
             .map(|one| one.entry.stored.content.reserved())
             .unwrap_or_default();
         let dropped = before.difference(&reserved).map(|name| {
-            format!("RESERVED_FIELD_REMOVED at /{name}: confluent:reserved must go on naming it")
+            format!("RESERVED_FIELD_REMOVED at /{name}: confluent:reserved must continue to list it")
         });
         let fields = self.parsed()?.schema.top_level_fields();
         let taken = fields
@@ -219,7 +225,7 @@ impl<'a> Candidate<'a> {
         Ok(dropped.chain(taken).take(MAX_RESERVATIONS_NAMED).collect())
     }
 
-    /// All the reasons of the first of `versions` that it does not fit.
+    /// Returns all reasons for the first of `versions` with which the schema is incompatible.
     pub(crate) fn objections(&self, versions: &[Found<'_>]) -> Result<Vec<String>> {
         let new = self.source()?;
         self.view.cache.parse(&new)?;

@@ -1,7 +1,7 @@
-//! Records as JSON by the schemas that they name, for the command line and for HTTP.
+//! Decodes records to JSON using the schemas that they refer to, for the command line and for HTTP.
 //!
-//! Any bytes may look like an id, so nothing here fails: what does not decode stays as it is. Each
-//! schema is asked for once, and questions in vain are rationed.
+//! Any bytes may look like a schema id, so decoding never fails: data that does not decode is left
+//! unchanged. Each schema is requested once, and unsuccessful lookups are rate limited.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -14,32 +14,33 @@ use ottla_protocol::schema_id::{Part, SchemaId};
 use ottla_schema::Schema;
 
 const SCHEMAS_MAX: usize = 2_000;
-/// After so many unknown ids no other is asked for, until they are forgotten.
+/// After this many unknown ids, no further ids are looked up until the failures expire.
 const UNKNOWN_MAX: usize = 32;
 const FORGET_AFTER: Duration = Duration::from_secs(30);
-/// A few bytes may stand for a great deal of JSON.
+/// The limit on decoded JSON per portion. A few encoded bytes can expand to a large amount of JSON.
 const PORTION_BYTES: usize = 64 << 20;
 const PORTION_TIME: Duration = Duration::from_secs(10);
 
-/// Why a source has no answer.
+/// The reason why a schema lookup failed.
 pub enum Missing {
-    /// Not for this id.
+    /// This id is unknown.
     Schema,
-    /// Not for any id.
+    /// The registry is unavailable, so no id can be looked up.
     Registry,
 }
 
-/// A registry, in this process or elsewhere.
+/// A schema registry, either in this process or remote.
 pub trait Source: Send {
-    /// Each context has its own ids. The one is meant in which `subject` has this id.
+    /// Looks up a schema. Each context has its own ids, so the lookup uses the context in which
+    /// `subject` has this id.
     fn schema(&mut self, id: SchemaId, subject: &str) -> Result<Arc<Schema>, Missing>;
-    /// Empty if they cannot be had.
+    /// Returns the subjects that use the id, or an empty list if they are unavailable.
     fn subjects(&mut self, id: i32, subject: &str) -> Vec<String>;
 }
 
 struct Known {
     schema: Arc<Schema>,
-    /// Asked for when they matter.
+    /// The schema's subjects, fetched only when needed.
     subjects: Option<Vec<String>>,
 }
 
@@ -47,19 +48,20 @@ struct Known {
 struct InVain {
     last: Option<Instant>,
     is_away: bool,
-    /// By [`Part`]: keys that only look like ids must not keep values from being decoded.
+    /// The unknown ids, separately for each [`Part`]: keys that only look like ids must not prevent
+    /// values from being decoded.
     ids: [HashSet<SchemaId>; 2],
 }
 
-/// The default has no source, and decodes nothing.
+/// Decodes records. The default decoder has no source and decodes nothing.
 #[derive(Default)]
 pub struct Decoder {
     source: Option<Box<dyn Source>>,
     is_quoted: bool,
-    /// By topic and [`Part`].
+    /// The schema cache, keyed by topic and [`Part`].
     known: HashMap<String, [HashMap<SchemaId, Known>; 2]>,
     in_vain: InVain,
-    /// When it began, and the bytes of JSON since.
+    /// The start time of the current portion, and the bytes of JSON decoded since.
     portion: Option<(Instant, usize)>,
 }
 
@@ -77,8 +79,8 @@ impl Decoder {
         Decoder { is_quoted, ..self }
     }
 
-    /// For whoever holds many records at once: those beyond the memory and time of one portion stay
-    /// as they are.
+    /// Starts a new portion, for callers that hold many records at once. Records beyond the memory
+    /// and time limits of one portion are left undecoded.
     pub fn begin_portion(&mut self) {
         self.portion = self.source.is_some().then(|| (Instant::now(), 0));
     }
@@ -89,7 +91,7 @@ impl Decoder {
         })
     }
 
-    /// One portion of `records`, decoded. What it has no room for stays in the iterator.
+    /// Decodes one portion of `records`. Records beyond the portion's limits stay in the iterator.
     pub fn portion(
         &mut self,
         records: &mut impl Iterator<Item = Record>,
@@ -105,7 +107,8 @@ impl Decoder {
         })
     }
 
-    /// `make` is called twice, since the headers of a row can be read only once.
+    /// Builds a row and decodes it. `make` is called twice, because the headers of a row can be
+    /// read only once.
     pub fn row<'a, H: Headers<'a>>(
         &mut self,
         topic: &str,
@@ -125,7 +128,7 @@ impl Decoder {
         }
     }
 
-    /// Both records of a change.
+    /// Decodes the old and the new record of a change.
     pub fn sides<'a>(
         &mut self,
         topic: &str,
@@ -171,7 +174,8 @@ impl Decoder {
         let (id, rest) = SchemaId::split(header.unwrap_or(bytes))?;
         let schema = self.schema(topic, id, part)?;
         let text = match header {
-            // Protobuf's indexes of the message follow the id, wherever that is.
+            // Protobuf's message indexes follow the id, so with the id in a header they are in the
+            // header too.
             Some(_) => schema.decode(&[rest, bytes].concat()).ok()?,
             None => schema.decode(rest).ok()?,
         };
@@ -197,7 +201,7 @@ impl Decoder {
         if let Some(known) = of_topic.and_then(|parts| parts[part as usize].get(&id)) {
             return Some(Arc::clone(&known.schema));
         }
-        // Every small number of eight bytes begins so.
+        // Every small eight-byte integer starts like id 0.
         if matches!(id, SchemaId::Number(..=0)) {
             return None;
         }
@@ -234,8 +238,9 @@ impl Decoder {
         }
     }
 
-    /// The long 16,777,216 reads as id 1 and three bytes, which a small schema may take. So a
-    /// schema whose subjects say that it is for values, or for another topic, is not believed.
+    /// Returns whether the schema is plausibly a key schema of this topic. The long 16,777,216
+    /// parses as id 1 followed by three bytes, which a small schema may accept. A schema is
+    /// therefore ignored if its subjects show that it is for values or for another topic.
     fn is_for_keys_of(&mut self, topic: &str, number: i32) -> Option<bool> {
         let (source, known) = (
             self.source.as_mut()?,
@@ -255,7 +260,8 @@ impl Decoder {
     }
 }
 
-/// A view has the subjects of its topic.
+/// Returns the subject for a topic's keys or values. A view uses the subjects of its underlying
+/// topic.
 fn subject_of(topic: &str, part: Part) -> String {
     part.subject(topic.split('@').next().unwrap_or(topic))
 }

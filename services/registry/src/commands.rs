@@ -1,5 +1,5 @@
-//! What changes the registry. A command only reads a view, and says which records to append and
-//! what to answer; it is decided again if the log has grown meanwhile.
+//! The commands that change the registry. A command only reads a view, and decides which records to
+//! append and what to reply. It is decided again if the log has grown in the meantime.
 
 mod delete;
 mod register;
@@ -18,7 +18,8 @@ use crate::view::View;
 pub trait Command {
     type Reply;
 
-    /// Whether a decision without records may be answered from memory while the leader is away.
+    /// Whether a decision that appends no records may be answered from memory while the leader is
+    /// unavailable.
     const MAY_BE_A_LOOKUP: bool = false;
 
     fn decide(&self, view: &View<'_>) -> Result<Decision<Self::Reply>>;
@@ -26,7 +27,7 @@ pub trait Command {
 
 #[derive(Debug)]
 pub struct Decision<T> {
-    /// One batch: stored whole or not at all.
+    /// The records to append, as one atomic batch.
     pub records: Vec<Encoded>,
     pub reply: T,
 }

@@ -1,11 +1,11 @@
-//! Metadata, rules and settings: how one layer is laid over another, and which rules are taken.
+//! Data contracts: merges layers of metadata, rules and settings, and validates rules.
 
 use std::collections::{BTreeSet, HashSet};
 
 use crate::bodies::{Content, Metadata, Policy, Rule, RuleSet, Settings};
 use crate::error::{Code, Error, Result};
 
-/// The property in which a schema carries its own version.
+/// The metadata property in which a schema carries its own version.
 pub(crate) const VERSION_PROPERTY: &str = "confluent:version";
 
 impl Content {
@@ -22,7 +22,7 @@ impl Content {
             .any(|rule| rule.r#type.as_deref() == Some(kind))
     }
 
-    /// The names that no field may have.
+    /// Returns the reserved names, which no field may have.
     pub(crate) fn reserved(&self) -> BTreeSet<&str> {
         let list = self
             .property("confluent:reserved")
@@ -33,7 +33,8 @@ impl Content {
             .collect()
     }
 
-    /// With the metadata and rules of `previous` if it has none, between defaults and overrides.
+    /// Merges the metadata and rules in three layers: the defaults, the schema's own (or those of
+    /// `previous` if it has none), and the overrides.
     pub(crate) fn completed(&self, previous: Option<&Content>, by: &Settings) -> Content {
         let metadata = self.metadata.clone().or_else(|| {
             let mut inherited = previous?.metadata.clone()?;
@@ -58,7 +59,8 @@ impl Content {
         }
     }
 
-    /// Empty is as good as absent, and who names no version takes any.
+    /// Returns whether the metadata and rules match those of `stored`. Empty equals absent, and a
+    /// schema that specifies no version matches any.
     pub(crate) fn has_contract_of(&self, stored: &Content) -> bool {
         if self.metadata == stored.metadata && self.rule_set == stored.rule_set {
             return true;
@@ -98,7 +100,7 @@ impl RuleSet {
         }
     }
 
-    /// Also fills in the kinds and modes that were left out.
+    /// Validates the rules, and fills in omitted kinds and modes.
     pub(crate) fn check(&mut self) -> Result<()> {
         const OF_RECORDS: [&str; 3] = ["WRITE", "READ", "WRITEREAD"];
         let mut names = HashSet::new();
@@ -152,7 +154,8 @@ impl Settings {
         }
     }
 
-    /// A policy that only another registry knows is a strict one.
+    /// Returns the compatibility policy. A policy that only another registry supports is treated as
+    /// strict.
     pub(crate) fn policy(&self) -> Policy {
         let named = self.compatibility_policy.as_deref();
         named

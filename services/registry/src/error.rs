@@ -1,9 +1,9 @@
-//! What the registry refuses, with the codes of Confluent's registry: clients compare them.
+//! The registry's errors. They use the codes of Confluent's registry, because clients compare them.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An HTTP status, mostly with two more digits.
+/// An error code: an HTTP status, usually followed by two more digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Code(pub i32);
@@ -39,7 +39,7 @@ impl Code {
     }
 }
 
-/// The body of a refusal.
+/// The body of an error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[error("{message}")]
 #[schemars(rename = "RegistryError")]

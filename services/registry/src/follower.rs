@@ -1,7 +1,7 @@
-//! Follows one `_schemas` topic into an index, from its start until the topic is deleted or its log
-//! has become shorter. One thread fetches, another asks the leader where the log ends. Callers only
-//! wait for those two, so no socket keeps them beyond their deadline or a stop. Nothing is written,
-//! and no group is joined.
+//! Consumes one `_schemas` topic into an index, from its start until the topic is deleted or its
+//! log is truncated. One thread fetches, and another asks the leader for the end offset. Callers
+//! only wait for those two threads, so no socket blocks them beyond their deadline or a shutdown.
+//! The follower writes nothing and joins no group.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,12 +22,13 @@ use crate::records::Record;
 use crate::topic::told;
 use crate::{Options, TOPIC};
 
-/// The index of all records before `end`. While somebody holds it, new records go into a copy.
+/// The index of all records before `end`. While a snapshot is held, new records are applied to a
+/// copy.
 #[derive(Clone, Default)]
 pub(crate) struct Snapshot {
     pub index: Arc<Index>,
     pub end: i64,
-    /// `None`: there is no topic.
+    /// The topic's id, or `None` if the topic does not exist.
     pub topic_id: Option<Uuid>,
 }
 
@@ -41,12 +42,13 @@ pub(crate) struct Follower {
 #[derive(Default)]
 struct State {
     snapshot: Snapshot,
-    /// Questions for the end of the log are numbered; one serves all who came before it was sent.
+    /// End offset requests are numbered. One request serves all callers that arrived before it was
+    /// sent.
     wanted: u64,
     sent: u64,
     answered: u64,
     told_end: i64,
-    /// The first answer: an index that ends before it is not shown.
+    /// The first end offset received. The index is not served until it has reached this offset.
     loaded_at: Option<i64>,
     trouble: Option<String>,
     is_retired: bool,
@@ -70,7 +72,7 @@ impl Follower {
         Ok(follower)
     }
 
-    /// After each failure `work` begins again with new connections.
+    /// Starts a thread that runs `work`, and restarts it with a new connection after each failure.
     fn spawn(self: &Arc<Self>, name: &str, work: fn(&Follower, Cluster) -> Outcome) -> Result<()> {
         let this = self.clone();
         let spawned = std::thread::Builder::new()
@@ -94,7 +96,7 @@ impl Follower {
             self.retire();
             Error::new(
                 Code::STORE,
-                format!("No thread can be started to read {TOPIC}: {error}"),
+                format!("Could not start a thread to read {TOPIC}: {error}"),
             )
         })
     }
@@ -113,7 +115,8 @@ impl Follower {
         (state.loaded_at? <= state.snapshot.end).then(|| state.snapshot.clone())
     }
 
-    /// `None` if it has retired meanwhile.
+    /// Waits until the index has reached the current end of the log. Returns `None` if the follower
+    /// was retired in the meantime.
     pub(crate) fn catch_up(&self, deadline: Instant) -> Result<Option<Snapshot>> {
         let mut state = self.state.lock();
         let (question, mut end) = (state.sent + 1, None);
@@ -168,7 +171,7 @@ impl Follower {
             for record in records {
                 Arc::make_mut(&mut state.snapshot.index).apply(record);
             }
-            // The reader also gets past markers and gaps, which bring no records.
+            // The reader also advances past transaction markers and gaps, which yield no records.
             if let Some(end) = reader
                 .next_offsets()
                 .into_values()
@@ -212,7 +215,7 @@ impl Follower {
             let mut state = self.state.lock();
             (state.answered, state.told_end) = (state.sent, end);
             state.loaded_at.get_or_insert(end);
-            // An unclean election has taken records that the index has.
+            // An unclean leader election has truncated records that the index contains.
             state.is_retired |= end < read_before;
             self.changed.notify_all();
         }

@@ -1,5 +1,5 @@
-//! All that `_schemas` says, in memory. Applying a record cannot fail and parses no schema, and a
-//! log gives the same answers after compaction as before.
+//! The contents of `_schemas`, in memory. Applying a record cannot fail and parses no schema, and a
+//! log yields the same results after compaction as before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,15 +25,17 @@ pub(crate) struct Found<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Index {
     versions: BTreeMap<Place, Entry>,
-    /// By context and id. In the order of the log: the first says what the id stands for.
+    /// The versions that use each id, keyed by context and id. They are in log order, and the first
+    /// one defines the id's schema.
     ids: BTreeMap<(Arc<str>, i32), Vec<Place>>,
     guids: BTreeMap<Uuid, BTreeSet<Place>>,
     max_ids: BTreeMap<Arc<str>, MaxId>,
     pub(crate) configs: BTreeMap<Subject, Arc<Configured>>,
     pub(crate) modes: BTreeMap<Subject, Mode>,
     pub(crate) contexts: BTreeSet<Arc<str>>,
-    /// By our key, the other keys in the log that mean the same. Each needs its own tombstone, or
-    /// its record would count again when compaction has dropped ours.
+    /// For each key in our encoding, the differently encoded keys in the log that mean the same.
+    /// Each needs its own tombstone, or its record would take effect again once compaction has
+    /// dropped ours.
     spellings: BTreeMap<Bytes, BTreeSet<Bytes>>,
     last_seq: Option<i64>,
     pub(crate) lookups: Lookups,
@@ -42,7 +44,7 @@ pub struct Index {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct MaxId {
     seen: i32,
-    /// In a record of its own.
+    /// The highest id that is stored in a separate `MaxId` record.
     noted: i32,
 }
 
@@ -81,7 +83,8 @@ impl Index {
                 self.spellings.entry(key).or_default().insert(spelling);
             }
         }
-        // Of two nodes of Redpanda that expected the same offset, the second has lost.
+        // If two Redpanda nodes wrote records for the same expected offset, the second write lost
+        // the race and is ignored.
         if record.seq.is_some() && std::mem::replace(&mut self.last_seq, record.seq) == record.seq {
             return;
         }
@@ -163,7 +166,7 @@ impl Index {
         }
     }
 
-    /// The batch that makes these changes, and makes them outlast compaction.
+    /// Encodes the changes as a batch, with the extra records that make them survive compaction.
     pub(crate) fn encode(&self, changes: &[Change]) -> Vec<Encoded> {
         let mut batch = Vec::new();
         if changes.is_empty() {
@@ -173,7 +176,7 @@ impl Index {
             .iter()
             .any(|one| matches!(one, Change::Schema(_, _, None)));
         for (context, max) in self.max_ids.iter().filter(|(_, max)| max.seen > max.noted) {
-            // Another registry may have removed the highest id, and noted nothing.
+            // Another registry may have removed the highest id without recording it.
             if removes || self.with_id(context, max.seen).next().is_none() {
                 let note = Change::MaxId(context.clone(), max.seen);
                 batch.push((note.key(), note.value()));
@@ -193,7 +196,8 @@ impl Index {
         batch
     }
 
-    /// Whether this batch would change nothing any more.
+    /// Returns whether the index already reflects this batch, so that applying it would change
+    /// nothing.
     pub(crate) fn reflects(&self, batch: &[Encoded]) -> bool {
         let mut after = self.clone();
         let records = batch
@@ -207,7 +211,7 @@ impl Index {
         self.max_ids.get(context).map_or(0, |max| max.seen)
     }
 
-    /// By subject and version.
+    /// Iterates over all versions, ordered by subject and version.
     pub(crate) fn all(&self, deleted: Deleted) -> impl Iterator<Item = Found<'_>> {
         self.versions
             .iter()
@@ -215,7 +219,7 @@ impl Index {
             .filter(move |one| deleted.admits(one))
     }
 
-    /// The latest first.
+    /// Iterates over a subject's versions, latest first.
     pub(crate) fn history<'a>(
         &'a self,
         subject: &Subject,
@@ -265,7 +269,7 @@ impl Index {
             .filter_map(|place| self.at(place))
     }
 
-    /// One version for each id of a context.
+    /// Returns one version for each id of a context.
     pub(crate) fn distinct(&self, context: &Arc<str>) -> Vec<Found<'_>> {
         let ids = self
             .ids
@@ -274,7 +278,7 @@ impl Index {
             .collect()
     }
 
-    /// Every reference: who has it, and where it points.
+    /// Iterates over all references, as pairs of the referring version and its target.
     pub(crate) fn references(&self, deleted: Deleted) -> impl Iterator<Item = (Found<'_>, Place)> {
         self.all(deleted).flat_map(|from| {
             let references = from.entry.stored.content.references.iter();

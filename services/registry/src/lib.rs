@@ -1,8 +1,8 @@
-//! The schema registry without its HTTP: subjects, versions and ids, kept in the topic `_schemas`
-//! as Confluent's registry keeps them.
+//! The schema registry, without its HTTP layer: subjects, versions and ids, stored in the topic
+//! `_schemas` in the same format as Confluent's registry.
 //!
-//! A [`Record`] is applied to the [`Index`], a [`View`] reads that, and [`commands`] decide on a
-//! view; none of them knows sockets or the time. [`Registry`] is the I/O around them.
+//! A [`Record`] is applied to the [`Index`], a [`View`] reads the index, and [`commands`] make
+//! decisions on a view. None of them uses sockets or clocks. [`Registry`] does the I/O around them.
 
 pub mod bodies;
 mod candidate;
@@ -32,5 +32,5 @@ pub use subject::Subject;
 pub use view::View;
 
 pub use ottla_protocol::schema_id::SCHEMAS_TOPIC as TOPIC;
-/// Of the text of one schema.
+/// The maximum size of one schema's text.
 pub const MAX_SCHEMA_BYTES: usize = 4 << 20;

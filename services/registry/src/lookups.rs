@@ -1,5 +1,5 @@
-//! Schemas that were found by their text, until the index changes. All instances of a producer ask
-//! the same when they start, and only the first has the versions searched.
+//! Caches lookups by schema text until the index changes. All instances of a producer make the same
+//! lookup at startup, and only the first one searches the versions.
 
 use crate::bodies::{Deleted, NewSchema};
 use crate::index::Place;
@@ -16,17 +16,17 @@ pub(crate) fn question(
     deleted: Deleted,
 ) -> Digest {
     let all = (subject, schema, normalize, deleted as u8);
-    digest(serde_json::to_vec(&all).expect("all its keys are text"))
+    digest(serde_json::to_vec(&all).expect("all map keys are strings"))
 }
 
-/// An index is copied in order to be changed.
+/// A clone starts with an empty cache, because an index is cloned only in order to be changed.
 impl Clone for Lookups {
     fn clone(&self) -> Lookups {
         Lookups::default()
     }
 }
 
-/// Indexes are equal whatever they were asked.
+/// The cache does not affect the equality of indexes.
 impl PartialEq for Lookups {
     fn eq(&self, _: &Lookups) -> bool {
         true

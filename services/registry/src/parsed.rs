@@ -1,5 +1,5 @@
-//! From a text and its references to a parsed schema, through a cache of bounded size. The cache
-//! goes by the texts alone, so no change of the index outdates it; its locks are never held while a
+//! Parses a schema text with its references, through a size-bounded cache. The cache is keyed by
+//! the texts alone, so changes to the index never invalidate it. Its locks are never held while a
 //! schema is parsed or compared.
 
 use std::collections::{HashMap, HashSet};
@@ -15,27 +15,28 @@ use crate::index::{Found, Index};
 use crate::stored::{Digest, Stored, digest};
 use crate::subject::Subject;
 
-/// Of one schema, directly or not.
+/// The maximum number of direct and indirect references of one schema.
 const MAX_REFERENCES: usize = 1000;
 const MAX_SOURCE_BYTES: usize = 4 * MAX_SCHEMA_BYTES;
-/// Counted in text; a parsed schema takes several times as much.
+/// The size of one cache generation, measured in schema text. A parsed schema takes several times
+/// as much memory.
 const GENERATION_BYTES: usize = 4 << 20;
 const SCHEMA_OVERHEAD_BYTES: usize = 2048;
 const VERDICT_BYTES: usize = 128;
 
-/// In which two texts are compared.
+/// The form in which two schema texts are compared.
 #[derive(Clone, Copy)]
 pub(crate) enum Form {
     Canonical,
     Normalized,
-    /// These two also disregard how Confluent's libraries print a schema.
+    /// This form and the next also ignore differences in how Confluent's libraries print a schema.
     Comparable,
     ComparableNormalized,
-    /// With the referenced types written out, as Avro's serializers send a schema.
+    /// With the referenced types inlined, which is how Avro serializers send a schema.
     Resolved,
 }
 
-/// The digest of a schema in each [`Form`], once it was asked for.
+/// The digest of a schema in each [`Form`], computed on first use.
 pub(crate) type Forms = [OnceLock<Option<Digest>>; 5];
 
 pub(crate) struct Parsed {
@@ -55,7 +56,7 @@ impl Parsed {
     }
 }
 
-/// A text with all the texts that it needs.
+/// A schema text with the texts of all its direct and indirect references.
 pub(crate) struct Source<'a> {
     stored: &'a Stored,
     referenced: Vec<Referenced<'a>>,
@@ -97,7 +98,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// What a reference of a schema of `subject` points to.
+/// Resolves a reference from a schema of `subject`.
 pub(crate) fn target<'a>(
     index: &'a Index,
     subject: &Subject,
@@ -118,7 +119,8 @@ pub(crate) fn target<'a>(
     })
 }
 
-/// Each name once, after what it needs; the first reference with a name says what it means.
+/// Returns the direct and indirect references in dependency order, each name once. The first
+/// reference with a given name defines that name.
 fn needed<'a>(
     index: &'a Index,
     subject: &Subject,
@@ -167,8 +169,9 @@ fn needed<'a>(
 #[derive(Default)]
 pub struct Cache {
     schemas: Recent<Result<Arc<Parsed>>>,
-    /// Readers with writers that they can read. A registration that lost a race against another
-    /// node is decided again, and would lose again if that took as long.
+    /// The pairs of reader and writer known to be compatible. A registration that lost a race
+    /// against another node is decided again, and would lose again if that took as long as the
+    /// first time.
     readable: Recent<()>,
 }
 
@@ -212,19 +215,20 @@ impl Cache {
         Ok(reasons)
     }
 
-    /// `None` for what another registry took and we cannot parse.
+    /// Returns the digest of a stored schema in `form`, or `None` for a schema that another
+    /// registry accepted and we cannot parse.
     pub(crate) fn digest(&self, index: &Index, found: Found<'_>, form: Form) -> Option<Digest> {
         let known = &found.entry.stored.forms[form as usize];
         if let Some(digest) = known.get() {
             return *digest;
         }
-        // A reference that is missing now may still be mirrored in, so that is not remembered.
+        // Do not cache this failure: a missing reference may still arrive through mirroring.
         let source = Source::of(index, found).ok()?;
         *known.get_or_init(|| self.parse(&source).ok()?.digest(form))
     }
 }
 
-/// What was not used for a whole generation is dropped.
+/// A two-generation cache. An entry that is not used for a whole generation is dropped.
 pub(crate) struct Recent<T>(Mutex<Generations<T>>);
 
 struct Generations<T> {

@@ -1,4 +1,4 @@
-//! Which subjects an id or a reference leads to, for whoever decides on rights.
+//! Finds the subjects that an id or a reference leads to, for authorization.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use crate::subject::Subject;
 use crate::view::View;
 
 impl<'a> View<'a> {
-    /// Also the soft-deleted ones. `subject` tells the context of a number.
+    /// Returns the subjects that use the id, including soft-deleted ones. `subject` determines the
+    /// context of a numeric id.
     pub fn subjects_of(
         &self,
         id: SchemaId,
@@ -25,14 +26,15 @@ impl<'a> View<'a> {
         }
     }
 
-    /// What a new version of `subject` may be compared with refers to these.
+    /// Returns the references of all versions that a new version of `subject` may be compared with.
     pub fn references_of(&self, subject: &Subject) -> Vec<&'a Reference> {
         let all = self.index.history(subject, Deleted::Without);
         all.flat_map(|one| &one.entry.stored.content.references)
             .collect()
     }
 
-    /// All that these references of `subject` name, directly or not, whether it exists or not.
+    /// Returns all subjects that these references of `subject` name, directly or indirectly,
+    /// whether or not they exist.
     pub fn reached_by(
         &self,
         subject: &Subject,

@@ -1,6 +1,6 @@
 //! The records of `_schemas`. Keys are written byte for byte as Confluent's registry writes them,
-//! because compaction compares bytes. They are read in any order of properties and with any
-//! `magic`, as its older versions, Karapace and Redpanda write them.
+//! because compaction compares bytes. When read, keys may have any property order and any `magic`,
+//! as written by older Confluent versions, Karapace and Redpanda.
 
 use std::sync::Arc;
 
@@ -14,24 +14,25 @@ use crate::bodies::{Content, Level, Mode, Settings, or_default};
 use crate::stored::Stored;
 use crate::subject::Subject;
 
-/// A key with its value, or without one as a tombstone.
+/// An encoded record: a key and its value, which is `None` for a tombstone.
 pub type Encoded = (Bytes, Option<Bytes>);
 
-/// `None` is a tombstone.
+/// The change that a record makes. A value of `None` is a tombstone.
 #[derive(Debug)]
 pub(crate) enum Change {
     Schema(Subject, i32, Option<Entry>),
     Config(Subject, Option<Box<Configured>>),
     Mode(Subject, Option<Mode>),
-    /// Soft-deletes the versions up to this one.
+    /// Soft-deletes the subject's versions up to and including this one.
     DeleteSubject(Subject, i32),
-    /// Removes the versions that are soft-deleted.
+    /// Permanently removes the soft-deleted versions.
     ClearSubject(Subject),
     Context {
         name: Arc<str>,
         exists: bool,
     },
-    /// The highest id that a context ever had. It is a NOOP, which other registries pass over.
+    /// The highest id that a context ever had. It is stored as a NOOP record, which other
+    /// registries ignore.
     MaxId(Arc<str>, i32),
 }
 
@@ -49,7 +50,7 @@ pub(crate) struct Configured {
     pub level: Option<Level>,
     #[serde(flatten)]
     pub settings: Settings,
-    /// What only another registry understands is written back with each change.
+    /// Properties that only another registry understands. They are preserved on every change.
     #[serde(flatten)]
     pub others: Map<String, Value>,
 }
@@ -74,18 +75,18 @@ struct SchemaValue {
     content: Content,
 }
 
-/// A record that was understood.
+/// A decoded record.
 #[derive(Debug)]
 pub struct Record {
     pub(crate) change: Change,
-    /// Its key, if we would spell that differently.
+    /// The record's key, if it differs from our encoding of the same key.
     pub(crate) spelling: Option<Bytes>,
-    /// Redpanda's: the offset that its writer expected it to get.
+    /// Redpanda's sequence number: the offset that the writer expected the record to get.
     pub(crate) seq: Option<i64>,
 }
 
 impl Record {
-    /// `None` if it says nothing about schemas.
+    /// Decodes a record. Returns `None` if it does not affect schemas.
     pub fn decode(bytes: &[u8], value: Option<&[u8]>) -> serde_json::Result<Option<Record>> {
         let key: Key = serde_json::from_slice(bytes)?;
         let value: Option<Value> = match value {
@@ -221,7 +222,7 @@ impl Entry {
     }
 }
 
-/// As Java's Jackson writes a text: characters beyond 16 bits become two escapes.
+/// Quotes a string as Java's Jackson does: characters beyond 16 bits become a pair of escapes.
 fn quoted(text: &str) -> String {
     let mut out = String::new();
     for character in Value::from(text).to_string().chars() {

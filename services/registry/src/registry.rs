@@ -1,7 +1,7 @@
-//! The registry of one node. Reads come from memory. A write is decided on the whole log, and
-//! appended only if the log still ends there, so any node may write.
+//! The registry of one node. Reads are served from memory. A write is decided on the complete log,
+//! and appended only if the log still ends at the same offset, so any node may write.
 //!
-//! While there is no topic, there is no thread and no connection.
+//! As long as the topic does not exist, there are no threads and no connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,16 +28,17 @@ use crate::view::View;
 /// A write is not tried again when less than this is left of its time.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 
-/// So long a schema that is registered again waits for the leader, which may know of its deletion.
+/// How long the registration of an existing schema waits for the leader, which may know that the
+/// schema was deleted.
 const LOOKUP_PATIENCE: Duration = Duration::from_secs(1);
 
 pub struct Options {
     pub connect: Box<dyn Fn() -> Outcome<Cluster> + Send + Sync>,
-    /// Of `_schemas`, if it exists. Every read asks.
+    /// Returns the id of `_schemas`, if it exists. Called on every read.
     pub topic_id: Box<dyn Fn() -> Option<Uuid> + Send + Sync>,
-    /// For the topic, when the first write makes it.
+    /// Returns the replication factor for the topic, which the first write creates.
     pub replication_factor: Box<dyn Fn() -> i16 + Send + Sync>,
-    /// Where no level is configured.
+    /// The compatibility level to use where none is configured.
     pub compatibility: Level,
     /// How long a call waits for the topic's leader.
     pub timeout: Duration,
@@ -47,7 +48,8 @@ pub struct Registry {
     options: Arc<Options>,
     cache: Cache,
     follower: Mutex<Option<Arc<Follower>>>,
-    /// The writers of a node take turns: of those that append at once, only one can win.
+    /// Serializes the writers of this node, because only one of several concurrent appends can
+    /// succeed.
     writer: Mutex<Option<Cluster>>,
     is_stopped: AtomicBool,
 }
@@ -63,7 +65,8 @@ impl Registry {
         }
     }
 
-    /// Whoever waits to catch up is refused at once; the threads end by themselves.
+    /// Stops the registry. Callers that are waiting to catch up fail immediately, and the threads
+    /// exit on their own.
     pub fn stop(&self) {
         self.is_stopped.store(true, Ordering::SeqCst);
         if let Some(follower) = &*self.follower.lock() {
@@ -71,14 +74,16 @@ impl Registry {
         }
     }
 
-    /// Never waits for the network. After `None`, [`Registry::read`] has the answer.
+    /// Reads from memory without blocking on the network. If this returns `None`, call
+    /// [`Registry::read`].
     pub fn peek<T>(&self, ask: impl FnOnce(&View<'_>) -> Result<T>) -> Option<T> {
         ask(&self.view(&self.loaded()?)).ok()
     }
 
-    /// What memory lacks may just have been written at another node, so a miss catches up.
+    /// Reads from memory. On a miss, catches up and retries, because another node may have just
+    /// written the entry.
     pub fn read<T>(&self, ask: impl Fn(&View<'_>) -> Result<T>) -> Result<T> {
-        // A schema is also invalid when what it refers to is missing.
+        // A schema is also reported as invalid if one of its references is missing.
         let is_miss =
             |error: &Error| error.status() == 404 || error.error_code == Code::INVALID_SCHEMA;
         match self.loaded().map(|snapshot| ask(&self.view(&snapshot))) {
@@ -87,12 +92,13 @@ impl Registry {
         }
     }
 
-    /// Never waits for the network. `None`: the id is not known here, or not yet.
+    /// Returns whether the id belongs to the subject, or `None` if this node does not know the id
+    /// yet. Never blocks on the network.
     pub fn belongs(&self, id: SchemaId, subject: &str) -> Option<bool> {
         self.view(&self.loaded()?).belongs(id, subject)
     }
 
-    /// Never waits for the network. See [`View::belongs_by_record`].
+    /// See [`View::belongs_by_record`]. Never blocks on the network.
     pub fn belongs_by_record(&self, id: SchemaId, prefix: &str, may_parse: bool) -> Option<bool> {
         self.view(&self.loaded()?)
             .belongs_by_record(id, prefix, may_parse)
@@ -102,14 +108,15 @@ impl Registry {
         self.read(|view| view.schema(id))
     }
 
-    /// Afterwards the index has all that was acknowledged before the call.
+    /// Waits until the index contains every write that was acknowledged before this call.
     pub fn catch_up(&self) -> Result<()> {
         self.caught_up(self.deadline()).map(drop)
     }
 
     pub fn write<C: Command>(&self, command: &C) -> Result<C::Reply> {
         let deadline = self.deadline();
-        // The long work of parsing and comparing is done here, where no other writer waits for it.
+        // Decide once before taking the writer lock, so that the slow parsing and comparing does
+        // not block other writers.
         let decide = |snapshot: Snapshot| command.decide(&self.view(&snapshot));
         let decision = match self.caught_up(deadline.min(Instant::now() + LOOKUP_PATIENCE)) {
             Ok(snapshot) => decide(snapshot)?,
@@ -131,7 +138,8 @@ impl Registry {
             })
     }
 
-    /// `unsure` is the last decision that was sent and not answered.
+    /// Executes a command under the writer lock. `unsure` is the last decision that was sent
+    /// without getting a response.
     fn write_in_turn<C: Command>(
         &self,
         command: &C,
@@ -151,7 +159,8 @@ impl Registry {
         let mut backoff = Backoff::within(left.saturating_sub(ATTEMPT_MIN));
         loop {
             let snapshot = self.caught_up(deadline)?;
-            // Decided again, a deletion that got through would be refused, or take another version.
+            // Check whether the unacknowledged write succeeded. If it were decided again, a
+            // successful deletion would be rejected or would delete another version.
             if let Some(stored) = unsure.take_if(|sent| snapshot.index.reflects(&sent.records)) {
                 return Ok(stored.reply);
             }
@@ -164,7 +173,8 @@ impl Registry {
             let why = match self.append(&mut cluster, log, &decision.records) {
                 Ok(true) => {
                     drop(cluster);
-                    // So that the next read at this node shows it. It is stored in any case.
+                    // Catch up so that the next read on this node sees the write. The write is
+                    // stored even if this fails.
                     let _ = self.catch_up();
                     return Ok(decision.reply);
                 }
@@ -185,7 +195,8 @@ impl Registry {
         }
     }
 
-    /// `false` if the log is not the one that was read, also because it has just been made.
+    /// Appends the batch. Returns false if the log is not the one that was read, which includes the
+    /// case that the topic was just created.
     fn append(
         &self,
         cluster: &mut Option<Cluster>,
@@ -215,7 +226,7 @@ impl Registry {
         }
     }
 
-    /// Of the topic as it is now; `None` if there is none.
+    /// Returns the follower of the current topic, or `None` if the topic does not exist.
     fn follower(&self) -> Result<Option<Arc<Follower>>> {
         let mut follower = self.follower.lock();
         if self.is_stopped.load(Ordering::SeqCst) {
@@ -238,7 +249,7 @@ impl Registry {
         match self.follower() {
             Ok(Some(follower)) => follower.loaded(),
             Ok(None) => Some(Snapshot::default()),
-            // A node that is stopping still takes records with ids that it knows.
+            // A stopping node still accepts records with ids that it already knows.
             Err(_) => self.follower.lock().as_ref()?.loaded(),
         }
     }

@@ -1,4 +1,4 @@
-//! A schema as the index holds it, with the hashes by which it is found.
+//! A schema as stored in the index, with the hashes by which it is looked up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -10,7 +10,8 @@ use uuid::Uuid;
 use crate::bodies::{Content, Rule};
 use crate::parsed::Forms;
 
-/// Says whether two texts are the same. A guid cannot: texts with one MD5 can be made at will.
+/// A SHA-256 hash that decides whether two texts are equal. A GUID cannot, because MD5 collisions
+/// are easy to construct.
 pub(crate) type Digest = [u8; 32];
 
 pub(crate) fn digest(bytes: impl AsRef<[u8]>) -> Digest {
@@ -21,11 +22,12 @@ pub(crate) fn digest(bytes: impl AsRef<[u8]>) -> Digest {
 pub(crate) struct Stored {
     pub content: Content,
     pub guid: Uuid,
-    /// Of the text as it is.
+    /// The digest of the text as stored.
     pub digest: Digest,
-    /// Of the text in each `Form`, once somebody has asked: loading the topic parses nothing.
+    /// The digest of the text in each `Form`, computed on first use so that loading the topic
+    /// parses nothing.
     pub forms: Forms,
-    /// What a subject can be named after, once a topic has asked.
+    /// The record names that a subject can be named after, computed when a topic first needs them.
     pub record_names: OnceLock<BTreeSet<String>>,
 }
 
@@ -49,8 +51,8 @@ impl PartialEq for Stored {
 
 impl Eq for Stored {}
 
-/// Records carry guids that Confluent's registry has given out, and its topic does not hold them:
-/// the same bytes must be hashed in the same order.
+/// Computes the GUID exactly as Confluent's registry does, hashing the same bytes in the same
+/// order. Records carry GUIDs that it issued, and its topic does not store them.
 fn guid(content: &Content) -> Uuid {
     const PRESENT: &str = "\u{1}";
     let mut hash = Md5::new_with_prefix(&*content.schema);

@@ -1,5 +1,5 @@
-//! The name of a subject with its context: `:.staging:orders-value`, or `orders-value` in the
-//! default context. Each context has ids of its own.
+//! A subject name with its context: `:.staging:orders-value`, or `orders-value` in the default
+//! context. Each context has its own ids.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,14 +7,16 @@ use std::sync::Arc;
 use crate::error::{Code, Error, Result};
 
 pub(crate) const DEFAULT_CONTEXT: &str = ".";
-/// Holds no schemas, only the configuration and the mode that all contexts fall back on.
+/// This context holds no schemas, only the configuration and mode that all other contexts fall back
+/// on.
 const GLOBAL_CONTEXT: &str = ".__GLOBAL";
 const MAX_NAME_BYTES: usize = 4096;
 
-/// Without a name it stands for its whole context. It is shown in its shortest form.
+/// A subject. One with an empty name represents its whole context. It is displayed in its shortest
+/// form.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
-    /// Begins with a dot.
+    /// The context's name, which starts with a dot.
     pub context: Arc<str>,
     pub name: Arc<str>,
 }
@@ -31,13 +33,13 @@ impl Subject {
         }
     }
 
-    /// A whole context, from `staging`, `.staging` or `:.staging:`.
+    /// Parses `staging`, `.staging` or `:.staging:` as a whole context.
     pub fn of_context(name: &str) -> Subject {
         let bare = name.trim_matches(':');
         Subject::parse(&format!(":.{}", bare.strip_prefix('.').unwrap_or(bare))).neighbour("")
     }
 
-    /// A name or a prefix in this one's context, written so. One that has a context keeps it.
+    /// Qualifies a name or prefix with this subject's context, unless it already has a context.
     pub fn qualify(&self, text: &str) -> String {
         match text.starts_with(":.") || text.starts_with(":*:") {
             true => text.to_owned(),
@@ -45,7 +47,8 @@ impl Subject {
         }
     }
 
-    /// What `text` means in a reference or an alias of this subject.
+    /// Resolves `text` as it would be in a reference or alias of this subject: in the same context,
+    /// unless it has its own.
     pub fn neighbour(&self, text: &str) -> Subject {
         match text.starts_with(":.") {
             true => Subject::parse(text),
@@ -64,12 +67,13 @@ impl Subject {
         self.name.is_empty()
     }
 
-    /// Whether it has a configuration and a mode even where nobody has set them.
+    /// Returns whether this is a top-level scope, which has a configuration and a mode even if none
+    /// was set.
     pub(crate) fn is_top(&self) -> bool {
         self.is_context() && matches!(&*self.context, DEFAULT_CONTEXT | GLOBAL_CONTEXT)
     }
 
-    /// Whose settings hold for it, the nearest first.
+    /// Returns the scopes whose settings apply to this subject, most specific first.
     pub(crate) fn scopes(&self) -> [Subject; 3] {
         let global = Subject {
             context: GLOBAL_CONTEXT.into(),

@@ -1,4 +1,4 @@
-//! Tags in the text of a schema: those that a request adds or removes, and those that it looks for.
+//! Finds, adds and removes the tags in a schema's text.
 
 use ottla_schema::Tagged;
 
@@ -15,7 +15,8 @@ impl NewSchema {
 }
 
 impl View<'_> {
-    /// The records and fields of a schema of `subject` that have one of `wanted`; `*` is any.
+    /// Returns the records and fields of a schema of `subject` that have one of the `wanted` tags.
+    /// `*` matches any tag.
     pub fn find_tags(
         &self,
         content: &Content,
@@ -37,7 +38,7 @@ impl View<'_> {
         Ok(found.collect())
     }
 
-    /// Writes into `content` what `new` says about tags.
+    /// Applies the tag changes that `new` requests to `content`.
     pub(crate) fn retag(
         &self,
         content: &mut Content,

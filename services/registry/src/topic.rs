@@ -1,5 +1,5 @@
-//! The topic `_schemas` as a writer sees it: how it is made, and when it is unfit to hold schemas.
-//! A topic that exists is never altered.
+//! Creates and appends to the topic `_schemas`, and checks that its configuration is safe for
+//! schemas. An existing topic is never altered.
 
 use ottla_client::cluster::Cluster;
 use ottla_client::error::Error as ClientError;
@@ -10,15 +10,16 @@ use crate::error::{Code, Error};
 use crate::records::Encoded;
 use crate::{MAX_SCHEMA_BYTES, TOPIC};
 
-/// A schema is a string in JSON, where quotes and line ends take two bytes.
+/// Twice the schema limit and some slack, because a schema is stored as a JSON string, in which
+/// quotes and newlines take two bytes.
 const MAX_MESSAGE_BYTES: usize = 2 * MAX_SCHEMA_BYTES + (1 << 20);
 
 pub(crate) enum Failure {
-    /// Nothing was stored, and another attempt would end the same.
+    /// Nothing was stored, and a retry would fail in the same way.
     Refused(Error),
-    /// Nothing was stored yet.
+    /// Nothing was stored, and a retry may succeed.
     Passing(String),
-    /// The batch may be in the log.
+    /// The batch may or may not be in the log.
     Unknown(String),
 }
 
@@ -37,7 +38,7 @@ impl From<ClientError> for Failure {
                     format!("This is too large for topic {TOPIC}; raise its max.message.bytes");
                 Failure::Refused(Error::new(Code::TOO_LARGE, message))
             }
-            // A mirror. Clients would repeat a request that is answered with status 500.
+            // The topic is a read-only mirror. Do not use status 500, which clients would retry.
             Some(ErrorCode::POLICY_VIOLATION) => {
                 let message = format!("The registry is in read-only mode: {}", told(&fault));
                 Failure::Refused(Error::new(Code::NOT_PERMITTED, message))
@@ -59,7 +60,7 @@ pub(crate) fn create(cluster: &mut Cluster, replication_factor: i16) -> Result<(
     let configs = [
         ("cleanup.policy", "compact"),
         ("max.message.bytes", &MAX_MESSAGE_BYTES.to_string()),
-        // An id that was lost would be given to another schema, while records still carry it.
+        // A lost id would be assigned to another schema while records still carry it.
         ("ottla.durability", "commit"),
         ("unclean.leader.election.enable", "false"),
     ]
@@ -74,17 +75,17 @@ pub(crate) fn create(cluster: &mut Cluster, replication_factor: i16) -> Result<(
     }
 }
 
-/// `false` if the log does not end at `end`.
+/// Appends the batch at offset `end`. Returns false if the log does not end there.
 pub(crate) fn append(cluster: &mut Cluster, end: i64, batch: &[Encoded]) -> Result<bool, Failure> {
     let topics = cluster.existing_topics(&[TOPIC.to_owned()])?;
     if let Some(count @ 2..) = topics.first().map(|topic| topic.partitions.len()) {
         return Err(refused(&format!(
-            "it has {count} partitions; make it anew with one"
+            "it has {count} partitions; recreate it with one"
         )));
     }
     let policy = cluster.topic_config(TOPIC, "cleanup.policy");
     let policy =
-        policy.ok_or_else(|| Failure::Passing("its cleanup.policy is not told".to_owned()))?;
+        policy.ok_or_else(|| Failure::Passing("its cleanup.policy could not be read".to_owned()))?;
     if policy.trim() != "compact" {
         let why =
             format!("cleanup.policy={policy} lets schemas expire; set cleanup.policy=compact");

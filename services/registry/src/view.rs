@@ -1,7 +1,8 @@
-//! What can be asked of the index as it is at one moment. Only what says so, or returns
-//! or formats a schema, parses.
+//! Queries on a snapshot of the index. A query parses schemas only if it returns or formats a
+//! schema, or if its documentation says so.
 //!
-//! A subject or an id is looked for in its own context; [`View::subject_for_id`] can name another.
+//! A subject or an id is looked up in its own context. [`View::subject_for_id`] can select another
+//! context.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::subject::{DEFAULT_CONTEXT, Subject};
 pub struct View<'a> {
     pub index: &'a Index,
     pub cache: &'a Cache,
-    /// Where no level is configured.
+    /// The compatibility level to use where none is configured.
     pub default_level: Level,
 }
 
@@ -53,7 +54,8 @@ impl Found<'_> {
 }
 
 impl<'a> View<'a> {
-    /// The subject that is read and written under this name. An alias of an alias is not followed.
+    /// Resolves an alias to the subject that is read and written under this name. An alias of an
+    /// alias is not followed.
     pub fn resolve(&self, subject: &str) -> String {
         self.named(subject).to_string()
     }
@@ -71,7 +73,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// A version that has this id: of `subject` if there is one, else another in its context.
+    /// Returns a version that has this id: one of `subject` if there is any, otherwise another in
+    /// the same context.
     fn holder(&self, id: SchemaId, subject: &Subject) -> Result<Found<'a>> {
         let own = self.index.history(subject, Deleted::With);
         let found = match id {
@@ -91,14 +94,16 @@ impl<'a> View<'a> {
         found.map_err(Error::no_schema)
     }
 
-    /// `None` if the id is unknown. Soft-deleted versions count: their records can still be read.
+    /// Returns whether the id belongs to the subject, or `None` if the id is unknown. Soft-deleted
+    /// versions count, because their records can still be read.
     pub fn belongs(&self, id: SchemaId, subject: &str) -> Option<bool> {
         let subject = self.named(subject);
         Some(*self.holder(id, &subject).ok()?.subject == subject)
     }
 
-    /// Whether its subjects include `prefix` followed by the name of one of its records. `None` if
-    /// the id is unknown, or if it would have to be parsed and may not be.
+    /// Returns whether one of the id's subjects is `prefix` followed by one of the schema's record
+    /// names. Returns `None` if the id is unknown, or if the schema would have to be parsed and
+    /// `may_parse` is false.
     pub fn belongs_by_record(&self, id: SchemaId, prefix: &str, may_parse: bool) -> Option<bool> {
         let holder = self.holder(id, &Subject::parse("")).ok()?;
         let known = &holder.entry.stored.record_names;
@@ -115,8 +120,9 @@ impl<'a> View<'a> {
         }))
     }
 
-    /// A consumer names its subject without a context. If that subject has the id only in another
-    /// context, the record was written there: then this is the subject with that context.
+    /// Qualifies `subject` with the context in which it has this id. Consumers name subjects
+    /// without a context, so if the subject has the id only in another context, the record was
+    /// written there.
     pub fn subject_for_id(&self, id: i32, subject: &str) -> String {
         let named = self.named(subject);
         let has_it = |one: &Subject| {
@@ -136,12 +142,12 @@ impl<'a> View<'a> {
             .map_or_else(|| subject.to_owned(), |other| other.to_string())
     }
 
-    /// A number is one of the default context.
+    /// Returns the parsed schema. A numeric id is looked up in the default context.
     pub fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
         self.schema_beside(id, "")
     }
 
-    /// The subject in whose context `id` is meant, where a record of `subject` names it.
+    /// Returns the subject in whose context `id` is looked up, for a record of `subject`.
     pub fn subject_for(&self, id: SchemaId, subject: &str) -> String {
         match id {
             SchemaId::Number(number) => self.subject_for_id(number, subject),
@@ -149,13 +155,13 @@ impl<'a> View<'a> {
         }
     }
 
-    /// A number is one of the context of `subject`.
+    /// Returns the parsed schema. A numeric id is looked up in the context of `subject`.
     pub fn schema_beside(&self, id: SchemaId, subject: &str) -> Result<Arc<Schema>> {
         let source = Source::of(self.index, self.holder(id, &Subject::parse(subject))?)?;
         Ok(self.cache.parse(&source)?.schema.clone())
     }
 
-    /// The text as it is, if its kind of schema has no such `format`.
+    /// Returns the schema text in `format`, or unchanged if its schema type has no such format.
     pub fn formatted(
         &self,
         content: &Content,
@@ -174,7 +180,7 @@ impl<'a> View<'a> {
         Ok(self.cache.parse(&source)?.schema.clone())
     }
 
-    /// `subject` tells the context.
+    /// Returns the schema with this id. `subject` determines the context.
     pub fn by_id(&self, id: i32, subject: Option<&str>) -> Result<SchemaText> {
         let subject = self.named(subject.unwrap_or_default());
         self.holder(SchemaId::Number(id), &subject).map(Found::text)
@@ -238,7 +244,8 @@ impl<'a> View<'a> {
             .collect()
     }
 
-    /// Without a prefix, of all contexts. A subject is deleted when all its versions are.
+    /// Lists the subjects, in all contexts if there is no prefix. A subject counts as deleted if
+    /// all of its versions are.
     pub fn subjects(&self, prefix: Option<&str>, deleted: Deleted) -> Vec<String> {
         let mut all = self.with_prefix(prefix.unwrap_or(":*:"), deleted);
         all.dedup_by_key(|one| one.subject);
@@ -253,7 +260,7 @@ impl<'a> View<'a> {
         all.iter().map(|one| one.subject.to_string()).collect()
     }
 
-    /// The aliases that begin with `prefix`, by the subject that they stand for.
+    /// Returns the aliases that start with `prefix`, grouped by their target subject.
     pub fn aliases(&self, prefix: Option<&str>) -> BTreeMap<Subject, Vec<Subject>> {
         let (mut all, fits) = (
             BTreeMap::<_, Vec<_>>::new(),
@@ -268,7 +275,8 @@ impl<'a> View<'a> {
         all
     }
 
-    /// Without a prefix, of the default context; and of the subjects that have one of `aliases`.
+    /// Lists the versions of the subjects with `prefix`, or by default those of the default
+    /// context, and of the subjects that are targets in `aliases`.
     pub fn schemas(
         &self,
         prefix: Option<&str>,
@@ -294,7 +302,7 @@ impl<'a> View<'a> {
         runs.filter_map(<[_]>::last).map(listed).collect()
     }
 
-    /// The latest first, and at least one.
+    /// Returns the subject's versions, latest first. Fails if there are none.
     pub(crate) fn existing(&self, subject: &Subject, deleted: Deleted) -> Result<Vec<Found<'a>>> {
         let all: Vec<_> = self.index.history(subject, deleted).collect();
         if all.is_empty() {
@@ -340,7 +348,7 @@ impl<'a> View<'a> {
             .map(Found::registered)
     }
 
-    /// The ids of the schemas that refer to it.
+    /// Returns the ids of the schemas that refer to this version.
     pub fn referenced_by(&self, subject: &str, version: Version) -> Result<Vec<i32>> {
         let deleted = if version == Version::Latest {
             Deleted::Without
@@ -386,7 +394,7 @@ impl<'a> View<'a> {
             .collect()
     }
 
-    /// It always has a level: the one that holds.
+    /// Returns the configuration. It always includes the effective compatibility level.
     pub fn config(&self, subject: Option<&str>, default_to_global: bool) -> Result<Config> {
         let subject = Subject::or_default_context(subject);
         let (level, inherited) = self.config_in_force(&subject);
@@ -448,7 +456,8 @@ impl<'a> View<'a> {
     }
 }
 
-/// A prefix that begins with `:*:` goes for all contexts.
+/// Returns a filter for subjects with this prefix. A prefix that starts with `:*:` matches in all
+/// contexts.
 fn begins_with(prefix: &str) -> impl Fn(&Subject) -> bool {
     let (anywhere, prefix) = (prefix.strip_prefix(":*:"), Subject::parse(prefix));
     move |subject| match anywhere {

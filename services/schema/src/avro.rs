@@ -1,11 +1,11 @@
-//! Avro: a schema as a list of types that point at each other by index, so that recursive types and
-//! long chains of them cost no stack.
+//! Avro. A schema is a list of types that refer to each other by index, so that recursive types and
+//! long chains of types use no stack.
 //!
-//! The crate apache-avro (0.23) only checks our bytes in the tests. Its parser drops the properties
-//! of primitive types, where Kafka Connect keeps its own, refuses defaults that other registries
-//! have stored, and copies a type once for each alias. Its checker knows no aliases of types and
-//! does not follow a name to its definition. Its decoder allocates what a length claims, up to one
-//! limit for the whole process.
+//! The crate apache-avro (0.23) is used only in tests, to check our encoding. Its parser drops the
+//! properties of primitive types, where Kafka Connect stores its own, rejects defaults that other
+//! registries have stored, and copies a type once for each alias. Its compatibility checker does
+//! not support type aliases and does not resolve a name to its definition. Its decoder allocates
+//! whatever a length field claims, up to one process-wide limit.
 
 mod compare;
 mod decimal;
@@ -23,8 +23,8 @@ use std::sync::Arc;
 use crate::tree::Tree;
 use decimal::Decimal;
 
-/// Of a schema's JSON, and of a record's values. An optional record in a record takes four levels
-/// of the first and two of the second.
+/// The maximum nesting depth of a schema's JSON and of a record's values. An optional record within
+/// a record takes four levels of JSON and two levels of values.
 const MAX_DEPTH: usize = 256;
 
 /// An index into `Avro::types`.
@@ -74,13 +74,14 @@ impl Avro {
 
 struct Type {
     kind: Kind,
-    /// What a union calls it: `int` or `array` for a type without a name of its own.
+    /// The name by which a union refers to this type. For an unnamed type it is the keyword, such
+    /// as `int` or `array`.
     name: Name,
     aliases: Vec<Name>,
     doc: Option<String>,
     properties: Properties,
     logical: Option<Logical>,
-    /// The name of any logical type, or else of Kafka Connect's.
+    /// The name of the logical type, or else of the Kafka Connect type.
     meaning: Option<String>,
 }
 
@@ -101,7 +102,7 @@ enum Kind {
     Union(Union),
 }
 
-/// The logical types that nobody could read as their underlying bytes.
+/// The logical types that would be unreadable if shown as their underlying bytes.
 #[derive(Clone, Copy)]
 enum Logical {
     Decimal(Decimal),
@@ -118,7 +119,7 @@ struct Enum {
 struct Record {
     fields: Vec<Field>,
     places: HashMap<String, usize>,
-    /// Declared as `error`, as protocols do.
+    /// Whether the record is declared as `error`, as in Avro protocols.
     is_error: bool,
 }
 
@@ -126,9 +127,9 @@ struct Field {
     name: String,
     of: Id,
     doc: Option<String>,
-    /// As written: it need not fit the type.
+    /// The default as written. It does not necessarily match the field's type.
     default: Option<Tree>,
-    /// `None` for ascending.
+    /// The sort order. `None` means ascending.
     order: Option<String>,
     aliases: Vec<String>,
     properties: Properties,
@@ -153,7 +154,7 @@ impl Union {
     }
 }
 
-/// What a value looks like in JSON.
+/// The kind of JSON value that represents a type.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Shape {
     Null,
@@ -204,7 +205,8 @@ impl fmt::Display for Type {
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Name {
-    /// Empty for none. Shared, since thousands of names can inherit one.
+    /// The namespace, or empty if there is none. It is shared, because thousands of names can
+    /// inherit the same one.
     space: Arc<str>,
     simple: String,
 }
@@ -231,10 +233,10 @@ impl fmt::Display for Name {
     }
 }
 
-/// An error that learns its path on the way up, so that success pays nothing for it.
+/// An error whose path is built while it propagates, so that the success path has no overhead.
 struct Fault {
     reason: String,
-    /// Innermost first.
+    /// The path elements, innermost first.
     steps: Vec<String>,
 }
 
@@ -263,7 +265,7 @@ impl From<Fault> for crate::Invalid {
     }
 }
 
-/// A very long path loses its beginning.
+/// Formats a path. A very long path is shortened at its beginning.
 fn path<'a>(mut innermost_first: impl Iterator<Item = &'a str>) -> String {
     let mut steps: Vec<_> = innermost_first.by_ref().take(24).collect();
     steps.extend(innermost_first.next().map(|_| "..."));
@@ -271,7 +273,7 @@ fn path<'a>(mut innermost_first: impl Iterator<Item = &'a str>) -> String {
     format!("/{}", steps.join("/"))
 }
 
-/// As much of a user's text as a message should repeat.
+/// Truncates user input for an error message.
 fn brief(text: &str) -> String {
     match text.char_indices().nth(100) {
         Some((end, _)) => format!("{}...", &text[..end]),
@@ -279,7 +281,7 @@ fn brief(text: &str) -> String {
     }
 }
 
-/// The first few, for a message.
+/// Formats the first few items for an error message.
 fn some_of(mut all: impl Iterator<Item = impl fmt::Display>) -> String {
     let mut shown: Vec<_> = all
         .by_ref()

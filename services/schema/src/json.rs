@@ -1,5 +1,5 @@
-//! JSON Schema, drafts 4 to 2020-12. `load` turns the texts into one `graph`, in which drafts and
-//! URLs no longer matter; `compare` and `validate` work on that.
+//! JSON Schema, drafts 4 to 2020-12. `load` turns the texts into one `graph` that is independent of
+//! drafts and URLs. `compare` and `validate` operate on that graph.
 
 mod checks;
 mod compare;
@@ -24,7 +24,8 @@ use crate::{Incompatibility, Invalid, Referenced};
 pub(crate) struct Json {
     tree: Tree,
     graph: Graph,
-    /// Made for the first record: a registry holds many schemas and encodes with none.
+    /// Built when the first record is encoded, because a registry holds many schemas and never
+    /// encodes with them.
     validator: OnceLock<Result<Validator, String>>,
 }
 
@@ -84,8 +85,8 @@ impl Json {
         compare::cannot_read(&self.graph, &writer.graph, is_lenient)
     }
 
-    /// Does not validate: serializers need not, and whoever looks at a topic wants to see what is
-    /// in it.
+    /// Decodes without validating. Serializers are not required to validate, and a user inspecting
+    /// a topic wants to see its actual contents.
     pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
         let text =
             str::from_utf8(payload).map_err(|error| Invalid(format!("not JSON: {error}")))?;
@@ -108,7 +109,8 @@ fn value(text: &str) -> Result<Value, Invalid> {
         .map_err(|error| Invalid(format!("not JSON: {error}")))
 }
 
-/// What Java's `BigDecimal` keeps of a number: `1e-2` and `0.01` are the same, `1.0` and `1` not.
+/// Normalizes a number as Java's `BigDecimal` does: `1e-2` equals `0.01`, but `1.0` differs from
+/// `1`.
 fn digits_and_exponent(number: &str) -> String {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));

@@ -1,6 +1,6 @@
-//! Avro, Protobuf and JSON Schema behind one door: what a schema is, which schemas can read each
-//! other's data, and records as JSON and back. Nothing here reads a file or the network, whatever a
-//! schema refers to.
+//! One interface to Avro, Protobuf and JSON Schema: parsing schemas, checking compatibility, and
+//! converting records to and from JSON. This crate never reads a file or uses the network, whatever
+//! a schema refers to.
 
 mod avro;
 mod json;
@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 pub use protobuf::is_catching_panics;
 pub use tags::{EntityKind, Tagged};
 
-/// A comparison names no more than so many.
+/// The maximum number of reasons that a comparison reports.
 const MAX_REASONS: usize = 100;
 
-/// By the names of `schemaType`.
+/// The schema formats, named as in `schemaType`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Format {
@@ -48,19 +48,20 @@ pub struct Referenced<'a> {
     pub text: &'a str,
 }
 
-/// Why a text is no schema, or a record does not fit one.
+/// The reason why a text is not a valid schema, or why a record does not match its schema.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Invalid(pub String);
 
-/// One reason why a reader cannot read, or misreads, what a writer wrote.
+/// One reason why a reader cannot read, or would misinterpret, a writer's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incompatibility {
-    /// Such as `READER_FIELD_MISSING_DEFAULT_VALUE`.
+    /// The name of the violated rule, such as `READER_FIELD_MISSING_DEFAULT_VALUE`.
     pub rule: &'static str,
-    /// The field, by its names from the top.
+    /// The path of the field from the top of the schema.
     pub path: String,
-    /// It speaks of "the reader" and "the writer": either may be the newer schema.
+    /// The explanation. It refers to "the reader" and "the writer", because either may be the newer
+    /// schema.
     pub reason: String,
 }
 
@@ -95,7 +96,8 @@ macro_rules! of_format {
 }
 
 impl Schema {
-    /// `referenced` has all that it needs, directly or not: each once, after what that needs.
+    /// Parses a schema. `referenced` must contain all direct and indirect references, each once, in
+    /// dependency order.
     pub fn parse(
         format: Format,
         text: &str,
@@ -119,18 +121,19 @@ impl Schema {
         }
     }
 
-    /// What a registry stores. Texts that differ only in their layout have the same one.
+    /// Returns the text that a registry stores. Texts that differ only in formatting have the same
+    /// canonical form.
     pub fn canonical(&self) -> String {
         of_format!(self, one => one.canonical())
     }
 
-    /// For `normalize=true`: also the same where only an order without meaning differs.
+    /// Returns the form for `normalize=true`, which also ignores ordering that has no meaning.
     pub fn normalized(&self) -> String {
         of_format!(self, one => one.normalized())
     }
 
-    /// No schema, only a text to compare: it is also the same for a schema and for what Confluent's
-    /// libraries print of it.
+    /// Returns a text for comparison only, which need not be a valid schema. It is the same for a
+    /// schema and for the way Confluent's libraries print it.
     pub fn comparable(&self, normalize: bool) -> String {
         match (&self.0, normalize) {
             (Parsed::Json(one), _) => one.comparable(normalize),
@@ -140,18 +143,18 @@ impl Schema {
         }
     }
 
-    /// What serializers can name a subject after: Avro's full name, the full names of Protobuf's
-    /// messages, the `title` of a JSON Schema.
+    /// Returns the names that serializers can derive a subject from: Avro's full name, the full
+    /// names of Protobuf's messages, or the `title` of a JSON Schema.
     pub fn record_names(&self) -> Vec<String> {
         of_format!(self, one => one.record_names())
     }
 
-    /// The names of the fields of its outermost records.
+    /// Returns the field names of the schema's top-level records.
     pub fn top_level_fields(&self) -> Vec<String> {
         of_format!(self, one => one.top_level_fields())
     }
 
-    /// Refuses an Avro field whose default does not fit its type, which `parse` takes.
+    /// Rejects an Avro field whose default does not match its type. `parse` accepts such a field.
     pub fn check_defaults(&self) -> Result<(), Invalid> {
         match &self.0 {
             Parsed::Avro(one) => one.check_defaults(),
@@ -163,7 +166,8 @@ impl Schema {
         of_format!(self, one => one.retag(visit))
     }
 
-    /// As the parameter `format` asks for it; `None` if this kind of schema has no such form.
+    /// Returns the schema in the form that the `format` parameter requests, or `None` if this
+    /// schema type has no such form.
     pub fn formatted(&self, format: &str) -> Option<String> {
         match (&self.0, format) {
             (Parsed::Avro(one), "resolved") => Some(one.resolved()),
@@ -172,17 +176,20 @@ impl Schema {
         }
     }
 
-    /// Empty if all that is written with `writer` can be read with this one.
+    /// Returns the incompatibilities. The list is empty if this schema can read everything written
+    /// with `writer`.
     pub fn cannot_read(&self, writer: &Schema) -> Vec<Incompatibility> {
         self.compare(writer, false).reasons
     }
 
-    /// The same, but JSON objects may gain and lose properties whether they are open or closed.
+    /// Like `cannot_read`, but JSON objects may gain and lose properties, whether they are open or
+    /// closed.
     pub fn cannot_read_leniently(&self, writer: &Schema) -> Vec<Incompatibility> {
         self.compare(writer, true).reasons
     }
 
-    /// What is compatible, and yet may be read as another value than was written.
+    /// Returns warnings about changes that are compatible, but may cause a different value to be
+    /// read than was written.
     pub fn misreads(&self, writer: &Schema) -> Vec<Incompatibility> {
         self.compare(writer, false).warnings
     }
@@ -208,13 +215,14 @@ impl Schema {
         }
     }
 
-    /// What follows the schema's id in a record, as one line of JSON. Protobuf's begins with the
-    /// indexes of its message.
+    /// Decodes the bytes that follow the schema id in a record to one line of JSON. For Protobuf,
+    /// those bytes start with the message indexes.
     pub fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
         of_format!(self, one => one.decode(payload))
     }
 
-    /// The way back. `message` names one of a Protobuf file; without it, the first.
+    /// Encodes JSON as the bytes that follow the schema id. For Protobuf, `message` selects the
+    /// message, and defaults to the first one.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid> {
         match (&self.0, message) {
             (Parsed::Protobuf(one), _) => one.encode(json, message),

@@ -1,5 +1,5 @@
-//! Protobuf: one `.proto` file with what it imports. It arrives as text or as a descriptor in
-//! base64, and is kept as the text that is printed from the descriptor, so both get the same id.
+//! Protobuf: one `.proto` file with its imports. It arrives as text or as a base64 descriptor. It
+//! is stored as the text printed from the descriptor, so both forms get the same id.
 
 mod built_in;
 mod compare;
@@ -26,7 +26,8 @@ use crate::tags::Visit;
 use crate::{Findings, Invalid, Referenced};
 
 pub(crate) struct Protobuf {
-    /// Compiled from `canonical`, so it is the same before and after a restart.
+    /// The descriptor. It is compiled from `canonical`, so it is the same before and after a
+    /// restart.
     file: FileDescriptor,
     canonical: String,
     normalized: String,
@@ -87,7 +88,8 @@ impl Protobuf {
         })
     }
 
-    /// With full type names and JSON names: not every client works them out itself.
+    /// Returns the descriptor in base64, with fully qualified type names and JSON names, because
+    /// not every client derives them itself.
     pub(crate) fn serialized(&self) -> String {
         BASE64_STANDARD.encode(compile::encoded(&self.file))
     }
@@ -105,14 +107,15 @@ impl Protobuf {
     }
 }
 
-/// All that the file declares, nested ones too, but for the entries of maps.
+/// Returns all messages that the file declares, including nested ones but excluding map entries.
 fn messages(file: &FileDescriptor) -> impl Iterator<Item = MessageDescriptor> {
     let all = file.parent_pool().all_messages();
     all.filter(move |one| one.parent_file() == *file && !one.is_map_entry())
 }
 
-/// prost-reflect trusts a descriptor to come from protoc. What `guard` cannot foresee, such as a
-/// file with a `google.protobuf.FileOptions` of its own making, must not end the caller's thread.
+/// Runs `work` and converts a panic to an error. prost-reflect assumes that descriptors come from
+/// protoc. Input that `guard` cannot anticipate, such as a file that defines its own
+/// `google.protobuf.FileOptions`, must not terminate the caller's thread.
 fn contained<T>(work: impl FnOnce() -> Result<T, Invalid>) -> Result<T, Invalid> {
     let was_catching = IS_CATCHING.replace(true);
     let result = catch_unwind(AssertUnwindSafe(work));
@@ -124,7 +127,8 @@ thread_local! {
     static IS_CATCHING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// For a panic hook: whether this crate will catch a panic that happens now on this thread.
+/// Returns whether this crate would catch a panic on this thread right now. Intended for a panic
+/// hook.
 pub fn is_catching_panics() -> bool {
     IS_CATCHING.get()
 }

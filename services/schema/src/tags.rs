@@ -1,5 +1,6 @@
-//! Tags on the records and fields of a schema, by which the rules of a data contract choose what to
-//! encrypt or check. Each format walks its entities; here paths are matched with them.
+//! Tags on the records and fields of a schema, which the rules of a data contract use to select
+//! what to encrypt or check. Each format visits its own entities, and this module matches paths
+//! against them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::LazyLock;
@@ -10,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use crate::tree::Tree;
 use crate::{Format, Invalid, Schema};
 
-/// Of the paths of all entities of a schema: each repeats the names around it.
+/// The maximum total size of the paths of a schema's entities. Each path repeats all enclosing
+/// names.
 const MAX_PATHS_BYTES: usize = 16 << 20;
-/// Where Avro and JSON Schema keep them.
+/// The property in which Avro and JSON Schema store tags.
 const KEY: &str = "confluent:tags";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -26,18 +28,20 @@ pub enum EntityKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tagged {
     pub kind: EntityKind,
-    /// Such as `shop.Order.mail` in Avro, `Order.mail` in Protobuf, `object.mail` in JSON Schema.
+    /// The entity's path, such as `shop.Order.mail` in Avro, `Order.mail` in Protobuf, or
+    /// `object.mail` in JSON Schema.
     pub path: String,
     pub tags: Vec<String>,
 }
 
 pub(crate) struct Entity {
     pub tagged: Tagged,
-    /// It is found by these too.
+    /// Alternative paths that also identify the entity.
     pub other_paths: Vec<String>,
 }
 
-/// Sees the entities of a schema, always in the same order, and may give each new tags.
+/// A callback that is called for each entity of a schema, always in the same order, and may return
+/// new tags for it.
 pub(crate) type Visit<'a> = dyn FnMut(Entity) -> Result<Option<Vec<String>>, Invalid> + 'a;
 
 impl Schema {
@@ -47,7 +51,8 @@ impl Schema {
         Ok(all.filter(|one| !one.tags.is_empty()).collect())
     }
 
-    /// Its text with tags added, and then others removed. Each path must name one entity.
+    /// Returns the schema text after first adding and then removing tags. Each path must identify
+    /// exactly one entity.
     pub fn retagged(&self, add: &[Tagged], remove: &[Tagged]) -> Result<String, Invalid> {
         let entities = self.entities()?;
         let finder = Finder::new(self.format(), &entities);
@@ -89,7 +94,7 @@ pub(crate) fn paths_too_long() -> Invalid {
 
 struct Finder<'a> {
     format: Format,
-    /// The places of the entities by their paths, then by their other paths.
+    /// The indexes of the entities, keyed by their primary paths and by their alternative paths.
     places: [HashMap<(EntityKind, &'a str), Vec<usize>>; 2],
 }
 
@@ -144,7 +149,8 @@ impl<'a> Finder<'a> {
     }
 }
 
-/// Confluent's library numbers alternatives in an order of its own, so the numbers are not used.
+/// Removes the numbered alternatives from a path. Confluent's library numbers alternatives in its
+/// own order, so the numbers cannot be relied on.
 pub(crate) fn without_alternatives(path: &str) -> String {
     static STEP: LazyLock<Regex> = LazyLock::new(|| {
         Regex::new(r"(?-u:\b)(any|one|all)of\.[0-9]+\.").expect("a valid pattern")
@@ -152,7 +158,7 @@ pub(crate) fn without_alternatives(path: &str) -> String {
     STEP.replace_all(path, "").into_owned()
 }
 
-/// For an entity that is an object of JSON.
+/// Visits an entity that is a JSON object.
 pub(crate) fn visit_object(
     object: &mut Tree,
     kind: EntityKind,

@@ -1,6 +1,7 @@
-//! JSON that keeps the order of keys, and numbers as they were written: a stored schema reads as
-//! its author wrote it, and a decimal of thirty digits loses none. `serde_json::Value` does
-//! neither. serde_json checks the text, so what is here only walks JSON that is known to be sound.
+//! A JSON tree that preserves the order of keys and the exact text of numbers, so a stored schema
+//! reads as its author wrote it and a thirty-digit decimal loses no digits. `serde_json::Value`
+//! does neither. serde_json validates the text first, so the parser here only walks JSON that is
+//! known to be valid.
 
 use std::collections::HashMap;
 use std::fmt::{self, Write};
@@ -9,7 +10,7 @@ use serde::de::IgnoredAny;
 
 use crate::Invalid;
 
-/// What serde_json takes, so that a tree's text can be read as a `Value`.
+/// serde_json's depth limit, so that a tree's text can also be parsed as a `Value`.
 const MAX_DEPTH: usize = 127;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -19,7 +20,7 @@ pub(crate) enum Tree {
     Number(String),
     String(String),
     Array(Vec<Tree>),
-    /// A key that was written twice has its first place and its last value, as in Jackson.
+    /// A duplicate key keeps its first position and its last value, as in Jackson.
     Object(Vec<(String, Tree)>),
 }
 
@@ -28,14 +29,14 @@ impl Tree {
         Tree::parse_within(text, MAX_DEPTH)
     }
 
-    /// `max_depth` counts arrays and objects inside each other.
+    /// Parses JSON. `max_depth` limits the nesting of arrays and objects.
     pub(crate) fn parse_within(text: &str, max_depth: usize) -> Result<Tree, Invalid> {
         let rest = text.trim_start_matches('\u{feff}');
         serde_json::from_str::<IgnoredAny>(rest).map_err(|e| Invalid(format!("not JSON: {e}")))?;
         Walk { rest, max_depth }.value(0)
     }
 
-    /// Looks at one key after the other: index an object before asking it for many.
+    /// Looks up a key by linear search. Build an index before looking up many keys in one object.
     pub(crate) fn get(&self, key: &str) -> Option<&Tree> {
         self.as_object()?
             .iter()
@@ -48,7 +49,7 @@ impl Tree {
         found.map(|(_, value)| value)
     }
 
-    /// Empty unless it is an object.
+    /// Returns the entries of an object, or an empty slice for any other value.
     pub(crate) fn entries_mut(&mut self) -> &mut [(String, Tree)] {
         match self {
             Tree::Object(entries) => entries,
@@ -56,7 +57,7 @@ impl Tree {
         }
     }
 
-    /// Empty unless it is an array.
+    /// Returns the items of an array, or an empty slice for any other value.
     pub(crate) fn items_mut(&mut self) -> &mut [Tree] {
         match self {
             Tree::Array(items) => items,
@@ -64,7 +65,7 @@ impl Tree {
         }
     }
 
-    /// With every number spelled anew.
+    /// Returns a copy with every number reformatted by `spell`.
     pub(crate) fn with_numbers(&self, spell: fn(&str) -> String) -> Tree {
         match self {
             Tree::Array(items) => {
@@ -102,7 +103,7 @@ impl Tree {
         }
     }
 
-    /// With the keys of every object in order. Arrays keep theirs.
+    /// Returns a copy with the keys of every object sorted. Arrays keep their order.
     pub(crate) fn sorted(&self) -> Tree {
         match self {
             Tree::Array(items) => Tree::Array(items.iter().map(Tree::sorted).collect()),
@@ -119,7 +120,7 @@ impl Tree {
     }
 }
 
-/// One line without spaces.
+/// Prints the tree on one line, without spaces.
 impl fmt::Display for Tree {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let comma = |index| if index == 0 { "" } else { "," };
@@ -146,8 +147,8 @@ impl fmt::Display for Tree {
     }
 }
 
-/// A JSON string as Jackson writes it, with capitals in `\u001F`: schemas are compared as text with
-/// those that a registry in Java stored.
+/// A JSON string as Jackson writes it, with uppercase hex digits in `\u001F`. Schemas are compared
+/// as text with those that a Java registry stored.
 pub(crate) struct Quoted<'a>(pub(crate) &'a str);
 
 impl fmt::Display for Quoted<'_> {
@@ -182,7 +183,8 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// Steps over what stands between values, and over `mark` if that comes next.
+    /// Skips whitespace and separators. Then consumes `mark` if it is next, and returns whether it
+    /// was.
     fn passes(&mut self, mark: char) -> bool {
         self.rest = self
             .rest
@@ -244,7 +246,7 @@ impl<'a> Walk<'a> {
 
     fn string(&mut self) -> Result<String, Invalid> {
         let mut strings = serde_json::Deserializer::from_str(self.rest).into_iter::<String>();
-        // The check of the whole text does not look at what `\u` stands for.
+        // The validation of the whole text does not check what `\u` escapes stand for.
         let Some(Ok(text)) = strings.next() else {
             return Err(Invalid(
                 "not JSON: a string has half of a surrogate pair".to_owned(),

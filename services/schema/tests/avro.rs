@@ -1,4 +1,4 @@
-//! Avro's stored text, its records as JSON, and its bounds. Tests run on stacks of 2 MiB.
+//! Tests of Avro's stored text, its records as JSON, and its limits. The tests run on 2 MiB stacks.
 
 use ottla_schema::{Format, Invalid, Referenced, Schema};
 use proptest::prelude::*;
@@ -92,7 +92,7 @@ fn referenced_types_are_stored_by_name_and_resolved_once() {
     );
 }
 
-/// Not in the table of pairs, where every schema must read its own records.
+/// This case is not in the table of pairs, where every schema must be able to read its own records.
 #[test]
 fn an_alias_takes_a_written_field_away_from_the_field_of_that_name() {
     let mut reader = record("R", &[("a", json!("int")), ("b", json!("int"))]);
@@ -101,7 +101,8 @@ fn an_alias_takes_a_written_field_away_from_the_field_of_that_name() {
     assert!(reasons[0].to_string().contains("at /a: an alias takes"));
 }
 
-/// Each type holds the one before it twice: 2^length paths lead to `end`.
+/// Builds a chain in which each type contains the previous one twice, so 2^length paths lead to
+/// `end`.
 fn chain(length: usize, end: &str) -> Schema {
     let link = |n: usize| {
         let of = if n == 1 {
@@ -168,7 +169,7 @@ fn a_comparison_is_bounded_in_reasons_and_in_work() {
     assert_eq!(schema(&aliased).cannot_read(&many)[0].rule, "TOO_COMPLEX");
 }
 
-/// A value of `everything()` in Avro's own JSON.
+/// Generates a value of `everything()` in Avro's own JSON encoding.
 fn any_value() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(json!(null)),
@@ -182,7 +183,7 @@ fn any_value() -> impl Strategy<Value = Value> {
     ];
     let field = |v| json!({"v": v});
     leaf.prop_map(field).prop_recursive(4, 30, 4, move |inner| {
-        // One key at most: apache-avro writes several in any order.
+        // At most one key, because apache-avro writes several keys in arbitrary order.
         let map = prop::collection::btree_map("map|int|v|", inner.clone(), 0..2);
         let array = prop::collection::vec(inner, 0..4);
         prop_oneof![
@@ -201,7 +202,7 @@ fn everything() -> Value {
     record("R", &[("v", all)])
 }
 
-/// The same value as apache-avro holds it.
+/// Converts the value to apache-avro's representation.
 fn theirs(value: &Value) -> apache_avro::types::Value {
     use apache_avro::types::Value as V;
     let branch = value["v"].as_object().and_then(|named| named.iter().next());
@@ -270,7 +271,8 @@ proptest! {
         let text = format!("{:#}", json!({"type": "int", "p": value}));
         let stored = parse(&text)?.canonical();
         prop_assert_eq!(parse(&stored)?.canonical(), &*stored);
-        // serde_json can read two spellings of one float a bit apart; our encoder does not.
+        // serde_json may parse two spellings of the same float slightly differently. Our encoder
+        // does not.
         let kept = &stored[r#"{"type":"int","p":"#.len()..stored.len() - 1];
         let ours = schema(&everything());
         prop_assert_eq!(ours.encode(kept, None)?, ours.encode(&value.to_string(), None)?);

@@ -1,4 +1,4 @@
-//! What Confluent's libraries take and write, beyond the specifications.
+//! Tests of what Confluent's libraries accept and write beyond the specifications.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use prost_reflect::prost::Message;
@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use ottla_schema::{Format, Invalid, Referenced, Schema};
 
-/// It must come back as itself from its stored text and from its descriptor.
+/// Parses a proto3 schema, and checks that it round-trips through its stored text and its
+/// descriptor.
 fn proto3(body: &str) -> Schema {
     let read = |text: &str| Schema::parse(Format::Protobuf, text, &[]).expect(text);
     let schema = read(&format!("syntax = 'proto3'; {body}"));
@@ -192,7 +193,7 @@ fn an_avro_name_may_be_used_above_its_definition() {
     .unwrap();
     let ordered = json!([record("n.A", record("n.B", ["null", "A"])), "n.B"]);
     assert_eq!(schema.canonical(), avro(&ordered, &[]).unwrap().canonical());
-    // A name that is known above keeps its meaning.
+    // A name that is already defined earlier keeps its meaning.
     let shadowed = json!([
         record("B", "int"),
         record("n.A", "B"),

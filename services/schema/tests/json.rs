@@ -1,5 +1,6 @@
-//! JSON Schema: what is taken and refused, records, sizes that must not hurt, and random schemas
-//! whose verdicts boon checks. There boon reads the schemas as written, not our graph of them.
+//! Tests of JSON Schema: valid and invalid schemas, records, large inputs, and random schemas whose
+//! compatibility results boon checks. In those tests boon reads the schemas as written, not our
+//! graph of them.
 
 use boon::{ErrorKind, ValidationError};
 use ottla_schema::{Format, Referenced, Schema};
@@ -107,7 +108,7 @@ fn a_reference_is_found_by_its_name_or_its_id() {
     }
 }
 
-/// A schema, a record that fits and one that does not.
+/// Each line has a schema, a valid record and an invalid one.
 const HABITS: &str = r##"
 {"prefixItems":[{"$ref":"#/$defs/Page[int]"}],"$defs":{"Page[int]":{"type":"integer"}}} [1] ["a"]
 {"items":{"$ref":"#/components/a%20b~1c"},"components":{"a b/c":{"type":"null"}}} [null] [1]
@@ -169,7 +170,8 @@ fn what_cannot_be_decided_says_so() {
 
 #[test]
 fn what_rested_on_a_failed_assumption_is_asked_again() {
-    // While x is compared for `a`, y seems to fit. `a` then fits otherwise, and `b` must not.
+    // While x is being compared for `a`, y is assumed compatible. `a` then turns out compatible for
+    // another reason, and `b` must not.
     let schema = |leaf: &str, a: Value| {
         let x = json!({"properties": {"y": link("y"), "z": {"type": leaf}}});
         let y = json!({"items": link("top")});
@@ -227,7 +229,7 @@ fn long_chains_and_doubling_ones_end_on_a_small_stack() {
         assert_eq!(changed(steps[7], "string"), ["TYPE_CHANGED"]);
         assert_eq!(changed(steps[2], "number"), ["SCHEMA_TOO_COMPLEX"]);
     };
-    // Callers have 2 MiB, and need some of it themselves.
+    // Callers have a 2 MiB stack and need some of it themselves.
     std::thread::Builder::new()
         .stack_size(3 << 19)
         .spawn(work)
@@ -275,7 +277,7 @@ fn hundreds_of_kinds_of_event_take_one_more() {
     );
 }
 
-/// Schemas and documents from so few names and numbers that they often meet.
+/// Generates schemas and documents from so few names and numbers that they often match.
 struct Dice {
     rng: StdRng,
     draft: &'static str,
@@ -329,7 +331,7 @@ impl Dice {
                 ]),
             ),
             4 => ("enum", json!([self.document(0), [small]])),
-            // boon heeds a const beside a $ref, which draft 7 says to ignore.
+            // boon applies a const next to a $ref, although draft 7 says to ignore it.
             5 if self.draft == DRAFTS[0] => ("enum", json!([self.document(0)])),
             5 => ("const", self.document(0)),
             6 => (
@@ -408,7 +410,7 @@ impl Dice {
         ]
     }
 
-    /// One keyword comes, goes or changes, at any depth.
+    /// Adds, removes or changes one keyword, at any depth.
     fn change(&mut self, schema: &mut Value) {
         let Some(all) = schema.as_object_mut().filter(|all| !all.is_empty()) else {
             *schema = self.schema(1);
@@ -448,7 +450,8 @@ impl Dice {
 struct Judged {
     text: Value,
     ours: Schema,
-    /// For each document: whether boon takes it, and whether an object fits two of a `oneOf`.
+    /// For each document: whether boon accepts it, and whether an object matches two alternatives
+    /// of a `oneOf`.
     verdicts: Vec<(bool, bool)>,
 }
 
@@ -486,7 +489,7 @@ fn judged(mut text: Value, draft: &str, documents: &[Value]) -> Option<Judged> {
     })
 }
 
-/// `SEEDS=200000` for more.
+/// Set `SEEDS=200000` to run more seeds.
 #[test]
 fn a_compatible_reader_takes_every_document_of_the_writer() {
     let seeds = std::env::var("SEEDS").map_or(1500, |count| count.parse().unwrap());
@@ -506,7 +509,7 @@ fn a_compatible_reader_takes_every_document_of_the_writer() {
         else {
             continue;
         };
-        // Where the page says that records are checked otherwise.
+        // Skip the cases in which the manual says that records are validated differently.
         let has = |word| old.text.to_string().contains(word);
         let exact = !has("multipleOf");
         let as_2020 = has("2019-09") && has("contains") && has("unevaluatedItems");

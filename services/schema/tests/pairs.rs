@@ -1,9 +1,11 @@
-//! The tables in `pairs/`: two schemas, whether each reads what the other wrote, and why.
+//! Runs the tables in `pairs/`, which list two schemas, whether each can read the other's data, and
+//! why.
 //!
 //! A pair is a paragraph of one-line fields: `# the reason`, `old: SCHEMA`, `new: SCHEMA`, any
 //! number of `old-ref NAME: SCHEMA` and `new-ref NAME: SCHEMA`, then `backward:` (new reads old)
-//! and `forward:`, each `ok` or `RULE at PATH`, which must be among the reasons given. A paragraph
-//! of comments alone is a heading. `scripts/compare-schemas` reads the same files.
+//! and `forward:`. Each of the last two is `ok` or `RULE at PATH`, which must be among the reported
+//! reasons. A paragraph that has only comments is a heading. `scripts/compare-schemas` reads the
+//! same files.
 
 use std::collections::HashSet;
 
@@ -42,7 +44,7 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// As it was written, as it is stored, and normalized.
+    /// Parses the schema in three forms: as written, as stored, and normalized.
     fn forms(&self, format: Format, side: &str) -> Result<[Schema; 3], String> {
         let prefix = format!("{side}-ref ");
         let referenced: Vec<_> = (self.0.iter())

@@ -1,5 +1,5 @@
-//! Protobuf through the crate's door. protoc is the judge of the printer; the verdicts on pairs of
-//! schemas are in `pairs.rs`.
+//! Tests of Protobuf through the crate's public API. The printer is checked against protoc.
+//! Compatibility results for pairs of schemas are tested in `pairs.rs`.
 
 use ottla_testkit::require;
 use std::path::Path;
@@ -62,7 +62,8 @@ const CUSTOM: &str = "syntax = 'proto2'; package o; import 'google/protobuf/desc
     extend google.protobuf.MethodOptions { optional E method = 5000; }
     extend google.protobuf.ExtensionRangeOptions { optional int32 range = 5000; }";
 
-/// Statements of a message. `@` becomes a number of its own, `$` a body, `%` a string, `~` a float.
+/// Templates for the statements of a message. `@` is replaced by a unique number, `$` by a body,
+/// `%` by a string, and `~` by a float.
 const OF_BOTH: &[&str] = &[
     "optional sint64 f_@ = @ [deprecated = true, json_name = 'j@'];",
     "repeated fixed32 f_@_x = @ [packed = false];",
@@ -134,7 +135,7 @@ fn protoc(folder: &Path, texts: &[String]) -> Vec<FileDescriptor> {
         .zip(texts)
         .for_each(|(name, text)| write(name, text.as_bytes()));
     write("o.proto", CUSTOM.as_bytes());
-    // Not every protoc comes with the well-known files.
+    // Not every protoc installation includes the well-known files.
     write("known", &DescriptorPool::global().encode_to_vec());
     let flags = [
         "-I.",
@@ -196,7 +197,7 @@ fn protoc_makes_the_same_of_a_file_and_of_its_print_and_its_descriptor_prints_al
     }
 }
 
-/// Which message has which index.
+/// Returns an outline that shows which message has which index.
 fn outline(messages: &[DescriptorProto]) -> String {
     let one = |one: &DescriptorProto| match one.name() {
         name if name.ends_with("Entry") => "map ".to_owned(),

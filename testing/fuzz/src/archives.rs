@@ -1,5 +1,5 @@
-//! What an archive holds: objects, their names, and manifests. The first byte chooses among them.
-//! Checksums are corrected first, or nothing would get past them.
+//! Fuzzes the archive formats: objects, object names and manifests. The first input byte selects
+//! the format. Checksums are corrected first, or every input would fail the checksum test.
 
 use bytes::Bytes;
 use ottla_archive::format::{
@@ -25,7 +25,7 @@ fn object(batches: &[u8]) -> (Name, Vec<Bytes>) {
     draft.seal(OF, 0).expect("it has a piece")
 }
 
-/// Any head that is read covers the offsets of its name without a gap.
+/// Property: an object head that decodes covers the offsets in the object's name without a gap.
 fn head(bytes: &[u8]) {
     let (mut name, _) = object(&[]);
     if let Kind::Records(seal) = &mut name.kind {
@@ -39,7 +39,7 @@ fn head(bytes: &[u8]) {
     let _ = decode(OF, &name, &Bytes::copy_from_slice(bytes));
 }
 
-/// Any batches come back as they were written, or are refused.
+/// Property: arbitrary batch bytes either round-trip unchanged or are rejected.
 fn batches(bytes: &[u8]) {
     let (name, chunks) = object(bytes);
     if let Ok(pieces) = decode(OF, &name, &chunks.concat().into()) {

@@ -1,4 +1,4 @@
-//! Configuration files, as a broker loads them and as `ottla config check` reports on them.
+//! Fuzzes configuration files, through the broker's loader and the report of `ottla config check`.
 
 use ottla_config::check::report_text;
 use ottla_config::load::Sources;
@@ -16,7 +16,7 @@ pub(crate) fn run(data: &[u8]) {
     let _ = report_text("server.properties", data).map(|report| report.to_string());
 }
 
-/// The sections `---- file` of the configuration tests.
+/// Returns the `---- file` sections of the configuration tests.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let folder = concat!(
         env!("CARGO_MANIFEST_DIR"),

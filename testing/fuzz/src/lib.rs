@@ -1,7 +1,7 @@
-//! The fuzz targets: one for each parser of ours, with the inputs that it starts from.
+//! The fuzz targets: one for each of Ottla's parsers, with its seed inputs.
 //!
 //! A target panics if a property does not hold. `scripts/fuzz` runs the targets under libFuzzer;
-//! the test here runs them on seeded mutations of their first inputs.
+//! the test here runs them on deterministic mutations of their seed inputs.
 
 mod archives;
 mod configs;
@@ -23,7 +23,7 @@ macro_rules! targets {
     };
 }
 
-// `scripts/fuzz` reads the names from these lines.
+// `scripts/fuzz` reads the target names from these lines.
 targets! {
     "messages" messages::run, messages::seeds;
     "records" records::run, records::seeds;

@@ -1,5 +1,5 @@
-//! libFuzzer on the target that `OTTLA_FUZZ_TARGET` names. Its seeds are first written into the
-//! folder `OTTLA_FUZZ_CORPUS`. `scripts/fuzz` builds this with coverage and starts it.
+//! Runs libFuzzer on the target named by `OTTLA_FUZZ_TARGET`, after writing its seed inputs to the
+//! directory `OTTLA_FUZZ_CORPUS`. `scripts/fuzz` builds this binary with coverage and runs it.
 #![no_main]
 
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ static TARGET: LazyLock<&Target> = LazyLock::new(|| {
 });
 
 fn prepare() {
-    // libfuzzer-sys aborts at every panic, also at one that the schema crate is about to catch.
+    // libfuzzer-sys aborts on every panic, even one that the schema crate is about to catch.
     let abort = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         if !ottla_schema::is_catching_panics() {

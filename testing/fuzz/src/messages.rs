@@ -1,5 +1,6 @@
-//! Any body of any API the broker serves (`apis.txt`): what the guard accepts, the codec decodes.
-//! The first three bytes choose API, side and version; `OTTLA_FUZZ_API=Metadata` keeps to one API.
+//! Fuzzes the message bodies of all served APIs (`apis.txt`): the codec must decode every body that
+//! the guard accepts. The first three bytes select the API, request or response, and the version.
+//! `OTTLA_FUZZ_API=Metadata` restricts the run to one API.
 
 use std::sync::OnceLock;
 
@@ -52,7 +53,8 @@ pub(crate) fn run(data: &[u8]) {
             0 => ProduceView::parse(body, version).is_ok(),
             _ => FetchRequest::parse(body, version).is_ok(),
         };
-        // The two count memory differently, so only large bodies may tell them apart.
+        // The guard and our parser account for memory differently, so they may disagree, but only
+        // on large bodies.
         assert!(guarded == ours || body.len() > 1024, "{body:02x?}");
     }
 }

@@ -1,11 +1,11 @@
-//! Messages between nodes: their frames, and the metadata records inside raft's entries.
+//! Fuzzes the messages between nodes: their frames, and the metadata records in Raft entries.
 
 use bytes::BytesMut;
 use ottla_broker::peers::{Frame, next_frame};
 use ottla_controller::record::{decode_batch, encode_batch};
 
-/// A flag for "has greeted" and the body of a frame: a message that is understood is understood
-/// again after it was passed on.
+/// The input is a flag for "handshake completed" and a frame body. Property: a message that parses
+/// also parses after it is encoded again.
 pub(crate) fn frames(data: &[u8]) {
     let [flag, body @ ..] = data else {
         return;
@@ -26,7 +26,7 @@ pub(crate) fn frame_seeds() -> Vec<Vec<u8>> {
     messages.map(after_a_greeting).collect()
 }
 
-/// Records that are read can be written and read again.
+/// Property: records that decode can be encoded and decoded again.
 pub(crate) fn metadata(data: &[u8]) {
     if let Ok(records) = decode_batch(data) {
         let written = encode_batch(&records);

@@ -1,4 +1,4 @@
-//! Any record batch. Length and magic are corrected first, and the CRC may be wrong.
+//! Fuzzes record batches. The length and the magic byte are corrected first; the CRC may be wrong.
 
 use ottla_protocol::RecordBatchView;
 use ottla_protocol::batch::{BatchBuilder, Compression};

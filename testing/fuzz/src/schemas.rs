@@ -1,8 +1,10 @@
-//! Schemas, their comparison, and Avro records. A zero byte separates the parts of an input.
+//! Fuzzes schema parsing, compatibility checks and Avro records. A zero byte separates the parts of
+//! an input.
 
 use ottla_schema::{Format, Schema};
 
-/// Each pair has a line `old: SCHEMA` and a line `new: SCHEMA`. In the order of `Format::ALL`.
+/// Schema pairs, one file per format in the order of `Format::ALL`. Each pair has a line
+/// `old: SCHEMA` and a line `new: SCHEMA`.
 const PAIRS: [&str; 3] = [
     include_str!("../../../services/schema/tests/pairs/json.txt"),
     include_str!("../../../services/schema/tests/pairs/protobuf.txt"),
@@ -19,7 +21,8 @@ fn parse(format: Format, text: &[u8]) -> Option<Schema> {
     Schema::parse(format, std::str::from_utf8(text).ok()?, &[]).ok()
 }
 
-/// A schema and a record: whatever is decoded is JSON, and encoding that JSON does not panic.
+/// The input is a schema and a record. Property: a decoded record is valid JSON, and encoding that
+/// JSON does not panic.
 pub(crate) fn avro(data: &[u8]) {
     let (text, record) = split(data);
     let Some(schema) = parse(Format::Avro, text) else {
@@ -33,8 +36,8 @@ pub(crate) fn avro(data: &[u8]) {
     let _ = schema.encode(&String::from_utf8_lossy(record), None);
 }
 
-/// A format and two schemas: the stored form of a schema is a schema with the same stored form,
-/// and comparisons end.
+/// The input is a format and two schemas. Property: the canonical form of a schema parses and has
+/// the same canonical form, and compatibility checks terminate.
 pub(crate) fn compare(data: &[u8]) {
     let [format, texts @ ..] = data else {
         return;

@@ -1,5 +1,4 @@
-//! A simulated administrator: creates topics of several durability classes, deletes some of them
-//! again.
+//! A simulated admin client: creates topics of several durability classes and deletes some of them.
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
@@ -11,7 +10,7 @@ use crate::link::Link;
 use crate::model::Violation;
 use crate::producer::{decode, encode};
 
-/// What the names of topics begin with is their durability class.
+/// A topic's name starts with its durability class.
 const CLASSES: [&str; 4] = ["commit", "commit", "interval", "memory"];
 const TOPICS_MAX: u32 = 6;
 const CREATE_VERSION: i16 = 7;
@@ -27,11 +26,11 @@ pub(crate) struct Admin {
     made: u32,
     alive: Vec<(String, i32)>,
     awaited: Option<(i32, Awaited)>,
-    /// To be done again: whether the last attempt worked is not known.
+    /// The request to retry, because the outcome of the last attempt is unknown.
     unsure: Option<Awaited>,
     next_correlation_id: i32,
     retired: bool,
-    /// News for the other clients.
+    /// Newly created topics, to be announced to the other clients.
     pub(crate) created: Vec<(String, i32)>,
     pub(crate) deleting: Vec<String>,
 }
@@ -47,7 +46,7 @@ impl Admin {
         self.awaited.is_none() && self.unsure.is_none()
     }
 
-    /// Begins nothing new.
+    /// Stops the client from starting new operations.
     pub(crate) fn retire(&mut self) {
         self.retired = true;
     }
@@ -89,7 +88,7 @@ impl Admin {
         if self.alive.len() > 2 && rng.random_ratio(1, 60) {
             let at = rng.random_range(0..self.alive.len());
             let (topic, _) = self.alive.remove(at);
-            // From here on nothing is expected of it any more.
+            // From now on the simulation checks no guarantees for this topic.
             self.deleting.push(topic.clone());
             return Some(Awaited::Delete { topic });
         }
@@ -119,7 +118,7 @@ impl Admin {
         }
         let code = code.map_or(ErrorCode(-1), ErrorCode);
         match (awaited, code) {
-            // The second attempt finds what the first one did.
+            // A retry may find that the first attempt succeeded.
             (
                 Awaited::Create { topic, partitions },
                 ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS,
@@ -142,7 +141,7 @@ impl Admin {
     }
 }
 
-/// Only the class `commit` promises that a power cut takes nothing.
+/// Only the durability class `commit` guarantees that a power failure loses no records.
 pub(crate) fn may_lose_its_tail(topic: &str) -> bool {
     !topic.starts_with(CLASSES[0])
 }

@@ -1,5 +1,5 @@
-//! Virtual time: it moves when the world says so, and every part of a simulated broker sees the
-//! same.
+//! Virtual time. Only the simulation advances it, and all parts of a simulated broker see the same
+//! time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use ottla_replica::clock::Clock;
 
-/// An arbitrary day, on which all simulated records are made: retention lets them be.
+/// An arbitrary date on which all simulated records are created, so that retention does not delete
+/// them.
 pub(crate) const WALL_BASE_MS: i64 = 1_790_000_000_000;
 
 pub struct SimClock {
@@ -17,7 +18,8 @@ pub struct SimClock {
 }
 
 impl Default for SimClock {
-    // An `Instant` can only be made from the real clock; only differences count.
+    // An `Instant` can only be created from the real clock. Only differences between instants
+    // matter.
     #[allow(clippy::disallowed_methods)]
     fn default() -> SimClock {
         SimClock {
@@ -29,7 +31,8 @@ impl Default for SimClock {
 }
 
 impl SimClock {
-    /// The clock of another machine: time passes alike, and its wall clock may be wrong.
+    /// Returns a clock for another machine. It shares the elapsed time but has its own wall clock
+    /// error.
     pub fn beside(&self) -> SimClock {
         SimClock {
             base: self.base,
@@ -47,7 +50,7 @@ impl SimClock {
         self.elapsed_nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
-    /// Since the world began.
+    /// Returns the time since the simulation started.
     pub fn elapsed(&self) -> Duration {
         Duration::from_nanos(self.elapsed_nanos.load(Ordering::Relaxed))
     }

@@ -1,12 +1,12 @@
-//! A world of several brokers: a metadata quorum, replicated partitions, groups, their clients, and
-//! everything that can happen to machines and to the network between them, by seed.
+//! A seeded simulation of several brokers: a metadata quorum, replicated partitions, groups and
+//! their clients, with machine and network faults.
 //!
-//! Time passes in small steps; in each, whoever runs does what is due. Faults: processes that are
-//! killed, stopped or frozen, power cuts of one machine or of all, an empty disk in place of a full
-//! one, directions of the network that are cut, messages that are late, lost or out of order, disks
-//! that fail, wall clocks that jump, and what operators do (`cluster/operator.rs`).
-//! Then all of it ends, and without help everybody must be in
-//! sync, with the same bytes, and with everything that a client was told.
+//! Time advances in small steps, and in each step every running process does its due work. The
+//! faults are: killed, stopped or frozen processes, power failures of one machine or of all, a disk
+//! replaced by an empty one, one-way network partitions, delayed, lost or reordered messages, disk
+//! errors, wall clock jumps, and operator actions (`cluster/operator.rs`). When the faults end, all
+//! replicas must get back in sync without intervention, be byte-identical, and contain everything
+//! that was acknowledged to a client.
 //!
 //! A [`Defect`] breaks one rule on purpose.
 
@@ -62,15 +62,15 @@ use puller::{Leader, Puller};
 use seat::{Process, Seat};
 use wires::Wires;
 
-/// For how long things go wrong.
+/// How long faults are injected.
 const STORM: Duration = Duration::from_secs(40);
-/// Everything must have begun by then.
+/// The timeout for each startup step.
 const BEGIN_MAX: Duration = Duration::from_secs(60);
 
-/// Records are refused when less is free.
+/// Brokers reject records when less disk space than this is free.
 const REJECT_BYTES: u64 = 64 << 20;
 
-/// What a run did; for reports and coverage marks.
+/// The statistics of a run, for reports and coverage checks.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Summary {
     pub trace_hash: u64,
@@ -79,7 +79,7 @@ pub struct Summary {
     pub acked: u64,
     pub observed: u64,
     pub commits: u64,
-    /// Transactions that were told to be committed.
+    /// Transactions whose commit was acknowledged.
     pub transactions: u64,
     pub kills: u32,
     pub stops: u32,
@@ -91,16 +91,16 @@ pub struct Summary {
     pub cuts: u32,
     pub clock_jumps: u32,
     pub slow_disks: u32,
-    /// Single directories and folders.
+    /// Losses of a single log directory or partition directory.
     pub logs_lost: u32,
     pub disks_restored: u32,
     pub ids_reused: u32,
     pub reassignments: u32,
     pub full_disks: u32,
     pub hung_disks: u32,
-    /// From level 0, with nodes of both levels in the storm.
+    /// Upgrades from feature level 0, with nodes of both levels running during the fault phase.
     pub upgrades: u32,
-    /// Leader epochs of all partitions at the end.
+    /// The sum of the partitions' leader epochs at the end.
     pub leaderships: u64,
 }
 
@@ -108,9 +108,9 @@ struct World {
     rng: StdRng,
     plan: Plan,
     defect: Option<Defect>,
-    /// Without them a leader that is cut off goes on: `acks=all` must be safe all the same.
+    /// Without leases an isolated leader keeps serving, and `acks=all` must still be safe.
     has_leases: bool,
-    /// Markers from other brokers wait on their way to this one, until then.
+    /// Transaction markers from other brokers to this broker are delayed until this time.
     markers_wait: (BrokerId, Duration),
     clock: Arc<SimClock>,
     wires: Arc<Wires>,
@@ -120,27 +120,28 @@ struct World {
     model: Model,
     groups: GroupModel,
     ledger: Ledger,
-    /// Connections that clients have given up, with what is still to be read there.
+    /// Connections that clients have abandoned, with requests that the broker has yet to read.
     ghosts: Vec<(Link, usize, u64)>,
     next_greeting: Duration,
     greetings: Vec<Underway>,
-    /// A disk was lost, and not everybody had everything since.
+    /// Whether a disk was lost and the replicas have not all been in sync since.
     is_copy_missing: bool,
-    /// An operator has asked to finalise the feature level.
+    /// Whether an operator has requested to finalise the feature level.
     is_finalizing: bool,
     summary: Summary,
     trace: u64,
     history: Vec<String>,
-    /// What the history has of the metadata: up to where, and of each topic.
+    /// The metadata offset up to which `history` is written. `known` has each topic's partitions at
+    /// that offset.
     noted: Offset,
     known: BTreeMap<String, Vec<PartitionImage>>,
-    /// The highest high watermark that the first partition of each topic has had.
+    /// The highest high watermark that the first partition of each topic has reached.
     committed: BTreeMap<TopicId, Offset>,
-    /// Where each replica of these partitions was last seen to end.
+    /// The last observed log end offset of each replica of those partitions.
     ends: BTreeMap<(TopicId, BrokerId), Offset>,
 }
 
-/// What a broken promise looks like, and what had happened before.
+/// A violated guarantee, with the events that preceded it.
 #[derive(Debug)]
 pub struct Failure {
     pub violation: Violation,
@@ -156,7 +157,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Runs the world of one seed to its end.
+/// Runs the simulation for one seed to completion.
 pub fn run(seed: u64, defect: Option<Defect>) -> Result<Summary, Failure> {
     let mut world = World::new(seed, defect);
     match world.live() {
@@ -234,7 +235,7 @@ impl World {
         {
             seat.second_disk = Some(MemoryDisk::with_seed(self.rng.random()));
         }
-        // With two old nodes the cluster begins at level 0, whichever node founds it.
+        // With two old nodes the cluster starts at feature level 0, whichever node bootstraps it.
         for seat in self.seats.iter_mut().take(2) {
             seat.is_old = self.plan.habits.upgrades > 0;
         }
@@ -271,7 +272,7 @@ impl World {
         images.max_by_key(|image| image.applied)
     }
 
-    /// What the metadata says of the topics, whenever it says something new.
+    /// Records changes of the topics' metadata in the history, and checks their partition epochs.
     fn note_metadata(&mut self) -> Result<(), Violation> {
         let Some(image) = self.newest_image() else {
             return Ok(());
@@ -287,7 +288,8 @@ impl World {
                 continue;
             }
             self.note(format!("{} {now:?}", topic.name).replace("BrokerId", ""));
-            // Each change has the next epoch: what was committed is never forgotten.
+            // Every change must increase the partition epoch, because committed metadata is never
+            // lost.
             for (old, new) in before.iter().flatten().zip(&now) {
                 let (from, to) = (old.partition_epoch.0, new.partition_epoch.0);
                 if old != new && to <= from {
@@ -303,7 +305,7 @@ impl World {
         Ok(())
     }
 
-    /// All start and become a cluster.
+    /// Starts all brokers and waits until they have formed a cluster.
     fn found(&mut self) -> Result<(), Violation> {
         for at in 0..self.seats.len() {
             if self.seats[at].is_down() {
@@ -315,7 +317,7 @@ impl World {
         })
     }
 
-    /// A cluster with topics and clients.
+    /// Starts the cluster, creates the topics and adds the clients.
     fn begin(&mut self) -> Result<(), Violation> {
         self.found()?;
         let topics = (0..self.plan.topics).map(|n| format!("t{n}"));
@@ -359,7 +361,8 @@ impl World {
             if self.defect == Some(Defect::OneAckIsEnough) {
                 strict.acks = 1;
             }
-            // What it writes may vanish with its leader, and makes histories that differ.
+            // This producer's records may be lost with their leader, which makes the replicas' logs
+            // diverge.
             let mut careless = Producer::new(2 * number + 1, 1);
             careless.counts_on_acks = false;
             let mut consumer = Consumer::default();
@@ -401,7 +404,7 @@ impl World {
         Ok(())
     }
 
-    /// A moment passes, in which everybody does what is due.
+    /// Advances time by one step, in which the brokers and clients do their due work.
     fn turn(&mut self) -> Result<(), Violation> {
         self.summary.turns += 1;
         let passed = [1, 2, 5, 10][self.rng.random_range(0..4)];
@@ -427,7 +430,8 @@ impl World {
         self.check_isrs()?;
         self.hear_ghosts();
         for at in 0..self.clients.len() {
-            // A transaction takes many answers, one after the other.
+            // Run transactional clients more often: a transaction takes many sequential round
+            // trips.
             let is_busy = matches!(self.clients[at].role, Role::Transactor(_));
             if self.rng.random_ratio(1, if is_busy { 2 } else { 8 }) {
                 self.visit(at)?;
@@ -448,7 +452,7 @@ impl World {
             {
                 continue;
             }
-            // A frozen process reads it later: its mailbox waits.
+            // For a frozen process the message stays in its event queue until it resumes.
             self.wires
                 .deliver(letter, seat.and_then(|seat| seat.event_queue()));
         }
@@ -470,7 +474,7 @@ impl World {
         }
     }
 
-    /// A broker works, or comes a step further on its way into the cluster.
+    /// Runs one step of a broker, or of its attempt to form or join the cluster.
     fn work(&mut self, at: usize) {
         let defect = self.defect;
         let worked = if matches!(self.seats[at].process, Process::Empty) {
@@ -525,7 +529,7 @@ impl World {
         Ok(())
     }
 
-    /// What this broker has to ask others for its transactions.
+    /// Sends this broker's inter-broker requests for transactions.
     fn run_errands(&mut self, at: usize) -> Result<(), Violation> {
         let (id, defect) = (self.seats[at].id, self.defect);
         let Some(mut carrier) = self.seats[at]
@@ -552,7 +556,7 @@ impl World {
         Ok(())
     }
 
-    /// Another broker as this one reaches it now.
+    /// Returns the broker on `seat`, with its current reachability from broker `id`.
     fn reached<'a>(&self, id: BrokerId, seat: &'a Seat) -> Option<Leader<'a>> {
         seat.broker().map(|broker| Leader {
             broker,
@@ -563,7 +567,7 @@ impl World {
         })
     }
 
-    /// What there is to see when something is wrong.
+    /// Describes the state of the cluster for a failure report.
     fn state(&self) -> String {
         let seat = |seat: &Seat| {
             let process = match &seat.process {
@@ -607,7 +611,7 @@ fn seat_of(seats: &[Seat], id: BrokerId) -> Option<&Seat> {
     seats.iter().find(|seat| seat.id == id)
 }
 
-/// Each topic has one partition with three replicas.
+/// Builds a request for topics with one partition and three replicas each.
 fn create(topics: &[String]) -> CreateTopics {
     let topic = |name: &String| NewTopic {
         name: Arc::from(name.as_str()),

@@ -1,6 +1,8 @@
-//! A simulated consumer: reads every partition from the beginning, with and without fetch sessions.
+//! A simulated consumer that reads every partition from the beginning, with and without fetch
+//! sessions.
 //!
-//! Every record it gets is held against the model; so are the marks of every answer.
+//! Every record, and the high watermark and log start offset of every response, are checked against
+//! the model.
 
 use std::collections::BTreeMap;
 
@@ -21,18 +23,18 @@ const FULL_EPOCH: i32 = 0;
 const NO_SESSION_EPOCH: i32 = -1;
 
 pub(crate) struct Consumer {
-    /// Where to read on, per partition.
+    /// The next offset to fetch, per partition.
     pub(crate) positions: BTreeMap<(String, i32), i64>,
-    /// What the last session fetch said about each partition; an incremental one sends only what
-    /// changed.
+    /// The fetch offset last sent for each partition of the session. An incremental fetch sends
+    /// only the changes.
     in_session: BTreeMap<(String, i32), i64>,
     session_id: i32,
     session_epoch: i32,
     awaited: Option<i32>,
     next_correlation_id: i32,
-    /// Everything read so far.
+    /// All records read so far.
     contents: BTreeMap<(String, i32), BTreeMap<i64, Value>>,
-    /// An error came: somebody else may know better.
+    /// Set after an error response: the client should try another broker.
     pub(crate) is_troubled: bool,
 }
 
@@ -63,7 +65,7 @@ impl Consumer {
         self.forget_session();
     }
 
-    /// What was read of a partition, by offset.
+    /// Returns the values read from a partition, by offset.
     pub(crate) fn contents(&self, topic: &str, partition: i32) -> &BTreeMap<i64, Value> {
         static NOTHING: BTreeMap<i64, Value> = BTreeMap::new();
         self.contents
@@ -76,7 +78,7 @@ impl Consumer {
         self.in_session.clear();
     }
 
-    /// Asks for more unless an answer is on its way.
+    /// Sends a Fetch request unless one is in flight.
     pub(crate) fn pump(&mut self, link: &mut Link, rng: &mut StdRng) {
         if self.awaited.is_some() || self.positions.is_empty() {
             return;

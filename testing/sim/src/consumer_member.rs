@@ -1,8 +1,10 @@
-//! A simulated member of a consumer group in the newer protocol (KIP-848): heartbeats, takes what
-//! it is given, gives up what it is asked for, commits growing offsets of what it owns, and leaves.
+//! A simulated member of a consumer group with the KIP-848 protocol. It sends heartbeats, accepts
+//! assigned partitions, releases revoked ones, commits increasing offsets for its partitions, and
+//! leaves.
 //!
-//! What it owns is held against the group model: nobody else may have it until this member has said
-//! that it gave it up, or has been thrown out. A loner beside it has the topics made.
+//! Ownership is checked against the group model: no other member may get a partition until this
+//! member has acknowledged the revocation or has been removed from the group. A separate standalone
+//! client creates the topics.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +30,7 @@ const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 
 enum Asked {
-    /// What the model knew when it was sent.
+    /// Carries a snapshot of the model from when the request was sent.
     Heartbeat(Heard),
     Leave,
     Commit {
@@ -46,9 +48,10 @@ pub(crate) struct ConsumerMember {
     id: String,
     epoch: i32,
     owned: BTreeSet<i32>,
-    /// Known from the first partition it was given.
+    /// Learned from the first assignment.
     topic_id: Option<Uuid>,
-    /// The next heartbeat says everything: what the coordinator knows is not known.
+    /// Whether the next heartbeat must carry all fields, because the coordinator's state is
+    /// unknown.
     tells_all: bool,
     awaited: Option<(i32, Asked)>,
     next_correlation_id: i32,
@@ -71,7 +74,7 @@ impl ConsumerMember {
 
     pub(crate) fn disconnected(&mut self) {
         match self.awaited.take() {
-            // Whether it has left is not known, and it owns nothing either way.
+            // It is unknown whether the member has left, but it owns no partitions either way.
             Some((_, Asked::Leave)) => self.begin_again(),
             _ => self.tells_all = true,
         }
@@ -238,7 +241,8 @@ impl ConsumerMember {
         Ok(id)
     }
 
-    /// Thrown out: it owns nothing and joins again. Or it tries again.
+    /// Handles an error: a fenced or unknown member drops its partitions and rejoins; otherwise it
+    /// retries.
     fn expelled(&mut self, code: ErrorCode, what: &str) -> Result<(), Violation> {
         match code {
             ErrorCode::FENCED_MEMBER_EPOCH | ErrorCode::UNKNOWN_MEMBER_ID => {

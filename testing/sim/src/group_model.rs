@@ -1,11 +1,11 @@
-//! The oracle for groups: what was acknowledged stays, nothing appears that nobody sent, and a
-//! generation that was handed out with its assignments is never handed out again as another one. In
-//! the group of the newer protocol a partition has one owner at a time: who has it must have given
-//! it up, or have been thrown out, before somebody else gets it. Answers overtake one another on
-//! their ways; which of two members was given a partition later is told by their epochs.
+//! The oracle for groups. Acknowledged commits are never lost, no offset appears that no client
+//! sent, and a generation whose assignments were distributed is never reused. In the KIP-848 group
+//! a partition has one owner at a time: the owner must have released it, or been removed from the
+//! group, before another member gets it. Responses can arrive out of order, so member epochs decide
+//! which of two assignments is the later one.
 //!
-//! The offsets of one partition of one group are sent in growing order, so "moved back" is a
-//! comparison of numbers.
+//! The offsets of each group and partition are committed in increasing order, so a rollback is
+//! detected by comparing numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,23 +21,24 @@ pub(crate) struct GroupModel {
     offsets: BTreeMap<Key, Offsets>,
     groups: BTreeMap<String, Generations>,
     crew: BTreeMap<String, Owner>,
-    /// Who was given each partition of the crew in the highest epoch.
+    /// For each partition of the KIP-848 group, the assignment with the highest epoch.
     newest: BTreeMap<i32, Given>,
-    /// Answers that gave something to somebody, up to now.
+    /// The number of responses with an assignment so far.
     answers: u64,
-    /// The highest epoch of the crew that anybody was told.
+    /// The highest epoch that any member of the KIP-848 group has received.
     crew_epoch: i32,
     acknowledged: u64,
     joins: u64,
     handovers: u64,
 }
 
-/// A member of the newer protocol, as far as the coordinator can know.
+/// A member of the KIP-848 group, as far as the coordinator can know its state.
 #[derive(Debug, Default)]
 struct Owner {
-    /// What it has, and has not told that it gave up.
+    /// The partitions that the member was assigned and has not reported as released.
     holds: BTreeSet<i32>,
-    /// Somebody else was given what it holds: it must have been thrown out by now.
+    /// Whether another member was assigned one of its partitions, so it must have been removed from
+    /// the group.
     thrown_out: bool,
 }
 
@@ -45,11 +46,11 @@ struct Owner {
 struct Given {
     member: String,
     epoch: i32,
-    /// Which one of the answers that gave something.
+    /// The sequence number of the response that carried this assignment.
     answer: u64,
 }
 
-/// What was known when something was asked.
+/// A snapshot of the model, taken when a request is sent.
 #[derive(Debug)]
 pub(crate) struct Heard {
     thrown_out: bool,
@@ -58,7 +59,7 @@ pub(crate) struct Heard {
     member_epoch: i32,
 }
 
-/// -1: none.
+/// The highest acknowledged and sent offsets, or -1 if there is none.
 #[derive(Debug)]
 struct Offsets {
     acknowledged: i64,
@@ -76,24 +77,24 @@ impl Default for Offsets {
 
 #[derive(Debug, Default)]
 struct Generations {
-    /// The highest whose assignments were told to somebody.
+    /// The highest generation whose assignment any member has received.
     synced: i32,
-    /// Who has which partition in it.
+    /// The owner of each partition in that generation.
     owners: BTreeMap<u8, String>,
 }
 
 impl GroupModel {
-    /// Commits that were acknowledged so far.
+    /// Returns the number of acknowledged commits.
     pub(crate) fn commits(&self) -> u64 {
         self.acknowledged
     }
 
-    /// Joins that were answered so far.
+    /// Returns the number of successful joins.
     pub(crate) fn joins(&self) -> u64 {
         self.joins
     }
 
-    /// Partitions that went from one member of the newer protocol to another.
+    /// Returns the number of partitions that moved between members of the KIP-848 group.
     pub(crate) fn handovers(&self) -> u64 {
         self.handovers
     }
@@ -102,7 +103,7 @@ impl GroupModel {
         self.offsets.keys().cloned().collect()
     }
 
-    /// The offset that is committed next.
+    /// Allocates the next offset to commit.
     pub(crate) fn next(&mut self, key: &Key) -> i64 {
         let known = self.offsets.entry(key.clone()).or_default();
         known.sent += 1;
@@ -119,7 +120,8 @@ impl GroupModel {
         known.acknowledged = known.acknowledged.max(offset);
     }
 
-    /// Somebody asked when `at_least` was acknowledged, and was told `offset`.
+    /// Checks an OffsetFetch result of `offset`, for a request sent when `at_least` had been
+    /// acknowledged.
     pub(crate) fn observed(
         &mut self,
         key: &Key,
@@ -137,17 +139,17 @@ impl GroupModel {
             let what = format!("{at} is {offset}, and {} was sent last", known.sent);
             return Err(Violation::Answer { what });
         }
-        // What somebody was told is as good as acknowledged.
+        // An offset that a client has read counts as acknowledged.
         known.acknowledged = known.acknowledged.max(offset);
         Ok(())
     }
 
-    /// The highest generation of the group whose assignments are known to somebody.
+    /// Returns the group's highest generation whose assignment any member has received.
     pub(crate) fn synced(&self, group: &str) -> i32 {
         self.groups.get(group).map_or(0, |known| known.synced)
     }
 
-    /// Somebody who asked when generation `synced` was known got into `generation`.
+    /// Checks a join into `generation`, for a request sent when generation `synced` was known.
     pub(crate) fn joined(
         &mut self,
         group: &str,
@@ -166,7 +168,7 @@ impl GroupModel {
         })
     }
 
-    /// A member was told what it has in a generation.
+    /// Records a member's assignment in a generation, and checks that no partition has two owners.
     pub(crate) fn assigned(
         &mut self,
         group: &str,
@@ -192,8 +194,9 @@ impl GroupModel {
         Ok(())
     }
 
-    /// A member says what it has. What it leaves out is free from now on, whenever that arrives;
-    /// joining anew with nothing does not ask whether it was thrown out.
+    /// Records a heartbeat that reports `owned`. Omitted partitions are free from now on, whenever
+    /// the heartbeat arrives. A rejoin, which reports no partitions, is valid whether or not the
+    /// member was removed.
     pub(crate) fn heartbeat_sent(
         &mut self,
         member: &str,
@@ -222,7 +225,7 @@ impl GroupModel {
         }
     }
 
-    /// The coordinator took something from a member as from one of the group's.
+    /// Checks that a member whose request the coordinator accepted should not have been removed.
     pub(crate) fn is_a_member(&self, member: &str, heard: &Heard) -> Result<(), Violation> {
         if !heard.thrown_out {
             return Ok(());
@@ -231,7 +234,7 @@ impl GroupModel {
         Err(Violation::Answer { what })
     }
 
-    /// A member's heartbeat was answered with this epoch.
+    /// Checks the member epoch in a heartbeat response.
     pub(crate) fn member_epoch(
         &mut self,
         member: &str,
@@ -240,7 +243,7 @@ impl GroupModel {
     ) -> Result<(), Violation> {
         self.is_a_member(member, heard)?;
         let least = match heard.member_epoch {
-            // Who joins comes into the newest assignment.
+            // A joining member must get at least the newest known epoch.
             0 => heard.crew_epoch,
             epoch => epoch,
         };
@@ -256,7 +259,7 @@ impl GroupModel {
         Ok(())
     }
 
-    /// A member was told what it has in its epoch.
+    /// Records the assignment that a member received in `epoch`.
     pub(crate) fn given(
         &mut self,
         member: &str,
@@ -265,7 +268,8 @@ impl GroupModel {
         heard: &Heard,
     ) -> Result<(), Violation> {
         if self.overtaken(member, epoch, given, heard)? {
-            // Somebody was given later what it had not heard of yet, so it must be out by now.
+            // Another member got one of these partitions later, before this response arrived, so
+            // this member must have been removed.
             let known = self.crew.entry(member.to_owned()).or_default();
             known.thrown_out = true;
             known.holds.clear();
@@ -292,7 +296,8 @@ impl GroupModel {
         Ok(())
     }
 
-    /// Whether somebody else was given one of them in a later epoch, and heard of it sooner.
+    /// Whether another member got one of the partitions in a later epoch and received its response
+    /// first.
     fn overtaken(
         &self,
         member: &str,
@@ -326,7 +331,7 @@ mod tests {
         partitions.iter().copied().collect()
     }
 
-    /// Asked in `asked`, and given something in `epoch` at once.
+    /// Sends a heartbeat in epoch `asked`, and immediately records an assignment in `epoch`.
     fn give(model: &mut GroupModel, member: &str, asked: i32, epoch: i32, given: &[i32]) {
         let heard = model.heartbeat_sent(member, asked, &set(&[]));
         assert!(model.given(member, epoch, &set(given), &heard).is_ok());

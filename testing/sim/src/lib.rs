@@ -1,16 +1,17 @@
-//! The simulator: a whole broker in one thread, on simulated disk, clock, randomness and network,
-//! by seed.
+//! The deterministic simulator: a whole broker in one thread, with a simulated disk, clock, random
+//! number generator and network, all driven by a seed.
 //!
-//! It boots the broker's real cores (request handling, log, controller, fetch sessions, purgatory)
-//! and hands them time, bytes and disk faults in an order that one random generator decides.
-//! [`model`] is the oracle, with one of its own for groups. What cannot run in here is in the wrong
-//! room. Absent on purpose: threads, tokio, sockets (see `broker/tests/` for the glue).
+//! It runs the broker's real cores (request handling, log, controller, fetch sessions, purgatory)
+//! and feeds them time, bytes and disk faults in an order that one random number generator decides.
+//! [`model`] is the oracle; groups have a separate one. Logic that cannot run here belongs in a
+//! core instead of the I/O layer. Threads, tokio and sockets are deliberately absent
+//! (`broker/tests/` tests that layer).
 //!
-//! Faults: a process that dies at any moment, power loss that keeps, drops or tears what was not
-//! synced, failed writes and syncs, a full disk, broken connections, bytes that arrive in pieces of
-//! any size, and any of them one after another (a failed sync, a restart, then a power cut); images
-//! of groups that are older than they should be or gone. Not simulated yet: several brokers, bit
-//! rot, slow disks.
+//! The faults are: a process crash at any moment, power loss that keeps, drops or tears unsynced
+//! writes, failed writes and syncs, a full disk, broken connections, bytes that arrive in pieces of
+//! any size, any sequence of these (a failed sync, a restart, then a power failure), and stale or
+//! missing group state stores. [`cluster`] simulates several brokers and slow disks. Bit rot is not
+//! simulated.
 
 #![cfg_attr(
     test,

@@ -1,8 +1,7 @@
-//! A simulated TCP connection: bytes on their way in both directions, delivered in pieces of any
-//! size.
+//! A simulated TCP connection: bytes in flight in both directions, delivered in pieces of any size.
 //!
-//! The server's end is the broker's own `Connection` machine. Nothing is reordered or lost within a
-//! link, as in TCP; a link breaks as a whole, and what was on its way is gone.
+//! The server end is the broker's own `Connection` state machine. As in TCP, no bytes are reordered
+//! or lost within a connection. A connection breaks as a whole, and loses the bytes in flight.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -27,7 +26,7 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn open(broker: &Arc<Broker>, client: u16, listener: ListenerName) -> Link {
-        // Nobody has to be woken: the world looks at every link in its turn.
+        // No wakeup is needed: the simulation polls every connection.
         let signal = ConnectionSignal::new(|| {});
         let peer = SocketAddr::from((Ipv4Addr::LOCALHOST, 10_000 + client));
         let server = Connection::new(Arc::clone(broker), peer, listener, signal);
@@ -38,17 +37,18 @@ impl Link {
         }
     }
 
-    /// The client sends.
+    /// Queues a request frame from the client.
     pub(crate) fn send(&mut self, frame: &Bytes) {
         self.to_server.put_slice(frame);
     }
 
-    /// Bytes on their way to the server.
+    /// Returns the number of bytes not yet delivered to the server.
     pub(crate) fn outstanding_bytes(&self) -> usize {
         self.to_server.len()
     }
 
-    /// Delivers up to `max_bytes` to the server and lets it work. False when the server has closed.
+    /// Delivers up to `max_bytes` to the server and lets it process them. Returns false if the
+    /// server has closed the connection.
     pub(crate) fn deliver(&mut self, max_bytes: usize, now: Instant) -> bool {
         if self.server.wants_read() {
             let count = max_bytes.min(self.to_server.len());
@@ -71,7 +71,8 @@ impl Link {
                 Piece::Body(RecordData::Bytes(bytes)) => self.to_client.put_slice(&bytes),
                 Piece::Body(RecordData::File(range)) => {
                     let mut data = vec![0; range.len_bytes as usize];
-                    // A log that was deleted under a reader ends the connection, as sendfile would.
+                    // If the log was deleted during the read, close the connection, as a failed
+                    // sendfile would.
                     match range.file.read_at(range.position, &mut data) {
                         Ok(got) if got == data.len() => self.to_client.put_slice(&data),
                         _ => return false,
@@ -82,7 +83,7 @@ impl Link {
         self.server.close_reason().is_none()
     }
 
-    /// The next whole reply, if it has arrived.
+    /// Returns the next complete response, if one has arrived.
     pub(crate) fn receive(&mut self) -> Option<Bytes> {
         let length = frame::frame_len(&self.to_client, REPLY_SIZE_BYTES_MAX)
             .ok()

@@ -1,9 +1,9 @@
-//! A simulated member of a consumer group in the classic protocol: joins, leads if it is told to,
-//! syncs, heartbeats, commits growing offsets of what it was assigned, asks for them, and leaves;
-//! or a loner, which commits without belonging to anybody.
+//! A simulated member of a consumer group with the classic protocol. It joins, assigns partitions
+//! if it is elected leader, syncs, sends heartbeats, commits and fetches increasing offsets for its
+//! partitions, and leaves. A standalone client (`loner`) commits offsets without joining a group.
 //!
-//! Every answer is held against the group model. Each client asks one thing at a time; what it
-//! asked before its connection broke may have happened or not.
+//! Every response is checked against the group model. Each client has one request in flight at a
+//! time. A request that was in flight when the connection broke may or may not have taken effect.
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
@@ -16,7 +16,7 @@ use crate::link::Link;
 use crate::model::Violation;
 use crate::producer::{decode, encode};
 
-/// The topic whose offsets are committed; whether anybody produces to it does not matter.
+/// The topic whose offsets are committed. It does not need to contain records.
 pub(crate) const TOPIC: &str = "commit-groups";
 pub(crate) const PARTITIONS: i32 = 3;
 
@@ -29,12 +29,12 @@ const LEAVE_VERSION: i16 = 3;
 const COMMIT_VERSION: i16 = 7;
 const FETCH_VERSION: i16 = 5;
 
-/// What an answer is awaited for.
+/// The request in flight.
 #[derive(Clone)]
 enum Asked {
     Topic,
     Coordinator,
-    /// The generation that was known to have been synced when it was asked.
+    /// `synced` is the highest generation known to be synced when the request was sent.
     Join {
         synced: i32,
     },
@@ -45,19 +45,20 @@ enum Asked {
         key: Key,
         offset: i64,
     },
-    /// The least that the answer must say.
+    /// `at_least` is the lowest offset that the response may contain.
     Fetch {
         key: Key,
         at_least: i64,
     },
 }
 
-/// Where it is in the protocol.
+/// The member's state in the group protocol.
 enum Standing {
     NoTopic,
     NoCoordinator,
     Outside,
-    /// Joined; the members whom a leader has to assign to.
+    /// Joined but not yet synced. For the leader, `others` lists the members to assign partitions
+    /// to.
     Joined {
         others: Vec<StrBytes>,
     },
@@ -75,7 +76,7 @@ pub(crate) struct Member {
     awaited: Option<(i32, Asked)>,
     next_correlation_id: i32,
     retired: bool,
-    /// Where the coordinator is, as it was just told.
+    /// The coordinator's broker ID from the latest FindCoordinator response.
     pub(crate) coordinator: Option<i32>,
 }
 
@@ -104,20 +105,21 @@ impl Member {
 
     pub(crate) fn disconnected(&mut self) {
         self.awaited = None;
-        // Whether a join or a sync was heard is not known: it begins again with its id.
+        // It is unknown whether the JoinGroup or SyncGroup arrived, so rejoin with the same member
+        // ID.
         if matches!(self.standing, Standing::Joined { .. }) {
             self.standing = Standing::Outside;
         }
     }
 
-    /// The coordinator may be another one by now.
+    /// Makes the member look up its coordinator again, which may have moved.
     pub(crate) fn look_again(&mut self) {
         if self.awaited.is_none() && !matches!(self.standing, Standing::NoTopic) {
             self.standing = Standing::NoCoordinator;
         }
     }
 
-    /// Begins nothing new that takes more than one answer.
+    /// Stops the member from sending new requests.
     pub(crate) fn retire(&mut self) {
         self.retired = true;
     }
@@ -372,14 +374,14 @@ impl Member {
         let told = topic.and_then(|topic| topic.partitions.first());
         match told.map(|partition| ErrorCode(partition.error_code)) {
             Some(ErrorCode::NONE) => model.acknowledged(&key, offset),
-            // The topic is made by a client, and nobody deletes it.
+            // A client creates the topic and it is never deleted, so it cannot be missing.
             Some(code) => self.expelled(code, "commit")?,
             None => return Err(answer("a commit without a result".into())),
         }
         Ok(id)
     }
 
-    /// Whatever sends a member back to joining, or lets it try again.
+    /// Handles an error code by rejoining the group or retrying.
     fn expelled(&mut self, code: ErrorCode, what: &str) -> Result<(), Violation> {
         match code {
             ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION => {}
@@ -397,7 +399,7 @@ impl Member {
 type Send = Box<dyn Fn(i32) -> Bytes>;
 type Ask = (Asked, Send);
 
-/// Commits one offset as a member of a generation, or of an epoch.
+/// Builds an OffsetCommit request for one partition, with a generation ID or a member epoch.
 pub(crate) fn commit_request(
     (group, partition): &Key,
     offset: i64,
@@ -417,7 +419,7 @@ pub(crate) fn commit_request(
         .with_topics(vec![topic])
 }
 
-/// Asks for one offset.
+/// Encodes an OffsetFetch request for one partition.
 pub(crate) fn encode_fetch(key: &Key) -> Bytes {
     fetch_frame(0, key)
 }
@@ -432,7 +434,7 @@ pub(crate) fn fetch_frame(correlation_id: i32, (group, partition): &Key) -> Byte
     encode(correlation_id, FETCH_VERSION, &request)
 }
 
-/// Judges the answer; returns its correlation id.
+/// Checks an OffsetFetch response against the model, and returns its correlation ID.
 pub(crate) fn fetched(
     frame: Bytes,
     key: &Key,
@@ -452,7 +454,7 @@ pub(crate) fn fetched(
     Ok(id)
 }
 
-/// Errors after which a client tries again.
+/// Accepts the errors that a client retries. Any other error is a violation.
 pub(crate) fn tolerate(code: ErrorCode, what: &str) -> Result<(), Violation> {
     let asked_again = code.retriable() || code == ErrorCode::REBALANCE_IN_PROGRESS;
     match asked_again {

@@ -1,60 +1,61 @@
-//! The oracle: what every broker must agree with, however it crashed.
+//! The oracle: the guarantees that a broker must keep across any crash.
 //!
-//! It remembers, per partition, which value was seen at which offset (by an acknowledgement or by a
-//! read) and judges every later sight against that: one offset never has two values, a value of an
-//! idempotent producer has one offset, what was acknowledged or read stays, and a read skips
-//! nothing. Topics of the class `memory` may lose a tail in a power cut; the world says when that
-//! happened, and then the leader epoch must have grown.
+//! For each partition it records which value was seen at which offset, in an acknowledgement or a
+//! read, and checks every later observation against that. An offset never has two values, a value
+//! from an idempotent producer has one offset, acknowledged or read records are never lost, and a
+//! read skips no offset. Topics of class `memory` may lose the tail of their log in a power
+//! failure. The simulation reports when that happened, and the leader epoch must then have
+//! increased.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use ottla_protocol::error::ErrorCode;
 
-/// A value is unique over the whole run; the producer's number is part of it.
+/// A record value. It is unique within a run and includes the producer's number.
 pub type Value = u64;
 
-/// Something a correct broker never does.
+/// Behaviour that a correct broker never shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Violation {
-    /// One offset, two values.
+    /// Two different values were seen at one offset.
     TwoValues {
         at: String,
         offset: i64,
         first: Value,
         then: Value,
     },
-    /// One value of an idempotent producer at two offsets.
+    /// A value from an idempotent producer was seen at two offsets.
     Duplicate {
         at: String,
         value: Value,
         first: i64,
         then: i64,
     },
-    /// Values of one producer came in another order than it sent them.
+    /// One producer's values are not in the order in which it sent them.
     Reordered {
         at: String,
         value: Value,
         after: Value,
     },
-    /// A read jumped over offsets that it had to show.
+    /// A read skipped offsets that it should have returned.
     Skipped { at: String, expected: i64, got: i64 },
-    /// Acknowledged or read before, gone now.
+    /// A record that was acknowledged or read is missing.
     Lost {
         at: String,
         offset: i64,
         value: Value,
     },
-    /// An answer that no request of ours deserves.
+    /// A response that is not valid for the request.
     Answer { what: String },
-    /// A leader epoch, high watermark or log start that went back.
+    /// A leader epoch, high watermark or log start offset decreased.
     WentBack {
         at: String,
         what: &'static str,
         from: i64,
         to: i64,
     },
-    /// Nothing moved although nothing stood in the way.
+    /// No progress was made although no fault was active.
     Stuck { what: String },
 }
 
@@ -64,7 +65,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What is known of one partition.
+/// The observations of one partition.
 #[derive(Debug, Default)]
 struct Known {
     by_offset: BTreeMap<i64, Value>,
@@ -74,15 +75,17 @@ struct Known {
     log_start_offset: i64,
 }
 
-/// Judges acknowledgements and reads; see the module's description.
+/// Checks acknowledgements and reads; see the module documentation.
 #[derive(Debug, Default)]
 pub struct Model {
     partitions: BTreeMap<(String, i32), Known>,
-    /// Topics that lost a tail in a power cut, as they are allowed to.
+    /// Topics that lost the tail of a log in a power failure, which their durability class allows.
     lossy: BTreeSet<String>,
-    /// A new leader learns only with its followers how far everything is committed.
+    /// Whether leaders can change. A new leader's high watermark may lag until its followers have
+    /// fetched.
     pub leaders_change: bool,
-    /// Without leases a former leader takes a client that is further than its log for wrong.
+    /// Whether a deposed leader may still respond. Without leases it rejects a client that is ahead
+    /// of its log.
     pub former_leaders_answer: bool,
     acked: u64,
     observed: u64,
@@ -115,7 +118,7 @@ impl Model {
         Ok(())
     }
 
-    /// A consumer that expected `expected` next read `value` at `offset`.
+    /// Checks that a consumer at position `expected` could read `value` at `offset`.
     pub fn observe(
         &mut self,
         topic: &str,
@@ -136,8 +139,8 @@ impl Model {
         self.known(topic, partition).see(&at, offset, value)
     }
 
-    /// The marks of one answer. They never go back while the leader epoch stays, and the epoch
-    /// never does.
+    /// Checks the offsets in one response. They never decrease within a leader epoch, and the
+    /// leader epoch never decreases.
     pub fn marks(
         &mut self,
         topic: &str,
@@ -179,7 +182,7 @@ impl Model {
         Ok(())
     }
 
-    /// The end: `contents` is all that the partition holds now.
+    /// The final check: `contents`, the whole partition, must include every record seen earlier.
     pub fn finish(
         &self,
         topic: &str,
@@ -202,7 +205,8 @@ impl Model {
         Ok(())
     }
 
-    /// A power cut took what this topic had not promised to keep: everything from `end_offset` on.
+    /// Forgets the records from `end_offset` on, which this topic was allowed to lose in a power
+    /// failure.
     pub fn tail_lost(&mut self, topic: &str, partition: i32, end_offset: i64) {
         self.lossy.insert(topic.to_owned());
         let known = self.known(topic, partition);
@@ -226,7 +230,7 @@ impl Model {
         self.former_leaders_answer && verdicts.contains(&error)
     }
 
-    /// The topic was deleted: a new one of that name starts from nothing.
+    /// Forgets a deleted topic, so that a new topic with the same name starts empty.
     pub fn topic_deleted(&mut self, topic: &str) {
         self.partitions.retain(|(name, _), _| name != topic);
     }
@@ -260,7 +264,7 @@ impl Known {
                 then: offset,
             });
         }
-        // A producer numbers its values upwards, so within a partition they must lie in that order.
+        // A producer's values increase, so they must be in increasing order within a partition.
         let producer = value >> 32;
         let (first, last) = (producer << 32, (producer << 32) | 0xffff_ffff);
         let before = self.by_value.range(first..value).next_back();

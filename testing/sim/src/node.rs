@@ -1,4 +1,4 @@
-//! One simulated broker: the real cores on a simulated disk, without a thread.
+//! One simulated broker: the production cores on a simulated disk, without threads.
 
 use ottla_broker::tasks::{TASKS, TaskContext};
 use ottla_replica::task::{Executor, Notifier, Task};
@@ -66,7 +66,7 @@ struct Scheduled {
 /// injects. [`Node::tick`] runs all other rows.
 const STEPPED_ROWS: [&str; 4] = ["controller", "metadata", "flush", "cold-read"];
 
-/// What a broker is put on.
+/// The dependencies that the simulation injects into a broker.
 pub(crate) struct Seams {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) images: Arc<dyn StateStoreHome>,
@@ -74,13 +74,14 @@ pub(crate) struct Seams {
     pub(crate) zeros_from_bytes: u32,
 }
 
-/// The `ottla.journal.bytes` of a seed: mostly a journal that is recycled all the time, or seldom.
+/// Returns `ottla.journal.bytes` for a seed. Most values give a journal, recycled either constantly
+/// or rarely.
 pub(crate) fn journal_bytes(seed: u64) -> &'static str {
     ["20000", "100000", "0", "1000000", "50000"][(seed % 5) as usize]
 }
 
 impl Node {
-    /// Starts a broker on what is on the disk. The text says why it did not start.
+    /// Starts a broker from the current disk contents. The error describes why it did not start.
     pub(crate) fn boot(
         config: &Arc<Config>,
         seams: Seams,
@@ -175,9 +176,9 @@ impl Node {
         Ok(())
     }
 
-    /// Carries out one queued piece of disk work, if there is any.
+    /// Runs one queued flusher job, if there is any.
     pub(crate) fn run_flusher(&mut self, rng: &mut StdRng) {
-        // Flusher threads race: now and then the second job is done before the first.
+        // Simulate racing flusher threads: sometimes the second job finishes before the first.
         match self.broker.replicas.flush.take() {
             Some(first) if rng.random_bool(0.2) => {
                 if let Some(second) = self.broker.replicas.flush.take() {
@@ -190,7 +191,7 @@ impl Node {
         }
     }
 
-    /// Carries out one read that waits for the disk, if there is any.
+    /// Runs one queued cold read, if there is any.
     pub(crate) fn run_cold_read(&mut self) {
         self.run_row("cold-read");
     }
@@ -215,7 +216,7 @@ impl Node {
         }
     }
 
-    /// Ends as an operator would end it; false when the disk did not let it.
+    /// Shuts the broker down cleanly. Returns false if a disk error prevented that.
     pub(crate) fn stop(self) -> bool {
         self.driver.lock().stop();
         while let Some(job) = self.broker.replicas.flush.take() {

@@ -1,9 +1,10 @@
-//! A simulated producer: idempotent, several batches in flight, and as stubborn as a real client.
+//! A simulated idempotent producer, with several batches in flight, that retries like a real
+//! client.
 //!
-//! Batches of a partition are sent in the order of their sequence numbers. After a broken
-//! connection or a retriable error everything that is not confirmed is sent again, with the same
-//! sequence numbers. When the broker has forgotten the sequence (a tail was lost), the producer
-//! takes a new id, and what was unconfirmed counts as "maybe written".
+//! A partition's batches are sent in sequence number order. After a broken connection or a
+//! retriable error, all unacknowledged batches are resent with the same sequence numbers. If the
+//! broker has lost the producer's sequence with the tail of a log, the producer gets a new ID, and
+//! its unacknowledged batches count as "maybe written".
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,7 +22,7 @@ use crate::model::{Model, Value, Violation};
 
 const PRODUCE_VERSION: i16 = 9;
 const INIT_VERSION: i16 = 4;
-/// As many as an idempotent producer may have.
+/// The maximum number of in-flight requests of an idempotent producer.
 const IN_FLIGHT_MAX: usize = 5;
 
 struct Batch {
@@ -34,14 +35,14 @@ struct Batch {
 struct Lane {
     next_sequence: i32,
     unconfirmed: VecDeque<Batch>,
-    /// A batch failed: before anything is sent again, the replies on their way are awaited.
+    /// Set after a batch has failed: wait for the responses in flight before resending.
     draining: bool,
 }
 
 enum Awaited {
     ProducerId,
     Produce(Sent),
-    /// The producer has started over since.
+    /// The response is ignored, because the producer has started over since the request.
     Nothing,
 }
 
@@ -62,11 +63,11 @@ pub(crate) struct Producer {
     topics: Vec<(String, i32)>,
     retired: bool,
     pub(crate) acks: i16,
-    /// Whether what it was told is kept whatever happens.
+    /// Whether the model requires this producer's acknowledged records to survive every fault.
     pub(crate) counts_on_acks: bool,
     /// Confirmed batches, for the liveness check.
     pub(crate) confirmed: u64,
-    /// An error came: somebody else may know better.
+    /// Set after an error response: the client should try another broker.
     pub(crate) is_troubled: bool,
 }
 
@@ -88,18 +89,19 @@ impl Producer {
         }
     }
 
-    /// True when nothing waits for a confirmation.
+    /// Whether no request is in flight and all batches are acknowledged.
     pub(crate) fn is_done(&self) -> bool {
         self.awaited.is_empty() && self.lanes.values().all(|lane| lane.unconfirmed.is_empty())
     }
 
-    /// The connection is gone, and with it every answer that was on its way.
+    /// Handles a lost connection: the responses in flight are lost, and all unacknowledged batches
+    /// will be resent.
     pub(crate) fn disconnected(&mut self) {
         self.awaited.clear();
         self.lanes.values_mut().for_each(Lane::send_all_again);
     }
 
-    /// Topics that no longer exist take their unconfirmed batches with them.
+    /// Drops a deleted topic and its unacknowledged batches.
     pub(crate) fn topic_deleted(&mut self, topic: &str) {
         self.topics.retain(|(name, _)| name != topic);
         self.lanes.retain(|(name, _), _| name != topic);
@@ -109,12 +111,12 @@ impl Producer {
         self.topics.push((topic.to_owned(), partitions));
     }
 
-    /// Begins nothing new.
+    /// Stops the producer from creating new batches.
     pub(crate) fn retire(&mut self) {
         self.retired = true;
     }
 
-    /// Thinks of something to send, perhaps, and sends what may be sent.
+    /// Randomly creates a batch, then sends the batches that are ready.
     pub(crate) fn act(&mut self, link: &mut Link, rng: &mut StdRng) {
         if !self.retired && !self.topics.is_empty() && rng.random_bool(0.5) {
             let at = rng.random_range(0..self.topics.len());
@@ -125,7 +127,7 @@ impl Producer {
         self.pump(link, rng);
     }
 
-    /// New records for a partition.
+    /// Queues a batch of new records for a partition.
     fn add(&mut self, topic: &str, partition: i32, rng: &mut StdRng) {
         let count = rng.random_range(1..=4);
         let lane = self.lanes.entry((topic.to_owned(), partition)).or_default();
@@ -148,7 +150,8 @@ impl Producer {
         });
     }
 
-    /// Sends what may be sent.
+    /// Sends queued batches up to the in-flight limit, after first requesting a producer ID if
+    /// needed.
     fn pump(&mut self, link: &mut Link, rng: &mut StdRng) {
         let Some((producer_id, epoch)) = self.id else {
             if self.awaited.is_empty() {
@@ -200,7 +203,7 @@ impl Producer {
             .push_back((correlation_id, Awaited::ProducerId));
     }
 
-    /// Takes one reply.
+    /// Handles one response.
     pub(crate) fn receive(&mut self, frame: Bytes, model: &mut Model) -> Result<(), Violation> {
         let Some((correlation_id, awaited)) = self.awaited.pop_front() else {
             return Err(Violation::Answer {
@@ -279,7 +282,8 @@ impl Producer {
         Ok(())
     }
 
-    /// A new producer id; what was not confirmed may or may not have been written and is given up.
+    /// Starts over with a new producer ID. Unacknowledged batches, which may or may not have been
+    /// written, are dropped.
     fn start_over(&mut self) {
         self.id = None;
         self.lanes.clear();
@@ -332,12 +336,12 @@ fn produce_request(topic: &str, partition: i32, acks: i16, records: Bytes) -> ap
     request
 }
 
-/// A request frame of the simulated clients.
+/// Encodes a request frame for a simulated client.
 pub(crate) fn encode<R: api::Request>(correlation_id: i32, version: i16, request: &R) -> Bytes {
     api::encode_request(correlation_id, "sim", version, request).expect("requests of ours encode")
 }
 
-/// A reply that must be readable.
+/// Decodes a response. A decoding error is a violation.
 pub(crate) fn decode<R: api::Response>(frame: Bytes, version: i16) -> Result<(i32, R), Violation> {
     api::decode_response(frame, version).map_err(|error| Violation::Answer {
         what: format!("unreadable reply: {error}"),

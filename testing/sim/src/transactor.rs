@@ -1,9 +1,9 @@
-//! A simulated transactional producer. Each of its transactions writes a number of its own to two
-//! topics and commits it as a group's offset; what it was told of the end is written down in a
-//! [`Ledger`], and at the end of the world all three places must agree with that and each other.
+//! A simulated transactional producer. Each transaction writes a unique number to two topics and
+//! commits it as a group's offset. The reported outcome is recorded in a [`Ledger`]. At the end of
+//! the run, both topics and the offset must agree with the ledger and with each other.
 //!
-//! Several of them share one transactional id, so that each locks the others out again and again:
-//! whoever was locked out begins anew after a while.
+//! Several producers share one transactional ID, so they repeatedly fence each other. A fenced
+//! producer reinitialises after a pause.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,12 +22,12 @@ use crate::link::Link;
 use crate::model::Violation;
 use crate::producer::{decode, encode};
 
-/// Where every transaction writes.
+/// The topics to which every transaction writes.
 pub(crate) const TOPICS: [&str; 2] = ["ledger-0", "ledger-1"];
 pub(crate) const GROUP: &str = "ledger";
 const ID: &str = "ledger";
 const TIMEOUT_MS: i32 = 10_000;
-/// The passing errors that real clients retry when a coordinator gives them.
+/// The transient coordinator errors that real clients retry.
 const COORDINATOR_ERRORS: [ErrorCode; 5] = [
     ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
     ErrorCode::COORDINATOR_NOT_AVAILABLE,
@@ -36,16 +36,16 @@ const COORDINATOR_ERRORS: [ErrorCode; 5] = [
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
 ];
 
-/// What was told of a transaction.
+/// The outcome of a transaction as reported to its producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Told {
     Committed,
     Aborted,
-    /// It may be either, but wholly.
+    /// The outcome is unknown: committed or aborted, but atomically.
     Nothing,
 }
 
-/// All transactions, by their numbers.
+/// The outcomes of all transactions, by transaction number.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     next: i64,
@@ -58,8 +58,8 @@ impl Ledger {
         committed.count() as u64
     }
 
-    /// `contents`: the numbers that readers see in each topic; `offset`: what the group has
-    /// committed.
+    /// Checks the final state against the ledger. `contents` has the numbers that consumers see in
+    /// each topic, and `offset` is the group's committed offset.
     pub(crate) fn judge(
         &self,
         contents: [&[i64]; 2],
@@ -95,7 +95,7 @@ impl Ledger {
 enum Step {
     Find,
     Init,
-    /// Of the older generation only.
+    /// AddPartitionsToTxn, only in transaction protocol version 1.
     Add,
     AddOffsets,
     Write(usize),
@@ -105,20 +105,21 @@ enum Step {
 
 #[derive(Debug)]
 pub(crate) struct Transactor {
-    /// Partitions join by themselves, and each transaction has an epoch of its own.
+    /// Whether it uses transaction protocol version 2: partitions are added implicitly, and each
+    /// transaction has its own producer epoch.
     is_new: bool,
-    /// On purpose: offsets are committed beside the transaction.
+    /// An injected defect: offsets are committed outside the transaction.
     pub(crate) commits_beside: bool,
     producer: Option<(i64, i16)>,
     sequences: [i32; 2],
     step: Step,
     number: i64,
     commits: bool,
-    /// The end was asked for, and nobody knows whether it was heard.
+    /// Whether EndTxn was sent, and so may have taken effect.
     may_have_ended: bool,
-    /// Nobody answered, and what it said may still be read.
+    /// Whether the last request got no response. The broker may still read it.
     is_interrupted: bool,
-    /// It aborts, and begins anew with the next epoch.
+    /// Whether the producer reinitialises with the next epoch after it has aborted.
     starts_over: bool,
     awaited: Option<i32>,
     next_correlation_id: i32,
@@ -150,12 +151,12 @@ impl Transactor {
         self.retired = true;
     }
 
-    /// Between two transactions.
+    /// Whether the producer is retired and between two transactions.
     pub(crate) fn is_done(&self) -> bool {
         self.retired && self.awaited.is_none() && matches!(self.step, Step::Find | Step::Init)
     }
 
-    /// The topic whose leader it has to ask next; `None`: anybody.
+    /// Returns the topic whose leader must get the next request, or `None` if any broker will do.
     pub(crate) fn asks_leader_of(&self) -> Option<&'static str> {
         match self.step {
             Step::Find => None,
@@ -165,14 +166,14 @@ impl Transactor {
         }
     }
 
-    /// What was asked is asked again.
+    /// Handles a lost connection. The request in flight will be retried.
     pub(crate) fn disconnected(&mut self) {
         self.is_interrupted |= self.awaited.take().is_some();
     }
 
-    /// Nothing tells the offsets of two transactions apart that share an epoch, nor a batch that
-    /// was never written: what is late gets into the next one, in Kafka, too. The newer generation
-    /// of clients has no such gap.
+    /// Whether the current request can safely arrive late. If two transactions share a producer
+    /// epoch, a late offset commit, or a late batch that was never written, becomes part of the
+    /// next transaction, in Kafka too. Transaction protocol version 2 closes this gap.
     pub(crate) fn may_be_late(&self) -> bool {
         match self.step {
             Step::Offset => self.is_new,
@@ -205,7 +206,7 @@ impl Transactor {
             self.commits = rng.random_bool(0.7);
             self.may_have_ended = false;
         }
-        // Who does not know whether a record was written sends it again, or aborts.
+        // A producer that does not know whether its record was written either resends it or aborts.
         let is_lost = std::mem::take(&mut self.is_interrupted);
         if is_lost && matches!(self.step, Step::Write(_)) && rng.random_bool(0.5) {
             (self.step, self.commits) = (Step::End, false);
@@ -358,7 +359,7 @@ impl Transactor {
         Ok(())
     }
 
-    /// The error, and the producer's new id and epoch where the answer has them.
+    /// Decodes a response into its error code and, if present, the new producer ID and epoch.
     fn read(&mut self, frame: Bytes) -> Result<(i16, Option<(i64, i16)>), Violation> {
         let mut next_producer = None;
         let error = match self.step {
@@ -464,7 +465,8 @@ impl Transactor {
         };
     }
 
-    /// Locked out, or worse: it begins anew, and somebody else ends what it had open.
+    /// Handles fencing or another fatal error: the producer reinitialises, and leaves its open
+    /// transaction for the coordinator to end.
     fn give_up(&mut self, ledger: &mut Ledger) {
         if self.number > 0 {
             let told = match self.may_have_ended && self.commits {

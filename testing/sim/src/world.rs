@@ -1,10 +1,9 @@
-//! One world: a broker on a simulated disk, its clients, and everything that can happen to them, by
-//! seed.
+//! The single-broker simulation: a broker on a simulated disk, its clients, and the faults that a
+//! seed selects.
 //!
-//! Every step is chosen by the one random generator; nothing else decides anything. Equal seeds
-//! give equal traces, which a test checks. The world ends with a healing phase: faults stop,
-//! everything in flight must finish, and then the whole content of every partition is read and held
-//! against the model.
+//! One random number generator makes every decision, so equal seeds give equal traces, which a test
+//! checks. A run ends with a recovery phase: faults stop, all requests in flight must complete, and
+//! then every partition is read in full and checked against the model.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,11 +29,11 @@ use crate::model::{Model, Violation};
 use crate::node::{Node, Seams};
 use crate::producer::Producer;
 
-/// Steps in which things go wrong, and steps in which they may finish.
+/// The number of steps with fault injection. `CALM_STEPS_MAX` limits the steps for recovery.
 const STORMY_STEPS: u32 = 600;
 const CALM_STEPS_MAX: u32 = 20_000;
 
-/// What the swarm chose for this seed.
+/// The parameters that swarm testing chose for this seed.
 #[derive(Debug, Clone)]
 struct Plan {
     producers: u32,
@@ -45,10 +44,10 @@ struct Plan {
     crash_every: u32,
     power_loss: bool,
     disk_faults: bool,
-    /// One of so many looks into the page cache finds nothing; 0: none.
+    /// One in this many page cache lookups misses; 0 means never.
     cold_every: u64,
     piece_bytes_max: usize,
-    /// Zeros are written ahead in segments from this size on.
+    /// The segment size from which zeros are written ahead of the log end.
     zeros_from_bytes: u32,
 }
 
@@ -70,7 +69,7 @@ impl Plan {
     }
 }
 
-/// The number of the client that reads everything at the end.
+/// The connection number of the client that reads everything at the end.
 const JUDGE: u16 = 9_999;
 
 enum Role {
@@ -86,7 +85,7 @@ struct Client {
     link: Option<Link>,
 }
 
-/// What a run did; for reports and coverage marks.
+/// The statistics of a run, for reports and coverage checks.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Summary {
     pub trace_hash: u64,
@@ -102,7 +101,7 @@ pub struct Summary {
     pub handovers: u64,
     pub images_lost: u32,
     pub images_set_back: u32,
-    /// Written ahead.
+    /// Bytes of zeros written ahead of the log end.
     pub zeros_bytes: u64,
     pub topics_created: u32,
     pub topics_deleted: u32,
@@ -116,20 +115,20 @@ struct World {
     clock: Arc<SimClock>,
     disk: MemoryDisk,
     images: MemoryStore,
-    /// Of all brokers of this world, one after another.
+    /// Shared by all successive broker processes of this run.
     metrics: Arc<Metrics>,
     node: Option<Node>,
     clients: Vec<Client>,
     model: Model,
     groups: GroupModel,
     epochs: BTreeMap<(String, i32), i32>,
-    /// And what that took is not known before the next start.
+    /// Whether unsynced records may have been lost. The extent is known only after the next start.
     tail_at_risk: bool,
     summary: Summary,
     trace: u64,
 }
 
-/// Runs the world of one seed to its end.
+/// Runs the simulation for one seed to completion.
 pub fn run(seed: u64) -> Result<Summary, Violation> {
     let mut world = World::new(seed);
     for _ in 0..STORMY_STEPS {
@@ -167,7 +166,8 @@ impl World {
             clients.push(Role::Member(Member::loner(&format!("loner-{number}"))));
         }
         if plan.consumer_members > 0 {
-            // Has the topic made, and the topic of offsets with the search for a coordinator.
+            // This client creates the topic, and its FindCoordinator request creates the offsets
+            // topic.
             clients.push(Role::Member(Member::loner("loner-of-the-crew")));
         }
         let crew = (0..plan.consumer_members).map(ConsumerMember::new);
@@ -214,7 +214,7 @@ impl World {
         self.step()
     }
 
-    /// One thing happens that is nobody's fault.
+    /// Runs one random step of normal operation.
     fn step(&mut self) -> Result<(), Violation> {
         match self.rng.random_range(0..10) {
             0 => self.let_time_pass(),
@@ -248,13 +248,14 @@ impl World {
         if let Some(node) = &mut self.node {
             node.tick();
         }
-        // The state that a power cut, or an old copy of the directory, goes back to.
+        // Sync the state store. A power failure, or an old copy of the directory, reverts to this
+        // state.
         if self.rng.random_bool(0.2) {
             let _ = self.images.sync();
         }
     }
 
-    /// A client does something, bytes travel, replies are judged.
+    /// Runs one step of a client: sends requests, delivers some bytes and checks the responses.
     fn visit(&mut self, at: usize) -> Result<(), Violation> {
         let Some(node) = &self.node else {
             return Ok(());
@@ -287,7 +288,7 @@ impl World {
         Ok(())
     }
 
-    /// What the administrator learnt reaches the other clients.
+    /// Announces the admin client's topic creations and deletions to the other clients.
     fn spread_news(&mut self) {
         let mut created = Vec::new();
         let mut deleted = Vec::new();
@@ -364,7 +365,8 @@ impl World {
                 self.summary.clean_stops += 1;
                 self.tail_at_risk |= self.plan.disk_faults;
                 self.harm_images();
-                // The process is over either way; what it left is what counts.
+                // The process has ended whether or not the shutdown succeeded; only the disk
+                // contents matter.
                 self.disk.crash(Crash::Process);
                 Ok(())
             }
@@ -384,7 +386,7 @@ impl World {
         self.disconnect_all();
         self.node = None;
         self.disk.crash(crash);
-        // What a failed sync did not bring to the disk is gone with the process, too.
+        // Data that a failed sync did not persist is lost in a process crash too.
         self.tail_at_risk |= self.plan.disk_faults;
         match crash {
             Crash::Process => {
@@ -392,7 +394,7 @@ impl World {
                 self.summary.crashes += 1;
             }
             _ => {
-                // What the store had not synced is gone.
+                // The state store loses its unsynced writes.
                 self.images.crash();
                 self.harm_images();
                 self.summary.power_losses += 1;
@@ -403,7 +405,8 @@ impl World {
         Ok(())
     }
 
-    /// Nobody promises that an image is there, or that it is new.
+    /// Randomly deletes or reverts the group state store, which the broker must not assume to be
+    /// present or current.
     fn harm_images(&mut self) {
         match self.rng.random_range(0..4) {
             0 => {
@@ -442,7 +445,7 @@ impl World {
         }
     }
 
-    /// A broker that starts has a new leader epoch for everything it leads.
+    /// Starts the broker, and checks that every partition that it leads has a new leader epoch.
     fn boot_and_check(&mut self) -> Result<(), Violation> {
         if !self.boot() {
             return Ok(());
@@ -485,7 +488,8 @@ impl World {
         Ok(())
     }
 
-    /// Only topics that promise nothing beyond the page cache may lose a tail in a power cut.
+    /// Removes lost records from the model, but only for topics whose durability class allows
+    /// losing unsynced records in a power failure.
     fn forget_lost_tails(&mut self) {
         let Some(node) = &self.node else { return };
         for partition in node.broker.replicas.partitions.all() {
@@ -510,10 +514,10 @@ impl World {
         }
     }
 
-    /// No more faults: everything must finish.
+    /// Stops injecting faults. All requests must then complete.
     fn calm_down(&mut self) -> Result<(), Violation> {
         self.disk.clear_injections();
-        // A partition that went offline after a disk fault comes back with the broker.
+        // A partition that went offline after a disk fault needs a broker restart to come back.
         if self.plan.disk_faults || self.node.is_none() {
             self.crash(Crash::Process)?;
             self.boot_and_check()?;
@@ -545,7 +549,7 @@ impl World {
         })
     }
 
-    /// Reads everything from the beginning and compares, and every committed offset.
+    /// Checks all committed offsets and the full contents of all logs against the models.
     fn judge(&mut self) -> Result<(), Violation> {
         self.judge_groups()?;
         self.judge_logs()
@@ -571,7 +575,7 @@ impl World {
         Ok(())
     }
 
-    /// Every partition that clients produce to, and its end.
+    /// Returns every partition that clients produce to, with its high watermark.
     fn ends(&self) -> Result<Vec<(String, i32, i64)>, Violation> {
         let Some(node) = &self.node else {
             return Err(Violation::Stuck {
@@ -581,7 +585,7 @@ impl World {
         let mut ends = Vec::new();
         for partition in node.broker.replicas.partitions.all() {
             let name = partition.topic.to_string();
-            // Its content is judged by what the groups say.
+            // The offsets topic is checked through the groups' committed offsets.
             if name == OFFSETS_TOPIC {
                 continue;
             }
@@ -654,7 +658,7 @@ impl Role {
     }
 }
 
-/// A broker with Kafka's defaults; small limits, so that they are met.
+/// Returns Kafka's default configuration, with limits that are small enough to be reached.
 fn config(seed: u64) -> Config {
     let pairs = [
         ("node.id", "1"),

@@ -1,4 +1,4 @@
-//! Worlds of several brokers by seed, and the proof that a broken rule shows.
+//! Runs the cluster simulation for many seeds, and checks that it detects each injected defect.
 
 use ottla_testkit::tier::quick_or_long;
 use std::sync::Mutex;
@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ottla_sim::cluster::states::{self, Counts};
 use ottla_sim::cluster::{self, Defect, Summary, bank};
 
-/// The long tier runs so many seeds. What they must meet is stated for this number.
+/// The number of seeds in the long tier. The coverage thresholds are stated for this number.
 const SEEDS: u64 = 145;
 const STATE_SEEDS: u64 = 12;
-/// A defect must show within so many worlds.
+/// A defect must be detected within this many seeds.
 const FOUND_WITHIN: u64 = 400;
 
 /// Runs `work` for the numbers below `count` on all cores.
@@ -103,8 +103,9 @@ fn whatever_happens_to_a_cluster_it_keeps_every_promise_and_heals() {
     );
 }
 
-/// Seeds in which the rarer defects show. They only save time: after a change of the simulated
-/// worlds the search goes on from seed 0, and the test prints the seeds to put here.
+/// Returns a seed known to detect one of the rarer defects. These seeds only save time: if a change
+/// to the simulation invalidates one, the search continues from seed 0, and the test prints the
+/// seed to put here.
 fn first_tried(defect: Defect) -> Option<u64> {
     match defect {
         Defect::RestartsGoUnnoticed => Some(7),
@@ -132,8 +133,9 @@ fn a_rule_that_is_broken_on_purpose_shows() {
     assert!(missed.is_empty(), "not noticed: {missed:?}");
 }
 
-/// In the first a follower waited for the flush of records that it had truncated since. In the
-/// second a former leader refused a sequence that its successor had reached.
+/// Regression seeds. The first covers a follower that waits for the flush of records that it has
+/// since truncated. The second covers a deposed leader that rejects a sequence number that its
+/// successor has reached.
 #[test]
 fn seeds_that_once_failed_keep_every_promise() {
     for seed in [2_926, 1_798_287_145_098] {

@@ -1,4 +1,4 @@
-//! A thousand worlds per run of the test suite, and the proof that a seed repeats.
+//! Runs the single-broker simulation for a thousand seeds, and checks that a seed is reproducible.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,8 +6,8 @@ use ottla_sim::Summary;
 
 const SEEDS: u64 = 1_000;
 
-/// Coverage: what the thousand worlds must have met at least once, or the generator has a blind
-/// spot.
+/// Coverage counters. Each event must occur at least once in the thousand seeds, or the generator
+/// has a blind spot.
 #[derive(Default)]
 struct Met {
     acked: AtomicU64,
@@ -96,8 +96,8 @@ fn a_thousand_seeds_keep_every_promise() {
     }
 }
 
-/// Seeds beyond the thousand that found something: here the model took an answer of the group
-/// coordinator for a newer one than it was.
+/// Regression seeds beyond the first thousand. They cover the model mistaking a group coordinator
+/// response for a newer one.
 #[test]
 fn seeds_that_once_failed_keep_every_promise() {
     for seed in [3_128, 5_092] {

@@ -1,7 +1,8 @@
-//! A broker under test: the built `ottla` on free ports and a folder of its own, or another broker.
+//! A broker under test: the built `ottla` binary with free ports and its own directory, or an
+//! external broker.
 //!
-//! A broker that was started here is killed when its value is dropped. Its log goes to a file in
-//! its folder, and the end of it is part of every error.
+//! A broker that was started here is killed on drop. Its log goes to a file in its directory, and
+//! every error includes the tail of that log.
 
 use crate::ports::free_port;
 use crate::process::{self, root};
@@ -14,13 +15,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// Names another broker to test: `host:port`, or `kafka` for Apache Kafka from its jars.
+/// The environment variable that selects another broker to test: `host:port`, or `kafka` to run
+/// Apache Kafka from its jars.
 pub const OTHER_BROKER: &str = "OTTLA_COMPAT_BROKER";
 
 /// The `host:port` of the Apache Kafka that `scripts/test` starts.
 const SHARED_KAFKA: &str = "OTTLA_SHARED_KAFKA";
 
-/// The built binary: `OTTLA_BIN`, what cargo has built for this test, or what it builds now.
+/// Returns the path of the binary: `OTTLA_BIN` if set, else the binary that cargo built for this
+/// test. Otherwise builds it now.
 pub fn ottla_binary() -> Result<PathBuf> {
     static BUILT: std::sync::OnceLock<std::result::Result<PathBuf, String>> =
         std::sync::OnceLock::new();
@@ -42,7 +45,7 @@ fn build_ottla() -> Result<PathBuf> {
     if !status.success() {
         bail!("the binary does not build");
     }
-    // This test lies in target/PROFILE/deps/, the binary beside that folder.
+    // The test binary is in target/PROFILE/deps/, and `ottla` is in target/PROFILE/.
     let test = std::env::current_exe()?;
     let deps = test
         .parent()
@@ -51,21 +54,21 @@ fn build_ottla() -> Result<PathBuf> {
     Ok(deps.join("ottla"))
 }
 
-/// How a broker is to be started.
+/// The settings for starting a broker.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub folder: PathBuf,
-    /// Where it listens; another one than loopback only in a network of its own.
+    /// The listen address. Use an address other than loopback only in an isolated network.
     pub host: String,
     pub port: u16,
     pub http_port: u16,
-    /// Lines of the configuration file that come last and so win.
+    /// Properties that are appended to the configuration file, and so override earlier lines.
     pub properties: Vec<(String, String)>,
     /// Environment variables of the process.
     pub environment: Vec<(String, String)>,
     /// Limits the number of descriptors of the process (`ulimit -n`).
     pub descriptors: Option<u32>,
-    /// A program and its arguments that the process is started by, such as strace.
+    /// A wrapper program that starts the process, such as strace, with its arguments.
     pub starter: Vec<String>,
     /// Another release to run instead of the built binary.
     pub binary: Option<PathBuf>,
@@ -157,7 +160,7 @@ impl Settings {
             .with_context(|| format!("cannot start {}", binary.display()))
     }
 
-    /// The broker's log, of all its lives.
+    /// Returns the broker's log, across all restarts.
     pub fn log_text(&self) -> String {
         let text = std::fs::read(self.log_path()).unwrap_or_default();
         String::from_utf8_lossy(&text).into_owned()
@@ -176,12 +179,13 @@ pub struct Broker {
     settings: Settings,
     child: Option<Child>,
     bootstrap: String,
-    /// Keeps the folder for as long as the broker, when it was made for it.
+    /// Keeps the broker's temporary directory, if it has one, until the broker is dropped.
     _folder: Option<tempfile::TempDir>,
 }
 
 impl Broker {
-    /// The broker that the environment asks for; by default ours, fresh, with changed settings.
+    /// Returns the broker that the environment selects. The default is a fresh Ottla broker with
+    /// `change` applied to its settings.
     pub fn from_environment(change: impl FnOnce(Settings) -> Settings) -> Result<Broker> {
         match std::env::var(OTHER_BROKER) {
             Ok(bootstrap) if bootstrap != "kafka" => Broker::external(bootstrap),
@@ -217,20 +221,20 @@ impl Broker {
         stream.read_exact(&mut [0; 8])
     }
 
-    /// Ours, in a new temporary folder (or Apache Kafka with the same properties, to check the test
-    /// itself).
+    /// Starts Ottla in a new temporary directory. If the environment selects Apache Kafka, starts
+    /// that with the same properties instead, to validate the test itself.
     pub fn start_fresh(change: impl FnOnce(Settings) -> Settings) -> Result<Broker> {
         if std::env::var(OTHER_BROKER).is_ok_and(|kind| kind == "kafka") {
             let settings = change(Settings::new(Path::new("/nonexistent"))?);
             let properties = settings.properties.iter();
-            // What is ours alone means nothing there.
+            // Ottla's own keys do not apply to Apache Kafka.
             let properties = properties.filter(|(key, _)| !key.starts_with("ottla."));
             return Broker::start_apache_kafka(&properties.cloned().collect::<Vec<_>>());
         }
         Broker::start_ours(change)
     }
 
-    /// Ours, in a new temporary folder, whatever the environment says.
+    /// Starts Ottla in a new temporary directory, regardless of the environment.
     pub fn start_ours(change: impl FnOnce(Settings) -> Settings) -> Result<Broker> {
         let folder = tempfile::tempdir()?;
         let mut broker = Broker::start(change(Settings::new(folder.path())?))?;
@@ -238,14 +242,14 @@ impl Broker {
         Ok(broker)
     }
 
-    /// Ours, as `settings` say; returns when it serves everything.
+    /// Starts Ottla with `settings` and waits until it is ready.
     pub fn start(settings: Settings) -> Result<Broker> {
         let mut broker = Broker::begin(settings)?;
         broker.wait_until_ready()?;
         Ok(broker)
     }
 
-    /// The same without waiting for anything.
+    /// Starts Ottla with `settings` without waiting until it is ready.
     pub fn begin(settings: Settings) -> Result<Broker> {
         let child = settings.spawn()?;
         let bootstrap = format!("{}:{}", settings.host, settings.port);
@@ -257,7 +261,7 @@ impl Broker {
         })
     }
 
-    /// Until all its partitions are served.
+    /// Waits until the broker serves all its partitions.
     pub fn wait_until_ready(&mut self) -> Result<()> {
         self.wait_until(|broker| {
             broker
@@ -275,7 +279,8 @@ impl Broker {
         Ok(broker)
     }
 
-    /// Apache Kafka in the folder and on the port of `settings`; the folder outlives it.
+    /// Starts Apache Kafka with the directory and port of `settings`. The directory outlives the
+    /// broker.
     pub fn start_apache_kafka_in(
         settings: Settings,
         properties: &[(String, String)],
@@ -285,7 +290,7 @@ impl Broker {
             .append(true)
             .open(settings.log_path())?;
         let mut command = Command::new(root().join("scripts/kafka-server"));
-        // It lives for seconds: the optimising compiler would cost more than it saves.
+        // The JVM runs for only seconds, so the optimising compiler would cost more than it saves.
         command.env("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1");
         command.arg(&settings.folder).arg(settings.port.to_string());
         command.arg(settings.http_port.to_string());
@@ -339,14 +344,14 @@ impl Broker {
         Ok(())
     }
 
-    /// How the process ended, if it has.
+    /// Returns the exit status if the process has ended.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child
             .as_mut()
             .and_then(|child| child.try_wait().ok().flatten())
     }
 
-    /// Fails with the broker's own words when the process has ended.
+    /// Fails with the tail of the broker's log if the process has ended.
     pub fn assert_alive(&mut self) -> Result<()> {
         match self.exit_status() {
             Some(status) => bail!("the broker ended ({status}):\n{}", self.settings.log_tail()),
@@ -354,7 +359,7 @@ impl Broker {
         }
     }
 
-    /// `kill -9`: nothing in the process runs any more.
+    /// Kills the process with SIGKILL, so that no shutdown code runs.
     pub fn kill(mut self) -> Result<Settings> {
         if let Some(mut child) = self.child.take() {
             child.kill()?;

@@ -1,4 +1,4 @@
-//! A fresh `ottla dev` on ports of its own, and the binary run against it.
+//! Starts a fresh `ottla dev` on its own ports, and runs CLI commands against it.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -9,9 +9,9 @@ use crate::broker::ottla_binary;
 /// The process is killed when this is dropped.
 pub struct Broker {
     pub process: Child,
-    /// Of the Kafka listener.
+    /// The address of the Kafka listener.
     pub address: String,
-    /// Of the HTTP listener.
+    /// The address of the HTTP listener.
     pub http: String,
 }
 
@@ -27,27 +27,27 @@ fn binary() -> PathBuf {
 }
 
 impl Broker {
-    /// On free ports; the banner says which.
+    /// Starts a broker on free ports, which are read from its banner.
     pub fn start(data: &Path) -> Broker {
         Broker::start_with(data, 0)
     }
 
-    /// With HTTP on a port that is known before, as others learn it from the configuration.
+    /// Starts a broker with a fixed HTTP port, for tests that put the port in a configuration.
     pub fn start_with(data: &Path, http_port: u16) -> Broker {
         Broker::start_program(&binary(), data, "0", http_port)
     }
 
-    /// With the Kafka listener on this port, as when a broker comes back.
+    /// Starts a broker with a fixed Kafka port, for example to restart it.
     pub fn start_on(data: &Path, port: &str, http_port: u16) -> Broker {
         Broker::start_program(&binary(), data, port, http_port)
     }
 
-    /// With these keys set, each as `key=value`.
+    /// Starts a broker with configuration overrides, each as `key=value`.
     pub fn start_set(data: &Path, settings: &[&str]) -> Broker {
         Broker::start_all(&binary(), data, "0", 0, settings)
     }
 
-    /// Another copy of the binary.
+    /// Starts a broker from another copy of the binary.
     pub fn start_program(program: &Path, data: &Path, port: &str, http_port: u16) -> Broker {
         Broker::start_all(program, data, port, http_port, &[])
     }
@@ -79,7 +79,7 @@ impl Broker {
         };
         let address = last_word_of("Kafka");
         let http = last_word_of("HTTP").replace("http://", "");
-        // Nobody reads the rest, but the pipe must stay open.
+        // Discard the remaining output: the pipe must stay open.
         std::thread::spawn(move || lines.for_each(drop));
         Broker {
             process,

@@ -1,4 +1,4 @@
-//! One HTTP request on a connection of its own.
+//! A minimal HTTP client that uses one connection per request.
 
 use anyhow::{Context as _, Result};
 use std::io::{Read as _, Write as _};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
-/// The status and the body of the answer. `json` may be empty.
+/// Sends a request and returns the status and body of the response. `json` may be empty.
 pub fn request(address: &str, method: &str, path: &str, json: &str) -> Result<(u16, String)> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(ANSWER_LIMIT))?;

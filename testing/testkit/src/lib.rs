@@ -1,5 +1,5 @@
-//! What the tests of all crates share: brokers as processes, ports, waiting, HTTP, the two tiers,
-//! and the report of what could not be checked. It depends on no other crate of ours.
+//! Test helpers shared by all crates: broker processes, ports, polling, HTTP, the two test tiers,
+//! and the report of skipped tests. This crate depends on no other Ottla crate.
 
 pub mod broker;
 pub mod dev;

@@ -1,17 +1,17 @@
-//! Tools and privileges that a test may lack, and the report of what was not checked.
+//! Test prerequisites (tools and privileges), and the report of the tests skipped for lack of them.
 //!
-//! A test begins with `require!(KCAT, JAVA);`. If one of them is missing, the test returns, and
-//! `scripts/test` lists it at the end. With `CI` set the test fails.
+//! A test begins with `require!(KCAT, JAVA);`. If a prerequisite is missing, the test returns
+//! early, and `scripts/test` lists it at the end. With `CI` set the test fails instead.
 
 use crate::process::{cache, is_installed};
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Something that a test needs of the machine.
+/// A prerequisite that a test has of the machine.
 #[derive(Clone, Copy)]
 pub struct Need {
-    /// The reason in the report, with what to do about it.
+    /// The message for the report, including how to meet the prerequisite.
     pub if_missing: &'static str,
     pub is_met: fn() -> bool,
 }
@@ -125,7 +125,7 @@ fn succeeds(program: &str, arguments: &[&str]) -> bool {
     output.is_ok_and(|output| output.status.success())
 }
 
-/// The library that makes the clocks of a process jump.
+/// Returns the path of libfaketime, which shifts the clocks of a process.
 pub fn faketime_library() -> Option<PathBuf> {
     let folders = std::fs::read_dir("/usr/lib").ok()?.flatten();
     let mut paths = folders.map(|folder| folder.path().join("faketime/libfaketime.so.1"));
@@ -137,7 +137,7 @@ pub fn have(needs: &[Need]) -> bool {
     have_for(&test_name(), needs)
 }
 
-/// The same for a test whose thread does not have its name.
+/// Like `have`, for a test whose thread is not named after the test.
 pub fn have_for(test: &str, needs: &[Need]) -> bool {
     let missing = needs.iter().filter(|need| !(need.is_met)());
     missing.map(|need| report(test, need.if_missing)).count() == 0
@@ -168,7 +168,7 @@ fn report(test: &str, why: &str) {
     assert!(!is_ci, "CI is set, so every test must run: {why}");
 }
 
-/// What a test returns when it did not run.
+/// The return value of a skipped test.
 pub trait Skipped {
     fn skipped() -> Self;
 }

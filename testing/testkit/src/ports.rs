@@ -12,15 +12,15 @@ const LOWEST: u16 = 10_081;
 /// A reservation holds a descriptor, and `cargo test` runs many tests in one process.
 const RESERVED_MAX: usize = 256;
 
-/// A free TCP port that no other test gets while this process lives.
+/// Returns a free TCP port that no other test gets while this process runs.
 ///
-/// The port is below the range from which the kernel gives ports to clients. A UDP socket with the
-/// same number reserves it against other test processes while no server listens on it.
+/// The port is below the kernel's ephemeral port range. A UDP socket with the same number reserves
+/// it against other test processes while no server listens on it.
 pub fn free_port() -> Result<u16> {
     static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")?;
     let ephemeral = range.split_whitespace().next().context("a range")?;
-    // If the kernel may give away nearly all ports, any port is as good as another.
+    // If the ephemeral range covers nearly all ports, choose from all ports.
     let end = Some(ephemeral.parse::<u16>()?).filter(|first| *first > LOWEST + 1_000);
     let mut rng = StdRng::from_os_rng();
     let (port, reservation) = (0..1_000)

@@ -1,4 +1,4 @@
-//! Programs that are run to their end within a time limit, and processes that never outlive a test.
+//! Runs programs to completion with a timeout, and manages processes that must not outlive a test.
 
 use anyhow::{Context as _, Result, bail};
 use std::io::Write as _;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// A client's program that takes longer than this is stuck.
+/// A client program that runs longer than this is considered stuck.
 pub const TIME_LIMIT: Duration = Duration::from_secs(90);
 
 /// The root of the clone that cargo runs this test for (a binary may be shared between clones).
@@ -18,7 +18,7 @@ pub fn root() -> PathBuf {
     root.expect("the crate is in the workspace").to_path_buf()
 }
 
-/// The cache outside the clone where `scripts/clients` puts things.
+/// Returns the cache directory, outside the clone, into which `scripts/clients` installs.
 pub fn cache() -> PathBuf {
     if let Some(cache) = std::env::var_os("OTTLA_CACHE") {
         return PathBuf::from(cache);
@@ -33,7 +33,7 @@ pub fn is_installed(program: &str) -> bool {
     std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
 }
 
-/// What a program that ended has said.
+/// The exit status and output of a finished program.
 pub struct Output {
     pub status: ExitStatus,
     pub stdout: String,
@@ -41,7 +41,7 @@ pub struct Output {
 }
 
 impl Output {
-    /// Everything it said, for a message about a failure.
+    /// Returns stdout and stderr together, for a failure message.
     pub fn all(&self) -> String {
         format!("{}\n{}", self.stdout.trim_end(), self.stderr.trim_end())
     }
@@ -49,7 +49,7 @@ impl Output {
 
 /// Runs `command` with `input` on its standard input; fails when it takes too long.
 pub fn run(command: &mut Command, input: &[u8]) -> Result<Output> {
-    // Through files, because a full pipe would block a program that nobody reads.
+    // Capture the output in files, because a full pipe would block the program.
     let folder = tempfile::tempdir()?;
     let (stdout, stderr) = (folder.path().join("stdout"), folder.path().join("stderr"));
     let mut child = command
@@ -60,7 +60,8 @@ pub fn run(command: &mut Command, input: &[u8]) -> Result<Output> {
         .with_context(|| format!("cannot start {command:?}"))?;
     let mut stdin = child.stdin.take().context("standard input was asked for")?;
     let input = input.to_vec();
-    // A program that ends early leaves a broken pipe: its exit status says what happened.
+    // A program that exits early causes a broken pipe. Ignore that: the exit status reports the
+    // failure.
     let writer = std::thread::spawn(move || stdin.write_all(&input).is_ok());
     let status = wait(&mut child, TIME_LIMIT);
     if status.is_none() {
@@ -90,7 +91,7 @@ pub fn run_ok(command: &mut Command, input: &[u8]) -> Result<Output> {
     Ok(output)
 }
 
-/// Waits for the end of `child`; `None` when it did not come in time.
+/// Waits for `child` to exit. Returns `None` on timeout.
 pub fn wait(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
     let deadline = Instant::now() + limit;
     loop {
@@ -124,7 +125,7 @@ pub fn threads_of(pid: u32) -> Result<Vec<u32>> {
     ids.collect()
 }
 
-/// Asks a process of ours to end, as Ctrl-C or a service manager would.
+/// Sends SIGTERM to a child process, as a service manager would.
 pub fn terminate(child: &Child) -> Result<()> {
     run_ok(
         Command::new("kill")

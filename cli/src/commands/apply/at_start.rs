@@ -1,8 +1,8 @@
-//! `ottla.topics.file`: a broker makes it true when it starts, as a client of itself.
+//! Applies `ottla.topics.file` when a broker starts. The broker connects to itself as a client.
 //!
-//! A file that cannot be read stops the start. What the cluster refuses of it is logged, and the
-//! broker runs: its data is needed more than the change. A topic that wants more brokers than there
-//! are waits for them and holds up no other.
+//! An unreadable file fails the start. A change that the cluster rejects is logged and the broker
+//! keeps running, because serving its data matters more than the change. A topic that needs more
+//! brokers than are available waits for them without blocking other topics.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -16,14 +16,15 @@ use crate::fault::{Exit, Fault, Outcome};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-/// So long the other voters are waited for, so that they get their share of the new partitions.
+/// How long to wait for the other voters, so that they get their share of the new partitions.
 const COMPANY_PATIENCE: Duration = Duration::from_secs(10);
 const COMPANY_LOOK: Duration = Duration::from_millis(50);
-/// Another broker may make the same change at the same moment: a refusal counts when it stays.
+/// Another broker may make the same change concurrently, so a rejected change is tried this many
+/// times before it counts as failed.
 const ATTEMPTS: u32 = 3;
 
 pub(crate) struct TopicsFile {
-    /// What is not true yet, and how often it was refused.
+    /// The topics that are not applied yet, each with its number of rejections.
     left: Vec<(Topic, u32)>,
     node_id: i32,
     voters: usize,
@@ -50,7 +51,8 @@ impl TopicsFile {
         }))
     }
 
-    /// Through the listener at `address`. A single broker has tried every topic when this returns.
+    /// Applies the file through the listener at `address`. On a single broker, every topic has been
+    /// tried once when this function returns.
     pub(crate) fn make_true(mut self, address: SocketAddr, access: Access) {
         let connected = Cluster::connect_inside(
             self.node_id,

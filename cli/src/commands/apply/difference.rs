@@ -1,4 +1,4 @@
-//! What is between a topic as it is and as it is wanted. Pure.
+//! Computes the difference between a topic's current and desired state. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,16 @@ use ottla_client::configuration::Changed;
 use super::file::Topic;
 
 pub(super) struct Present {
-    /// How many each partition has.
+    /// The number of replicas of each partition.
     pub(super) replicas: Vec<usize>,
-    /// What is set on the topic itself.
+    /// The topic-level configuration overrides.
     pub(super) config: BTreeMap<String, String>,
 }
 
-/// Of all that is wanted, what is not so.
+/// The desired settings that differ from the topic's current state.
 pub(super) struct Difference {
     pub(super) name: String,
-    /// `None`: the topic is missing.
+    /// `None` if the topic does not exist.
     pub(super) present: Option<Present>,
     pub(super) partitions: Option<i32>,
     pub(super) replication_factor: Option<i16>,
@@ -55,7 +55,7 @@ impl Difference {
         })
     }
 
-    /// Each setting as it is and as it is wanted; `None`: not set.
+    /// Returns the name, current value and desired value of each setting. `None` means not set.
     pub(super) fn rows(&self) -> Vec<(&str, Option<String>, Option<String>)> {
         let now = self.present.as_ref();
         let mut rows = Vec::new();
@@ -88,7 +88,8 @@ impl Difference {
     }
 }
 
-/// Brokers tell a value as they have understood it: `1.0` for `1`, `a,b` for `a, b`.
+/// Normalizes a value for comparison. Brokers report values in parsed form: `1.0` for `1`, and
+/// `a,b` for `a, b`.
 fn normal(value: &str) -> Vec<String> {
     let items = value.split(',').map(str::trim);
     let item = |item: &str| match (item.parse::<i64>(), item.parse::<f64>()) {

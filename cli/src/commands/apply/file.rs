@@ -1,5 +1,5 @@
-//! The file of topics. A word that is not known in it is refused, as it would be a wish that is
-//! silently not met.
+//! Parses the topics file. Unknown fields are rejected, so that a misspelled setting is not
+//! silently ignored.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,7 +13,7 @@ use serde_norway::{Mapping, Value};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::files::read_text;
 
-/// What is not named is left as it is. Numbers are above 0.
+/// The desired state of a topic. Omitted settings are left unchanged. Counts are positive.
 pub(super) struct Topic {
     pub(super) name: String,
     pub(super) partitions: Option<i32>,
@@ -40,7 +40,7 @@ struct Written {
 
 pub(super) fn read(path: &Path) -> Outcome<Vec<Topic>> {
     parse(&read_text(path)?).map_err(|why| {
-        let what = format!("{} is refused as a file of topics", path.display());
+        let what = format!("{} is not a valid topics file", path.display());
         Fault::new("E1008", Exit::Usage, what).why(why)
     })
 }
@@ -51,7 +51,7 @@ fn parse(text: &str) -> Result<Vec<Topic>, String> {
     let topics = document.topics.iter().map(|written| {
         let topic = match seen.insert(&written.name) {
             true => checked(written),
-            false => Err("it is there twice".to_owned()),
+            false => Err("it is listed twice".to_owned()),
         };
         topic.map_err(|why| format!("topic \"{}\": {why}", written.name))
     });
@@ -69,12 +69,12 @@ fn checked(written: &Written) -> Result<Topic, String> {
     }
     let mut config = Changed::new();
     for (key, value) in &written.config {
-        let key = key.as_str().ok_or("a key of its config is no text")?;
+        let key = key.as_str().ok_or("a config key is not a string")?;
         let value = match value {
             Value::Null => None,
             value => {
                 let text = as_text(value)
-                    .ok_or_else(|| format!("{key} wants a value or a list of values"))?;
+                    .ok_or_else(|| format!("{key} needs a value or a list of values"))?;
                 Some(config_value(key, &text).map_err(|fault| fault.what)?)
             }
         };
@@ -88,12 +88,12 @@ fn checked(written: &Written) -> Result<Topic, String> {
     })
 }
 
-/// Templates put quotes around numbers.
+/// Parses a number that may be quoted, because templates often quote numbers.
 fn number<T: FromStr>(name: &str, value: Option<&Value>) -> Result<Option<T>, String> {
     let parse = |value| {
         let text = as_text(value).unwrap_or_default();
         let number = text.trim().parse();
-        number.map_err(|_| format!("{name} wants a whole number, not \"{text}\""))
+        number.map_err(|_| format!("{name} needs a whole number, not \"{text}\""))
     };
     value.map(parse).transpose()
 }

@@ -20,10 +20,10 @@ use crate::progress::Meter;
 pub(crate) struct CreateArgs {
     #[command(flatten)]
     location: Location,
-    /// Only these topics, as regular expressions for whole names; then no users, ACLs or quotas
+    /// Only topics whose whole name matches a regular expression; omits users, ACLs and quotas
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
     topics: Vec<String>,
-    /// Read at most so many bytes a second, such as 50MiB
+    /// Limit reading to this many bytes per second, such as 50MiB
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     rate: Option<u64>,
 }
@@ -33,7 +33,7 @@ fn rate(text: &str) -> Result<u64, &'static str> {
     let bytes = size.parse().ok().or_else(|| size_bytes(size));
     bytes
         .filter(|bytes| *bytes >= 1024)
-        .ok_or("write a whole size from 1KiB on, such as 50MiB")
+        .ok_or("write a whole size of at least 1KiB, such as 50MiB")
 }
 
 pub(super) fn run(args: &CreateArgs, client: &ClientArgs) -> Outcome {
@@ -47,7 +47,8 @@ pub(super) fn run(args: &CreateArgs, client: &ClientArgs) -> Outcome {
         .filter(|name| is_archived(name));
     let wanted = chosen(&args.topics, &Vec::from_iter(names))?;
     if args.location.archive.is_none() {
-        // The brokers' directory may not be mounted here, and must not be made on this machine.
+        // The brokers' archive directory may not be mounted on this machine. Check that the archive
+        // exists, so that it is not created here.
         Catalog::open(store.clone())?;
     }
     let catalog = Catalog::open_for(store, metadata.cluster_id.as_deref().unwrap_or_default())?;

@@ -17,10 +17,10 @@ use crate::output::{Table, say};
 pub(crate) struct ListArgs {
     #[command(flatten)]
     location: Location,
-    /// List these topics, deleted ones too, as regular expressions for whole names; '.*' is all
+    /// List the topics, including deleted ones, whose whole name matches; '.*' lists all
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
     topics: Vec<String>,
-    /// So many of the newest backups
+    /// Show the newest N backups
     #[arg(
         long,
         value_name = "N",

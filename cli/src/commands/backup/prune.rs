@@ -20,7 +20,7 @@ use crate::output::{OutputFormat, Table, put};
 pub(crate) struct PruneArgs {
     #[command(flatten)]
     location: Location,
-    /// How far back times can still be restored: an age (30d) or a time (2026-12-01)
+    /// The oldest point that must stay restorable: an age (30d) or a time (2026-12-01)
     #[arg(long, value_name = "AGE", allow_hyphen_values = true)]
     keep: String,
     /// Count what would be removed, and change nothing

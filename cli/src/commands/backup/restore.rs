@@ -1,4 +1,5 @@
-//! `ottla backup restore`: the wish from the arguments, the plan as a table, and progress.
+//! `ottla backup restore`: builds the restore options from the arguments, prints the plan as a
+//! table, and shows progress.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc;
@@ -34,49 +35,50 @@ pub(crate) struct RestoreArgs {
         allow_hyphen_values = true
     )]
     at: String,
-    /// Only these topics, as regular expressions for whole names; then no users, ACLs or quotas
+    /// Only topics whose whole name matches a regular expression; omits users, ACLs and quotas
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
     topics: Vec<String>,
-    /// Not these topics; '.*' leaves cluster settings, users, ACLs and quotas
+    /// Skip these topics; '.*' restores only cluster settings, users, ACLs and quotas
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
     exclude: Vec<String>,
-    /// Restore this topic under another name; others only if --topics names them
+    /// Restore this topic under another name; other topics are restored only if --topics names them
     #[arg(long, value_name = "OLD=NEW", value_delimiter = ',')]
     rename: Vec<String>,
-    /// Add this to the name of each topic; then no users, ACLs or quotas
+    /// Append this to each topic name; omits users, ACLs and quotas
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = suffix)]
     suffix: Option<String>,
-    /// Add this to the name of each group
+    /// Append this to each group name
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = suffix)]
     group_suffix: Option<String>,
-    /// Leave out the positions of groups
+    /// Do not restore the committed offsets of groups
     #[arg(long, conflicts_with = "group_suffix")]
     no_groups: bool,
-    /// Replicas of each partition [default: as it was, or as many as there are brokers]
+    /// Replicas per partition [default: as in the backup, at most the number of brokers]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// Also the archived records that had been deleted by that time
+    /// Also restore archived records that had already been deleted at that time
     #[arg(long)]
     all_records: bool,
-    /// Keep the limits of retention also where they delete restored records at once
+    /// Keep the retention limits even if they delete restored records immediately
     #[arg(long)]
     keep_retention: bool,
-    /// Go around what the archive lacks, name it, and end with exit code 7
+    /// Skip data that is missing from the archive, report it, and exit with code 7
     #[arg(long)]
     allow_missing: bool,
-    /// Partitions at once; each takes about 100 MiB of memory
+    /// Partitions to restore in parallel; each needs about 100 MiB of memory
     #[arg(long, value_name = "N", default_value_t = 4,
           value_parser = clap::value_parser!(u8).range(1..=64))]
     parallel: u8,
-    /// Show the plan with all that is missing or in the way, and change nothing
+    /// Show the plan, including missing data and conflicts, and change nothing
     #[arg(long)]
     dry_run: bool,
 }
 
-/// A forgotten value must not swallow --dry-run, nor an empty one mean the whole cluster.
+/// Validates a suffix. If the value was forgotten, `--dry-run` must not be taken as the suffix, and
+/// an empty suffix must not start a restore of the whole cluster.
 fn suffix(text: &str) -> Result<String, &'static str> {
     match text.is_empty() || text.starts_with("--") {
-        true => Err("write an ending, such as -restored"),
+        true => Err("write a suffix, such as -restored"),
         false => Ok(text.to_owned()),
     }
 }
@@ -132,7 +134,7 @@ pub(super) fn run(args: &RestoreArgs, client: &ClientArgs) -> Outcome {
     let time = time_text(plan.time_ms);
     outcome.inspect_err(|_| {
         say(&format!(
-            "not finished: the same command with --at {time} goes on"
+            "not finished: the same command with --at {time} resumes the restore"
         ))
     })?;
     say(&format!(
@@ -145,7 +147,7 @@ pub(super) fn run(args: &RestoreArgs, client: &ClientArgs) -> Outcome {
         false => Err(Fault::new(
             "E2070",
             Exit::Partial,
-            "what is named as missing is not restored",
+            "the data reported as missing is not restored",
         )),
     }
 }

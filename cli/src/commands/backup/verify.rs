@@ -17,7 +17,7 @@ use crate::progress::Meter;
 pub(crate) struct VerifyArgs {
     #[command(flatten)]
     location: Location,
-    /// Only the objects of these topics, as regular expressions for whole names
+    /// Only verify the objects of topics whose whole name matches a regular expression
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
     topics: Vec<String>,
 }

@@ -1,6 +1,6 @@
-//! The records that `ottla bench` writes, and when. With a rate each record has its time by the
-//! clock, and its latency counts from then: a cluster that stalls cannot hide it by holding up the
-//! producers.
+//! Generates and schedules the records of `ottla bench`. With a rate, each record has a scheduled
+//! send time, and its latency is measured from that time. A stalled cluster therefore cannot hide
+//! the stall by blocking the producers (coordinated omission).
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -22,38 +22,39 @@ use crate::commands::produce::{Acks, Codec};
 use crate::fault::Outcome;
 
 const SIZE_BYTES_MAX: usize = 64 << 20;
-/// Values are cut from so much text, more than a batch holds: a codec finds no value twice.
+/// The size of the random text that values are sliced from. It is larger than a batch, so that
+/// compression never sees the same value twice.
 const TEXT_BYTES: usize = 1 << 20;
-/// About what a record takes beside its value.
+/// The approximate size of a record without its value.
 const RECORD_OVERHEAD_BYTES: usize = 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct LoadArgs {
-    /// Name of the topic; the records stay in it
+    /// Name of the topic; the records are not deleted afterwards
     pub(super) topic: String,
-    /// Records a second, of all producers together [default: no limit; for e2e 1000]
+    /// Records per second, over all producers [default: no limit; for e2e 1000]
     #[arg(short, long, value_parser = value_parser!(u32).range(1..))]
     pub(super) rate: Option<u32>,
-    /// Bytes of each value, for example 100 or 1KiB
+    /// Size of each value, for example 100 or 1KiB
     #[arg(short, long, default_value = "100", value_parser = size)]
     pub(super) size: usize,
-    /// Whose confirmation to wait for
+    /// Which acknowledgements to wait for
     #[arg(short, long, value_enum, default_value = "all")]
     acks: Acks,
-    /// Producers that write at the same time, each with one request on its way
+    /// Number of parallel producers, each with one request in flight
     #[arg(short, long, visible_alias = "parallel", value_name = "N", default_value_t = 1,
           value_parser = value_parser!(u16).range(1..=256))]
     producers: u16,
-    /// At most so many bytes are sent together
+    /// Maximum number of bytes sent together
     #[arg(long, value_name = "SIZE", default_value = "256KiB", value_parser = size)]
     batch_size: usize,
     /// Compression of the batches; values are random letters and digits
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     compression: Codec,
-    /// Stop after so many records
+    /// Stop after this many records
     #[arg(short = 'n', long, value_name = "COUNT")]
     records: Option<u64>,
-    /// Stop after this time [default: 10s, unless --records ends it]
+    /// Stop after this time [default: 10s, unless --records is given]
     #[arg(short, long, value_parser = duration)]
     duration: Option<Duration>,
 }
@@ -89,11 +90,11 @@ impl LoadArgs {
 pub(super) struct Load<'a> {
     args: &'a LoadArgs,
     rate: Option<u32>,
-    /// Key of the header that says when a record was due; no other run has the same.
+    /// The key of the header that carries a record's scheduled send time. It is unique to this run.
     stamp: Option<Vec<u8>>,
     text: Vec<u8>,
     began: Instant,
-    /// The number of the first record that no producer has taken.
+    /// The number of the first record that no producer has claimed yet.
     next: AtomicU64,
 }
 
@@ -111,7 +112,7 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// The work of one producer.
+    /// Runs the send loop of one producer.
     pub(super) fn send(&self, mut sender: Sender, meter: &Meter, stopped: &AtomicBool) -> Outcome {
         let LoadArgs {
             size,
@@ -123,7 +124,8 @@ impl<'a> Load<'a> {
         let unless_told = records.map_or(DURATION, |_| Duration::MAX);
         let duration = duration.unwrap_or(unless_told);
         let records = records.unwrap_or(u64::MAX);
-        // One alone goes first: what a topic refuses is told once, not for a whole batch.
+        // Send a single record first, so that a rejection is reported once and not for a whole
+        // batch.
         let mut batch_records = 1;
         loop {
             let now = self.began.elapsed();
@@ -150,7 +152,7 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// Up to `most` of the records that are due, for one producer alone.
+    /// Atomically claims up to `most` of the records that are due.
     fn take(&self, now: Duration, most: u64, total: u64) -> Range<u64> {
         let due = self.rate.map_or(total, |rate| {
             total.min(now.saturating_mul(rate).as_secs() + 1)
@@ -179,7 +181,8 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// How long ago a record was due; `None`: somebody else wrote it.
+    /// Returns the time since the record's scheduled send time, or `None` if this run did not
+    /// produce the record.
     pub(super) fn age_of(&self, record: &Record) -> Option<Duration> {
         let (_, due) = record
             .headers

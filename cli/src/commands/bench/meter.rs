@@ -1,5 +1,5 @@
-//! Counts what the threads of `ottla bench` get done, and tells it: each second on standard error,
-//! so that a stall stays on the screen, and in all on standard output.
+//! Measures the throughput and latency of the `ottla bench` threads. Prints a line to standard
+//! error every second, so that a stall stays visible, and the totals to standard output.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, say};
 
-/// Between two looks at whether something has ended.
+/// The interval at which waiting threads check whether the run has ended.
 pub(super) const LOOK: Duration = Duration::from_millis(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const LATENCY_MAX_US: u64 = 86_400_000_000;
@@ -34,7 +34,7 @@ impl Counts {
         }
     }
 
-    /// Records and megabytes a second.
+    /// Returns records per second and megabytes per second.
     fn rates(&self, time: Duration) -> (u64, f64) {
         let seconds = time.as_secs_f64().max(f64::EPSILON);
         (
@@ -51,9 +51,10 @@ impl Counts {
 
 struct State {
     all: Counts,
-    /// Since the last line of progress.
+    /// The counts since the last progress line.
     recent: Counts,
-    /// From the beginning to the last record: leaving a group is no part of a rate.
+    /// The time from the start to the last record. Leaving the group does not count towards the
+    /// rate.
     time: Duration,
 }
 
@@ -69,7 +70,7 @@ impl Meter {
         meter
     }
 
-    /// Its clock stands until it is started.
+    /// Creates a meter whose clock does not run until `start_clock` is called.
     pub(super) fn waiting() -> Self {
         let state = Mutex::new(State {
             all: Counts::new(),
@@ -94,7 +95,7 @@ impl Meter {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Of each record the size of its value, and its latency where it has one.
+    /// Counts records, each given as the size of its value and its latency, if measured.
     pub(super) fn count(&self, records: impl Iterator<Item = (usize, Option<Duration>)>) {
         let state = &mut *self.state();
         let now = self.elapsed();
@@ -116,7 +117,7 @@ impl Meter {
         self.state().all.records
     }
 
-    /// Shows progress while `work` runs, and then the result, also of work that has failed.
+    /// Shows progress while `work` runs, then prints the result, even if `work` failed.
     pub(super) fn watch(
         &self,
         output: OutputFormat,
@@ -180,7 +181,7 @@ impl Meter {
     }
 }
 
-/// A thread for each of `workers`; one that fails sets `stopped` for the others.
+/// Runs `work` in one thread per worker. A failing worker sets `stopped` to stop the others.
 pub(super) fn together<W: Send>(
     workers: Vec<W>,
     stopped: &AtomicBool,

@@ -1,5 +1,5 @@
-//! `ottla cluster config`: show, set and reset the configuration of one broker, or what all brokers
-//! share.
+//! `ottla cluster config`: shows, sets and resets the configuration of one broker or the
+//! cluster-wide defaults.
 
 use clap::Args;
 use ottla_client::configuration::Resource;
@@ -10,7 +10,7 @@ use crate::fault::Outcome;
 
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {
-    /// The broker [default: what is set for all brokers together]
+    /// Id of the broker [default: the cluster-wide settings]
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
     #[command(flatten)]

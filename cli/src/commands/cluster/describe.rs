@@ -1,7 +1,7 @@
-//! `ottla cluster describe`: which cluster this is, who controls it, and its brokers.
+//! `ottla cluster describe`: shows the cluster id, the controller and the brokers.
 //!
-//! The brokers of a Kafka 4 cluster name any of them as the controller; who leads the quorum is
-//! asked where that is answered.
+//! Kafka 4 brokers report an arbitrary broker as the controller, so the quorum leader is fetched
+//! with DescribeQuorum if the cluster supports that request.
 
 use clap::Args;
 use ottla_client::cluster::{Cluster, said};
@@ -29,7 +29,7 @@ struct Broker {
     host: String,
     port: i32,
     rack: Option<String>,
-    /// `None`: the cluster is too old to tell.
+    /// `None` if the cluster is too old to report fenced brokers.
     fenced: Option<bool>,
 }
 
@@ -117,7 +117,7 @@ fn by_description(cluster: &mut Cluster) -> Outcome<Description> {
     })
 }
 
-/// Of clusters before Kafka 2.8.
+/// Describes a cluster older than Kafka 2.8, which lacks DescribeCluster.
 fn by_metadata(cluster: &mut Cluster) -> Outcome<Description> {
     let response = cluster.metadata(Some(&[]), false)?;
     let brokers = response.brokers.iter().map(|broker| Broker {

@@ -1,7 +1,7 @@
-//! `ottla cluster health` and `ottla cluster can-stop`: what a person would look up in several
-//! lists before going back to bed, or before restarting a broker. On any Kafka cluster.
+//! `ottla cluster health` and `ottla cluster can-stop`: the checks that an operator would otherwise
+//! do by hand after an alert or before restarting a broker. They work with any Kafka cluster.
 //!
-//! Standard output has the problems that decide the verdict. Remarks go to standard error.
+//! The problems that determine the result go to standard output. Remarks go to standard error.
 
 use clap::Args;
 use ottla_client::health::{self, Findings};
@@ -12,9 +12,9 @@ use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
-/// As many partitions are named of each kind of trouble.
+/// The maximum number of partitions listed for each kind of problem.
 const NAMED_MAX: usize = 5;
-const HINT: &str = "take the next step of each problem, then ask again";
+const HINT: &str = "follow the next step given for each problem, then check again";
 
 #[derive(Debug, Args)]
 pub(crate) struct HealthArgs {}

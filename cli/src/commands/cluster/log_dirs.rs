@@ -1,6 +1,7 @@
-//! `ottla cluster logdirs`: each broker is asked by DescribeLogDirs what its directories hold.
+//! `ottla cluster logdirs`: sends DescribeLogDirs to each broker and shows the results.
 //!
-//! Room and cordons are told since DescribeLogDirs 4 and 5; older brokers leave the cells empty.
+//! Disk space is reported from DescribeLogDirs v4 on, and cordons from v5 on. For older brokers
+//! those cells stay empty.
 
 use clap::Args;
 use ottla_client::cluster::Cluster;
@@ -96,7 +97,7 @@ fn state(dir: &DescribeLogDirsResult) -> String {
     }
 }
 
-/// -1: not told.
+/// Converts a size to a cell. -1 means that the broker did not report the size.
 fn bytes(told: i64) -> Value {
     if told < 0 { Value::Null } else { json!(told) }
 }

@@ -10,10 +10,11 @@ use crate::commands::first_of;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, confirmed, put, say};
 
-/// The strays of each broker that has some.
+/// The stray folders of each broker that has any.
 type Found = Vec<(i32, Vec<StrayFolder>)>;
 
-/// A broker that does not list its strays is a failure only if `must_list` is set.
+/// Lists the stray folders of `brokers`. A broker that does not report them counts as a failure
+/// only if `must_list` is set.
 fn find(cluster: &mut Cluster, brokers: &[i32], must_list: bool) -> (Found, Vec<Fault>) {
     let (mut found, mut failures) = (Found::new(), Vec::new());
     for broker in brokers {
@@ -57,7 +58,7 @@ fn count(found: &Found) -> usize {
 pub(super) fn mention(cluster: &mut Cluster, brokers: &[i32], format: OutputFormat) -> Vec<Fault> {
     let (found, failures) = find(cluster, brokers, false);
     if !found.is_empty() {
-        // Programs expect one document, and ask for the strays separately.
+        // Machine-readable output must be a single document, so scripts use `--strays` instead.
         if format == OutputFormat::Table {
             put(&format!("\n{}", table(&found).text(format)));
         }
@@ -76,7 +77,7 @@ pub(super) fn list(cluster: &mut Cluster, brokers: &[i32], format: OutputFormat)
     first_of(failures, brokers.len())
 }
 
-/// Removes the strays that `names` names, or all if it is empty.
+/// Removes the stray folders listed in `names`, or all of them if `names` is empty.
 pub(super) fn remove(
     cluster: &mut Cluster,
     brokers: &[i32],

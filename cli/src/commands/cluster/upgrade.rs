@@ -1,8 +1,8 @@
 //! `ottla cluster upgrade`: shows the release of every node and the finalised `ottla.version`, and
 //! raises that level with `--finalize`.
 //!
-//! Every broker is asked, because a broker without a vote hears only the controllers and an old
-//! broker reports nothing. The quorum leader checks the nodes again when the level is raised.
+//! Every broker is queried, because a non-voting broker knows only the controllers' versions and an
+//! old broker reports nothing. The quorum leader checks the nodes again when the level is raised.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,7 @@ fn finalize(cluster: &mut Cluster, level: Level) -> Outcome {
     )?)
 }
 
-/// What one broker knows; `None` if it does not report versions.
+/// Fetches the node versions that `broker` knows. Returns `None` if it does not report versions.
 fn ask(cluster: &mut Cluster, broker: i32) -> Outcome<Option<ClusterVersions>> {
     let request = api::DescribeQuorumRequest::default()
         .with_unknown_tagged_field(VERSIONS_TAG, bytes::Bytes::new());
@@ -147,8 +147,8 @@ impl Status {
         }
     }
 
-    /// The newest level that any node runs. The release of this command counts only while no node
-    /// has been upgraded.
+    /// Returns the highest level that any node supports. While no node has been upgraded, returns
+    /// the newest level of this binary instead.
     fn target(&self) -> Level {
         let versions = self.nodes.values().filter_map(|node| node.version.as_ref());
         let newest = versions.map(|version| version.max).max();
@@ -156,7 +156,7 @@ impl Status {
         newest.unwrap_or(Level::NEWEST).max(self.finalized)
     }
 
-    /// The nodes that keep the level from being raised.
+    /// Returns the nodes that prevent the level from being raised.
     fn waiting(&self) -> Vec<String> {
         let target = self.target();
         let nodes = self.nodes.values();

@@ -1,5 +1,6 @@
-//! The records that a command wants, read alone or as a member of a group and handed on piece by
-//! piece. A member commits a piece when whoever got it has returned.
+//! The consume loop that commands share. It reads records, standalone or as a group member, and
+//! passes them to a callback in chunks. A group member commits a chunk after the callback has
+//! returned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,18 +21,18 @@ use crate::output::say;
 
 pub(crate) struct Feed {
     pub(crate) topics: Vec<String>,
-    /// Empty: all.
+    /// Empty means all partitions.
     pub(crate) partitions: Vec<i32>,
     pub(crate) start: Place,
     pub(crate) until: Option<Place>,
-    /// An `until` behind the end of a partition is not waited for.
+    /// If `until` is past the end of a partition, stop at the end instead of waiting.
     pub(crate) only_existing: bool,
     pub(crate) group: Option<String>,
     pub(crate) read_committed: bool,
-    /// Of records that pass the filter.
+    /// The maximum number of records to deliver, counted after filtering.
     pub(crate) count: Option<u64>,
     pub(crate) filter: Filter,
-    /// The filter also sees what it decodes.
+    /// Records are decoded before filtering, so the filter also matches decoded content.
     pub(crate) decoder: Decoder,
 }
 
@@ -53,22 +54,23 @@ impl Default for Feed {
 }
 
 pub(crate) enum Step {
-    /// The member is not in its group yet.
+    /// The consumer has not joined its group yet.
     Joining,
-    /// Records are about to be asked for.
+    /// A fetch is about to be sent.
     Asking,
-    /// Nothing came for a moment.
+    /// The fetch returned no records.
     Idle,
-    /// Those that passed the filter, which may be none.
+    /// The fetched records that passed the filter. May be empty.
     Records(Vec<Record>),
 }
 
-/// A feed whose topics exist. Without a group, it is also settled where each partition begins.
+/// A feed whose topics are known to exist. Without a group, the start offsets are resolved too.
 pub(crate) struct OpenFeed {
     feed: Feed,
     reader: Reader,
     member: Option<Member>,
-    /// The failure that is left at the end, of partitions that were left out.
+    /// An error if unreadable partitions were skipped. It is returned after the others have been
+    /// read.
     whole: Outcome,
 }
 
@@ -119,7 +121,7 @@ impl Feed {
 }
 
 impl OpenFeed {
-    /// Until there are enough records, the end is reached, or `stopped` is set.
+    /// Consumes until `count` records are delivered, the end is reached, or `stopped` is set.
     pub(crate) fn run(
         mut self,
         stopped: &AtomicBool,
@@ -160,7 +162,8 @@ impl OpenFeed {
             let wanted: Vec<Record> = wanted
                 .take(usize::try_from(left).unwrap_or(usize::MAX))
                 .collect();
-            // What was read and not looked at is still to come.
+            // Rewind to the first fetched record that was not processed, so that it is fetched
+            // again.
             reader.put_back(records.as_slice());
             let next = reader.next_offsets();
             left -= wanted.len() as u64;
@@ -177,8 +180,8 @@ impl OpenFeed {
     }
 }
 
-/// Has `reader` read the partitions that `feed` names. Those that nobody can read now are
-/// named and left out; they are the failure that is left at the end.
+/// Assigns the partitions of `feed` to `reader`. Partitions that are currently unreadable are
+/// reported and skipped; the inner result is the error to return for them at the end.
 fn choose(feed: &Feed, reader: &mut Reader) -> Outcome<Outcome> {
     let cluster = &mut reader.cluster;
     let mut partitions: BTreeSet<At> = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Which records are wanted, by key and by text. Brokers do not filter: everything is read.
+//! Filters records by key and by text. Filtering happens in the client, so all records are fetched.
 
 use clap::Args;
 use ottla_client::record::Record;
@@ -8,7 +8,7 @@ pub(crate) struct Filter {
     /// Only records with exactly this key
     #[arg(short, long)]
     key: Option<String>,
-    /// Only records that have this text in their key, their value or the value of a header
+    /// Only records that contain this text in the key, the value or a header value
     #[arg(short = 'm', long = "match", value_name = "TEXT")]
     text: Option<String>,
 }

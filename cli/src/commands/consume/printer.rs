@@ -1,4 +1,4 @@
-//! Records on standard output, in the form that was asked for.
+//! Prints records to standard output in the requested format.
 
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 
@@ -13,7 +13,7 @@ use crate::record_format::RecordFormat;
 
 enum Form {
     Pattern(RecordFormat),
-    /// One object a line.
+    /// One JSON object per line.
     Json,
     Csv,
 }
@@ -22,7 +22,7 @@ pub(super) struct Printer {
     form: Form,
     output: BufWriter<StdoutLock<'static>>,
     text: Vec<u8>,
-    /// Somebody looks at the output, and may wonder why nothing comes.
+    /// Standard output is a terminal, and the "waiting" notice has not been printed yet.
     is_watched: bool,
 }
 
@@ -61,7 +61,7 @@ impl Printer {
         written.map_err(|error| lost(&error))
     }
 
-    /// Everything printed so far has left when this returns.
+    /// Writes all buffered output to standard output.
     pub(super) fn flush(&mut self) -> Outcome {
         let written = self.output.write_all(&self.text);
         self.text.clear();
@@ -69,7 +69,7 @@ impl Printer {
         flushed.map_err(|error| lost(&error))
     }
 
-    /// There is nothing to print now.
+    /// Called when a fetch returned no records.
     pub(super) fn idle(&mut self) -> Outcome {
         if std::mem::take(&mut self.is_watched) {
             say("waiting for more records; Ctrl-C ends");
@@ -77,7 +77,8 @@ impl Printer {
         self.reaches_somebody()
     }
 
-    /// A closed pipe is otherwise noticed with the next record only.
+    /// Fails if standard output is a closed pipe. Without this check, a closed pipe would be
+    /// noticed only when the next record is written.
     pub(super) fn reaches_somebody(&self) -> Outcome {
         let stdout = io::stdout();
         let mut asked = [PollFd::new(&stdout, PollFlags::empty())];

@@ -1,5 +1,5 @@
-//! `ottla dev --brokers 3`: a cluster to look at, and to kill brokers of. Each broker is a process
-//! of its own; one that dies is started again after a moment, as a supervisor would.
+//! `ottla dev --brokers 3`: a local cluster for experiments, such as killing brokers. Each broker
+//! is a child process, which is restarted after a short delay if it exits.
 
 use ottla_server::signals::Signals;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -20,28 +20,28 @@ use crate::tips::program;
 
 const KAFKA_PORT: u16 = 9092;
 const HTTP_PORT: u16 = 8080;
-/// Between the ports of two brokers.
+/// The distance between the ports of consecutive brokers.
 const STEP: u16 = 100;
-/// So that there is something to see before a killed broker is back.
+/// Long enough for the user to observe the cluster while a killed broker is down.
 const RESTART_AFTER: Duration = Duration::from_secs(5);
 const LOOK: Duration = Duration::from_millis(50);
 const READY_MAX: Duration = Duration::from_secs(60);
 
-/// A broker whose cluster was killed would have nobody who stops it.
+/// Requests SIGTERM when the parent process dies, so that no orphaned broker keeps running.
 pub(super) fn end_with_parent() {
     if let Err(error) = set_parent_process_death_signal(Some(Signal::TERM)) {
         say(&format!(
-            "this broker goes on when its cluster is killed: {error}"
+            "this broker will keep running if its parent process is killed: {error}"
         ));
     }
 }
 
-/// What the process that started this one waits for.
+/// Signals readiness to the parent process by writing a line to standard output.
 pub(super) fn tell_ready(registry_urls: &[String]) {
     let _ = writeln!(std::io::stdout(), "{}", registry_urls.join(","));
 }
 
-/// The first one has the data that a single broker would have.
+/// Returns the data directory of a broker. Broker 1 uses the same directory as a single broker.
 fn data(args: &DevArgs, number: u16) -> String {
     let first = args.data.as_ref();
     let first = first.map_or_else(
@@ -54,7 +54,7 @@ fn data(args: &DevArgs, number: u16) -> String {
     }
 }
 
-/// How many brokers of one cluster have left their data.
+/// Returns the number of brokers of the cluster whose data directories exist, or 1.
 pub(super) fn brokers_of(args: &DevArgs) -> u16 {
     let cluster_id = |number| {
         let file = Path::new(&data(args, number)).join("meta.properties");
@@ -72,7 +72,8 @@ struct Plan<'a> {
     brokers: u16,
     kafka: u16,
     http: u16,
-    /// Told by a broker when it serves, with the URL of its registry; or that it has ended before.
+    /// Carries a broker's number and registry URL when it is ready, or `None` if it exited before
+    /// that.
     ready: Sender<(u16, Option<String>)>,
 }
 
@@ -149,9 +150,9 @@ impl Plan<'_> {
         })
     }
 
-    /// Notices that a broker has died, and starts it again when it was away long enough.
+    /// Detects that a broker has exited, and restarts it after `RESTART_AFTER`.
     fn revive(&self, member: &mut Member) {
-        #[allow(clippy::disallowed_methods)] // a program that waits, not the broker's logic
+        #[allow(clippy::disallowed_methods)] // process supervision, not broker logic
         let (now, number) = (Instant::now(), member.number);
         let Some(died_at) = member.died_at else {
             if let Ok(Some(status)) = member.child.try_wait() {
@@ -184,7 +185,7 @@ impl Plan<'_> {
 }
 
 pub(super) fn run(args: &DevArgs, brokers: u16) -> Outcome {
-    #[allow(clippy::disallowed_methods)] // how long the start took, for the banner
+    #[allow(clippy::disallowed_methods)] // measures the startup time for the banner
     let began = Instant::now();
     let (ready, told) = mpsc::channel();
     let plan = Plan {
@@ -216,7 +217,7 @@ fn wait_ready(
     brokers: u16,
     stop: &mut Signals,
 ) -> Outcome<Vec<String>> {
-    #[allow(clippy::disallowed_methods)] // a program that waits, not the broker's logic
+    #[allow(clippy::disallowed_methods)] // process supervision, not broker logic
     let give_up_at = Instant::now() + READY_MAX;
     let mut registries = Vec::new();
     while registries.len() < brokers.into() {
@@ -224,7 +225,7 @@ fn wait_ready(
             Ok((_, Some(url))) => registries.push(url),
             Ok((number, None)) => {
                 let what = format!("broker {number} did not start");
-                let why = "what it said itself is above";
+                let why = "see the broker's own output above";
                 return Err(Fault::new("E1410", Exit::Failed, what).why(why));
             }
             #[allow(clippy::disallowed_methods)]
@@ -238,9 +239,10 @@ fn wait_ready(
                 }
             }
             Err(_) => {
-                let what = "the brokers have not become a cluster in time";
+                let what = "the brokers did not form a cluster in time";
                 return Err(Fault::new("E1410", Exit::Failed, what)
-                    .hint("`ottla dev --brokers 3 --data DIR` with a new DIR begins anew"));
+                    .hint("`ottla dev --brokers 3 --data DIR` with a new DIR starts an empty \
+                         cluster"));
             }
         }
     }
@@ -251,7 +253,7 @@ fn wait_ready(
 
 fn end(mut members: Vec<Member>) {
     for member in members.iter().filter(|member| member.died_at.is_none()) {
-        // Ctrl-C has told them already; a second signal changes nothing.
+        // After Ctrl-C the brokers have already received a signal. A second one is harmless.
         let _ = kill_process(Pid::from_child(&member.child), Signal::TERM);
     }
     for member in &mut members {
@@ -259,7 +261,7 @@ fn end(mut members: Vec<Member>) {
     }
 }
 
-/// Where the brokers are, and what to try.
+/// Prints the banner: the brokers' addresses and commands to try.
 fn greet(plan: &Plan<'_>, members: &[Member], registries: &[String], ready_ms: u128) {
     let kept = match plan.args.memory {
         true => "data in memory (gone at the end)".to_owned(),

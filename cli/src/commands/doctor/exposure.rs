@@ -1,4 +1,5 @@
-//! Which listeners of a broker let other machines in without a login, as its configuration tells.
+//! Finds, from a broker's configuration, the listeners that accept remote connections without
+//! authentication.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -28,7 +28,7 @@ pub(crate) struct DeleteArgs {
     /// Show what would be deleted
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -43,7 +43,7 @@ pub(crate) struct OffsetDeleteArgs {
     /// Show what would be deleted
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -161,7 +161,7 @@ pub(super) fn delete_offsets(args: &OffsetDeleteArgs, client: &ClientArgs) -> Ou
     first_of(failures, offsets.len())
 }
 
-/// The error code of each partition.
+/// Sends OffsetDelete and returns the error code of each partition.
 pub(crate) fn ask_to_delete(
     cluster: &mut Cluster,
     group: &str,

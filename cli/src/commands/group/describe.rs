@@ -1,4 +1,4 @@
-//! `ottla group describe`, `lag` and `members`: one look, or one every so often with `-w`.
+//! `ottla group describe`, `lag` and `members`. With `-w`, the output is refreshed periodically.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
@@ -30,7 +30,7 @@ pub(crate) struct GroupNames {
 
 #[derive(Debug, Args)]
 pub(crate) struct Watch {
-    /// Look again and again [default interval: 2s]
+    /// Refresh the output periodically [default interval: 2s]
     #[arg(
         short,
         long,
@@ -41,7 +41,7 @@ pub(crate) struct Watch {
         value_parser = duration
     )]
     watch: Option<Duration>,
-    /// With --watch, end after so many looks
+    /// With --watch, exit after this many refreshes
     #[arg(long, value_name = "COUNT", requires = "watch")]
     looks: Option<u64>,
 }
@@ -52,12 +52,12 @@ pub(crate) struct DescribeArgs {
     names: GroupNames,
     #[command(flatten)]
     watch: Watch,
-    /// HTTP listener of the coordinating Ottla broker, which knows why the group last rebalanced
-    /// [default: what the broker's configuration says, if that can be reached]
+    /// HTTP listener of the coordinating Ottla broker, used to show why the group last rebalanced
+    /// [default: the address in the broker's configuration, if reachable]
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
-    /// Show the offsets that were committed at a time (2026-12-18T03:00:00Z) or an age (1h); only
-    /// Ottla knows them
+    /// Show the offsets that were committed at a time (2026-12-18T03:00:00Z) or an age (1h);
+    /// requires Ottla brokers
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     #[arg(conflicts_with_all = ["watch", "http"])]
     at: Option<String>,
@@ -80,11 +80,11 @@ pub(crate) struct MembersArgs {
     names: GroupNames,
 }
 
-/// One group with its lag, at one moment.
+/// A snapshot of one group and its lag.
 struct Seen {
     view: GroupView,
     rows: Vec<LagRow>,
-    /// Records that the lag fell by per second since the look before.
+    /// How fast the lag has fallen since the previous refresh, in records per second.
     drained_per_second: Option<f64>,
     last_rebalance: Option<LastRebalance>,
 }
@@ -133,8 +133,9 @@ pub(super) fn lag(args: &LagArgs, client: &ClientArgs) -> Outcome {
     })
 }
 
-/// Looks once, or as often as `watch` says, and writes what `show` makes of it. `rebalances`: ask
-/// for the last one too, at that address if there is one.
+/// Fetches the groups once, or repeatedly as set by `watch`, and prints the text that `show`
+/// returns. If `rebalances` is `Some`, also fetches the last rebalance, from the given HTTP address
+/// if there is one.
 fn look(
     names: &GroupNames,
     watch: &Watch,
@@ -190,7 +191,7 @@ fn look(
     }
 }
 
-/// On a terminal a new look takes the place of the old one.
+/// Prepares the text of one refresh. On a terminal, it replaces the previous output.
 fn screen(watch: &Watch, looks: u64, output: OutputFormat, text: String) -> String {
     let is_table = output == OutputFormat::Table;
     if watch.watch.is_some() && is_table && std::io::stdout().is_terminal() {
@@ -380,7 +381,7 @@ fn members_table(views: &[GroupView]) -> Table {
     table
 }
 
-/// `orders:0,2` for each topic.
+/// Formats an assignment as one entry per topic, such as `orders:0,2`.
 fn names(assignment: &Assignment) -> Value {
     let topics = assignment.iter().map(|(topic, partitions)| {
         let partitions: Vec<String> = partitions.iter().map(ToString::to_string).collect();

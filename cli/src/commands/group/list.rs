@@ -8,7 +8,7 @@ use crate::commands::spelled;
 use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, say};
 
-/// As the brokers write them; they compare letter by letter.
+/// The group states in the brokers' spelling. Brokers compare them case-sensitively.
 pub(crate) const STATES: [&str; 8] = [
     "Stable",
     "Empty",

@@ -1,5 +1,6 @@
-//! What a group had committed at an earlier time: the state of `__consumer_offsets` then, of the
-//! keys that begin with the group's name. For `describe --at` and `seek --to-state`.
+//! Reads the offsets that a group had committed at an earlier time, for `describe --at` and
+//! `seek --to-state`. It queries the state of `__consumer_offsets` at that time, restricted to the
+//! group's key prefix.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +62,8 @@ pub(super) fn describe(
     first_of(failures, groups.len())
 }
 
-/// Where a seek goes. What it has to leave as it is, is said.
+/// Returns the target offsets of `seek --to-state`. Prints a notice for partitions that cannot be
+/// reset.
 pub(super) fn offsets(
     cluster: &mut Cluster,
     group: &str,
@@ -82,7 +84,7 @@ pub(super) fn offsets(
     names.dedup();
     for topic in cluster.metadata(Some(&names), false)?.topics {
         let (name, before) = (name_of(&topic), then.len());
-        // An offset in an earlier topic of the name means nothing in this one.
+        // An offset of a deleted topic is meaningless in a new topic of the same name.
         let counts =
             |value: &OffsetValue| topic.error_code == 0 && value.is_of(TopicId(topic.topic_id));
         then.retain(|place, value| place.0 != name || counts(value));
@@ -105,7 +107,7 @@ fn moment(cluster: &mut Cluster, at: &str) -> Outcome<ResolvedCut> {
         say("the commits of that time are read from the archive");
     }
     if moment.by_timestamps {
-        say("append times are not known that far back: the timestamps of the commits served");
+        say("append times are not known that far back: using the timestamps of the commits instead");
     }
     Ok(moment)
 }
@@ -137,7 +139,7 @@ fn nothing(group: &str, moment: &ResolvedCut) -> Fault {
         .time_ms
         .map_or_else(|| "that cut".to_owned(), time_text);
     let what = format!("group \"{group}\" had no committed offsets at {when}");
-    Fault::new("E1209", Exit::NotFound, what).hint("`ottla group list` shows the groups of now")
+    Fault::new("E1209", Exit::NotFound, what).hint("`ottla group list` shows the current groups")
 }
 
 fn fault(error: StateError) -> Fault {
@@ -151,8 +153,8 @@ fn fault(error: StateError) -> Fault {
         "E1701" => fault
             .why("there were no groups yet, or compaction has removed the commits of that time")
             .hint(format!(
-                "`ottla topic config {OFFSETS_TOPIC} --set ottla.state.window.ms=7d` keeps those \
-                 to come for a week"
+                "`ottla topic config {OFFSETS_TOPIC} --set ottla.state.window.ms=7d` keeps future \
+                 commits for a week"
             )),
         _ => fault,
     }

@@ -1,6 +1,6 @@
-//! When and why a group last rebalanced, which the Kafka protocol does not tell. An Ottla broker
-//! does, over HTTP: its address is what the coordinator's configuration says
-//! (`ottla.http.listeners`), or what `--http` says.
+//! Fetches when and why a group last rebalanced. The Kafka protocol does not expose this, but an
+//! Ottla broker does over HTTP. The address comes from `--http`, or else from the coordinator's
+//! `ottla.http.listeners`.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, Site, path_segment};
 
-/// HTTP is an extra that is not waited for, unless `--http` asks for it.
+/// A short timeout, because this information is optional. It does not apply if `--http` is given.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// When a group last rebalanced.
+/// The time and reason of a group's last rebalance.
 pub(super) struct LastRebalance {
     at_ms: i64,
     reason: String,
@@ -32,7 +32,8 @@ impl LastRebalance {
     }
 }
 
-/// `None`: nobody knows. With `http` (host:port or a URL) a failure is a fault.
+/// Returns the last rebalance, or `None` if it is unknown. A failed request is an error only if
+/// `http` (host:port or a URL) is given.
 pub(super) fn last(
     cluster: &mut Cluster,
     view: &GroupView,
@@ -44,10 +45,10 @@ pub(super) fn last(
         let site = Site::new(Address::named(address)?, &properties, client.timeout)?;
         let address = &site.address.url;
         return ask(cluster, view, &site).map_err(|why| {
-            let what = format!("{address} does not tell about group \"{}\"", view.group);
+            let what = format!("{address} does not report on group \"{}\"", view.group);
             Fault::new("E1107", Exit::Unreachable, what)
                 .why(why)
-                .hint("--http wants the HTTP listener of an Ottla broker")
+                .hint("--http needs the HTTP listener of an Ottla broker")
         });
     }
     let coordinator = (view.coordinator, view.coordinator_address.as_str());

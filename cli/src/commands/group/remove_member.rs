@@ -1,5 +1,5 @@
-//! `ottla group remove-member`: for members that are gone without having left, static ones above
-//! all. Members of KIP-848's protocol leave by themselves when their session ends.
+//! `ottla group remove-member`: removes members that stopped without leaving the group, mainly
+//! static members. KIP-848 members are removed only when their session expires.
 
 use clap::{ArgGroup, Args};
 use ottla_client::cluster::str_bytes;
@@ -13,7 +13,7 @@ use crate::fault::{Exit, Fault, Outcome};
 use crate::output::Table;
 
 const UNKNOWN_MEMBER_ID: i16 = 25;
-/// The first version that names any number of members.
+/// The first LeaveGroup version that takes a list of members.
 const MEMBERS_FROM: i16 = 3;
 
 #[derive(Debug, Args)]
@@ -30,10 +30,10 @@ pub(crate) struct RemoveMemberArgs {
     /// The static member with this group.instance.id; may be repeated
     #[arg(long, value_name = "INSTANCE-ID")]
     instance: Vec<String>,
-    /// What the broker's log says about it
+    /// The reason to record in the broker's log
     #[arg(long, default_value = "removed with ottla group remove-member")]
     reason: String,
-    /// Show who would be removed
+    /// Show which members would be removed
     #[arg(long)]
     dry_run: bool,
 }

@@ -1,4 +1,5 @@
-//! `ottla group seek`: looks, plans, shows the plan, and commits it unless `--dry-run`.
+//! `ottla group seek`: computes the new offsets, commits them unless `--dry-run` is given, and
+//! prints them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,11 +32,11 @@ const NON_EMPTY_GROUP: i16 = 68;
 pub(crate) struct SeekArgs {
     /// Name of the group
     group: String,
-    /// To start, end, current, an offset, or the first record at or after a time such as
+    /// Seek to start, end, current, an offset, or the first record at or after a time such as
     /// 2026-11-24T09:00 or @1700000000
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     to: Option<String>,
-    /// By so many records from what is committed; backwards with a minus
+    /// Shift the committed offsets by this many records; a negative number moves back
     #[arg(
         long,
         visible_alias = "shift-by",
@@ -43,7 +44,7 @@ pub(crate) struct SeekArgs {
         allow_hyphen_values = true
     )]
     by: Option<i64>,
-    /// To the first record that is at most this old, for example 2h
+    /// Seek to the first record that is at most this old, for example 2h
     #[arg(
         long,
         visible_alias = "by-duration",
@@ -52,18 +53,18 @@ pub(crate) struct SeekArgs {
         value_parser = |text: &str| humantime::parse_duration(text.trim_start_matches('-'))
     )]
     ago: Option<Duration>,
-    /// To what a CSV file says: topic,partition,offset, or what --dry-run -o csv printed; - reads
-    /// standard input
+    /// Seek to the offsets in a CSV file: topic,partition,offset, or the output of --dry-run -o
+    /// csv; - reads standard input
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
-    /// To the offsets that the group had committed at a time (2026-12-18T03:00:00Z) or an age (1h);
-    /// only Ottla knows them
+    /// Seek to the offsets that the group had committed at a time (2026-12-18T03:00:00Z) or an age
+    /// (1h); requires Ottla brokers
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     to_state: Option<String>,
     /// Only this topic, or some of its partitions; may be repeated
     #[arg(short, long, value_name = "TOPIC[:P,P]")]
     topic: Vec<String>,
-    /// Show what would be moved
+    /// Show the new offsets without committing them
     #[arg(long)]
     dry_run: bool,
 }
@@ -81,7 +82,8 @@ pub(super) fn run(args: &SeekArgs, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-/// Where the partitions of `scope` would go; an empty one means all that the group has committed.
+/// Computes the new offset of each partition in `scope`. An empty scope means all partitions for
+/// which the group has committed offsets.
 pub(crate) fn planned(
     cluster: &mut Cluster,
     group: &str,
@@ -92,7 +94,7 @@ pub(crate) fn planned(
     match GroupView::of(cluster, group) {
         Ok(view) if view.members.is_empty() => {}
         Ok(_) => return Err(refused(cluster, group, "moving offsets", NON_EMPTY_GROUP).into()),
-        // A group that does not exist is empty: its first offsets may be set from outside.
+        // Treat a missing group as empty, so that its initial offsets can be set before it starts.
         Err(fault) if fault.reason == Reason::UnknownGroup && names_partitions => {}
         Err(fault) => return Err(fault.into()),
     }

@@ -1,8 +1,8 @@
-//! Reads standard input line by line on a thread of its own, as people save files: with the line
-//! ends of Unix, Windows or old Macs, in UTF-8 or UTF-16.
+//! Reads standard input line by line on a separate thread. Accepts Unix, Windows and classic Mac
+//! line endings, in UTF-8 or UTF-16.
 //!
-//! Only a byte-order mark says that an input is text in another encoding. Without one every byte
-//! passes unchanged, because a value may be anything.
+//! The input is transcoded only if it starts with a byte-order mark. Otherwise all bytes pass
+//! unchanged, because values may be binary.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Read};
@@ -13,33 +13,33 @@ use ottla_config::text::{Encoding, Unreadable};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 
-/// A line longer than this is refused: it could not be produced with default limits anyway.
+/// Longer lines are rejected. They could not be produced with the default limits anyway.
 pub(super) const LINE_SIZE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Lines come to the sender in pieces of about this size.
+/// Lines are passed to the sender in chunks of about this size.
 const PIECE_SIZE_BYTES: usize = 256 * 1024;
-/// Pieces read ahead of the sender.
+/// The number of chunks to read ahead of the sender.
 const PIECES_AHEAD: usize = 4;
 
-/// A line without its line end, or why it cannot be read. The first one has number 1.
+/// A line without its line ending, or the reason why it cannot be read. Lines are numbered from 1.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::commands) struct Line {
     pub(in crate::commands) number: u64,
     pub(in crate::commands) content: Result<Vec<u8>, String>,
 }
 
-/// What ends a line.
+/// The line endings to recognize.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ends {
-    /// LF or CR LF. A value may have CR in it, as a message of HL7 does.
+    /// LF or CR LF. A lone CR is part of the value, as in HL7 messages.
     Lf,
-    /// Also CR, in a text that has no LF.
+    /// LF or CR LF, and also CR if the input contains no LF.
     Any,
-    /// The same, and lines keep their LF or CR LF: in CSV it may be part of a cell.
+    /// Like `Any`, but lines keep their LF or CR LF, which in CSV may be part of a cell.
     Kept,
 }
 
-/// The lines of standard input as they come; the channel closes at the end of the input, or behind
-/// the failure that ends it.
+/// Starts a thread that reads standard input and sends the lines to the returned channel. The
+/// channel closes at the end of the input, or after a read error has been sent.
 pub(super) fn lines_of_stdin(ends: Ends) -> Receiver<Outcome<Vec<Line>>> {
     let (sender, receiver) = sync_channel(PIECES_AHEAD);
     std::thread::spawn(move || {
@@ -59,7 +59,7 @@ pub(super) fn lines_of_stdin(ends: Ends) -> Receiver<Outcome<Vec<Line>>> {
     receiver
 }
 
-/// Why there are no more lines.
+/// The reason why there are no more lines.
 enum End {
     OfInput,
     Failed(Fault),
@@ -67,11 +67,11 @@ enum End {
 
 pub(in crate::commands) struct Lines<R> {
     input: BufReader<R>,
-    /// Known when the first line was seen.
+    /// Detected from the first line.
     encoding: Option<Encoding>,
     read: u64,
     ends: Ends,
-    /// The rest of a text whose lines end with CR alone.
+    /// The remaining input, if its lines end with a lone CR.
     waiting: VecDeque<u8>,
 }
 
@@ -86,7 +86,7 @@ impl<R: Read> Lines<R> {
         }
     }
 
-    /// The next lines: all that are there without waiting, up to a size.
+    /// Returns the next lines that can be read without blocking, up to about `PIECE_SIZE_BYTES`.
     fn piece(&mut self) -> (Vec<Line>, Option<End>) {
         let (mut lines, mut size_bytes) = (Vec::new(), 0);
         while size_bytes < PIECE_SIZE_BYTES {
@@ -125,7 +125,7 @@ impl<R: Read> Lines<R> {
             ended = self.ends(&mut line).map_err(not_read)?;
             if line.len() > LINE_SIZE_BYTES_MAX {
                 too_long = true;
-                // An even number, so that what follows is still taken two bytes at a time.
+                // Drop an even number of bytes, so that UTF-16 code units stay aligned.
                 line.drain(..LINE_SIZE_BYTES_MAX);
             }
         }
@@ -167,8 +167,8 @@ impl<R: Read> Lines<R> {
         Line { number, content }
     }
 
-    /// Whether `line`, which ends with the byte of a line feed or at the end of a piece, is
-    /// complete. In UTF-16 that byte may be half of another letter.
+    /// Whether `line`, which ends with the byte 0x0A or at a chunk boundary, is complete. In
+    /// UTF-16, that byte may be half of another character.
     fn ends(&mut self, line: &mut Vec<u8>) -> io::Result<bool> {
         match self.encoding {
             Some(Encoding::Utf16Le) => {
@@ -184,7 +184,8 @@ impl<R: Read> Lines<R> {
     }
 }
 
-/// Of a whole input without LF. Other control characters show that it is no text.
+/// Whether an input without LF is text with CR line endings. Other control characters indicate
+/// binary data.
 fn has_cr_ends(input: &[u8]) -> bool {
     let is_text = |text: &str| !text.contains(|it: char| it.is_control() && !it.is_whitespace());
     input.contains(&b'\r') && str::from_utf8(input).is_ok_and(is_text)
@@ -198,7 +199,7 @@ fn unreadable(why: Unreadable) -> Fault {
     let encoding = why.encoding;
     let what = format!("the input cannot be read: it is {encoding}");
     Fault::new("E1303", Exit::Failed, what)
-        .why("UTF-8 and UTF-16 are read")
+        .why("only UTF-8 and UTF-16 are supported")
         .hint(format!(
             "save it as UTF-8, or send it through iconv -f {encoding} -t UTF-8"
         ))
@@ -218,7 +219,7 @@ fn without_line_end(mut line: Vec<u8>) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// Read one byte at a time, too, as from a slow pipe.
+    /// Reads the lines of `input`, also one byte at a time, as from a slow pipe.
     fn lines(input: &[u8]) -> Vec<Result<Vec<u8>, String>> {
         let read = |capacity| {
             let mut lines = Lines::new(BufReader::with_capacity(capacity, input));
@@ -258,7 +259,7 @@ mod tests {
 
     #[test]
     fn text_with_a_byte_order_mark_is_the_same_text_in_every_encoding() {
-        // Two of these letters have the byte of a line feed in them.
+        // Two of these characters contain the byte 0x0A in UTF-16.
         let text = "gr\u{fc}\u{df}e\r\n\u{10a}\u{a00}\n\u{1f600}";
         let expected: Vec<_> = text.lines().map(|line| Ok(line.into())).collect();
         assert_eq!(lines(format!("\u{feff}{text}").as_bytes()), expected);

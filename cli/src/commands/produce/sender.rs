@@ -24,10 +24,10 @@ use crate::output::say;
 
 const BATCH_HEADER_BYTES: usize = 61;
 const INIT_PRODUCER_ID: i16 = 22;
-/// A transaction that is open for longer is aborted; the longest that brokers allow by default.
+/// The transaction timeout: the maximum that brokers allow by default.
 pub(in crate::commands) const TRANSACTION_MS: i32 = 900_000;
-/// Answers of a partition that nobody can write to now: its leader or its disk is away, and the
-/// batch was not written.
+/// Errors that mean that the partition is currently unavailable, because its leader or its disk is
+/// offline, and that the batch was not written.
 const AWAY: [ErrorCode; 4] = [
     ErrorCode::LEADER_NOT_AVAILABLE,
     ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -40,12 +40,12 @@ pub(in crate::commands) struct SenderOptions {
     pub(in crate::commands) codec: Codec,
     pub(in crate::commands) acks: Acks,
     pub(in crate::commands) create_missing: bool,
-    /// Everything is part of a transaction under this id, until [`Sender::end_transaction`].
+    /// If set, all records belong to a transaction with this id, until [`Sender::end_transaction`].
     pub(in crate::commands) transactional_id: Option<String>,
 }
 
 impl SenderOptions {
-    /// Not compressed, confirmed by all replicas, to a topic that exists.
+    /// Returns the default options: no compression, acks=all, and the topic must exist.
     pub(in crate::commands) fn to(topic: &str) -> Self {
         Self {
             topic: topic.to_owned(),
@@ -57,11 +57,11 @@ impl SenderOptions {
     }
 }
 
-/// What went to one partition.
+/// Statistics of the records written to one partition.
 #[derive(Debug, Default, Clone, Copy)]
 pub(in crate::commands) struct Written {
     pub(in crate::commands) records: u64,
-    /// `None` with acks=0, where no answer comes.
+    /// `None` with acks=0, which gets no response.
     pub(in crate::commands) last_offset: Option<i64>,
 }
 
@@ -80,12 +80,12 @@ pub(in crate::commands) struct Sender {
     /// A partition's records are sent when they take this many bytes.
     batch_size_bytes: usize,
     pending: BTreeMap<i32, Pending>,
-    /// Where records without a key go until their batch is sent.
+    /// The partition that receives records without a key, until its batch is sent.
     sticky_partition: i32,
-    /// Partitions that were waited for in vain; once is enough.
+    /// Partitions that stayed unavailable until the timeout. They are not waited for again.
     away: BTreeSet<i32>,
     written: BTreeMap<i32, Written>,
-    /// Keys, values and headers that were sent.
+    /// The total size of the keys, values and headers sent.
     payload_bytes: u64,
     pub(in crate::commands) tally: Tally,
 }
@@ -143,7 +143,7 @@ impl Sender {
         })
     }
 
-    /// Commits or aborts what was sent since the last time, with the offsets of a group.
+    /// Commits or aborts the current transaction, after adding the given group offsets to it.
     pub(in crate::commands) fn end_transaction(
         &mut self,
         commit: bool,
@@ -169,7 +169,8 @@ impl Sender {
         self.partition_count
     }
 
-    /// Retention would delete a record with an older timestamp at once.
+    /// Returns the oldest timestamp that the topic's retention keeps. An older record would be
+    /// deleted immediately.
     pub(in crate::commands) fn oldest_kept_ms(&mut self) -> Option<i64> {
         let mut config = |key| self.producer.cluster.topic_config(&self.topic, key);
         let retention_ms: i64 = config("retention.ms")?.parse().ok()?;
@@ -179,23 +180,23 @@ impl Sender {
         applies.then(|| epoch_ms(SystemTime::now()).saturating_sub(retention_ms))
     }
 
-    /// Records that have arrived.
+    /// Returns the number of records written.
     pub(in crate::commands) fn produced(&self) -> u64 {
         self.written.values().map(|written| written.records).sum()
     }
 
-    /// Whether no record has come at all.
+    /// Whether the input contained no lines at all.
     pub(in crate::commands) fn is_untouched(&self) -> bool {
         self.written.is_empty() && self.pending.is_empty() && self.tally.is_empty()
     }
 
-    /// The first line that waits, when sending failed.
+    /// Returns the number of the first line that is still pending after a failed send.
     pub(in crate::commands) fn first_unconfirmed(&self) -> Option<u64> {
         let waiting = self.pending.values().flat_map(|pending| &pending.lines);
         waiting.min().copied()
     }
 
-    /// Whether the topic has this partition.
+    /// Fails if the topic does not have this partition.
     pub(in crate::commands) fn check_partition(&self, partition: i32) -> Result<(), String> {
         if partition < self.partition_count {
             return Ok(());
@@ -206,7 +207,7 @@ impl Sender {
         ))
     }
 
-    /// Takes the record of line `number`.
+    /// Buffers the record from line `number`, and sends its batch when that is full.
     pub(in crate::commands) fn add(&mut self, number: u64, record: Record) -> Outcome {
         let partition = match (record.partition, &record.key) {
             (partition, _) if partition >= 0 => partition,
@@ -395,7 +396,7 @@ fn find_topic(producer: &mut Producer, name: &str) -> Outcome<i32> {
         .existing_topics(&[name.to_owned()])
         .err()
         .filter(is_missing);
-    // Its name was answered, so the user may describe it.
+    // The topic was reported as missing, so the user has DESCRIBE permission on it.
     let operation = if missing.is_some() { "CREATE" } else { "WRITE" };
     let partition_count = producer.wait_for_leaders(name).map_err(|error| {
         if is_missing(&error) && suggestion(&error).is_none() {

@@ -1,4 +1,5 @@
-//! `ottla produce --input csv|json`: records as `consume` and `state` write them, and any table.
+//! `ottla produce --input csv|json`: parses records in the output formats of `consume` and `state`,
+//! and arbitrary CSV tables.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use serde_json::value::RawValue;
 use super::input::{LINE_SIZE_BYTES_MAX, Line};
 use crate::fault::{Fault, Outcome};
 
-/// What `consume` and `state` write of a record.
+/// The record fields that `consume` and `state` write.
 const FIELDS: [&str; 8] = [
     "key",
     "value",
@@ -22,36 +23,36 @@ const FIELDS: [&str; 8] = [
     "offset",
     "since",
 ];
-/// They write these as JSON, too, where a schema has decoded the record.
+/// Additional JSON fields that `consume` and `state` write for a record decoded with a schema.
 const MARKS: [&str; 3] = ["key_schema_id", "value_schema_id", "key_bytes"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Form {
     /// A table with a header line
     Csv,
-    /// One object a line, as `consume -o json` writes them
+    /// One object per line, as written by `consume -o json`
     #[value(alias = "ndjson")]
     Json,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct InputArgs {
-    /// Standard input has this form
+    /// Format of standard input
     #[arg(short, long, conflicts_with_all = ["format", "key_delimiter", "values"])]
     pub(super) input: Option<Form>,
-    /// What stands between the cells of CSV [default: the header line shows it]
+    /// The CSV separator [default: detected from the header line]
     #[arg(long, value_name = "CHARACTER", requires = "input", value_parser = separator)]
     separator: Option<u8>,
-    /// The column of CSV that has the keys
+    /// The CSV column that contains the keys
     #[arg(long, value_name = "NAME", requires = "input")]
     key_column: Option<String>,
-    /// The column that has the values [default: a JSON object of all columns]
+    /// The CSV column that contains the values [default: a JSON object of all columns]
     #[arg(long, value_name = "NAME", requires = "input")]
     value_column: Option<String>,
-    /// In that object these columns are JSON, such as numbers, and not text
+    /// Columns to embed in that object as JSON, such as numbers, instead of as strings
     #[arg(long, value_name = "NAMES", requires = "input", value_delimiter = ',')]
     json_columns: Vec<String>,
-    /// Records get the time of now, not the timestamps of the input
+    /// Use the current time instead of the timestamps in the input
     #[arg(long, requires = "input")]
     new_timestamps: bool,
 }
@@ -60,24 +61,24 @@ fn separator(text: &str) -> Result<u8, &'static str> {
     match text.as_bytes() {
         b"\\t" | b"tab" => Ok(b'\t'),
         [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
-        _ => Err("a separator is one character of ASCII, or \\t"),
+        _ => Err("a separator is one ASCII character, or \\t"),
     }
 }
 
-/// A record by the number of its first line, or why there is none.
+/// The number of a record's first line, and the record or its parse error.
 pub(super) type Read = (u64, Result<Record, String>);
 
-/// Makes records of lines that still have their line ends.
+/// Parses records from lines that still have their line endings.
 pub(super) struct Structured<'a> {
     args: &'a InputArgs,
     topic: &'a str,
-    /// Whether a schema is given for keys, and for values.
+    /// Whether a schema is given for keys and for values, in that order.
     is_encoded: [bool; 2],
-    /// The topic keeps no record that is older.
+    /// The oldest timestamp that the topic's retention keeps.
     pub(super) oldest_ms: Option<i64>,
     reader: Option<csv::Reader>,
     names: Vec<String>,
-    /// Where the row that is being read began, and how long it is.
+    /// The first line number and the size of the CSV row being read.
     row_line: u64,
     row_bytes: usize,
 }
@@ -99,14 +100,15 @@ impl<'a> Structured<'a> {
     pub(super) fn read(&mut self, Line { number, content }: Line) -> Outcome<Vec<Read>> {
         match (self.args.input, content) {
             (Some(Form::Csv), Ok(line)) => self.csv(number, line),
-            // It may have opened or closed quotes, so what follows cannot be told apart.
+            // The unreadable line may have opened or closed a quote, so the following rows cannot
+            // be parsed.
             (Some(Form::Csv), Err(why)) => Err(unreadable(number, &why)),
             (_, Ok(line)) if line.trim_ascii().is_empty() => Ok(Vec::new()),
             (_, line) => Ok(vec![(number, line.and_then(|line| self.json(&line)))]),
         }
     }
 
-    /// The input has ended.
+    /// Called at the end of the input. Fails if a quoted CSV cell is still open.
     pub(super) fn finish(&self) -> Outcome {
         match self.reader.as_ref().is_some_and(csv::Reader::is_in_quotes) {
             true => Err(unreadable(self.row_line, "its quotes are not closed")),
@@ -116,7 +118,7 @@ impl<'a> Structured<'a> {
 
     fn json(&self, line: &[u8]) -> Result<Record, String> {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(line).map_err(|why| {
-            format!("it is no JSON object ({why}); `jq -c` writes one object a line")
+            format!("it is not a JSON object ({why}); `jq -c` writes one object a line")
         })?;
         let is_known = |name: &str| FIELDS.contains(&name) || MARKS.contains(&name);
         if let Some(name) = fields.keys().find(|name| !is_known(name)) {
@@ -141,7 +143,8 @@ impl<'a> Structured<'a> {
         })
     }
 
-    /// A record without key and value. Its partition means nothing in another topic.
+    /// Builds a record without key and value from the other fields. The partition is ignored if the
+    /// record comes from another topic.
     fn described<'t>(
         &self,
         get: impl Fn(&'static str) -> Option<&'t str>,
@@ -155,7 +158,7 @@ impl<'a> Structured<'a> {
         let remedy = "--new-timestamps leaves it out";
         let timestamp_ms = timestamp.parse::<i64>();
         let timestamp_ms = timestamp_ms
-            .map_err(|_| format!("{timestamp:?} is no time in milliseconds; {remedy}"))?;
+            .map_err(|_| format!("{timestamp:?} is not a time in milliseconds; {remedy}"))?;
         if timestamp_ms >= 0 && Some(timestamp_ms) < self.oldest_ms {
             let time = show_time(timestamp_ms);
             return Err(format!(
@@ -167,7 +170,7 @@ impl<'a> Structured<'a> {
         Ok(Record {
             partition: partition
                 .parse()
-                .map_err(|_| format!("{partition:?} is no partition"))?,
+                .map_err(|_| format!("{partition:?} is not a partition number"))?,
             timestamp_ms,
             headers: headers.map_or(Ok(Vec::new()), from_json::headers)?,
             ..Record::default()
@@ -178,7 +181,7 @@ impl<'a> Structured<'a> {
         if self.reader.is_none() {
             match line.trim_ascii() {
                 [] => return Ok(Vec::new()),
-                // Excel's way to name the separator.
+                // Excel declares the separator with a line such as `sep=;`.
                 [b's', b'e', b'p', b'=', separator] => {
                     self.reader = Some(csv::Reader::new(*separator));
                     return Ok(Vec::new());
@@ -229,7 +232,7 @@ impl<'a> Structured<'a> {
         if let Some(name) = other.filter(|_| self.has_records() && args.value_column.is_none()) {
             return Err(Fault::usage(format!("a record has no field {name:?}"))
                 .why("the other columns are those of exported records")
-                .hint("--value-column value passes over it"));
+                .hint("--value-column value ignores it"));
         }
         let named = args.key_column.iter().chain(&args.value_column);
         let mut named = named.chain(&args.json_columns);
@@ -249,7 +252,7 @@ impl<'a> Structured<'a> {
         })
     }
 
-    /// Whether the columns are those of records, and not those of some table.
+    /// Whether the columns are those of exported records rather than of an arbitrary table.
     fn has_records(&self) -> bool {
         let has = |name| self.column(name).is_some();
         let is_export = has("headers") || (has("partition") && has("offset"));

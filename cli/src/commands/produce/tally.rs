@@ -1,5 +1,5 @@
-//! What did not arrive, named as it happens; how far a long input has come, for a person; and what
-//! the exit code says of it all at the end.
+//! Reports records that could not be produced as they fail, shows progress on a terminal, and
+//! determines the final exit code.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -10,25 +10,25 @@ use super::counted;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, say, say_as_it_is};
 
-/// Between two looks at how far it has come.
+/// The minimum time between two progress updates.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(in crate::commands) struct Tally {
     output: OutputFormat,
-    /// What the numbers count: lines of the input, or values on the command line.
+    /// The unit that messages count in: input lines, or values on the command line.
     unit: &'static str,
     refused: u64,
-    /// Records that had arrived are gone.
+    /// Acknowledged records were lost.
     has_lost: bool,
     blank: u64,
     first_blank: u64,
-    /// When progress was shown last; `None`: nobody looks.
+    /// When progress was last shown. `None` if progress is disabled.
     shown: Option<Instant>,
 }
 
 impl Tally {
     pub(in crate::commands) fn new(output: OutputFormat, unit: &'static str) -> Self {
-        // Somebody who types the lines knows how many there are.
+        // Show no progress if the user types the input interactively.
         let watched = io::stderr().is_terminal() && !io::stdin().is_terminal();
         Tally {
             output,
@@ -41,18 +41,18 @@ impl Tally {
         }
     }
 
-    /// For records that come from elsewhere than standard input.
+    /// Overrides whether progress is shown, for records that do not come from standard input.
     pub(in crate::commands) fn with_progress(mut self, is_wanted: bool) -> Self {
         self.shown = (is_wanted && io::stderr().is_terminal()).then(Instant::now);
         self
     }
 
-    /// Whether there was nothing to tell.
+    /// Whether no line was rejected or skipped.
     pub(in crate::commands) fn is_empty(&self) -> bool {
         self.refused == 0 && self.blank == 0
     }
 
-    /// Line `number` did not arrive.
+    /// Reports that line `number` was not produced.
     pub(in crate::commands) fn refuse(&mut self, number: u64, why: &str) {
         self.refused += 1;
         self.clear();
@@ -66,18 +66,19 @@ impl Tally {
         }
     }
 
-    /// A partition that had reached offset `last` goes on at `next`: its topic was made again, or
-    /// its disk has not kept what was confirmed.
+    /// Reports data loss: a partition that had reached offset `last` continues at `next`. Either
+    /// the topic was recreated, or a broker lost acknowledged records.
     pub(in crate::commands) fn lost(&mut self, partition: i32, next: i64, last: i64) {
         self.has_lost = true;
         self.clear();
         say(&format!(
-            "partition {partition} had reached offset {last} and goes on at {next}: what was \
-             confirmed in between is gone"
+            "partition {partition} had reached offset {last} and continues at {next}: the records \
+             acknowledged in between are lost"
         ));
     }
 
-    /// Line `number` is blank where a line has more than a value: there is nothing to lose.
+    /// Counts line `number` as skipped: it is blank, and the format needs more than a value, so no
+    /// data is lost.
     pub(in crate::commands) fn pass_over(&mut self, number: u64) {
         self.blank += 1;
         if self.blank == 1 {
@@ -96,26 +97,26 @@ impl Tally {
         }
     }
 
-    /// Removes the line of progress, before another one comes.
+    /// Erases the progress line before other output is written.
     pub(in crate::commands) fn clear(&self) {
         if self.shown.is_some() {
             let _nobody_looks = io::stderr().write_all(b"\r\x1b[K");
         }
     }
 
-    /// Both counts, when something did not arrive.
+    /// Returns an error if records were lost or not produced, in the latter case with both counts.
     pub(in crate::commands) fn outcome(&self, produced: u64) -> Outcome {
         let unit = self.unit;
         if self.blank > 0 && self.output == OutputFormat::Table {
             let (blank, first) = (self.blank, self.first_blank);
             say(&format!(
-                "{blank} blank lines passed over, the first is line {first}"
+                "{blank} blank lines skipped, the first is line {first}"
             ));
         }
         if self.refused == 0 && self.has_lost {
-            let what = "records that had arrived are gone";
+            let what = "acknowledged records were lost";
             return Err(Fault::new("E1307", Exit::Partial, what)
-                .why("the topic was made again, or a broker has lost data"));
+                .why("the topic was recreated, or a broker has lost data"));
         }
         if self.refused == 0 {
             return Ok(());

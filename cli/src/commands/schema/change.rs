@@ -19,25 +19,25 @@ use crate::registry::{Registry, if_there, incompatible};
 pub(crate) struct CreateArgs {
     /// Name of the subject; serializers look for TOPIC-value and TOPIC-key
     subject: Subject,
-    /// The schema; - is standard input
+    /// The schema file; - reads standard input
     #[arg(required_unless_present = "compatibility")]
     file: Option<PathBuf>,
     #[command(flatten)]
     reading: FileArgs,
-    /// The subject's level from now on: none, backward, forward, full, or one of the last three
-    /// with _transitive
+    /// Set the subject's compatibility level: none, backward, forward, full, or one of the last
+    /// three with _transitive
     #[arg(long, value_name = "LEVEL", value_parser = level_named)]
     compatibility: Option<Level>,
-    /// Make no new version where only an order without meaning differs
+    /// Normalize the schema, so that insignificant ordering does not create a new version
     #[arg(long)]
     normalize: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// SUBJECT for the versions that its level asks for, or SUBJECT:VERSION for one
+    /// SUBJECT to check against the versions that its level requires, or SUBJECT:VERSION for one
     subject: Subject,
-    /// The schema; - is standard input
+    /// The schema file; - reads standard input
     file: PathBuf,
     #[command(flatten)]
     reading: FileArgs,
@@ -47,10 +47,10 @@ pub(crate) struct CheckArgs {
 pub(crate) struct DeleteArgs {
     /// SUBJECT for all its versions, or SUBJECT:VERSION
     subject: Subject,
-    /// Forget it altogether: its records cannot be decoded any more
+    /// Delete permanently: records written with the schema can no longer be decoded
     #[arg(long)]
     permanent: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -118,13 +118,14 @@ fn register(
         return Ok((known, "EXISTS"));
     }
     match post(args.subject.versions_path())? {
-        // Older registries tell only the id.
+        // Older registries return only the id.
         Registered { version: 0, .. } => Ok((post(args.subject.path())?, "CREATED")),
         made => Ok((made, "CREATED")),
     }
 }
 
-/// The new level judges the new version, and does not stay if that is refused.
+/// Sets the compatibility level and runs `work`, so that the new version is checked at the new
+/// level. Restores the previous level if `work` fails.
 fn with_level<T>(
     subject: &Subject,
     level: Level,
@@ -143,7 +144,7 @@ fn with_level<T>(
             None => registry.ask::<Value>("DELETE", &path, None).is_ok(),
         };
         if !is_undone {
-            say(&format!("the subject's level is {level} all the same"));
+            say(&format!("the subject's level could not be restored and is still {level}"));
         }
     })
 }
@@ -151,7 +152,8 @@ fn with_level<T>(
 pub(super) fn check(args: &CheckArgs, registry: &Registry, output: OutputFormat) -> Outcome {
     let Subject { name, version } = &args.subject;
     let content = args.reading.read(&args.file, name, registry)?;
-    // Some registries call a text that is no schema incompatible, and some do not look at a first.
+    // Parse locally first: some registries report an invalid schema as merely incompatible, and
+    // some do not validate a subject's first version.
     let schema = registry.parsed(&content, name)?;
     let (path, old) = match (version, registry.version(&args.subject)) {
         (Some(_), found) => (args.subject.version_path(), Some(found?)),
@@ -197,9 +199,11 @@ pub(super) fn check(args: &CheckArgs, registry: &Registry, output: OutputFormat)
     }
 }
 
-/// What the registry calls compatible and yet changes values, in the directions of the level.
+/// Returns warnings about changes that the registry accepts as compatible but that alter decoded
+/// values, in the directions that the subject's level covers.
 fn misreadings(new: &Schema, old: &Registered, registry: &Registry) -> Vec<String> {
-    // Another registry may hold what cannot be parsed here; its verdict stands all the same.
+    // Another registry may hold a schema that Ottla cannot parse. Its compatibility result is still
+    // valid.
     let Ok(parsed) = registry.parsed(&old.content, &old.subject) else {
         return Vec::new();
     };
@@ -221,7 +225,7 @@ fn misreadings(new: &Schema, old: &Registered, registry: &Registry) -> Vec<Strin
 pub(super) fn delete(args: &DeleteArgs, registry: &Registry, output: OutputFormat) -> Outcome {
     let name = &args.subject.name;
     let number = match args.subject.version {
-        // After the first of two steps, another one would be the latest.
+        // Resolve "latest" first: after the soft delete, it would refer to another version.
         Some(Version::Latest) => Some(registry.version(&args.subject)?.version),
         Some(Version::Number(number)) => Some(number),
         None => None,

@@ -1,5 +1,5 @@
-//! `ottla schema diff`: the lines in which two schemas differ once they are laid out alike, and
-//! what that means for their records.
+//! `ottla schema diff`: shows a line diff of two schemas in normalized layout, and whether each can
+//! read the other's records.
 
 use std::path::Path;
 
@@ -18,13 +18,13 @@ use crate::registry::{ABSENT, Registry};
 
 #[derive(Debug, Args)]
 pub(crate) struct DiffArgs {
-    /// SUBJECT, SUBJECT:VERSION or an id; alone, it is compared with the version before it
+    /// SUBJECT, SUBJECT:VERSION or an id; without NEW, it is compared with its previous version
     old: Named,
-    /// Another, or a file; without --reference that has the references of OLD
+    /// A second schema, or a file; without --reference, a file uses the references of OLD
     new: Option<String>,
     #[command(flatten)]
     reading: FileArgs,
-    /// End with exit code 8 if they differ
+    /// Exit with code 8 if the schemas differ
     #[arg(long)]
     exit_code: bool,
 }

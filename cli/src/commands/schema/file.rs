@@ -1,4 +1,4 @@
-//! A schema in a file: its format, and the subjects that it refers to.
+//! Reads a schema from a file, detects its format and resolves its references.
 
 use std::path::Path;
 
@@ -19,10 +19,10 @@ const AVRO_TYPES: [&str; 10] = [
 
 #[derive(Debug, Args)]
 pub(super) struct FileArgs {
-    /// avro, protobuf or json [default: by the file's ending or its content]
+    /// avro, protobuf or json [default: detected from the file's extension or content]
     #[arg(long = "type", value_name = "FORMAT", value_parser = format_named)]
     format: Option<Format>,
-    /// A schema that the file uses, by its Avro name, import path or $ref; may be repeated
+    /// A referenced schema, by its Avro name, import path or $ref; may be repeated
     #[arg(short, long, value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
     reference: Vec<(String, Subject)>,
 }
@@ -34,7 +34,8 @@ fn format_named(text: &str) -> Result<Format, &'static str> {
     found.ok_or("write avro, protobuf or json")
 }
 
-/// Serializers register an import under its own path, so that needs to be said only once.
+/// Parses `NAME=SUBJECT[:VERSION]`. `NAME=` is optional, because serializers register an import
+/// under its path.
 fn reference(text: &str) -> Result<(String, Subject), String> {
     match text.rsplit_once('=') {
         Some((name, subject)) => Ok((name.to_owned(), subject.parse()?)),
@@ -45,9 +46,10 @@ fn reference(text: &str) -> Result<(String, Subject), String> {
 }
 
 impl FileArgs {
-    /// As a version of `subject`.
+    /// Reads the file at `path` as a version of `subject`.
     pub(super) fn read(&self, path: &Path, subject: &str, registry: &Registry) -> Outcome<Content> {
-        // Or a checkout on Windows would make another version of the same file.
+        // Normalize line endings, or a Windows checkout of the same file would register a new
+        // version.
         let text = read_text(path)?.replace("\r\n", "\n").replace('\r', "\n");
         let unusable =
             |why| Err(Fault::usage(format!("{} has no schema", path.display())).why(why));
@@ -74,7 +76,8 @@ impl FileArgs {
     }
 }
 
-/// Avro's schemas are often saved as `.json`, so that ending only decides what both could be.
+/// Detects the schema format. Avro schemas are often saved as `.json`, so that extension decides
+/// only if the content is valid in both formats.
 fn format_of(path: &Path, text: &str) -> Format {
     let ending = path.extension().unwrap_or_default().to_ascii_lowercase();
     let is_json = ending == "json";
@@ -95,7 +98,8 @@ fn is_avro(json: &Value, in_doubt: bool) -> bool {
     };
     match json["type"].as_str() {
         _ if object.contains_key("$schema") => false,
-        // JSON Schema would take a faulty record for a schema that allows everything.
+        // Treat a malformed Avro record as Avro: as a JSON Schema it would silently allow
+        // everything.
         _ if ["fields", "symbols", "logicalType"]
             .iter()
             .any(|key| object.contains_key(*key)) =>

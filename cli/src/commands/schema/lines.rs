@@ -1,4 +1,4 @@
-//! A schema as lines for people, and the difference between two such texts.
+//! Pretty-prints schemas, and computes the line diff between two of them.
 
 use std::fmt;
 
@@ -8,15 +8,17 @@ use serde::de::{MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-/// What is shorter stays on one line, as most fields do.
+/// A nested value up to this length stays on one line, as most fields do.
 const LINE_BYTES: usize = 80;
-/// Each level reads its part of the text again.
+/// Limits the recursion, because each level parses its part of the text again.
 const DEPTH_MAX: usize = 32;
 const CONTEXT_LINES: usize = 3;
-/// With more pairs of lines, all between the first and the last change is shown as replaced.
+/// The size limit of the LCS table, in pairs of lines. Above it, everything between the first and
+/// the last change is shown as replaced.
 const PAIRS_MAX: usize = 16 << 20;
 
-/// JSON keeps the order of its properties and the digits of its numbers.
+/// Pretty-prints a schema. For JSON, the order of properties and the digits of numbers are
+/// preserved.
 pub(super) fn laid_out(format: Format, text: &str) -> String {
     match format {
         Format::Protobuf => format!("{}\n", text.trim_end()),
@@ -51,7 +53,7 @@ fn indented(json: &str, depth: usize) -> String {
     }
 }
 
-/// Reads an object's values in their order, each with what stands before it on its line.
+/// A serde visitor that reads an object's values in order, each with its `"name": ` prefix.
 struct Members;
 
 impl<'a> Visitor<'a> for Members {
@@ -70,7 +72,8 @@ impl<'a> Visitor<'a> for Members {
     }
 }
 
-/// Lines that begin with `-` or `+`, and a few around them; `@@` stands for those left out between.
+/// Returns the changed lines, prefixed with `-` or `+`, and a few lines of context. `@@` marks
+/// omitted lines.
 pub(super) fn difference(old: &str, new: &str) -> Vec<String> {
     let all = marked(&Vec::from_iter(old.lines()), &Vec::from_iter(new.lines()));
     let (mut shown, mut last) = (Vec::new(), None);
@@ -86,12 +89,13 @@ pub(super) fn difference(old: &str, new: &str) -> Vec<String> {
     shown
 }
 
-/// A field has not changed because another one follows it now.
+/// Compares lines ignoring a trailing comma, so that appending a field does not mark the previous
+/// one as changed.
 fn same(old: &str, new: &str) -> bool {
     old.trim_end_matches(',') == new.trim_end_matches(',')
 }
 
-/// By a longest common subsequence.
+/// Marks each line as kept, removed or added, using a longest common subsequence (LCS).
 fn marked<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<(char, &'a str)> {
     let head = old.iter().zip(new).take_while(|(a, b)| same(a, b)).count();
     let backwards = old[head..].iter().rev().zip(new[head..].iter().rev());
@@ -100,7 +104,7 @@ fn marked<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<(char, &'a str)> {
     let (gone, come) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);
     let (mut a, mut b) = (0, 0);
     if gone.len().saturating_mul(come.len()) <= PAIRS_MAX {
-        // How many lines are common from each pair on.
+        // `common[a][b]` is the length of the LCS of `gone[a..]` and `come[b..]`.
         let mut common = vec![vec![0_u16; come.len() + 1]; gone.len() + 1];
         for a in (0..gone.len()).rev() {
             for b in (0..come.len()).rev() {

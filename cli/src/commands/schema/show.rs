@@ -27,7 +27,8 @@ pub(super) fn list(subject: Option<&str>, registry: &Registry, output: OutputFor
     let mut table = Table::new(&["subject", "version", "id", "type", "compatibility"]);
     let of_all = subject.map(|name| level(&Subject::whole(name), registry));
     for subject in all {
-        // It may have been deleted meanwhile, or be one that this user may only see.
+        // The subject may have been deleted in the meantime, or the user may be allowed to list it
+        // but not to read it.
         let one = match if_there(registry.version(&subject)) {
             Err(fault) if fault.id == FORBIDDEN => None,
             one => one?,
@@ -47,7 +48,8 @@ pub(super) fn list(subject: Option<&str>, registry: &Registry, output: OutputFor
     Ok(())
 }
 
-/// The one that holds for it, as far as the registry tells this user.
+/// Returns the subject's effective compatibility level, or `None` if the registry does not reveal
+/// it to this user.
 pub(super) fn level(subject: &Subject, registry: &Registry) -> Option<Level> {
     let config = registry.get::<Config>(&(subject.config_path() + "?defaultToGlobal=true"));
     config.ok()?.compatibility_level
@@ -79,7 +81,7 @@ pub(super) fn get(named: &Named, registry: &Registry, output: OutputFormat) -> O
 
 pub(super) fn put_document(document: &Value, output: OutputFormat) -> Outcome {
     match output {
-        OutputFormat::Csv => return Err(Fault::usage("this is no table").hint("use -o json")),
+        OutputFormat::Csv => return Err(Fault::usage("this output is not a table").hint("use -o json")),
         OutputFormat::Ndjson => put(&format!("{document}\n")),
         OutputFormat::Json | OutputFormat::Table => put(&format!("{document:#}\n")),
     };

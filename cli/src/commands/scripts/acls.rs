@@ -22,31 +22,31 @@ pub(super) struct AclsArgs {
     /// Add ACLs
     #[arg(long, group = "action")]
     add: bool,
-    /// Remove ACLs; without a principal all of the resources
+    /// Remove ACLs; without a principal, all ACLs of the resources
     #[arg(long, group = "action")]
     remove: bool,
-    /// List the ACLs of the resources, or all
+    /// List the ACLs of the resources, or all ACLs
     #[arg(long, group = "action")]
     list: bool,
-    /// A topic; * is all
+    /// A topic; * means all topics
     #[arg(long)]
     topic: Vec<String>,
-    /// A group; * is all
+    /// A group; * means all groups
     #[arg(long)]
     group: Vec<String>,
     /// The cluster; a name is ignored
     #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = CLUSTER)]
     cluster: Option<String>,
-    /// A transactional id; * is all
+    /// A transactional id; * means all ids
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,
-    /// A delegation token; * is all
+    /// A delegation token; * means all tokens
     #[arg(long, value_name = "ID")]
     delegation_token: Vec<String>,
     /// The delegation tokens of this user
     #[arg(long, value_name = "PRINCIPAL")]
     user_principal: Vec<String>,
-    /// How the names of resources are meant
+    /// How resource names are matched
     #[arg(
         long,
         value_name = "TYPE",
@@ -54,16 +54,16 @@ pub(super) struct AclsArgs {
         default_value = "literal"
     )]
     resource_pattern_type: Pattern,
-    /// Such as Read, Write or DescribeConfigs
+    /// An operation such as Read, Write or DescribeConfigs
     #[arg(long, value_parser = operation, default_value = "All")]
     operation: Vec<Operation>,
-    /// Who is allowed, such as User:billing
+    /// The principal to allow, such as User:billing
     #[arg(long, value_name = "PRINCIPAL", value_parser = principal, conflicts_with = "list")]
     allow_principal: Vec<Principal>,
-    /// Who is denied
+    /// The principal to deny
     #[arg(long, value_name = "PRINCIPAL", value_parser = principal, conflicts_with = "list")]
     deny_principal: Vec<Principal>,
-    /// From where it is allowed
+    /// The host from which access is allowed
     #[arg(
         long,
         value_name = "ADDRESS",
@@ -71,7 +71,7 @@ pub(super) struct AclsArgs {
         conflicts_with = "list"
     )]
     allow_host: Vec<String>,
-    /// From where it is denied
+    /// The host from which access is denied
     #[arg(
         long,
         value_name = "ADDRESS",
@@ -82,16 +82,16 @@ pub(super) struct AclsArgs {
     /// List only the ACLs of this principal
     #[arg(long, value_parser = principal, conflicts_with_all = ["add", "remove"])]
     principal: Vec<Principal>,
-    /// The operations of a producer on topics and transactional ids
+    /// The operations that a producer needs on topics and transactional ids
     #[arg(long, group = "role")]
     producer: bool,
     /// With --producer: also IdempotentWrite on the cluster
     #[arg(long)]
     idempotent: bool,
-    /// The operations of a consumer on topics and groups
+    /// The operations that a consumer needs on topics and groups
     #[arg(long, group = "role", requires = "group")]
     consumer: bool,
-    /// Remove without asking
+    /// Do not ask for confirmation
     #[arg(long)]
     force: bool,
 }
@@ -104,7 +104,7 @@ enum Pattern {
     Match,
 }
 
-/// A resource as the flags name it.
+/// A resource type and name, as given by the flags.
 type Resource<'a> = (ResourceType, &'a str);
 
 fn operation(typed: &str) -> Result<Operation, &'static str> {
@@ -118,7 +118,7 @@ fn principal(typed: &str) -> Result<Principal, &'static str> {
     }
 }
 
-/// Besides `All`.
+/// Returns the operations that are valid for a resource type, other than `All`.
 fn operations_of(resource_type: ResourceType) -> &'static [Operation] {
     use Operation as O;
     match resource_type {
@@ -166,7 +166,7 @@ impl AclsArgs {
         let named = named
             .into_iter()
             .flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.trim())));
-        // As in Kafka, --cluster counts only beside literal names.
+        // As in Kafka, --cluster applies only with the literal pattern type.
         let is_literal = self.resource_pattern_type == Pattern::Literal;
         let has_cluster = self.idempotent || (self.cluster.is_some() && is_literal);
         named
@@ -184,7 +184,7 @@ impl AclsArgs {
         }
     }
 
-    /// Matches all ACLs of the resource.
+    /// Returns a filter that matches all ACLs of the resource.
     fn filter(&self, (resource_type, name): Resource<'_>) -> AclFilter {
         AclFilter {
             resource_type: Some(resource_type),
@@ -197,7 +197,8 @@ impl AclsArgs {
         }
     }
 
-    /// Empty for a resource that the role has no use for.
+    /// Returns the operations for a resource type. Empty if `--producer` or `--consumer` needs none
+    /// on that type.
     fn operations(&self, resource_type: ResourceType) -> Vec<Operation> {
         use Operation::{Create, Describe, IdempotentWrite, Read, Write};
         use ResourceType::{Cluster, Group, Topic, TransactionalId};
@@ -218,11 +219,11 @@ impl AclsArgs {
             .collect()
     }
 
-    /// What the flags say of one resource; empty if they name no principal.
+    /// Returns the ACLs that the flags specify for one resource. Empty if they name no principal.
     fn acls(&self, (resource_type, name): Resource<'_>) -> BTreeSet<Acl> {
         let pattern_type = match self.patterns(resource_type) {
             Patterns::Only(pattern_type) => pattern_type,
-            // Only for --remove, which takes the pattern from the filter.
+            // Reached only with --remove, which takes the pattern type from the filter.
             Patterns::Any | Patterns::Covering => PatternType::Literal,
         };
         let mut acls = BTreeSet::new();
@@ -247,7 +248,7 @@ impl AclsArgs {
         acls
     }
 
-    /// What is to be added or removed, by resource.
+    /// Returns the ACLs to add or remove, by resource.
     fn changes(&self) -> Outcome<Vec<(Resource<'_>, BTreeSet<Acl>)>> {
         let names_more = self.cluster.is_some() || !self.transactional_id.is_empty();
         if self.consumer && !self.producer && names_more {

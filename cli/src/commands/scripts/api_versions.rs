@@ -1,5 +1,6 @@
-//! `kafka-broker-api-versions`. "usable" is what this program could ask with; requests that the
-//! broker does not serve, or that have no name here, get no line.
+//! `kafka-broker-api-versions`. "usable" is the highest version that both the broker and this
+//! program support. APIs that the broker does not support, or that this program does not know, are
+//! omitted.
 
 use ottla_protocol::api::facts;
 use ottla_protocol::messages::ApiVersionsRequest;
@@ -10,13 +11,14 @@ use crate::fault::Outcome;
 use crate::output::put;
 
 pub(super) fn run(connect: &Connect) -> Outcome {
-    // It is a health check, which does not wait for a broker.
+    // This script is used as a health check, so it does not wait for the broker.
     let mut cluster = open(&connect.properties(&[], &[])?, 0)?;
     let mut brokers = cluster.metadata(Some(&[]), false)?.brokers;
     brokers.sort_by_key(|broker| broker.node_id);
     for broker in brokers {
         let (id, rack) = (broker.node_id.0, broker.rack.as_deref().unwrap_or("null"));
-        // As in Kafka, a broker that is away does not fail the check of the one that was named.
+        // As in Kafka, another broker being offline does not fail the check of the bootstrap
+        // broker.
         let served = match cluster.on_broker(id, 2, |_version| ApiVersionsRequest::default()) {
             Ok(mut told) => {
                 told.api_keys.sort_by_key(|api| api.api_key);

@@ -13,7 +13,7 @@ use crate::commands::configure::entries;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::put;
 
-/// By their numbers in the protocol.
+/// The names of the config sources, indexed by their protocol values.
 const SOURCES: [&str; 6] = [
     "UNKNOWN",
     "DYNAMIC_TOPIC_CONFIG",
@@ -31,7 +31,7 @@ const SOURCES: [&str; 6] = [
 pub(super) struct ConfigsArgs {
     #[command(flatten)]
     connect: Connect,
-    /// Show what is set
+    /// Show the keys that are set
     #[arg(long, group = "action")]
     describe: bool,
     /// Set and delete keys
@@ -46,25 +46,25 @@ pub(super) struct ConfigsArgs {
     /// Name of the topic, or id of the broker
     #[arg(long, group = "name")]
     entity_name: Option<String>,
-    /// What all brokers share
+    /// The cluster-wide default for brokers
     #[arg(long, group = "name")]
     entity_default: bool,
-    /// Type and name in one
+    /// Short for --entity-type topics --entity-name TOPIC
     #[arg(long, groups = ["entity", "name"])]
     topic: Option<String>,
-    /// Type and id in one
+    /// Short for --entity-type brokers --entity-name BROKER
     #[arg(long, groups = ["entity", "name"])]
     broker: Option<String>,
-    /// Type and default in one
+    /// Short for --entity-type brokers --entity-default
     #[arg(long, groups = ["entity", "name"])]
     broker_defaults: bool,
     /// Keys to set: a=1,b=[x,y]
     #[arg(long, group = "changes")]
     add_config: Option<String>,
-    /// The same from a properties file
+    /// A properties file with keys to set
     #[arg(long, value_name = "FILE", group = "changes")]
     add_config_file: Option<PathBuf>,
-    /// Keys that go back to their defaults, separated by commas
+    /// Keys to reset to their defaults, separated by commas
     #[arg(long, value_delimiter = ',', group = "changes")]
     delete_config: Vec<String>,
 }
@@ -94,7 +94,7 @@ pub(super) fn run(args: &ConfigsArgs) -> Outcome {
         (false, Some(id)) => {
             let id = id
                 .parse()
-                .map_err(|_| Fault::usage(format!("\"{id}\" is no id of a broker")))?;
+                .map_err(|_| Fault::usage(format!("\"{id}\" is not a broker id")))?;
             cluster.existing_broker(id)?;
             vec![Resource::Broker(id)]
         }

@@ -1,5 +1,5 @@
-//! `kafka-console-consumer`. Without `--group` it joins none, and the topics and partitions are
-//! those that exist when it begins.
+//! `kafka-console-consumer`. Without `--group` it joins no group, and reads only the topics and
+//! partitions that exist when it starts.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -50,25 +50,25 @@ pub(super) struct ConsumerArgs {
     /// Name of the topic
     #[arg(long, group = "topics")]
     topic: Option<String>,
-    /// A regular expression of topics
+    /// Read the topics that match this regular expression
     #[arg(long, alias = "whitelist", group = "topics")]
     include: Option<String>,
-    /// Where nothing is committed, begin at the start and not at the end
+    /// Read partitions without a committed offset from the start instead of the end
     #[arg(long)]
     from_beginning: bool,
-    /// Only this one
+    /// Read only this partition
     #[arg(long, conflicts_with_all = ["include", "group"])]
     partition: Option<i32>,
-    /// Where to begin in it: a number, earliest or latest
+    /// The offset to start at in that partition: a number, earliest or latest
     #[arg(long, requires = "partition", conflicts_with = "from_beginning")]
     offset: Option<String>,
     /// Read as a member of this group
     #[arg(long)]
     group: Option<String>,
-    /// End after so many records
+    /// Exit after this many records
     #[arg(long)]
     max_messages: Option<u64>,
-    /// End when nothing has come for so long
+    /// Exit if no record arrives for this many milliseconds
     #[arg(long)]
     timeout_ms: Option<u64>,
     /// read_uncommitted or read_committed
@@ -97,7 +97,7 @@ pub(super) fn run(args: &ConsumerArgs) -> Outcome {
     let mut backoff = Backoff::within(patience.saturating_sub(last_at.elapsed()));
     while feed.topics.is_empty() && backoff.wait() {
         feed.topics = topics(args, &mut cluster)?;
-        // All of its records have come since this began.
+        // The topic was created after this command started, so all of its records are new.
         if feed.start == Place::End {
             feed.start = Place::Start;
         }
@@ -124,7 +124,7 @@ pub(super) fn run(args: &ConsumerArgs) -> Outcome {
     outcome
 }
 
-/// Still without its topics.
+/// Builds the feed. The caller fills in the topics.
 fn feed(args: &ConsumerArgs, client: &Properties) -> Outcome<Feed> {
     let either =
         |flag: &Option<String>, key: &str| flag.as_ref().or_else(|| client.get(key)).cloned();
@@ -153,7 +153,8 @@ fn feed(args: &ConsumerArgs, client: &Properties) -> Outcome<Feed> {
     })
 }
 
-/// Asking for a topic by name makes it, where the cluster allows that.
+/// Returns the topics to read, or none if they do not exist yet. The Metadata request creates a
+/// named topic if the cluster allows auto-creation.
 fn topics(args: &ConsumerArgs, cluster: &mut Cluster) -> Outcome<Vec<String>> {
     if let Some(pattern) = &args.include {
         return Ok(topics_like(cluster, pattern, false)?
@@ -169,7 +170,7 @@ fn topics(args: &ConsumerArgs, cluster: &mut Cluster) -> Outcome<Vec<String>> {
 }
 
 struct Form {
-    /// Those of the `print.` properties that are on, in the order of a line.
+    /// The enabled `print.` properties, in output order.
     fields: Vec<&'static str>,
     marks: Properties,
     /// CreateTime or LogAppendTime, by topic.

@@ -1,4 +1,4 @@
-//! `kafka-console-producer`. As there, a line without its separators ends it.
+//! `kafka-console-producer`. As in Kafka, a line that lacks a required separator is a fatal error.
 
 use clap::{Args, ValueEnum};
 use memchr::memmem;
@@ -20,7 +20,7 @@ const READER: [(&str, &str); 8] = [
     ("headers.delimiter", "\t"),
     ("headers.separator", ","),
     ("headers.key.separator", ":"),
-    // No line has this in it.
+    // The default never matches, because no line contains a newline.
     ("null.marker", "\n"),
 ];
 
@@ -44,7 +44,7 @@ pub(super) struct ProducerArgs {
     /// 0, 1, or all or -1
     #[arg(long, allow_hyphen_values = true)]
     request_required_acks: Option<String>,
-    /// Have each line confirmed before the next
+    /// Wait for the acknowledgement of each line before sending the next
     #[arg(long)]
     sync: bool,
 }
@@ -91,7 +91,7 @@ pub(super) fn run(args: &ProducerArgs) -> Outcome {
     sender.tally.outcome(sender.produced())
 }
 
-/// How a line becomes a record: headers, key, value.
+/// Parses a line into a record: headers, key and value, in that order.
 struct Lines {
     has_headers: bool,
     has_key: bool,
@@ -142,7 +142,8 @@ impl Lines {
         Ok(record)
     }
 
-    /// What stands before the separator that the property `mark` names; `rest` goes on behind it.
+    /// Returns the bytes before the separator that the property `mark` defines, and advances `rest`
+    /// past the separator.
     fn cut<'a>(&self, rest: &mut &'a [u8], mark: &str) -> Option<&'a [u8]> {
         let mark = self.marks[mark].as_bytes();
         let (before, behind) = rest.split_at(memmem::find(rest, mark)?);

@@ -26,7 +26,7 @@ const TYPES: [&str; 2] = ["Classic", "Consumer"];
 pub(super) struct GroupsArgs {
     #[command(flatten)]
     connect: Connect,
-    /// Print the names
+    /// List the group names
     #[arg(long, group = "action")]
     list: bool,
     /// Print offsets, members or state
@@ -39,19 +39,19 @@ pub(super) struct GroupsArgs {
     /// Delete the offsets of topics
     #[arg(long, group = "action", requires_all = ["whose", "topic"], conflicts_with = "dry_run")]
     delete_offsets: bool,
-    /// Move the offsets of groups without members
+    /// Reset the offsets of groups without members
     #[arg(long, group = "action", requires_all = ["whose", "target"])]
     reset_offsets: bool,
     /// Name of a group; may be repeated
     #[arg(long, group = "whose")]
     group: Vec<String>,
-    /// Every group of consumers
+    /// All consumer groups
     #[arg(long, group = "whose")]
     all_groups: bool,
     /// A topic, or some of its partitions; may be repeated
     #[arg(long, value_name = "TOPIC[:P,P]")]
     topic: Vec<String>,
-    /// Describe offsets and lag, as without this
+    /// Describe offsets and lag (the default)
     #[arg(long, group = "view")]
     offsets: bool,
     /// Describe the members
@@ -65,10 +65,10 @@ pub(super) struct GroupsArgs {
     #[arg(long = "type", num_args = 0..=1, value_delimiter = ',',
           value_parser = TYPES, ignore_case = true)]
     kind: Option<Vec<String>>,
-    /// With --members or --state: also epochs and assignments
+    /// With --members or --state: also show epochs and assignments
     #[arg(long)]
     verbose: bool,
-    /// How long one step may take
+    /// Timeout for each step, in milliseconds
     #[arg(long, value_name = "MS")]
     timeout: Option<u32>,
     #[command(flatten)]
@@ -119,7 +119,7 @@ pub(super) fn run(args: &GroupsArgs) -> Outcome {
     first_of(failures, groups.len())
 }
 
-/// Without those of Connect's workers, and share and streams groups.
+/// Lists the consumer groups, omitting Connect, share and streams groups.
 fn of_consumers(
     cluster: &mut Cluster,
     states: &[String],

@@ -18,19 +18,19 @@ const MAX_TIMESTAMP: i64 = -3;
 pub(super) struct OffsetsArgs {
     #[command(flatten)]
     connect: Connect,
-    /// A name or a regular expression
+    /// A topic name or a regular expression
     #[arg(long, default_value = ".*")]
     topic: String,
-    /// Only these, separated by commas
+    /// Only these partitions, separated by commas
     #[arg(long, value_delimiter = ',')]
     partitions: Vec<i32>,
-    /// Topics with a partition or a range whose end is left out: a:0,b.*:2-5,c
+    /// Topics, each with an optional partition or range (end exclusive): a:0,b.*:2-5,c
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["topic", "partitions"])]
     topic_partitions: Vec<String>,
     /// latest or -1, earliest or -2, max-timestamp or -3, or milliseconds since 1970
     #[arg(long, default_value = "latest", allow_hyphen_values = true)]
     time: String,
-    /// Without those of groups and transactions
+    /// Omit the internal topics of groups and transactions
     #[arg(long)]
     exclude_internal_topics: bool,
 }
@@ -74,7 +74,7 @@ pub(super) fn run(args: &OffsetsArgs) -> Outcome {
     let leaders = cluster.leaders(&wanted.iter().map(|at| at.0.clone()).collect())?;
     let found = cluster.list_offsets_at(&leaders, &wanted, time)?;
     let mut lines = Vec::from_iter(found.iter().filter(|(_, offset)| **offset >= 0));
-    // Kafka sorts them as text: 10 comes before 2.
+    // Kafka sorts the lines as text, so partition 10 comes before 2.
     lines.sort_by_cached_key(|((topic, index), _)| format!("{topic}-{index}"));
     for ((topic, index), offset) in lines {
         put(&format!("{topic}:{index}:{offset}\n"));

@@ -1,6 +1,6 @@
-//! `kafka-storage`, as far as start scripts use it. A broker needs no formatting, so `format` only
-//! writes the cluster's id and its first users into the directory of the metadata; the first start
-//! does the rest.
+//! The parts of `kafka-storage` that start scripts use. An Ottla broker needs no formatting, so
+//! `format` only writes the cluster id and the initial users to the metadata directory. The first
+//! start does the rest.
 
 mod scram;
 
@@ -35,17 +35,17 @@ pub(super) struct StorageArgs {
     /// The broker's server.properties
     #[arg(short, long, value_name = "FILE", required_if_eq("action", "format"))]
     config: Option<PathBuf>,
-    /// A directory that has this id already is fine
+    /// Succeed if the directory is already formatted with this cluster id
     #[arg(short = 'g', long)]
     ignore_formatted: bool,
-    /// A user that the new cluster begins with; may be repeated
+    /// An initial SCRAM user of the new cluster; may be repeated
     #[arg(
         short = 'S',
         long,
         value_name = "MECHANISM=[name=NAME,password=PASSWORD]"
     )]
     add_scram: Vec<String>,
-    /// Changes nothing: who votes follows from the configuration
+    /// Has no effect: the voters are determined by the configuration
     #[arg(short, long, visible_alias = "no-initial-controllers")]
     standalone: bool,
 }
@@ -63,7 +63,7 @@ pub(super) fn run(args: &StorageArgs) -> Outcome {
 
 fn random_id() -> DirectoryId {
     let mut bytes: [u8; 16] = StdRng::from_os_rng().random();
-    // Its text must not begin with a dash, which would be taken for a flag.
+    // The encoded id must not start with a dash, or it would be parsed as a flag.
     bytes[0] &= 0x7f;
     DirectoryId(uuid::Builder::from_random_bytes(bytes).into_uuid())
 }
@@ -79,11 +79,12 @@ fn format(
         || cluster_id.contains(char::is_whitespace)
     {
         return Err(
-            Fault::usage(format!("\"{cluster_id}\" is no id of a cluster"))
+            Fault::usage(format!("\"{cluster_id}\" is not a valid cluster id"))
                 .hint("kafka-storage random-uuid makes one"),
         );
     }
-    // Nothing listens here; the start judges the listeners.
+    // Skip the check for unauthenticated listeners: formatting opens none, and the broker checks at
+    // startup.
     let loaded = Sources::from_system(Some(file), &[]).and_then(|sources| {
         Sources {
             insecure: true,
@@ -98,7 +99,7 @@ fn format(
     let wanted = Wanted {
         node_id: BrokerId(config.node_id),
         cluster_id: Some(cluster_id.to_owned()),
-        // New metadata beside old data would begin another cluster.
+        // Creating new metadata next to existing data would start a different cluster.
         may_be_new: !config.log_dirs.iter().any(|dir| layout::has_identity(dir)),
     };
     let new = NewIds {

@@ -19,16 +19,16 @@ use crate::output::put;
 pub(super) struct TopicsArgs {
     #[command(flatten)]
     connect: Connect,
-    /// Print the names
+    /// List the topic names
     #[arg(long, group = "action")]
     list: bool,
     /// Print configuration, leaders and replicas
     #[arg(long, group = "action")]
     describe: bool,
-    /// Make a topic
+    /// Create a topic
     #[arg(long, group = "action", requires = "topic")]
     create: bool,
-    /// Raise the number of partitions
+    /// Increase the number of partitions
     #[arg(long, group = "action", requires_all = ["topic", "partitions"],
           conflicts_with_all = ["config", "replication_factor"])]
     alter: bool,
@@ -36,25 +36,25 @@ pub(super) struct TopicsArgs {
     #[arg(long, group = "action", requires = "topic",
           conflicts_with_all = ["config", "partitions", "replication_factor", "Only"])]
     delete: bool,
-    /// A name; but for --create also a regular expression
+    /// A topic name or, except with --create, a regular expression
     #[arg(long)]
     topic: Option<String>,
-    /// How many it is to have
+    /// The total number of partitions
     #[arg(long, value_parser = value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Copies of each partition
+    /// The number of replicas of each partition
     #[arg(long, value_parser = value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// Of the new topic; may be repeated
+    /// Configuration of the new topic; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     config: Vec<String>,
-    /// A missing topic is fine
+    /// Do not fail if the topic does not exist
     #[arg(long)]
     if_exists: bool,
-    /// An existing topic is fine
+    /// Do not fail if the topic already exists
     #[arg(long)]
     if_not_exists: bool,
-    /// Without the topics of groups and transactions
+    /// Omit the internal topics of groups and transactions
     #[arg(long)]
     exclude_internal: bool,
     #[command(flatten)]

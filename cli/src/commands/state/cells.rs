@@ -1,5 +1,5 @@
-//! Keys and values, which may be any bytes, as cells for a terminal, and a
-//! table that is written while its rows still come.
+//! Formats keys and values, which may be binary, as table cells for a terminal, and prints a table
+//! while its rows are still arriving.
 
 use std::io::Write as _;
 
@@ -8,12 +8,13 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_client::csv::BINARY;
 
 const LETTERS_MAX: usize = 200;
-/// So many rows decide how wide the columns are.
+/// The column widths are computed from this many rows.
 const MEASURED_ROWS: usize = 1_000;
-/// A cell that is so much longer than most pushes the rest of its own row aside, and no other.
+/// A cell that exceeds the median width by more than this does not widen its column. It only shifts
+/// the rest of its own row.
 const OUTLIER_LETTERS: usize = 50;
 
-/// On one line, not too long, and with nothing that a terminal would obey.
+/// Formats bytes as one line of limited length, with control characters escaped.
 pub(super) fn brief(bytes: &[u8]) -> String {
     let encoded;
     let text = match std::str::from_utf8(bytes) {
@@ -38,7 +39,7 @@ pub(super) fn brief(bytes: &[u8]) -> String {
     cell
 }
 
-/// A key in a sentence. An empty one has its quotes already.
+/// Formats a key in quotes, for messages. `brief` already quotes an empty key.
 pub(super) fn quoted(bytes: &[u8]) -> String {
     match bytes {
         [] => brief(bytes),
@@ -46,10 +47,11 @@ pub(super) fn quoted(bytes: &[u8]) -> String {
     }
 }
 
-/// Looks like [`crate::output::Table`], which holds all its rows. Without rows it is nothing.
+/// A streaming table with the layout of [`crate::output::Table`], which buffers all rows. Prints
+/// nothing if there are no rows.
 pub(super) struct Columns {
     waiting: Vec<Vec<String>>,
-    /// Empty until they are measured.
+    /// The column widths. Empty until the first flush.
     widths: Vec<usize>,
 }
 
@@ -84,7 +86,7 @@ impl Columns {
         }
         for row in self.waiting.drain(..) {
             for (cell, width) in row.iter().zip(&self.widths) {
-                write!(into, " {cell:width$} ").expect("memory takes everything");
+                write!(into, " {cell:width$} ").expect("writing to a Vec cannot fail");
             }
             into.truncate(into.trim_ascii_end().len());
             into.push(b'\n');

@@ -1,4 +1,4 @@
-//! `ottla state cluster`: which topics there were at a time, and what was configured.
+//! `ottla state cluster`: shows the topics and configuration that the cluster had at a time.
 
 use clap::Args;
 use ottla_client::cut;
@@ -29,7 +29,7 @@ pub(super) fn run(args: &ClusterArgs, client: &ClientArgs) -> Outcome {
         At::Time(time_ms) => When::TimeMs(time_ms),
         At::Offsets(_) => {
             return Err(
-                Fault::usage("offsets cut a topic, not the cluster").hint("write a time or an age")
+                Fault::usage("offsets define a cut of a topic, not of the cluster").hint("write a time or an age")
             );
         }
     };

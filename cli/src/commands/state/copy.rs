@@ -1,5 +1,5 @@
-//! `ottla state copy`: a new topic that begins with a state, each record in its partition and with
-//! its timestamp and headers; on request followed by all that was committed since.
+//! `ottla state copy`: creates a topic that starts with a state. Each record keeps its partition,
+//! timestamp and headers. With `--follow`, the records committed after the cut are copied too.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -26,7 +26,8 @@ use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::Outcome;
 
-/// Records keep their timestamps, however old: the copy must take them, and not let them expire.
+/// Settings of the new topic. Records keep their original timestamps, so the topic must accept any
+/// timestamp and must not expire old records.
 const KEEPING: [(&str, &str); 5] = [
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
@@ -40,13 +41,13 @@ const NEW_PARTITIONS_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct CopyArgs {
     #[command(flatten)]
     state: StateArgs,
-    /// Name of the new topic. It gets the partitions and the configuration of the other, but
-    /// unlimited retention
+    /// Name of the new topic. It gets the partition count and configuration of the source topic,
+    /// but unlimited retention
     #[arg(long, value_name = "TOPIC")]
     into: String,
     #[command(flatten)]
     prefix: PrefixArgs,
-    /// Then copy what was committed after the cut, until Ctrl-C
+    /// Keep copying the records committed after the cut, until Ctrl-C
     #[arg(long)]
     follow: bool,
     /// Configuration of the new topic, for example -c cleanup.policy=compact
@@ -72,7 +73,7 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
         })?;
         writer.flush().map(|()| state)
     });
-    // Half a state would pass for a whole one.
+    // Delete the topic on failure: a partial state could be mistaken for a complete one.
     let state = copied.inspect_err(|_| {
         let delete = |cluster| Ok(delete_all(cluster, slice::from_ref(into))?);
         match session.cluster(client).and_then(delete).as_deref() {
@@ -91,7 +92,8 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
     writer.stored.clear();
     if args.follow && state.shadowed > 0 {
         tell(
-            "of a key that is written to several partitions again, the copy may keep another record",
+            "if a key is again written to several partitions, the copy may keep a different \
+             record of it",
         );
     }
     match args.follow {
@@ -117,7 +119,7 @@ fn create_like(cluster: &mut Cluster, source: &ResolvedCut, args: &CopyArgs) -> 
     let (count, configs) = (source.cut().0.len() as i32, Vec::from_iter(configs));
     let topic = new_topic(&args.into, count, replicas.unwrap_or(-1), &configs);
     create(cluster, topic, false).map_err(|fault| match fault.kind {
-        ErrorKind::Conflict => fault.hint("a copy makes its topic: name a new one").into(),
+        ErrorKind::Conflict => fault.hint("a copy creates its topic: choose a name that does not exist yet").into(),
         _ => fault.into(),
     })
 }
@@ -164,7 +166,7 @@ fn follow<'a>(
         count += writer.stored.drain(..).len() as u64;
         if looked.elapsed() >= NEW_PARTITIONS_INTERVAL {
             looked = Instant::now();
-            // The reader deals with a cluster that does not answer.
+            // Ignore errors here: the reader handles an unreachable cluster.
             let told = reader.cluster.existing_topics(slice::from_ref(topic));
             let partitions = told.iter().flatten().map(|one| one.partitions.len()).sum();
             if partitions > next.len() {
@@ -183,12 +185,14 @@ fn follow<'a>(
     Ok(())
 }
 
-/// One partition's records below the cut whose transaction was committed beyond it, by key.
+/// The records of one partition that lie below the cut but whose transaction committed after it, by
+/// key.
 #[derive(Default)]
 struct Late(BTreeMap<Option<Vec<u8>>, Vec<Record>>);
 
 impl Late {
-    /// In the copy they come behind the state, and must not undo a later record of their key.
+    /// Collects a late record, or drops the late records that `record` supersedes. In the copy,
+    /// late records follow the state and must not overwrite a newer record of their key.
     fn see(&mut self, record: Record, is_late: bool) {
         if is_late {
             self.0.entry(record.key.clone()).or_default().push(record);

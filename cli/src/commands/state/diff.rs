@@ -1,4 +1,4 @@
-//! `ottla state diff`: the counts, and then each key that differs.
+//! `ottla state diff`: prints the number of changes, and then each key that differs.
 
 use clap::Args;
 use ottla_client::cut;
@@ -85,7 +85,7 @@ pub(super) fn run(args: &DiffArgs, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-/// The sides of a difference may be of two clusters, each with its own schemas.
+/// One decoder per side of a diff. The sides may come from two clusters, each with its own schemas.
 pub(super) struct Decoders(pub(super) [Decoder; 2]);
 
 impl Decoders {
@@ -99,7 +99,7 @@ impl Decoders {
     }
 }
 
-/// Also tells the counts.
+/// Computes the diff between two states, and prints the counts to standard error.
 pub(super) fn between(session: &mut Session, from: &State, to: &State) -> Outcome<Diff> {
     session.doing = "comparing";
     let diff = session.ask(|brokers| Diff::between(brokers, from, to))?;

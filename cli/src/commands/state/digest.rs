@@ -1,4 +1,5 @@
-//! `ottla state digest`: of a topic, of a file, or of both with the first key that differs.
+//! `ottla state digest`: computes the digest of a topic's state or of a file. Given both, it
+//! compares them and reports the first key that differs.
 
 use std::path::PathBuf;
 
@@ -25,10 +26,10 @@ pub(crate) struct DigestArgs {
     /// A dump in NDJSON, or lines of {"key": ..., "value": ...} in any order; - is standard input
     #[arg(long)]
     file: Option<PathBuf>,
-    /// A digest for each partition, instead of their sum
+    /// Show a digest for each partition instead of their sum
     #[arg(long, conflicts_with = "file")]
     partitions: bool,
-    /// Of keys and values only. So it is by itself for a file that has no field "headers"
+    /// Digest only keys and values. This is automatic for a file without a "headers" field
     #[arg(long)]
     without_headers: bool,
     #[command(flatten)]

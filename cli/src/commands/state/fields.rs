@@ -1,18 +1,20 @@
-//! What differs between two JSON documents, field by field. Numbers are compared as they are
-//! written, since they may have more digits than a float.
+//! Compares two JSON documents field by field. Numbers are compared as text, because they may have
+//! more digits than a float holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-/// Each level reads its part of the documents again. What lies deeper is compared whole.
+/// Limits the recursion, because each level parses its part of the documents again. Deeper values
+/// are compared as a whole.
 const DEPTH_MAX: usize = 16;
 
-/// A side on which the field is missing is left out, which `null` could not say.
+/// A field that differs. If it is missing on one side, that side is omitted, to distinguish it from
+/// `null`.
 #[derive(Serialize)]
 pub(super) struct Field {
-    /// As jq writes it: `.items[0].price`.
+    /// The path in jq syntax, such as `.items[0].price`.
     pub(super) field: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) before: Option<Box<RawValue>>,
@@ -20,7 +22,8 @@ pub(super) struct Field {
     pub(super) after: Option<Box<RawValue>>,
 }
 
-/// None unless both are objects, or lists of one length.
+/// Returns the fields that differ. Empty unless both values are JSON objects, or arrays of equal
+/// length.
 pub(super) fn between(before: Option<&[u8]>, after: Option<&[u8]>) -> Vec<Field> {
     let mut fields = Vec::new();
     let both = [before, after].map(|bytes| serde_json::from_slice(bytes?).ok());
@@ -71,5 +74,5 @@ fn compare(path: String, both: [Option<&RawValue>; 2], depth: usize, into: &mut 
 
 fn on_one_line(json: &RawValue) -> Box<RawValue> {
     let lines = json.get().split(['\r', '\n']).map(str::trim_ascii);
-    RawValue::from_string(lines.collect()).expect("no line of JSON ends within a text or a number")
+    RawValue::from_string(lines.collect()).expect("a line break in JSON is never inside a string or a number")
 }

@@ -1,5 +1,6 @@
-//! A state in a file: a dump, or an application's lines of `{"key": ..., "value": ...}`. Of each
-//! key only hashes are kept, enough to find one that comes twice or differs from a topic's.
+//! Reads a state from a file: a dump, or lines of `{"key": ..., "value": ...}` written by an
+//! application. Only hashes are kept per key, which suffices to detect duplicate keys and
+//! differences from a topic.
 
 use std::collections::HashMap;
 use std::hash::{Hash as _, Hasher as _};
@@ -30,7 +31,7 @@ struct Written<'a> {
 
 struct Seen {
     line: u64,
-    /// `None`: the line says that the key is absent.
+    /// The hash of the value. `None` if the line marks the key as absent.
     value: Option<u64>,
     headers: u64,
 }
@@ -38,7 +39,7 @@ struct Seen {
 #[derive(Default)]
 pub(super) struct StateFile {
     pub(super) digest: Digest,
-    /// Some line has the field, so headers count when the file is compared.
+    /// At least one line has a `headers` field, so headers are included in the comparison.
     pub(super) has_headers: bool,
     keys: HashMap<u128, Seen>,
 }
@@ -52,7 +53,7 @@ impl StateFile {
                 .and_then(|line| file.add(number, line.trim_ascii()))
                 .map_err(|why| {
                     let what = format!(
-                        "line {number} of {} is no record of a state",
+                        "line {number} of {} is not a record of a state",
                         path.display()
                     );
                     Fault::new("E1722", Exit::Usage, what).why(why)
@@ -68,7 +69,7 @@ impl StateFile {
             _ => return Err("it is neither UTF-8, nor UTF-16 with a byte-order mark".to_owned()),
         };
         if !line.starts_with('{') {
-            return Err("it is no JSON object; a dump needs -o ndjson".to_owned());
+            return Err("it is not a JSON object; a dump needs -o ndjson".to_owned());
         }
         let written: Written<'_> = serde_json::from_str(line)
             .map_err(|why| why.to_string().replace(" line 1 column", " column"))?;
@@ -94,7 +95,8 @@ impl StateFile {
         Ok(())
     }
 
-    /// Crosses the key of a topic's record off, and says how the file differs in it.
+    /// Removes the key of a topic's record from the file's keys. Returns an error that describes
+    /// the difference if the file does not match the record.
     pub(super) fn cross_off<'a>(&mut self, row: Row<'a, impl Headers<'a>>) -> Result<(), String> {
         let how = match self.keys.remove(&XxHash3_128::oneshot(row.key)) {
             None => "is missing in the file".to_owned(),
@@ -109,7 +111,7 @@ impl StateFile {
         Err(format!("key {} {how}", quoted(row.key)))
     }
 
-    /// The first line with a value that was not crossed off.
+    /// Returns the first line that has a value and whose key `cross_off` has not removed.
     pub(super) fn left_over(&self) -> Option<u64> {
         self.keys
             .values()

@@ -1,4 +1,5 @@
-//! The keys that others wrote while a revert ran, and whose record counts now.
+//! Finds the keys that other producers wrote during a revert, and determines which record is now
+//! the current one.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,10 @@ use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
 
-/// What was appended to one key since the revert read the topic.
+/// The records appended for one key since the revert read the topic.
 #[derive(Default)]
 struct Writes {
-    /// The place of each, whether it is the revert's, and whether it is a tombstone.
+    /// For each record: its position, whether the revert wrote it, and whether it is a tombstone.
     all: Vec<(RecordPosition, bool, bool)>,
 }
 
@@ -28,7 +29,7 @@ impl Writes {
         else {
             return false;
         };
-        // An open transaction counts when it commits.
+        // A record of an open transaction takes effect when the transaction commits.
         let may_win = |place: &RecordPosition| {
             is_open(place) && (place.partition != last_ours.partition || place > last_ours)
         };
@@ -42,7 +43,8 @@ impl Writes {
     }
 }
 
-/// `before`: the state that the revert has compared with. `ours`: where its records are.
+/// Reports keys that were written concurrently. `before` is the state that the revert compared
+/// against, and `ours` holds the positions of the revert's records.
 pub(super) fn report(
     client: &ClientArgs,
     before: &State,
@@ -66,7 +68,8 @@ pub(super) fn report(
     if keys.is_empty() {
         return Ok(());
     }
-    // Only a state tells which of two partitions has a key's later record.
+    // If a key was written to two partitions, only the rebuilt state shows which record is the
+    // later one.
     let moment = session.moment(topic, &At::Latest)?;
     let now = session.state(&moment, prefix)?;
     read(client, before, &moment.cut(), |place, key, deletes| {
@@ -90,8 +93,8 @@ pub(super) fn report(
     Err(Fault::new("E1726", Exit::Partial, what))
 }
 
-/// Gives `take` each record with a key from the state up to `end`, open transactions included, and
-/// whether it is a tombstone.
+/// Reads from the state's cut up to `end`, including open transactions. Calls `take` with the
+/// position and key of each keyed record, and whether it is a tombstone.
 fn read(
     client: &ClientArgs,
     from: &State,

@@ -1,4 +1,4 @@
-//! Records and changes on standard output, in the form that was asked for, however many they are.
+//! Streams records and changes to standard output in the requested format, in bounded memory.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -174,7 +174,8 @@ impl Printer {
             return Ok(());
         }
         let mut output = io::stdout();
-        // The thread that fetches must not put its progress between these lines.
+        // Lock standard error, so that the fetching thread cannot print progress between these
+        // lines.
         let terminal = output.is_terminal().then(|| io::stderr().lock());
         if terminal.is_some() {
             clear_progress();

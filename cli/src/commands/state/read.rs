@@ -38,7 +38,8 @@ struct KeyArgs {
 }
 
 impl KeyArgs {
-    /// With the bytes of the key in each version of its schema.
+    /// Opens the session and resolves the cut. Also returns the key's bytes, encoded with each
+    /// version of its schema.
     fn open(&self, client: &ClientArgs) -> Outcome<(Session, ResolvedCut, Vec<Vec<u8>>)> {
         let typed = decoded(&self.key, self.base64)?;
         let (mut session, moment) = Session::reading_at(&self.archive, &self.state, client)?;
@@ -56,7 +57,8 @@ impl KeyArgs {
     }
 }
 
-/// It fails if the key fits none of the schemas, with the reason of the first.
+/// Returns the distinct encodings of the key. If the key fits none of the schemas, fails with the
+/// error from the first schema.
 fn spellings(
     encoders: &[Encoder],
     json: &[u8],
@@ -106,7 +108,7 @@ pub(crate) struct DumpArgs {
     state: StateArgs,
     #[command(flatten)]
     prefix: PrefixArgs,
-    /// At most so many records; with 0 the keys are only counted
+    /// Print at most this many records; 0 only counts the keys
     #[arg(short = 'n', long, value_name = "COUNT")]
     limit: Option<u64>,
     #[command(flatten)]
@@ -172,7 +174,7 @@ pub(super) fn decoded(text: &str, is_base64: bool) -> Outcome<Vec<u8>> {
     if !is_base64 {
         return Ok(text.into());
     }
-    // As a table shows it.
+    // Accept the `base64:` prefix that tables show.
     let bytes = BASE64.decode(text.trim_start_matches("base64:"));
     bytes.map_err(|why| Fault::usage(format!("\"{text}\" is not base64")).why(why.to_string()))
 }
@@ -266,7 +268,7 @@ pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
     ));
     let from = match moment.is_archived {
         true => moment.complete_from,
-        // Compaction may have run meanwhile.
+        // Fetch the window again, because compaction may have run in the meantime.
         false => session.window(&moment.topic)?.from,
     };
     if from.0.iter().any(|offset| *offset > 0) {

@@ -1,5 +1,6 @@
-//! `ottla state revert`: appends, in one transaction, what makes the latest state equal to an
-//! earlier one. Nothing locks other writers out, so the keys they wrote meanwhile are named.
+//! `ottla state revert`: appends, in one transaction, the records that make the latest state equal
+//! to an earlier one. Other producers are not blocked, so the keys that they wrote concurrently are
+//! reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,8 +29,8 @@ use crate::registry::decoding::DecodeArgs;
 pub(crate) struct RevertArgs {
     /// Name of the topic
     topic: String,
-    /// The state to put back: a time (2026-12-18T03:00:00Z; UTC without a zone), an age (15m), or
-    /// an offset for each partition (0:120,1:98)
+    /// The state to restore: a time (2026-12-18T03:00:00Z; UTC without a zone), an age (15m), or an
+    /// offset for each partition (0:120,1:98)
     #[arg(
         long,
         alias = "offsets",
@@ -52,12 +53,13 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
     let (at, prefix, topic) = (cut::parse(&args.at)?, args.prefix.bytes()?, &args.topic);
     if args.archive.partial {
         return Err(Fault::usage("a revert needs an exact state")
-            .why("it would delete the keys that a partial one lacks"));
+            .why("it would delete the keys that a partial state lacks"));
     }
     let mut session = Session::reading(&args.archive, client)?;
     let then = session.moment(topic, &at)?;
     let wanted = session.state(&then, &prefix)?;
-    // One id for the topic: a revert that was killed, or still runs, is aborted by the next.
+    // Use one transactional id per topic, so that a new revert fences and aborts one that was
+    // killed or is still running.
     let id = format!("ottla-state-revert-{topic}");
     let begin = || -> Outcome<_> {
         Ok(Producer::transactional(
@@ -103,7 +105,8 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
         tell("the commit was not confirmed; a second revert shows what is left")
     })?;
     tell_done(args, keys, &then, &now);
-    // The id is given out again when all markers are written: then the next command sees the state.
+    // InitProducerId succeeds only after all transaction markers are written, so this call ensures
+    // that the next command sees the reverted state.
     Transactions::start(session.cluster(client)?, &id, TRANSACTION_MS)?;
     meanwhile::report(client, &latest, &prefix, writer.stored)
 }
@@ -119,7 +122,8 @@ fn warn(session: &mut Session, topic: &str, client: &ClientArgs) -> Outcome {
         ));
     }
     if session.is_of_other_cluster(client)? {
-        tell("warning: the archive is of another cluster, where ids may name other schemas");
+        tell("warning: the archive is of another cluster, where the same ids may refer to other \
+             schemas");
     }
     Ok(())
 }
@@ -141,7 +145,8 @@ fn tell_done(args: &RevertArgs, keys: u64, then: &ResolvedCut, now: &ResolvedCut
     ));
 }
 
-/// Records go back to their partitions, and an earlier topic of the name may have had more.
+/// Checks that the topic has enough partitions. Records are written to their original partitions,
+/// and an earlier topic of the same name may have had more.
 fn check_partitions(then: &ResolvedCut, now: &ResolvedCut) -> Outcome {
     let (needed, count) = (then.cut().0.len(), now.cut().0.len());
     let what = format!(
@@ -161,7 +166,8 @@ fn send(
     writer: &mut Writer<'_>,
     (mut printer, mut decoder): (Printer, Decoders),
 ) -> Outcome {
-    // A consumer reads partitions in any order, so a key gets the same last record in each one.
+    // Find the keys that exist in several partitions. Consumers read partitions in any order, so
+    // such a key must get the same last record in each of them.
     let mut scattered = BTreeMap::<Vec<u8>, BTreeSet<i32>>::new();
     session.each(latest.scattered(), |partition, record| {
         let key = record.key().unwrap_or_default();
@@ -186,7 +192,8 @@ fn send(
             },
         };
         for partition in partitions {
-            // With its old timestamp, retention might take it at once.
+            // Use the current time: with its old timestamp, retention could delete the record
+            // immediately.
             writer.add(Record {
                 partition,
                 timestamp_ms: -1,

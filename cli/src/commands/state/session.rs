@@ -1,5 +1,5 @@
-//! One command's questions to a cluster or an archive, with a line of progress on a terminal, and
-//! what a person should know beside each answer.
+//! Runs the state queries of one command against a cluster or an archive. Shows progress on a
+//! terminal, and prints the caveats that apply to each result.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::sync_channel;
@@ -26,13 +26,13 @@ pub(super) use crate::progress::clear_progress;
 use crate::registry::archived::Schemas;
 
 pub(super) struct Session {
-    /// Beside an archive, only once it is needed.
+    /// When reading from an archive, the cluster is connected on first use.
     cluster: Option<Cluster>,
     archive: Option<Archived>,
     allows_partial: bool,
-    /// Of the archive, once they are needed.
+    /// The archive's schemas, loaded on first use.
     schemas: OnceLock<Schemas>,
-    /// What the line of progress calls the work.
+    /// The label of the progress line.
     pub(super) doing: &'static str,
     meter: Meter,
     stopped: Arc<AtomicBool>,
@@ -80,7 +80,8 @@ impl Session {
         Ok(self.cluster.insert(cluster))
     }
 
-    /// From now on Ctrl-C makes questions fail, so that the command can tidy up.
+    /// Makes Ctrl-C fail the following queries instead of ending the process, so that the command
+    /// can clean up.
     pub(super) fn catch_interrupt(&mut self) -> Outcome {
         self.stopped = stop_signal("tidying up")?;
         Ok(())
@@ -104,7 +105,7 @@ impl Session {
                 work(&mut archive.brokers().beside(&mut remote).watched_by(watcher))
             }
             (None, Some(remote)) => work(&mut remote.watched_by(watcher)),
-            (None, None) => unreachable!("a session begins with one of them"),
+            (None, None) => unreachable!("a session always has a cluster or an archive"),
         };
         if self.is_stopped() {
             return Err(Fault::new(
@@ -123,7 +124,7 @@ impl Session {
         }
     }
 
-    /// Of the cluster, also beside an archive.
+    /// Resolves a cut in the cluster, even if the session reads from an archive.
     pub(super) fn live_moment(
         &mut self,
         topic: &str,
@@ -156,7 +157,7 @@ impl Session {
         Ok(moment)
     }
 
-    /// Those of the records that [`Session::moment`] gives.
+    /// Returns the schema source for the records at cuts from [`Session::moment`].
     pub(super) fn schemas(&self, client: &ClientArgs) -> Schemas {
         match &self.archive {
             Some(archive) => self
@@ -186,7 +187,7 @@ impl Session {
         self.ask(|brokers| moment.state(brokers, prefix))
     }
 
-    /// Gives `take` each record with its partition, while the next page is fetched.
+    /// Calls `take` for each record and its partition, while another thread fetches the next page.
     pub(super) fn each(
         &mut self,
         mut pages: Pages,
@@ -219,7 +220,7 @@ fn tell_guess(moment: &ResolvedCut) {
     if moment.needs_time() {
         let time = cut::name(moment);
         tell(&format!(
-            "a commit was under way: --at {time} names this state, its offsets do not"
+            "a commit was in progress: --at {time} identifies this state, but its offsets do not"
         ));
     }
     if moment.may_have_expired {
@@ -230,13 +231,14 @@ fn tell_guess(moment: &ResolvedCut) {
     }
     if moment.by_timestamps {
         tell(&format!(
-            "when these records were appended is not known: the cut is by their timestamps, at {}",
+            "the append times of these records are not known: the cut is by their timestamps, at \
+             {}",
             cut::name(moment)
         ));
     }
 }
 
-/// For `work` that an archive cannot stand in for.
+/// Fails if the cut is only in the archive. For operations that need the brokers' logs.
 pub(super) fn needs_logs(work: &str, moment: &ResolvedCut) -> Outcome {
     let what = format!("{work} needs a cut that the brokers' logs still have");
     match moment.is_archived {
@@ -245,7 +247,7 @@ pub(super) fn needs_logs(work: &str, moment: &ResolvedCut) -> Outcome {
     }
 }
 
-/// A time is shown in UTC, so whoever meant another zone sees it.
+/// Formats a cut. The time is shown in UTC, so that a user who meant another time zone notices.
 pub(super) fn shown(moment: &ResolvedCut) -> String {
     match moment.time_ms {
         Some(time_ms) => format!("{} (offsets {})", time_text(time_ms), moment.cut()),

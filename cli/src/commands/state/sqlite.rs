@@ -1,5 +1,5 @@
-//! Records as a table of a new SQLite file. The file gets its name when it is whole, and never
-//! takes the place of another.
+//! Writes records to a table in a new SQLite file. The file gets its final name only when it is
+//! complete, and never replaces an existing file.
 
 use std::fs::Permissions;
 use std::io;
@@ -15,11 +15,11 @@ use rusqlite::{Connection, Statement};
 use crate::fault::{Fault, Outcome};
 use crate::files::not_made;
 
-/// What `--to` takes.
+/// Parses the value of `--to`.
 pub(super) fn destination(text: &str) -> Result<PathBuf, String> {
     let file = text.strip_prefix("sqlite:").filter(|file| !file.is_empty());
     let file = file.ok_or("write sqlite:FILE; for other files, -o ndjson or -o csv and > FILE")?;
-    // A shell leaves a tilde in the middle of a word alone.
+    // Expand `~/` here, because shells do not expand a tilde in the middle of a word.
     Ok(match (file.strip_prefix("~/"), std::env::home_dir()) {
         (Some(below), Some(home)) => home.join(below),
         _ => file.into(),
@@ -32,7 +32,8 @@ pub(super) struct Rows<'a> {
     headers: Vec<u8>,
 }
 
-/// Makes the file with `table`, which `fill` fills, and with a table `cut` that says what it holds.
+/// Creates the file with `table`, which `fill` populates, and a table `cut` that records the topic
+/// and the cut.
 pub(super) fn write<T>(
     path: &Path,
     (table, has_since): (&str, bool),
@@ -47,7 +48,7 @@ pub(super) fn write<T>(
         .prefix("ottla-unfinished-")
         .permissions(Permissions::from_mode(0o666))
         .tempfile_in(path.parent().unwrap_or(path));
-    // Its own message would name the draft.
+    // The original error message would name the temporary file.
     let draft = draft.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => of_file(error).why("its folder does not exist"),
         kind => of_file(kind.into()),
@@ -108,7 +109,8 @@ impl Rows<'_> {
     }
 }
 
-/// SQLite's functions end a text at its first zero byte.
+/// Stores valid UTF-8 as text, and other bytes as a blob. Text with a NUL byte is stored as a blob
+/// too, because SQLite's string functions stop at the first NUL.
 fn cell(bytes: &[u8]) -> ValueRef<'_> {
     match std::str::from_utf8(bytes) {
         Ok(text) if !text.contains('\0') => ValueRef::Text(bytes),

@@ -1,4 +1,5 @@
-//! `ottla state window`, `snapshot` and `verify`: what the brokers keep of a topic's states.
+//! `ottla state window`, `snapshot` and `verify`: inspect and maintain the data from which brokers
+//! rebuild a topic's states.
 
 use clap::Args;
 use ottla_state::query::Via;
@@ -26,10 +27,10 @@ pub(crate) struct WindowArgs {
 pub(crate) struct SnapshotArgs {
     /// Name of the topic
     topic: String,
-    /// Show those that there are, and take none
+    /// List the existing snapshots instead of taking new ones
     #[arg(long)]
     list: bool,
-    /// Delete all of them; no state is lost by that
+    /// Delete all snapshots; all states can still be rebuilt
     #[arg(long, conflicts_with = "list")]
     delete: bool,
 }

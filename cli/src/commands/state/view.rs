@@ -1,4 +1,5 @@
-//! `ottla state view`: the name under which any Kafka client reads a state. Nothing is created.
+//! `ottla state view`: prints the topic name under which any Kafka client can read a state. It
+//! creates nothing.
 
 use ottla_protocol::topic_name::MAX_NAME_LEN;
 use ottla_state::topic::ResolvedCut;
@@ -14,7 +15,8 @@ use crate::output::{OutputFormat, Table, put, say};
 pub(super) fn run(args: &StateArgs, client: &ClientArgs) -> Outcome {
     let (mut session, mut moment) = Session::at(args, client)?;
     if args.at.parse()? == At::Latest && name_of(&moment).len() > MAX_NAME_LEN {
-        // Clients limit the length of names, and a time is short for any number of partitions.
+        // Clients limit the length of topic names. A name with a time is short for any number of
+        // partitions.
         moment = session.moment(&args.topic, &At::Age(1))?;
     }
     let (name, cut) = (name_of(&moment), moment.cut());
@@ -36,8 +38,8 @@ pub(super) fn run(args: &StateArgs, client: &ClientArgs) -> Outcome {
     }
     if resume != cut {
         say(&format!(
-            "warning: transactions are open at this cut. A reader that goes on in \"{}\" from \
-             {cut} misses their earlier records: go on from {resume}, with read_committed",
+            "warning: transactions are open at this cut. A reader that continues in \"{}\" from \
+             {cut} misses their earlier records: continue from {resume}, with read_committed",
             args.topic
         ));
     }

@@ -1,4 +1,5 @@
-//! Records on their way to a topic, a few megabytes at a time. One that does not arrive is the end.
+//! Buffers records and produces them to a topic a few megabytes at a time. The first record that
+//! fails aborts the write.
 
 use clap::Args;
 use ottla_client::error::Error;
@@ -25,7 +26,7 @@ pub(super) struct Writer<'a> {
     topic: &'a str,
     waiting: Vec<Record>,
     waiting_bytes: usize,
-    /// Where the records have arrived, until somebody takes this away.
+    /// The positions of the written records. The list grows until the caller clears it.
     pub(super) stored: Vec<RecordPosition>,
 }
 

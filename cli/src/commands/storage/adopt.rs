@@ -1,11 +1,13 @@
-//! `ottla storage adopt`: a directory that Apache Kafka wrote becomes ours, in place.
+//! `ottla storage adopt`: converts a data directory written by Apache Kafka to an Ottla directory,
+//! in place.
 //!
-//! Everything is read and judged first; Kafka can still start on the directory until the stamp is
-//! written (`ottla_storage::layout::adopt`). What is done before that is sound for Kafka, too:
-//! torn ends are cut off and wrong indexes written anew, as its own recovery would.
+//! Everything is read and validated first. Kafka can still start on the directory until the stamp
+//! is written (`ottla_storage::layout::adopt`). The changes before that point are safe for Kafka
+//! too: torn tails are truncated and invalid indexes are rebuilt, as in Kafka's own recovery.
 //!
-//! Of several directories the one with the metadata is stamped last: until then Kafka starts on all
-//! of them, whatever was stamped before, and a second call goes on.
+//! With several directories, the one with the metadata is stamped last. Until then Kafka can start
+//! on all of them, even on those already stamped, and running the command again resumes the
+//! adoption.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,21 +31,22 @@ use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]
 pub(crate) struct AdoptArgs {
-    /// The data directories of one Kafka node that is stopped: all that log.dirs names
+    /// The data directories of one stopped Kafka node: all directories in log.dirs
     #[arg(required = true)]
     dirs: Vec<PathBuf>,
-    /// Say what would be taken over, and change nothing
+    /// Show what would be adopted, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Take over the rest although quotas that Ottla cannot have are lost, as those of host names
+    /// Continue even if quotas that Ottla does not support, such as those for host names, are
+    /// dropped
     #[arg(long)]
     leave_out: bool,
-    /// Bytes between two entries of an index that is written anew (log.index.interval.bytes)
+    /// Bytes between two entries of a rebuilt index (log.index.interval.bytes)
     #[arg(long, value_name = "BYTES", default_value_t = 4096)]
     index_interval: u32,
 }
 
-/// One of the directories.
+/// One of the log directories to adopt.
 struct LogDir {
     path: PathBuf,
     directory: Directory,
@@ -52,10 +55,10 @@ struct LogDir {
     checkpoints: Checkpoints,
 }
 
-/// One partition that is taken over.
+/// A partition to adopt.
 struct Taken {
     partition: TopicPartition,
-    /// Which of the directories has it.
+    /// The index of the directory that contains the partition.
     dir: usize,
     expected: Expected,
     check: PartitionCheck,
@@ -115,7 +118,7 @@ pub(crate) fn run(args: &AdoptArgs, output: OutputFormat) -> Outcome {
     Ok(())
 }
 
-/// The directories, locked, and which of them has the metadata.
+/// Locks and opens the directories. Also returns the index of the one with the metadata.
 fn open(args: &AdoptArgs) -> Outcome<(usize, Vec<LogDir>)> {
     let mut opened = Vec::new();
     for path in &args.dirs {
@@ -133,7 +136,7 @@ fn open(args: &AdoptArgs) -> Outcome<(usize, Vec<LogDir>)> {
     };
     let mut dirs: Vec<LogDir> = Vec::new();
     for (path, directory, owner) in opened {
-        // Ours: stamped by a call that was interrupted.
+        // `Ours` means that an interrupted run has already stamped this directory.
         let (Owner::Kafka(identity) | Owner::Ours(identity)) = owner else {
             return Err(not_kafkas(&path.display().to_string(), &owner));
         };
@@ -172,7 +175,7 @@ fn not_kafkas(place: &str, owner: &Owner) -> Fault {
         Owner::Nobody => {
             let what = format!("{place} has no meta.properties");
             Fault::new("E1501", Exit::NotFound, what)
-                .hint("name the folders that log.dirs of Kafka's configuration names")
+                .hint("pass the directories that Kafka's log.dirs lists")
         }
         Owner::Kafka(_) => {
             let what = format!("{place} has no {}", layout::KAFKA_METADATA_DIR);
@@ -182,7 +185,8 @@ fn not_kafkas(place: &str, owner: &Owner) -> Fault {
     }
 }
 
-/// A broker keeps keys that it does not know.
+/// Whether Ottla knows a configuration key. Always true for broker keys, because brokers keep
+/// unknown keys.
 fn is_known(of: &ConfigResource, name: &str) -> bool {
     match of {
         ConfigResource::Topic(_) => topic_key(name).is_some(),
@@ -191,7 +195,7 @@ fn is_known(of: &ConfigResource, name: &str) -> bool {
     }
 }
 
-/// Checks every partition, and adds what stands against taking it.
+/// Checks every partition, and adds any reasons against adopting it to `adopted`.
 fn look(dirs: &[LogDir], metadata: &KafkaMetadata, adopted: &mut Adopted) -> Outcome<Vec<Taken>> {
     let mut found = find(dirs, adopted)?;
     let mut progress = Progress::default();
@@ -231,7 +235,7 @@ fn look(dirs: &[LogDir], metadata: &KafkaMetadata, adopted: &mut Adopted) -> Out
     Ok(taken)
 }
 
-/// Which directory has the folder of each partition.
+/// Returns the index of the directory that contains each partition.
 fn find(dirs: &[LogDir], adopted: &mut Adopted) -> Outcome<BTreeMap<TopicPartition, usize>> {
     let mut found = BTreeMap::new();
     for (number, dir) in dirs.iter().enumerate() {
@@ -256,10 +260,11 @@ fn find(dirs: &[LogDir], adopted: &mut Adopted) -> Outcome<BTreeMap<TopicPartiti
     Ok(found)
 }
 
-/// Why a partition without a folder stands against the adoption, unless it has never had one.
+/// Returns the reason why a partition without a directory blocks the adoption, or `None` if it
+/// never had a directory.
 fn missing(dirs: &[LogDir], assigned: &[TopicId], partition: &TopicPartition) -> Option<String> {
     let named = |id: &TopicId| dirs.iter().any(|dir| dir.identity.directory_id.0 == id.0);
-    // Two low numbers stand for "not assigned yet" and "lost".
+    // Kafka reserves low directory ids for "unassigned" and "lost".
     let elsewhere = |id: &&TopicId| !named(id) && id.0.as_u128() > 99;
     if let Some(id) = assigned.iter().find(elsewhere) {
         let id = DirectoryId(id.0);
@@ -289,11 +294,11 @@ fn judge(
     }
     for finding in &check.findings {
         if finding.severity == Severity::Damage {
-            let refusal = format!("{finding}; `ottla storage repair` comes first");
+            let refusal = format!("{finding}; run `ottla storage repair` first");
             adopted.refusals.push(refusal);
         }
     }
-    // Its own topic's records are never part of a client's transaction.
+    // The records of Kafka's metadata topic are never part of a client's transaction.
     for open in &check.open_transactions {
         adopted.refusals.push(format!(
             "{partition}: the transaction of producer {} from offset {} on is open; Kafka aborts it \
@@ -344,8 +349,8 @@ fn show(dirs: &[LogDir], taken: &[Taken], output: OutputFormat) {
     table.print(output);
 }
 
-/// Leaves every log whole, durable and described to its end, so that the first start has nothing
-/// to recover.
+/// Repairs and syncs every log and sets its recovery point to the log end, so that the first start
+/// has nothing to recover.
 fn mend<'a>(
     disk: &dyn Disk,
     taken: impl Iterator<Item = &'a Taken>,

@@ -1,5 +1,6 @@
-//! `ottla storage check`: reads every batch of every partition and the cluster's metadata, and says
-//! what is wrong where. Images are not looked at: a start makes them anew when they do not fit.
+//! `ottla storage check`: reads every batch of every partition and the cluster metadata, and
+//! reports problems and their locations. State stores are not checked, because a broker rebuilds
+//! them at startup if they do not match the log.
 
 use std::path::PathBuf;
 
@@ -17,17 +18,17 @@ use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// The data directory (log.dirs) of a broker that is stopped
+    /// The data directory (log.dirs) of a stopped broker
     dir: PathBuf,
     /// Only these topics, or some of their partitions
     #[arg(short, long = "topic", value_name = "TOPIC[:P,P]")]
     topics: Vec<String>,
-    /// Show a line for every partition, also for the sound ones; findings go to standard error
+    /// Show a line for every partition, including intact ones; findings go to standard error
     #[arg(long)]
     all: bool,
 }
 
-/// What was seen in all.
+/// The totals over all checked partitions.
 #[derive(Default)]
 struct Sum {
     partitions: u64,
@@ -35,7 +36,7 @@ struct Sum {
     batches: u64,
     bytes: u64,
     worst: Option<Severity>,
-    /// No broker starts on its metadata.
+    /// The metadata is so damaged that a broker cannot start.
     no_start: bool,
 }
 
@@ -115,7 +116,7 @@ fn not_ours(why: String) -> Fault {
     .why(why)
 }
 
-/// What is wrong with the cluster's metadata, if it is in this directory.
+/// Checks the cluster metadata, if this directory contains it.
 fn metadata(disk: &dyn Disk) -> Outcome<Vec<Finding>> {
     let finding = |path: String, severity, what| Finding {
         path,
@@ -143,7 +144,7 @@ fn metadata(disk: &dyn Disk) -> Outcome<Vec<Finding>> {
     Ok(findings)
 }
 
-/// Exit 8 for everything that a start alone does not mend.
+/// Prints the totals. Fails with exit code 8 for any problem that recovery at startup does not fix.
 fn judge(sum: &Sum) -> Outcome {
     let verdict = sum.worst.map_or("sound", Severity::name);
     say(&format!(

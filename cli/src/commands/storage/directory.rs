@@ -1,4 +1,4 @@
-//! A data directory that nobody else uses while a command looks at it.
+//! A data directory that is locked while a command works on it.
 
 use std::io;
 use std::path::Path;
@@ -13,21 +13,21 @@ use crate::commands::scope::{self, Scope};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::say;
 
-/// Told after so many bytes, so that a large directory is not silent for long.
+/// Progress is printed every this many bytes, so that a large directory does not look stuck.
 const PROGRESS_STEP_BYTES: u64 = 1 << 30;
 
-/// So many names tell what a folder is.
+/// The number of file names that an error lists to help identify a directory.
 const SHOWN_MAX: usize = 5;
 
-/// Locked until it is dropped.
+/// The directory stays locked until this value is dropped.
 pub(super) struct Directory {
     pub(super) disk: Arc<dyn Disk>,
     _lock: DirectoryLock,
 }
 
 impl Directory {
-    /// As [`Directory::lock`], if a broker has ever kept data there: any other folder would pass
-    /// for a sound directory without partitions.
+    /// Like [`Directory::lock`], but fails unless a broker has stored data there. Otherwise any
+    /// directory would pass as an intact data directory without partitions.
     pub(super) fn lock_data(path: &Path) -> Outcome<Directory> {
         let disk = open(path)?;
         let partitions = inspect::partitions(&*disk).map_err(|error| disk_fault(&error))?;
@@ -53,7 +53,7 @@ impl Directory {
         Ok(Directory { disk, _lock: lock })
     }
 
-    /// The partitions that are meant, in the order of their names.
+    /// Returns the partitions that `topics` selects, sorted by name.
     pub(super) fn partitions(&self, topics: &[String]) -> Outcome<Vec<TopicPartition>> {
         let scope = scope::parse(topics)?;
         let all = inspect::partitions(&*self.disk).map_err(|error| disk_fault(&error))?;
@@ -67,7 +67,8 @@ impl Directory {
     }
 }
 
-/// What there is instead tells whose folder it is.
+/// Builds the error for a directory without broker data. It lists some entries, to help the user
+/// identify the directory.
 fn no_data(path: &Path, disk: &dyn Disk) -> Fault {
     let what = format!("{} is no data directory", path.display());
     let names = disk.list("").unwrap_or_default().into_iter();
@@ -85,11 +86,12 @@ fn no_data(path: &Path, disk: &dyn Disk) -> Fault {
             "it is part of the data directory {}",
             parent.display()
         )),
-        _ => fault.hint("name a folder that log.dirs names"),
+        _ => fault.hint("pass a directory that log.dirs lists"),
     }
 }
 
-/// Whether `--topic` chooses that folder; what is no partition's folder is always meant.
+/// Whether `--topic` selects this directory. Directories that are not partitions are always
+/// selected.
 pub(super) fn is_meant(topics: &[String], folder: &str) -> Outcome<bool> {
     match layout::parse_dir(folder) {
         layout::DirName::Partition(one) => Ok(meant(&scope::parse(topics)?, &one)),
@@ -108,7 +110,7 @@ fn meant(scope: &Scope, one: &TopicPartition) -> bool {
     })
 }
 
-/// An existing directory, not locked.
+/// Opens an existing directory without locking it.
 pub(super) fn open(path: &Path) -> Outcome<Arc<RealDisk>> {
     if !path.is_dir() {
         let what = format!("there is no directory {}", path.display());
@@ -127,7 +129,7 @@ pub(super) fn disk_fault(error: &dyn std::error::Error) -> Fault {
     Fault::new("E1503", Exit::Failed, "the disk failed").why(error.to_string())
 }
 
-/// Says on standard error how far a long read has come.
+/// Prints the progress of a long read to standard error.
 #[derive(Default)]
 pub(super) struct Progress {
     total: u64,
@@ -142,7 +144,7 @@ impl Progress {
         Ok(progress)
     }
 
-    /// These will be read as well.
+    /// Adds the log sizes of `partitions` to the expected total.
     pub(super) fn expect(&mut self, disk: &dyn Disk, partitions: &[TopicPartition]) -> Outcome {
         for partition in partitions {
             let dir = ottla_storage::layout::partition_dir(partition);

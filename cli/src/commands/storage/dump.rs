@@ -1,5 +1,6 @@
-//! `ottla storage dump`: what is in the files of a data directory. Reads only, and takes no lock:
-//! it may look at a running broker's files, whose last batch may then be half written.
+//! `ottla storage dump`: prints the content of the files in a data directory. It only reads and
+//! takes no lock, so it works on a running broker's files, where the last batch may be partly
+//! written.
 
 mod journal;
 
@@ -21,14 +22,14 @@ use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, put};
 use crate::record_format::json_text;
 
-/// No derived file is larger.
+/// The size limit for files that are read whole. No derived file is larger.
 const FILE_BYTES_MAX: u64 = 256 << 20;
-/// A table is printed whenever it has so many lines: a segment may have millions.
+/// A table is flushed at this many rows, because a segment may have millions.
 const ROWS_MAX: usize = 1_000;
 
 #[derive(Debug, Args)]
 pub(crate) struct DumpArgs {
-    /// Files of a data directory, or directories of which every file is shown
+    /// Files in a data directory, or directories to dump all files of
     #[arg(required = true, value_name = "FILE|DIR")]
     paths: Vec<PathBuf>,
     /// Show the records of each batch with their keys, values and headers
@@ -37,7 +38,7 @@ pub(crate) struct DumpArgs {
     /// Only batches and records from this offset on
     #[arg(long, value_name = "OFFSET", default_value_t = 0)]
     from: i64,
-    /// Only so many batches or records of each segment
+    /// At most this many batches or records per segment
     #[arg(short = 'n', long, value_name = "COUNT")]
     limit: Option<u64>,
 }
@@ -68,13 +69,13 @@ pub(crate) fn run(args: &DumpArgs, output: OutputFormat) -> Outcome {
     match damaged {
         false => Ok(()),
         true => {
-            let what = "a file holds what cannot be read";
+            let what = "a file contains unreadable data";
             Err(Fault::new("E1505", Exit::Unhealthy, what))
         }
     }
 }
 
-/// The directory to open, and the file in it if only one is meant.
+/// Returns the directory to open and, if `path` is a file, its name.
 fn split(path: &Path) -> Outcome<(PathBuf, Option<String>)> {
     if path.is_dir() {
         return Ok((path.to_owned(), None));
@@ -91,7 +92,8 @@ fn split(path: &Path) -> Outcome<(PathBuf, Option<String>)> {
     Ok((parent, Some(name.to_string_lossy().into_owned())))
 }
 
-/// Whether there was something that cannot be read. `named`: the user asked for this very file.
+/// Dumps one file, and returns whether it contains unreadable data. `named` means that the user
+/// named this file explicitly.
 fn one_file(
     args: &DumpArgs,
     disk: &dyn Disk,
@@ -140,7 +142,7 @@ fn one_file(
     Ok(false)
 }
 
-/// False when it is damaged.
+/// Dumps a checkpoint file. Returns false if it is damaged.
 fn checkpoint(name: &str, bytes: &[u8], printer: &mut Printer) -> bool {
     if name == LEADER_EPOCHS {
         let Ok(entries) = parse_leader_epochs(bytes) else {
@@ -192,7 +194,7 @@ const PRODUCER: &[&str] = &[
     "batches",
 ];
 
-/// False when the snapshot is damaged.
+/// Dumps a producer snapshot. Returns false if it is damaged.
 fn producers(bytes: &[u8], offset: Offset, printer: &mut Printer) -> bool {
     let Some(producers) = dump::producer_snapshot(bytes, offset) else {
         return false;
@@ -226,7 +228,7 @@ fn segment(
         let skipped = match item {
             Item::Batch { header, .. } => header.last_offset().0 < args.from,
             Item::Damage { .. } => false,
-            // Not part of the log.
+            // Trailing zeros are not part of the log.
             Item::Zeros { .. } => true,
         };
         if skipped {
@@ -260,7 +262,8 @@ fn segment(
     failed.map_or(Ok(damaged), Err)
 }
 
-/// Dumps get pasted into reports, and a metadata log has hashes of passwords and keys of brokers.
+/// Whether a record value must be redacted. Dumps get pasted into bug reports, and the metadata log
+/// contains password hashes and brokers' private keys.
 fn holds_secret(value: &[u8]) -> bool {
     let is_secret = |record: &MetadataRecord| match record {
         MetadataRecord::Security(SecurityRecord::Scram(..)) => true,
@@ -293,7 +296,7 @@ const BATCH: &[&str] = &[
     "valid",
 ];
 
-/// True when it is damaged.
+/// Prints the row for a batch. Returns true if the batch is damaged.
 fn batch(item: &Item, printer: &mut Printer) -> bool {
     let cells = match item {
         Item::Batch {
@@ -361,7 +364,7 @@ fn header_cells(header: &BatchHeader) -> Vec<Value> {
 
 const RECORD: &[&str] = &["offset", "timestamp", "control", "key", "value", "headers"];
 
-/// False when the records cannot be read.
+/// Passes each record of a batch to `row`. Returns false if the records cannot be decoded.
 fn records(
     file: &dyn DiskFile,
     position: u64,
@@ -399,13 +402,13 @@ fn records(
     Ok(true)
 }
 
-/// Prints one table for each file. JSON is one document: a list of files with their entries; lines
-/// of NDJSON and CSV name their file.
+/// Prints one table per file. JSON output is a single document, a list of files with their entries.
+/// NDJSON and CSV lines include the file name.
 struct Printer {
     output: OutputFormat,
     documents: Vec<Value>,
     file: String,
-    /// What is not printed yet, under which columns.
+    /// The rows not printed yet, with their column names and their count.
     table: Option<(Vec<&'static str>, Table, usize)>,
     entries: Vec<Value>,
 }

@@ -1,4 +1,4 @@
-//! The journal that a crash has left in a data directory, for `check` and `repair`.
+//! Handles the journal that a crash left in a data directory, for `check` and `repair`.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use ottla_storage::log::inspect::{Finding, Severity, Subject};
 use super::directory::{Directory, disk_fault};
 use crate::fault::{Exit, Fault, Outcome};
 
-/// From now on the directory shows its files as the next start will find them after its replay.
+/// Replaces the directory's disk with an overlay that shows the files as they will be after the
+/// journal is replayed.
 pub(super) fn preview(directory: &mut Directory) -> Outcome<Replayed> {
     let previewed = journal::preview(Arc::clone(&directory.disk));
     let (overlay, replayed) = previewed.map_err(|error| disk_fault(&error))?;
@@ -20,7 +21,8 @@ pub(super) fn preview(directory: &mut Directory) -> Outcome<Replayed> {
     Ok(replayed)
 }
 
-/// After a repair no start would report these losses, so the operator must accept them.
+/// Fails if replaying the journal would lose records. After a repair the broker would no longer
+/// report the loss at startup, so the operator must accept it explicitly.
 pub(super) fn refuse_losses(directory: &Directory) -> Outcome {
     let previewed = journal::preview(Arc::clone(&directory.disk));
     let (_, replayed) = previewed.map_err(|error| disk_fault(&error))?;
@@ -36,12 +38,13 @@ pub(super) fn refuse_losses(directory: &Directory) -> Outcome {
     ))
 }
 
-/// Replays and removes the journal, which would undo a repair.
+/// Replays the journal and removes it, because a later replay would undo the repair.
 pub(super) fn replay(disk: &dyn Disk) -> Outcome<Replayed> {
     let replay = || {
         let replayed = journal::replay(disk)?;
         if replayed.has_losses() || !replayed.recreated.is_empty() {
-            // The next start would have learned it from the journal.
+            // Record the possible data loss, which the next start would otherwise have learned from
+            // the journal.
             write_file_atomically(disk, SUSPECT_MARKER, &[])?;
         }
         journal::remove_replayed(disk, &replayed)?;
@@ -50,7 +53,8 @@ pub(super) fn replay(disk: &dyn Disk) -> Outcome<Replayed> {
     replay().map_err(|error: std::io::Error| disk_fault(&error))
 }
 
-/// With the folder of the partition that each is about, or `-`.
+/// Returns the findings of a replay, each with the directory of its partition, or `-` if it has
+/// none.
 pub(super) fn findings(replayed: &Replayed) -> Vec<(&str, Finding)> {
     let finding = |path: &str, severity, bytes, what: String| Finding {
         path: path.to_owned(),

@@ -1,5 +1,5 @@
-//! `ottla storage repair`: mends what a check finds. Nothing is dropped: what leaves a log is kept
-//! in the `quarantine` folder of its partition.
+//! `ottla storage repair`: fixes the problems that a check finds. No data is deleted: anything
+//! removed from a log is kept in the partition's `quarantine` directory.
 
 use std::path::PathBuf;
 
@@ -21,18 +21,18 @@ use crate::output::{OutputFormat, Table, say};
 
 #[derive(Debug, Args)]
 pub(crate) struct RepairArgs {
-    /// The data directory (log.dirs) of a broker that is stopped
+    /// The data directory (log.dirs) of a stopped broker
     dir: PathBuf,
     /// Only these topics, or some of their partitions
     #[arg(short, long = "topic", value_name = "TOPIC[:P,P]")]
     topics: Vec<String>,
-    /// End a damaged log before its first damage; what comes after is set aside
+    /// Truncate a damaged log before the first damage; the rest is moved to quarantine
     #[arg(long, conflicts_with = "skip_damaged")]
     truncate: bool,
-    /// Put an empty batch in the place of damaged ones; everything else stays readable
+    /// Replace damaged batches with an empty batch; all other records stay readable
     #[arg(long)]
     skip_damaged: bool,
-    /// Bytes between two entries of an index that is written anew (log.index.interval.bytes)
+    /// Bytes between two entries of a rebuilt index (log.index.interval.bytes)
     #[arg(long, value_name = "BYTES", default_value_t = 4096)]
     index_interval: u32,
     /// Show what would be done
@@ -115,7 +115,8 @@ fn unrepaired(refused: &[String], others: bool) -> Outcome {
     ))
 }
 
-/// For all partitions, whichever are to be repaired; answers how many got records back.
+/// Replays the journal for all partitions, not only the selected ones. Returns the number of
+/// partitions that got records back.
 fn replay_journal(directory: &mut Directory, dry_run: bool, table: &mut Table) -> Outcome<usize> {
     let replayed = match dry_run {
         true => journal::preview(directory)?,
@@ -145,7 +146,7 @@ fn replay_journal(directory: &mut Directory, dry_run: bool, table: &mut Table) -
     Ok(replayed.restored_bytes.len())
 }
 
-/// A checkpoint that cannot be read promises nothing; a start does without, and writes it anew.
+/// Renames unreadable checkpoint files. A broker can start without them, and writes new ones.
 fn set_checkpoints_aside(
     disk: &dyn Disk,
     checkpoints: &Checkpoints,
@@ -160,7 +161,7 @@ fn set_checkpoints_aside(
                 .and_then(|()| disk.sync_dir(""));
             moved.map_err(|error| disk_fault(&error))?;
         }
-        let what = "cannot be read; the next start checks every log and writes it anew";
+        let what = "cannot be read; the next start checks every log and writes a new file";
         table.row(vec![
             json!("-"),
             json!(finding.path),

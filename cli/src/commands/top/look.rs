@@ -1,5 +1,6 @@
-//! What `ottla top` shows, asked over Kafka's protocol alone. A rate is how fast end offsets move.
-//! A broker that does not answer is named, and the rest is shown.
+//! Collects the data of `ottla top`, using only the Kafka protocol. Rates are derived from the
+//! growth of end offsets. A broker that does not respond is reported, and the remaining data is
+//! still shown.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -14,10 +15,10 @@ use ottla_protocol::messages::MetadataResponse;
 use crate::commands::cluster::log_dirs;
 use crate::fault::Outcome;
 
-/// Where each partition ended, and when.
+/// The end offset of each partition, and when it was fetched.
 pub(super) struct Ends(BTreeMap<At, (i64, Instant)>);
 
-/// Of a topic, or of what a broker leads. The size counts every replica.
+/// The load of a topic, or of the partitions that a broker leads. The size includes every replica.
 #[derive(Default)]
 pub(super) struct Load {
     pub(super) partitions: usize,
@@ -37,9 +38,9 @@ pub(super) struct Group {
 pub(super) struct Look {
     pub(super) cluster_id: String,
     pub(super) problems: Vec<String>,
-    /// With their addresses.
+    /// The address and the load of each broker.
     pub(super) brokers: BTreeMap<i32, (String, Load)>,
-    /// Without the internal ones.
+    /// Internal topics are omitted.
     pub(super) topics: BTreeMap<String, Load>,
     pub(super) groups: Vec<Group>,
 }
@@ -77,7 +78,7 @@ impl Ends {
 }
 
 impl Look {
-    /// `ends` are those of the last look, and become those of this one.
+    /// Takes a sample. `ends` holds the end offsets of the previous sample, and is updated.
     pub(super) fn at(cluster: &mut Cluster, ends: &mut Ends) -> Outcome<Self> {
         let all = cluster.metadata(None, false)?;
         let before = std::mem::replace(ends, Ends::of(cluster, &all));
@@ -130,7 +131,8 @@ impl Look {
         Ok(())
     }
 
-    /// A group of another kind, or one that has just gone, has no figures.
+    /// Adds all groups. A group that is not a consumer group, or that was just deleted, gets no
+    /// member count or lag.
     fn add_groups(&mut self, cluster: &mut Cluster) -> Outcome {
         for listed in cluster.list_groups(&[], &[])? {
             let view = GroupView::of(cluster, &listed.group).ok();

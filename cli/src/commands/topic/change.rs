@@ -21,7 +21,7 @@ pub(crate) struct DeleteArgs {
     /// Show what would be deleted
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -36,7 +36,7 @@ pub(crate) struct AlterArgs {
     /// The new number of replicas of each partition, on live brokers and across racks
     #[arg(short, long, conflicts_with = "partitions")]
     replicas: Option<usize>,
-    /// Only check whether it would work
+    /// Validate the change without applying it
     #[arg(long)]
     dry_run: bool,
 }
@@ -73,8 +73,8 @@ pub(crate) fn delete(args: &DeleteArgs, client: &ClientArgs) -> Outcome {
     first_of(failures, names.len())
 }
 
-/// Without the internal topics (groups' offsets, transactions' states) that no expression names
-/// letter by letter.
+/// Returns the names in `found`, without the internal topics (group offsets, transaction state)
+/// that no expression names exactly.
 pub(crate) fn spare_internal(expressions: &[String], found: Vec<(String, bool)>) -> Vec<String> {
     let (meant, spared): (Vec<_>, Vec<_>) = found
         .into_iter()

@@ -1,5 +1,5 @@
-//! `ottla topic compact`: asks a broker to compact a topic now. Kafka's protocol has no such
-//! request, so this one goes over HTTP.
+//! `ottla topic compact`: asks a broker to compact a topic now. The Kafka protocol has no such
+//! request, so the command uses HTTP.
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ pub(crate) struct CompactArgs {
     /// Names of the topics
     #[arg(required = true)]
     topics: Vec<String>,
-    /// HTTP address or URL of the broker; without it the broker is asked (ottla.http.listeners)
+    /// HTTP address or URL of the broker [default: from the broker's ottla.http.listeners]
     #[arg(long, value_name = "HOST:PORT", env = "OTTLA_HTTP")]
     http: Option<String>,
 }
@@ -26,7 +26,7 @@ pub(crate) fn run(args: &CompactArgs, client: &ClientArgs) -> Outcome {
     let address = match &args.http {
         Some(address) => Address::named(address)?,
         None => Address::of_cluster(&mut client.connect()?, &properties)?.ok_or_else(|| {
-            let what = "no broker tells where it answers HTTP";
+            let what = "no broker reports an HTTP address";
             Fault::new("E1101", Exit::Unreachable, what).hint(HTTP_HINT)
         })?,
     };

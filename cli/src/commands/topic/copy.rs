@@ -1,5 +1,5 @@
-//! `ottla topic copy`: a stretch of one topic again in another, as for a replay or to send dead
-//! letters back. Only what is there at the beginning is copied, so it always ends.
+//! `ottla topic copy`: copies a range of one topic to another, for example to replay records or to
+//! resend dead letters. It copies only records that exist when it starts, so it always terminates.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -22,7 +22,8 @@ use crate::fault::{Exit, Fault, Outcome};
 use crate::interrupt::stop_signal;
 use crate::output::{OutputFormat, Table, say, say_place};
 
-/// So many reads in a row without a record are more than the markers of transactions.
+/// After this many consecutive empty fetches, a waiting notice is printed. Fewer can be caused by
+/// transaction markers alone.
 const IDLE_TOLD_AT: u32 = 4;
 
 #[derive(Debug, Args)]
@@ -40,7 +41,7 @@ pub(crate) struct CopyArgs {
         allow_hyphen_values = true
     )]
     from: String,
-    /// Where to stop, in the same words: the first record that is not wanted
+    /// Where to stop (exclusive), in the same syntax as --from
     #[arg(
         long,
         value_name = "WHERE",
@@ -53,7 +54,7 @@ pub(crate) struct CopyArgs {
     partitions: Vec<i32>,
     #[command(flatten)]
     filter: Filter,
-    /// Give the copies the time of now, from which retention then counts
+    /// Give the copies the current time as their timestamp, so that retention counts from now
     #[arg(long)]
     new_timestamps: bool,
     /// Compression of the batches
@@ -64,7 +65,7 @@ pub(crate) struct CopyArgs {
     dry_run: bool,
 }
 
-/// Of one partition of the source.
+/// The copy statistics of one source partition.
 struct Copied {
     first_offset: i64,
     last_offset: i64,
@@ -182,7 +183,7 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// How many have arrived.
+    /// Produces records from one source partition, and returns how many were written.
     fn send(&mut self, run: &[Record]) -> Outcome<u64> {
         let Some(sender) = &mut self.sender else {
             return Ok(run.len() as u64);
@@ -191,7 +192,7 @@ impl Copier<'_> {
         for mut record in run.iter().cloned() {
             record.partition = match record.key {
                 Some(_) if partitions != self.source_partitions => -1,
-                // What was in one partition stays in its order.
+                // Keep the records of one source partition together, to preserve their order.
                 _ => record.partition % partitions,
             };
             if self.args.new_timestamps {
@@ -203,7 +204,7 @@ impl Copier<'_> {
         Ok(sender.produced() - before)
     }
 
-    /// Returns the number of all records that were copied.
+    /// Prints the statistics, and returns the total number of records copied.
     fn report(&self, output: OutputFormat) -> u64 {
         if let Some(sender) = &self.sender {
             sender.tally.clear();

@@ -22,16 +22,16 @@ pub(crate) struct CreateArgs {
     /// Partitions of each topic; -1 is the broker's default
     #[arg(short, long, default_value_t = -1, allow_hyphen_values = true)]
     partitions: i32,
-    /// Copies of each partition; -1 is the broker's default
+    /// Replicas of each partition; -1 is the broker's default
     #[arg(short, long, default_value_t = -1, allow_hyphen_values = true)]
     replication_factor: i16,
     /// Configuration, for example -c retention.ms=7d -c cleanup.policy=compact
     #[arg(short, long, value_name = "KEY=VALUE")]
     config: Vec<String>,
-    /// An existing topic is fine
+    /// Do not fail if the topic already exists
     #[arg(long)]
     if_not_exists: bool,
-    /// Only check whether it would work
+    /// Validate the request without creating anything
     #[arg(long)]
     dry_run: bool,
 }
@@ -49,7 +49,7 @@ pub(crate) fn run(args: &CreateArgs, client: &ClientArgs) -> Outcome {
     report(args, client.output, &response)
 }
 
-/// Whether it is compacted and has no window.
+/// Whether the topic is compacted and has no state window, so that its earlier states are lost.
 fn has_no_past(topic: &api::create_topics_response::CreatableTopicResult) -> bool {
     let value = |key: &str| {
         let mut all = topic.configs.iter().flatten();
@@ -98,7 +98,7 @@ fn report(
         say("hint: one copy of each partition; its data is lost with that broker's disk");
     }
     if output == OutputFormat::Table && response.topics.iter().any(has_no_past) {
-        say("hint: compaction takes earlier states; -c ottla.state.window.ms=7d keeps them");
+        say("hint: compaction removes earlier states; -c ottla.state.window.ms=7d keeps them");
     }
     first_of(failures, response.topics.len())
 }

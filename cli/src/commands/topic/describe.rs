@@ -18,7 +18,8 @@ use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, say};
 
-/// For a moment after a broker has died, the metadata still names it as a leader.
+/// How long to retry. For a short time after a broker fails, the metadata still lists it as a
+/// leader.
 const FAILOVER_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
@@ -147,10 +148,10 @@ fn partitions(cluster: &mut Cluster, names: &[String]) -> Outcome<Table> {
     Ok(table)
 }
 
-/// What a replica does not have yet, by partition and broker.
+/// The offset lag of each replica, by partition and broker.
 type Lags = BTreeMap<(At, i32), i64>;
 
-/// Each broker tells it of its own replicas; one that does not answer is left out.
+/// Asks each broker for the lag of its own replicas. Brokers that do not respond are skipped.
 fn lags(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Lags {
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let shared = partitions.filter(|partition| partition.replica_nodes.len() > 1);
@@ -181,7 +182,7 @@ fn lags(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Lags {
     lags
 }
 
-/// In the order of the replicas; a partition with one replica has no lag.
+/// Returns the lag of each replica, in replica order. Null for a partition with a single replica.
 fn lag_of(lags: &Lags, at: &At, partition: &MetadataResponsePartition) -> Value {
     if partition.replica_nodes.len() < 2 {
         return Value::Null;

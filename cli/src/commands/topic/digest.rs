@@ -1,6 +1,7 @@
-//! `ottla topic digest`: reads every replica of a topic and says whether all have the same bytes.
+//! `ottla topic digest`: reads every replica of a topic and checks that all have the same bytes.
 //!
-//! Ottla's brokers let a tool read any replica, as older Kafka brokers did: the id -2 in Fetch.
+//! Like older Kafka brokers, Ottla lets a tool read any replica by sending Fetch with replica id
+//! -2.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::Table;
 
-/// The last version that names topics.
+/// The last Fetch version that identifies topics by name.
 const FETCH_VERSION_MAX: i16 = 12;
 const COMPARES_REPLICAS: api::BrokerId = api::BrokerId(-2);
 const FETCH_BYTES: i32 = 8 << 20;
@@ -39,7 +40,7 @@ struct Copy<'a> {
     broker: i32,
 }
 
-/// What all replicas have: records from the first offset, below the second.
+/// The offset range that all replicas have. The start is inclusive and the end exclusive.
 type Range = (i64, i64);
 
 struct Digest {
@@ -94,12 +95,12 @@ pub(crate) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
     }
     let what = format!("replicas differ: {}", different.join(", "));
     Err(Fault::new("E1216", Exit::Unhealthy, what).hint(
-        "each broker compacts by itself: the replicas of a compacted topic are alike only when \
-         all of them have done it",
+        "each broker compacts independently: the replicas of a compacted topic are identical only \
+         after all of them have been compacted",
     ))
 }
 
-/// Whether all copies are the same from `start` on, as far as all of them know what is committed.
+/// Whether all replicas are identical from `start` up to the lowest of their high watermarks.
 fn compare(
     cluster: &mut Cluster,
     copies: &[Copy<'_>],
@@ -197,7 +198,7 @@ fn digest(cluster: &mut Cluster, copy: &Copy<'_>, (from, to): Range) -> Outcome<
                 next = last + 1;
             }
         }
-        // Nothing is left below the end: what was there has been compacted away.
+        // No progress: the remaining records below the end offset were removed by compaction.
         if next == before {
             break;
         }

@@ -1,5 +1,6 @@
-//! `ottla topic alter --replicas`: the controller's placement code chooses the replicas from the
-//! cluster's Metadata, and an ordinary reassignment carries that out, so it works with Kafka too.
+//! `ottla topic alter --replicas`: chooses the replicas from the cluster's Metadata with the
+//! controller's placement code, and submits an ordinary reassignment. It therefore works with
+//! Apache Kafka too.
 
 use ottla_client::cluster::{Cluster, said, topic_name};
 use ottla_controller::decide::FactorChange;
@@ -39,7 +40,8 @@ pub(super) fn change(topic: &str, count: usize, dry_run: bool, client: &ClientAr
     Ok(())
 }
 
-/// Each partition with the brokers that it gets.
+/// Reassigns the topic to `count` replicas per partition. Returns each partition with its new
+/// brokers.
 pub(crate) fn set_count(
     cluster: &mut Cluster,
     topic: &str,
@@ -71,7 +73,7 @@ pub(crate) fn set_count(
     if places.iter().any(|(_, place)| place.len() < count) {
         let what = format!("{count} replicas need as many brokers");
         return Err(Fault::new("E1215", Exit::Usage, what)
-            .why(format!("{} brokers are there", all.brokers.len())));
+            .why(format!("{} brokers are available", all.brokers.len())));
     }
     if !dry_run {
         reassign(cluster, topic, &places)?;

@@ -19,7 +19,7 @@ use crate::output::{Table, confirmed, say, say_instant};
 
 const POLICY_VIOLATION: i16 = 44;
 const OFFSET_OUT_OF_RANGE: i16 = 1;
-/// Among the authorized operations of a topic.
+/// The DELETE bit in a topic's authorized operations.
 const MAY_DELETE: i32 = 1 << 6;
 
 #[derive(Debug, Args)]
@@ -27,14 +27,14 @@ pub(crate) struct TrimArgs {
     /// The topics, or some of their partitions
     #[arg(required = true, value_name = "TOPIC[:P,P]")]
     topics: Vec<String>,
-    /// Where to: end, an offset, or a time such as 2026-11-24T09:00 or @1700000000; everything
-    /// before is deleted
+    /// Delete all records before this position: end, an offset, or a time such as 2026-11-24T09:00
+    /// or @1700000000
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     before: String,
     /// Show what would be deleted
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -55,12 +55,12 @@ fn parse(text: &str, now: SystemTime) -> Outcome<Before> {
     {
         return Ok(Before::Offset(offset));
     }
-    let time_ms = time_ms_or(text, now, "no place in a topic", "end, an offset")?;
+    let time_ms = time_ms_or(text, now, "not a position in a topic", "end, an offset")?;
     say_instant(text, time_ms);
     Ok(Before::TimeMs(time_ms))
 }
 
-/// One partition: where it begins, and where it will.
+/// The current and the planned log start offset of one partition, and its end offset.
 struct Cut {
     start: i64,
     new_start: i64,
@@ -142,7 +142,7 @@ fn plan(
     Ok(cuts)
 }
 
-/// What the brokers would refuse. DeleteRecords cannot be asked only to validate.
+/// Predicts the errors for a dry run, because DeleteRecords has no validate-only mode.
 fn foreseen(cluster: &mut Cluster, cuts: &BTreeMap<At, Cut>) -> Outcome<BTreeMap<At, Fault>> {
     let names = Vec::from_iter(BTreeSet::from_iter(cuts.keys().map(|at| at.0.clone())));
     let policies = cluster.topics_config(&names, "cleanup.policy");
@@ -155,7 +155,7 @@ fn foreseen(cluster: &mut Cluster, cuts: &BTreeMap<At, Cut>) -> Outcome<BTreeMap
             .with_allow_auto_topic_creation(version < 4)
             .with_include_topic_authorized_operations(version >= 8)
     })?;
-    // The field is negative where the cluster does not tell.
+    // The field is negative if the cluster does not report authorized operations.
     let is_forbidden = |operations: i32| operations >= 0 && operations & MAY_DELETE == 0;
     let topics = told.topics.iter();
     let forbidden = topics.filter(|topic| is_forbidden(topic.topic_authorized_operations));
@@ -181,7 +181,8 @@ fn foreseen(cluster: &mut Cluster, cuts: &BTreeMap<At, Cut>) -> Outcome<BTreeMap
     Ok(cuts.iter().filter_map(refusal).collect())
 }
 
-/// Puts into the cuts where the partitions begin now; the failures by partition.
+/// Sends DeleteRecords and stores the new log start offsets in `cuts`. Returns the failures by
+/// partition.
 fn delete(
     cluster: &mut Cluster,
     leaders: &Leaders,

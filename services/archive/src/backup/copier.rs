@@ -1,6 +1,8 @@
-//! Copies partitions into the archive: one thread fetches, a few others store what it has sealed.
+//! Copies partitions into the archive. One thread fetches records, and a few other threads upload
+//! the sealed objects.
 //!
-//! Memory: [`DRAFT_BYTES_MAX`], one answer of each broker, and [`PARALLEL`] objects on their way.
+//! Memory use is bounded by [`DRAFT_BYTES_MAX`], one fetch response per broker, and [`PARALLEL`]
+//! uploads in flight.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -21,7 +23,8 @@ use crate::catalog::{Catalog, folder};
 use crate::format::{Kind, Name};
 use crate::parallel::{PARALLEL, in_parallel, joined};
 
-/// Beyond this, only the fullest drafts are added to: objects stay large with many partitions.
+/// Once the drafts together exceed this size, only the largest ones are fetched for. This keeps
+/// objects large even with many partitions.
 const DRAFT_BYTES_MAX: usize = 32 << 20;
 const PIECE_BYTES: usize = 4 << 20;
 const FETCH_BYTES: u64 = 8 << 20;
@@ -31,7 +34,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub struct Copier {
     catalog: Catalog,
     rate_bytes_per_s: Option<u64>,
-    /// Spares the next call the listing of each partition.
+    /// Where the last copy of each partition ended. This saves the next call from listing each
+    /// partition's objects.
     tails: BTreeMap<(TopicId, i32), Tail>,
 }
 
@@ -48,8 +52,9 @@ impl Copier {
         self.rate_bytes_per_s = rate_bytes_per_s;
     }
 
-    /// Fills every gap below each task's end. It fails as a whole when the store does, when no
-    /// broker answers, or when `watcher` says false; what was stored until then counts.
+    /// Copies every missing offset range below each task's end offset. The whole call fails if the
+    /// store fails, if no broker responds, or if `watcher` returns false. Objects stored before the
+    /// failure remain valid.
     pub fn copy(
         &mut self,
         cluster: &mut Cluster,
@@ -107,13 +112,14 @@ impl Copier {
     }
 }
 
-/// One call of [`Copier::copy`].
+/// The state of one call of [`Copier::copy`].
 struct Run<'a, 'scope, 'task> {
     copier: &'scope Copier,
     cluster: &'a mut Cluster,
     lanes: &'a mut [Lane<'task>],
     leaders: BTreeMap<(TopicId, i32), i32>,
-    /// By the place of their lane. They count in this order, so that an end has no gap below it.
+    /// The uploads in flight, each with the index of its partition copier. They are completed in
+    /// this order, so that a reported end offset never has a gap below it.
     uploads: VecDeque<(usize, Name, ScopedJoinHandle<'scope, Outcome>)>,
     progress: Progress,
     watcher: &'a mut dyn FnMut(&Progress) -> bool,
@@ -161,7 +167,7 @@ impl<'scope> Run<'_, 'scope, '_> {
         open
     }
 
-    /// Tells whether any lane has come further.
+    /// Fetches once for the chosen partitions. Returns whether any of them made progress.
     fn fetch(&mut self, chosen: &[usize], is_patient: bool) -> Outcome<bool> {
         if chosen
             .iter()
@@ -186,7 +192,8 @@ impl<'scope> Run<'_, 'scope, '_> {
             ..Limits::default()
         };
         let mut answers = self.cluster.fetch_stretches(&brokers, &from, limits);
-        // Fetches go by name: only now is it sure that the name still meant this topic.
+        // Fetches address topics by name. Refreshing the metadata afterwards confirms that each
+        // name still referred to the same topic id.
         self.find_leaders(chosen)?;
         let mut has_moved = false;
         for &at in chosen {
@@ -194,7 +201,7 @@ impl<'scope> Run<'_, 'scope, '_> {
             let answer = answers.remove(&task.at());
             let taken = match answer.filter(|_| self.leaders.contains_key(&task.of())) {
                 Some(answer) => self.take(at, answer, is_patient),
-                None => Err(unfinished(task, "its topic was deleted meanwhile")),
+                None => Err(unfinished(task, "its topic was deleted during the copy")),
             };
             has_moved |= taken.unwrap_or_else(|fault| {
                 self.lanes[at].seal();
@@ -232,7 +239,7 @@ impl<'scope> Run<'_, 'scope, '_> {
                 self.progress.size_bytes += stretch.batches.len() as u64;
                 return lane.take(stretch).map(|()| true);
             }
-            // Other partitions have filled the answer.
+            // The response had no room for this partition, because other partitions filled it.
             Ok(it) if it.is_empty() && it.high_watermark > it.from && is_patient => {
                 return Ok(false);
             }
@@ -241,7 +248,7 @@ impl<'scope> Run<'_, 'scope, '_> {
             }
             Ok(it) => unfinished(
                 task,
-                &format!("its leader gives nothing at offset {}", it.from),
+                &format!("its leader returns no records at offset {}", it.from),
             ),
             Err(fault) if is_leader && fault.reason == Reason::SourceEndsEarlier => {
                 return Err(diverged(task, "it ends before the archive does"));
@@ -270,7 +277,7 @@ impl<'scope> Run<'_, 'scope, '_> {
         self.uploads.push_back((at, name, thread));
     }
 
-    /// Counts the uploads that are done, and waits until no more than `most` are under way.
+    /// Accounts for the finished uploads, and waits until at most `most` are in flight.
     fn collect(&mut self, most: usize) -> Outcome {
         loop {
             let must = self.uploads.len() > most;
@@ -292,7 +299,7 @@ impl<'scope> Run<'_, 'scope, '_> {
         }
     }
 
-    /// Tells the watcher at least once.
+    /// Waits until `until`, reporting progress to the watcher at least once.
     fn wait_until(&mut self, until: Instant) -> Outcome {
         loop {
             self.collect(PARALLEL)?;

@@ -1,4 +1,5 @@
-//! The moment of a backup, and whether the archive has come so far.
+//! The target of a backup (its time and end offsets), and the check whether the archive has reached
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -24,17 +25,19 @@ use crate::settings::Settings;
 pub struct Goal {
     pub manifest: Manifest,
     pub tasks: Vec<Task>,
-    /// Why topics were left out.
+    /// The errors for which topics were left out of the backup.
     pub(super) faults: Vec<Error>,
-    /// Generation and end in the archive, as last seen.
+    /// The generation and end offset of each partition in the archive, as last listed.
     pub(super) stored: BTreeMap<(TopicId, i32), (u32, i64)>,
 }
 
 impl Goal {
-    /// `whole`: with the settings that belong to no topic.
+    /// Takes the current time and end offsets as the goal. With `whole`, the goal includes the
+    /// cluster-wide settings.
     pub fn now(cluster: &mut Cluster, wanted: &dyn Fn(&str) -> bool, whole: bool) -> Outcome<Goal> {
         let mut goal = Goal::attempt(cluster, wanted, whole)?;
-        // Records that were deleted a moment after its time are needed, and cannot be copied.
+        // Records deleted just after the backup time belong to the backup but can no longer be
+        // copied, so retry with a later time.
         for _ in 1..PASSES_MAX {
             if goal.later_deletions().next().is_none() {
                 break;
@@ -64,7 +67,8 @@ impl Goal {
         let names = Vec::from_iter(topics.iter().map(|topic| name_of(topic).to_owned()));
         let ids = BTreeSet::from_iter(topics.iter().map(|topic| TopicId(topic.topic_id)));
         let mut goal = Goal::default();
-        // Before the ends, so that no group's position lies beyond them.
+        // Read the settings before the end offsets, so that no committed offset lies beyond an end
+        // offset.
         goal.manifest.settings = Settings::of(cluster, &names, whole)?;
         let horizon = Horizon::now(&mut Remote::new(cluster), &|topic| ids.contains(&topic.id));
         let horizon = horizon.map_err(|error| match error {
@@ -108,7 +112,8 @@ impl Goal {
             }
             self.tasks.push(task);
         }
-        // Only a fetch tells when the start has moved, apart from what compaction did since.
+        // Only a fetch reports when the log start offset advanced, separately from any later
+        // compaction.
         let limits = Limits {
             partition_bytes: 1,
             ..Limits::default()
@@ -132,7 +137,7 @@ impl Goal {
         });
     }
 
-    /// The backup goes on without this topic, and says so.
+    /// Removes a topic from the backup and records the reason in the manifest.
     pub fn leave_out(&mut self, topic_id: TopicId, why: &str) {
         for topic in self
             .manifest
@@ -151,8 +156,9 @@ impl Goal {
         self.faults.push(fault);
     }
 
-    /// The tasks whose objects are not all there. It looks only beyond the backup before, and
-    /// completes the manifest, which may be published once none is left.
+    /// Returns the tasks whose objects are not all in the archive yet. Only objects beyond the
+    /// previous backup are listed. Also completes the manifest, which may be published once no task
+    /// is returned.
     pub fn unreached(&mut self, catalog: &Catalog) -> Outcome<Vec<Task>> {
         let before = BTreeMap::from_iter(catalog.last_sound(self.manifest.time_ms)?.marks());
         let before = |task: &Task| before.get(&task.of()).copied().unwrap_or_default();
@@ -162,7 +168,8 @@ impl Goal {
         let marks = BTreeMap::from_iter(self.manifest.marks());
         for (task, (stored, lost_to)) in open.iter().zip(found) {
             if task.end < before(task).end {
-                let why = "it ends before the last backup: it was cut, or two backups have crossed";
+                let why = "it ends before the last backup: the log was truncated, or two backups \
+                     ran concurrently";
                 self.fail(task.topic_id, unfinished(task, why));
             } else if marks[&task.of()].needs(&(0..lost_to)) {
                 self.fail(task.topic_id, overtaken(task));
@@ -204,8 +211,8 @@ fn marks(bounds: &Bounds) -> Marks {
     }
 }
 
-/// The newest generation, and how far it goes without a gap; and the end of the last records on
-/// the way that were removed before they were copied.
+/// Returns the newest generation and the offset up to which it has no gap. The second value is the
+/// end of the last range on the way whose records were removed before they could be copied.
 fn stored(catalog: &Catalog, task: &Task, before: Marks) -> Outcome<((u32, i64), i64)> {
     if task.end <= before.end {
         return Ok(((before.generation, before.end), 0));

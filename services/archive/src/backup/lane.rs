@@ -1,7 +1,7 @@
-//! The copy of one partition, without I/O: stretches come in, objects go out.
+//! Copies one partition, without doing I/O: takes fetched batch ranges and produces objects.
 //!
-//! Wherever the log may have become another (at first, after an error, in a new leader epoch), the
-//! last archived batch is read again and compared.
+//! Whenever the log may have diverged from the archive (at the start, after an error, in a new
+//! leader epoch), the last archived batch is fetched again and compared.
 
 use bytes::Bytes;
 use ottla_client::error::Outcome;
@@ -20,7 +20,7 @@ const OBJECT_BYTES: usize = 16 << 20;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Check {
     Due,
-    /// By the last fetch, which brought nothing else.
+    /// The last fetch passed the comparison, but returned no new records.
     JustPassed,
     Passed,
 }
@@ -31,10 +31,10 @@ pub(super) struct Lane<'a> {
     pub(super) replica: Option<i32>,
     pub(super) copied: Copied,
     pub(super) draft: Draft,
-    /// To be stored, in this order.
+    /// Sealed objects waiting to be uploaded, in this order.
     pub(super) sealed: Vec<(Name, Vec<Bytes>)>,
     check: Check,
-    /// So often it has begun a new generation.
+    /// How many new generations this copier has started.
     restarts: usize,
 }
 
@@ -58,7 +58,7 @@ impl<'a> Lane<'a> {
         }
     }
 
-    /// Where to fetch; `None` when it is done or has failed.
+    /// Returns the next fetch offset, or `None` if the copy is complete or has failed.
     pub(super) fn wants(&self) -> Option<i64> {
         let gap = self
             .plan
@@ -80,7 +80,7 @@ impl<'a> Lane<'a> {
             .filter(|_| self.check == Check::Due)
     }
 
-    /// In offsets.
+    /// Returns the number of offsets that remain to be copied.
     pub(super) fn left(&self) -> u64 {
         self.plan
             .gaps
@@ -93,7 +93,7 @@ impl<'a> Lane<'a> {
         (self.replica, self.check) = (None, Check::Due);
     }
 
-    /// Takes a stretch that is not empty.
+    /// Processes a non-empty fetched batch range.
     pub(super) fn take(&mut self, stretch: Stretch) -> Outcome {
         let purged_below = stretch.compaction().map_or(0, |(_, purged)| purged);
         let Gap { offsets, seam, .. } = self.plan.gaps[0].clone();
@@ -116,7 +116,8 @@ impl<'a> Lane<'a> {
         };
         piece.trim(&offsets);
         if !piece.offsets.is_empty() {
-            // A tombstone may have come and gone unseen, and its key would be back in a restore.
+            // A tombstone may have been written and then removed by compaction without being
+            // copied. A restore would resurrect its key, so copy the partition again.
             if !stretch.is_lost
                 && piece.log_start < offsets.start
                 && purged_below > offsets.start.max(seam.compacted_below.unwrap_or(0))
@@ -134,7 +135,8 @@ impl<'a> Lane<'a> {
         Ok(())
     }
 
-    /// False: the seam must be read first.
+    /// Checks that the fetched batches continue the archived log. Returns false if the last
+    /// archived batch must be fetched and compared first.
     fn fits(&mut self, first: Option<BatchHeader>, compaction: Edge) -> Outcome<bool> {
         if let Some(archived) = self.to_compare() {
             if first.is_some_and(|found| !may_become(&archived, &found, compaction)) {
@@ -221,17 +223,18 @@ impl<'a> Lane<'a> {
     }
 }
 
-/// Whether a log that had `archived` can answer `found` in its place without having been cut.
+/// Returns whether a log that contained `archived` can return `found` at the same offset without
+/// having been truncated.
 fn may_become(archived: &BatchHeader, found: &BatchHeader, compaction: Edge) -> bool {
     let is_compacted = archived.base_offset < compaction.below;
     if found.base_offset > archived.last_offset() {
         return is_compacted;
     }
     let place = |it: &BatchHeader| (it.base_offset, it.last_offset_delta, it.leader_epoch);
-    // Replicas compact at different times, so the archive may have the thinner one.
+    // Replicas compact at different times, so the archived batch may be the more compacted one.
     let was_compacted =
         archived.record_count <= archived.last_offset_delta || archived.has_delete_horizon();
-    // Compaction and repair leave empty batches over any offsets.
+    // Compaction and repair leave empty batches that can span any offsets.
     found.record_count == 0
         || archived.record_count == 0
         || place(found) == place(archived)

@@ -1,4 +1,5 @@
-//! What the archive lacks of a partition, and what it has just before each such place.
+//! Determines the offset ranges of a partition that the archive lacks, and the archived batch just
+//! before each range.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,12 +11,12 @@ use super::Task;
 use crate::catalog::{Catalog, Cause, Hole, Object, Part, arrange};
 use crate::format::{Kind, Marks, Name, Piece, batches};
 
-/// The last of what is archived, to which more must fit.
+/// The end of the archived data, with which newly copied records must be consistent.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Seam {
     pub(super) batch: Option<BatchHeader>,
-    /// The log was compacted below here before its first records were read, so the tombstones
-    /// there delete nothing that the archive has.
+    /// The log had been compacted below this offset before its first records were copied.
+    /// Tombstones below it therefore delete nothing that the archive contains.
     pub(super) compacted_below: Option<i64>,
 }
 
@@ -33,12 +34,12 @@ impl Seam {
     }
 }
 
-/// Offsets to copy. Without any, the seam is only compared with the log.
+/// A range of offsets to copy. If the range is empty, the boundary is only compared with the log.
 #[derive(Clone)]
 pub(super) struct Gap {
     pub(super) offsets: Range<i64>,
     pub(super) seam: Seam,
-    /// What they are if the cluster no longer has them.
+    /// The cause to report for these offsets if the cluster no longer has them.
     pub(super) cause: Cause,
 }
 
@@ -52,7 +53,7 @@ impl Gap {
     }
 }
 
-/// Where a finished copy has ended.
+/// The position at which a completed copy ended.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Tail {
     pub(super) generation: u32,
@@ -64,12 +65,14 @@ pub(super) struct Tail {
 pub(super) struct Plan {
     pub(super) tail: Tail,
     pub(super) gaps: VecDeque<Gap>,
-    /// Notes of damage. An object that is written again gets another name than theirs.
+    /// The partition's damage notes. An object that is written again must get a name different from
+    /// theirs.
     pub(super) notes: Vec<Name>,
 }
 
 impl Plan {
-    /// `None` if another writer has gone on meanwhile.
+    /// Plans a copy that continues at `tail`. Returns `None` if another writer has added objects
+    /// since.
     pub(super) fn behind(tail: Tail, catalog: &Catalog, task: &Task) -> Outcome<Option<Plan>> {
         let mut plan = Plan {
             tail,
@@ -88,7 +91,8 @@ impl Plan {
         Ok(Some(plan))
     }
 
-    /// `promised`: by the last backup.
+    /// Plans a copy from a listing of the partition's objects. `promised` has the offsets that the
+    /// last backup recorded.
     pub(super) fn listed(catalog: &Catalog, task: &Task, promised: Marks) -> Outcome<Plan> {
         let mut names = catalog.names(task.of(), None)?;
         loop {
@@ -137,7 +141,7 @@ impl Plan {
             match parts[..at].last() {
                 Some(Part::Object(object)) => {
                     let mut seam = seam_of(object)?;
-                    // A first copy was interrupted, and compaction may have gone on during it.
+                    // The initial copy was interrupted, and compaction may have advanced during it.
                     if seam.compacted_below > Some(object.offsets.end)
                         && let Some(Part::Object(first)) =
                             parts.iter().find(|part| matches!(part, Part::Object(_)))
@@ -157,7 +161,7 @@ impl Plan {
             .filter(|(_, part)| part.is_wanting())
         {
             let mut gap = Gap::new(part.offsets().clone(), seam_before(at)?);
-            // Beyond the last backup, a gap is where a writer died between two uploads.
+            // Beyond the last backup, a gap means that a writer crashed between two uploads.
             if let Part::Hole(Hole { offsets, cause }) = part
                 && offsets.start < promised
             {
@@ -174,7 +178,7 @@ impl Plan {
         let from = parts.last().map_or(0, |part| part.offsets().end);
         (plan.tail.end, plan.tail.seam) = (from, seam_before(parts.len())?);
         if !plan.gaps.is_empty() {
-            // Nothing is mended from a log that has become another.
+            // Compare the last batch first: gaps must not be repaired from a log that has diverged.
             plan.gaps.push_front(Gap::new(from..from, plan.tail.seam));
         }
         plan.gaps

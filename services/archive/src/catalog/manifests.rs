@@ -1,5 +1,5 @@
-//! The backups of an archive. Manifests lie in a folder for each day, so that one is found with two
-//! short listings.
+//! The backups of an archive. Manifests are stored in one folder per day, so that finding one takes
+//! two short listings.
 
 use std::ops::RangeInclusive;
 
@@ -18,7 +18,8 @@ fn path(time_ms: i64) -> String {
 }
 
 impl Catalog {
-    /// The times of backups, rising. A day is listed when the iterator comes to it.
+    /// Returns the backup times in ascending order. A day's folder is listed only when the iterator
+    /// reaches it.
     pub fn times(
         &self,
         within: RangeInclusive<i64>,
@@ -28,7 +29,7 @@ impl Catalog {
         Ok(self.stored_times(within)?.filter(is_kept))
     }
 
-    /// With those that a prune has given up and not deleted yet.
+    /// Like `times`, but includes backups that have been pruned and not yet deleted.
     pub(crate) fn stored_times(
         &self,
         within: RangeInclusive<i64>,
@@ -76,12 +77,13 @@ impl Catalog {
         self.at_or_before(i64::MAX)
     }
 
-    /// The latest, which must exist.
+    /// Returns the latest backup, or an error if there is none.
     pub fn newest(&self) -> Outcome<Manifest> {
         self.without_pruned(self.latest()?.ok_or_else(|| self.no_backup())?)
     }
 
-    /// A manifest still names the deleted topics that were pruned after it was written.
+    /// Removes the deleted topics that were pruned after the manifest was written, and that it
+    /// still lists.
     fn without_pruned(&self, mut manifest: Manifest) -> Outcome<Manifest> {
         let pruned = self.pruned()?;
         manifest.topics.retain(|topic| pruned.keeps(topic.until_ms));
@@ -95,10 +97,11 @@ impl Catalog {
     pub(crate) fn no_backup(&self) -> Error {
         let what = format!("{} has no finished backup", self.url());
         Error::new(Reason::NoArchive, ErrorKind::NotFound, what)
-            .hint("`ottla backup create` goes on where it stopped")
+            .hint("`ottla backup create` resumes an interrupted backup")
     }
 
-    /// What a writer builds on. A damaged manifest must not keep it from making a sound one.
+    /// Returns the last undamaged manifest up to `by_ms`, which a writer builds on. A damaged
+    /// manifest must not prevent the next backup.
     pub(crate) fn last_sound(&self, by_ms: i64) -> Outcome<Manifest> {
         for time_ms in self.times(0..=by_ms)?.rev() {
             match self.manifest(time_ms?) {
@@ -109,7 +112,7 @@ impl Catalog {
         Ok(Manifest::default())
     }
 
-    /// Makes it a backup. All its objects must be there.
+    /// Writes the manifest, which completes the backup. All of its objects must already be stored.
     pub fn publish(&self, mut manifest: Manifest) -> Outcome {
         if !self.pruned()?.keeps(manifest.time_ms) {
             let what = "the archive was pruned beyond the time of this backup while it was made";
@@ -117,7 +120,8 @@ impl Catalog {
         }
         manifest.carry(&self.last_sound(manifest.time_ms)?);
         self.put_manifest(&manifest)?;
-        // A backup of other topics may have begun later and ended sooner.
+        // A backup of other topics may have started later and finished earlier. Add these topics to
+        // its manifest.
         for time_ms in self.times(manifest.time_ms + 1..=i64::MAX)? {
             let mut later = self.last_sound(time_ms?)?;
             if !later.carry(&manifest) {

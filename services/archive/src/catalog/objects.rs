@@ -12,7 +12,8 @@ pub(crate) fn folder((topic_id, partition): (TopicId, i32)) -> String {
 }
 
 impl Catalog {
-    /// From offset 0 to the end that `topic` names, and on as long as nothing is missing.
+    /// Returns the parts from offset 0 to the end offset recorded in `topic`, and beyond it up to
+    /// the first missing range.
     pub fn parts(&self, topic: &Topic, partition: i32) -> Outcome<Vec<Part>> {
         let marks = topic
             .partitions
@@ -26,7 +27,8 @@ impl Catalog {
         Ok(parts)
     }
 
-    /// `beyond`: a generation, and an offset in it.
+    /// Lists a partition's names. With `beyond` (a generation and an offset in it), only the names
+    /// after that position are listed.
     pub(crate) fn names(
         &self,
         of: (TopicId, i32),
@@ -38,19 +40,19 @@ impl Catalog {
     }
 
     pub fn read(&self, object: &Object) -> Outcome<Vec<Piece>> {
-        // One byte more shows an object that is too long.
+        // Read one extra byte to detect an object that is too long.
         let pieces = self.decoded(&object.path(), object.size_bytes + 1, |bytes| {
             format::decode(object.of(), &object.name, bytes)
         })?;
         Ok(trimmed(pieces, object))
     }
 
-    /// Its pieces without their batches, for the price of its head.
+    /// Returns the object's pieces without their batches. Only the object's head is read.
     pub fn outline(&self, object: &Object) -> Outcome<Vec<Piece>> {
         Ok(trimmed(self.head(object)?.0, object))
     }
 
-    /// With the header of its last batch.
+    /// Reads the object's head. Returns its pieces and the header of its last batch.
     pub(crate) fn head(&self, object: &Object) -> Outcome<(Vec<Piece>, Option<BatchHeader>)> {
         self.decoded(&object.path(), object.seal.head_bytes, |bytes| {
             let pieces = format::decode_head(object.of(), &object.name, bytes)?;

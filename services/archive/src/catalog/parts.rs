@@ -1,4 +1,5 @@
-//! From the names in a partition's folder, which may overlap, to one row of objects and holes.
+//! Turns the names in a partition's folder, whose ranges may overlap, into one sequence of objects
+//! and holes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,14 +20,15 @@ pub enum Part {
 pub struct Object {
     pub topic_id: TopicId,
     pub partition: i32,
-    /// Without those that the object before has, too.
+    /// The object's offsets, excluding those that the previous object also contains.
     pub offsets: Range<i64>,
     pub size_bytes: u64,
     pub(crate) name: Name,
     pub(super) seal: Seal,
 }
 
-/// Offsets of which the archive knows nothing. What compaction took is no hole.
+/// A range of offsets that the archive does not cover. Offsets removed by compaction are not a
+/// hole.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hole {
     pub offsets: Range<i64>,
@@ -46,7 +48,7 @@ impl Part {
         offsets
     }
 
-    /// Whether the cluster may have what is not here.
+    /// Returns whether this is a hole whose records the cluster may still have.
     pub(crate) fn is_wanting(&self) -> bool {
         matches!(self, Part::Hole(hole) if hole.cause != Cause::Removed)
     }
@@ -75,7 +77,7 @@ impl Object {
         format!("{}/{}", folder(self.of()), self.name)
     }
 
-    /// The name that says that it is damaged.
+    /// Returns the name of the note that marks this object as damaged.
     pub(crate) fn note(&self) -> Name {
         Name {
             kind: Kind::Damaged(self.seal),
@@ -104,7 +106,8 @@ impl fmt::Display for Hole {
     }
 }
 
-/// Each offset of one generation once, from the start of `least` to its end or the last name's.
+/// Returns parts that cover each offset of one generation exactly once, from the start of `least`
+/// to its end or to the end of the last name, whichever is greater.
 pub fn arrange(
     of: (TopicId, i32),
     names: &[Name],

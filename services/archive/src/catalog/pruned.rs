@@ -1,5 +1,5 @@
-//! Which backups a prune has given up. This is written before anything is deleted, and readers go
-//! by it, so a prune that is killed leaves no backup that is listed and incomplete.
+//! The record of which backups have been pruned. It is written before anything is deleted and
+//! readers honor it, so an interrupted prune never leaves a backup that is listed but incomplete.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +13,10 @@ const PATH: &str = "pruned.json";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pruned {
-    /// Earlier times are given up; this is the time of a backup, or 0.
+    /// Times before this one are pruned. It is the time of a backup, or 0.
     pub before_ms: i64,
-    /// Earlier backups that stay: the last of some topic, or of the cluster's settings.
+    /// Earlier backups that are kept because each is the last backup of some topic or of the
+    /// cluster-wide settings.
     pub except_ms: BTreeSet<i64>,
 }
 
@@ -34,14 +35,14 @@ impl Catalog {
             Error::new(
                 Reason::ArchiveDamaged,
                 ErrorKind::Corrupt,
-                format!("{PATH} is garbled"),
+                format!("{PATH} is corrupt"),
             )
             .hint("remove that file, and run `ottla backup prune` again")
         })
     }
 
     pub(crate) fn put_pruned(&self, pruned: &Pruned) -> Outcome {
-        let bytes = serde_json::to_vec(pruned).expect("numbers are JSON");
+        let bytes = serde_json::to_vec(pruned).expect("numbers always serialize to JSON");
         self.store.put(PATH, vec![bytes.into()])
     }
 }

@@ -1,4 +1,4 @@
-//! A manifest: how far each partition had come at one moment, and the settings of that moment.
+//! The manifest of a backup: the offsets of each partition and the settings at one point in time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,11 +13,12 @@ use crate::settings::Settings;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// By the cluster's clock.
+    /// The backup time, by the cluster's clock.
     pub time_ms: i64,
-    /// All that were ever archived, so that nobody has to search older manifests for one.
+    /// All topics that were ever archived, so that finding one never requires searching older
+    /// manifests.
     pub topics: Vec<Topic>,
-    /// A sentence for each topic that was wanted and left out.
+    /// One sentence for each topic that was selected but left out.
     pub lacks: Vec<String>,
     pub settings: Settings,
 }
@@ -26,21 +27,22 @@ pub struct Manifest {
 pub struct Topic {
     pub id: TopicId,
     pub name: String,
-    /// The times of its first backup and of its last, of which `partitions` speaks.
+    /// The times of the topic's first and last backup. `partitions` describes the last one.
     pub since_ms: i64,
     pub until_ms: i64,
     pub partitions: Vec<Marks>,
 }
 
-/// A partition, a moment after [`Topic::until_ms`].
+/// The offsets of a partition, taken just after [`Topic::until_ms`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Marks {
     pub start: i64,
-    /// Below lies all that was appended by then, and every marker of a commit that had begun.
+    /// All records appended by the backup time lie below this offset, as do the markers of every
+    /// commit that had started by then.
     pub end: i64,
     pub last_stable: i64,
-    /// Of its objects.
+    /// The generation of the partition's objects.
     #[serde(skip_serializing_if = "is_default")]
     pub generation: u32,
     #[serde(skip_serializing_if = "is_default")]
@@ -50,7 +52,7 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// Whether the log had one of these offsets then.
+    /// Returns whether the log contained any of these offsets at the backup time.
     pub(crate) fn needs(&self, offsets: &Range<i64>) -> bool {
         offsets.start.max(self.start) < offsets.end.min(self.end)
     }
@@ -92,12 +94,13 @@ impl Manifest {
     }
 
     pub fn decode(bytes: &[u8], cluster_id: &str, time_ms: i64) -> Result<Manifest, String> {
-        // serde's own message may quote a value, and users' keys are among them.
-        let unread = |error: serde_json::Error| format!("is garbled at column {}", error.column());
+        // Do not use serde's own message: it may quote a value, and the manifest contains users'
+        // SCRAM keys.
+        let unread = |error: serde_json::Error| format!("is corrupt at column {}", error.column());
         let envelope: Envelope = serde_json::from_slice(bytes).map_err(unread)?;
         if envelope.format != VERSION {
             return Err(format!(
-                "has format {}, unlike its archive",
+                "has format {}, which differs from the archive's",
                 envelope.format
             ));
         }
@@ -106,7 +109,7 @@ impl Manifest {
         }
         let manifest: Manifest = serde_json::from_str(envelope.manifest.get()).map_err(unread)?;
         if envelope.cluster_id != cluster_id || manifest.time_ms != time_ms {
-            return Err("is swapped: it is of another cluster or time".to_owned());
+            return Err("is swapped: it belongs to another cluster or time".to_owned());
         }
         let is_possible = |topic: &Topic| {
             topic
@@ -121,11 +124,12 @@ impl Manifest {
         };
         match manifest.topics.iter().all(is_possible) {
             true => Ok(manifest),
-            false => Err("describes a topic that cannot be".to_owned()),
+            false => Err("describes an invalid topic".to_owned()),
         }
     }
 
-    /// The topics of this very backup.
+    /// Returns the topics that this backup itself covers, excluding those carried over from earlier
+    /// ones.
     pub fn current(&self) -> impl Iterator<Item = &Topic> {
         self.topics
             .iter()
@@ -140,7 +144,7 @@ impl Manifest {
         })
     }
 
-    /// Takes over what an earlier manifest knows; tells whether that was news.
+    /// Merges in the topics of an earlier manifest. Returns whether this manifest changed.
     pub(crate) fn carry(&mut self, earlier: &Manifest) -> bool {
         let before = std::mem::take(&mut self.topics);
         let mut all = BTreeMap::new();

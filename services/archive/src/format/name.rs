@@ -1,4 +1,4 @@
-//! The names in a partition's folder. A listing alone tells what the archive has of it.
+//! The object names in a partition's folder. A listing alone shows which offsets the archive has.
 
 use std::fmt;
 use std::ops::Range;
@@ -15,13 +15,14 @@ pub struct Name {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Records(Seal),
-    /// A note that those records did not pass verification.
+    /// A note that the object with this seal failed verification.
     Damaged(Seal),
     /// A note that the cluster had removed these offsets before they were copied.
     Removed,
 }
 
-/// Ties a name to one content: the checksum covers the head, which has those of the batches.
+/// Binds a name to exactly one content: the checksum covers the head, which contains the checksums
+/// of the batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal {
     pub head_bytes: u64,
@@ -30,7 +31,7 @@ pub struct Seal {
 }
 
 impl Name {
-    /// `None` for whatever [`fmt::Display`] would not have written.
+    /// Returns `None` for any text that [`fmt::Display`] would not have produced.
     pub fn parse(text: &str) -> Option<Name> {
         let (stem, ending) = text.split_once('.')?;
         let mut fields = stem.split('-');
@@ -58,7 +59,8 @@ impl Name {
         (from < end && name.to_string() == text).then_some(name)
     }
 
-    /// Sorts behind the names that end by `end`, and before those that reach further.
+    /// Returns a key that sorts after all names ending at or before `end`, and before all names
+    /// that extend further.
     pub(crate) fn behind(generation: u32, end: i64) -> String {
         format!("{generation:06}-{end:020}z")
     }

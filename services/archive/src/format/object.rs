@@ -1,4 +1,5 @@
-//! An object of records: a head that can be read alone, then batches as the log had them.
+//! The format of a records object: a head that can be read separately, followed by the batches
+//! exactly as they were in the log.
 
 use std::ops::Range;
 
@@ -12,23 +13,23 @@ use super::{Kind, Name, Seal, VERSION, checksum};
 use crate::buffers::Buffers;
 
 const MAGIC: &[u8] = b"OTTLAARC";
-/// A draft grows by blocks of one size, which other drafts can use again.
+/// A draft grows in blocks of this fixed size, so that other drafts can reuse them.
 const BLOCK_BYTES: usize = 1 << 20;
 
-/// What one read of a log gave.
+/// The result of one read of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Piece {
-    /// With those that compaction had emptied.
+    /// The offsets covered, including those whose records compaction had removed.
     pub offsets: Range<i64>,
-    /// Negative if it is not known.
+    /// The log start offset at the time of the read. Negative if unknown.
     pub log_start: i64,
-    /// Append times, and the window at the time of the read.
+    /// The append times of the batches, and the state window at the time of the read.
     pub heritage: Option<AppendTimeMetadata>,
     pub batches: Bytes,
 }
 
 impl Piece {
-    /// Keeps what touches `offsets`.
+    /// Keeps only the batches and append times that overlap `offsets`.
     pub(crate) fn trim(&mut self, offsets: &Range<i64>) {
         let from = Offset(self.offsets.start.max(offsets.start));
         let end = Offset(self.offsets.end.min(offsets.end));
@@ -60,7 +61,7 @@ impl Piece {
     }
 }
 
-/// Up to the first that is not whole.
+/// Iterates over the batches, stopping at the first incomplete one.
 pub fn batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatchView<'_>> {
     std::iter::from_fn(move || {
         let batch = RecordBatchView::parse(bytes).ok()?;
@@ -69,12 +70,12 @@ pub fn batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatchView<'_>> {
     })
 }
 
-/// An object that is being gathered.
+/// An object under construction.
 #[derive(Default)]
 pub struct Draft {
     offsets: Option<Range<i64>>,
     entries: Vec<u8>,
-    /// The batches: full blocks, and what is left over.
+    /// The batch bytes: full blocks here, and the remainder in `rest`.
     blocks: Vec<Bytes>,
     rest: Vec<u8>,
     last_header: Option<[u8; BATCH_HEADER_BYTES]>,
@@ -89,13 +90,13 @@ impl Draft {
         }
     }
 
-    /// Leaves an empty one.
+    /// Takes the draft, leaving an empty one in its place.
     pub(crate) fn take(&mut self) -> Draft {
         std::mem::replace(self, Draft::new(&self.buffers))
     }
 
-    /// It must begin where the last one ended. Its batches are copied: a slice would keep the whole
-    /// answer of a broker in memory.
+    /// Appends a piece, which must start where the previous one ended. The batches are copied,
+    /// because a slice would keep the broker's whole fetch response in memory.
     pub fn push(&mut self, piece: &Piece) {
         self.offsets
             .get_or_insert_with(|| piece.offsets.clone())
@@ -132,12 +133,13 @@ impl Draft {
         self.blocks.len() * BLOCK_BYTES + self.rest.len()
     }
 
-    /// Its name and content, unless it is empty.
+    /// Returns the object's name and content, or `None` if the draft is empty.
     pub fn seal(self, of: (TopicId, i32), generation: u32) -> Option<(Name, Vec<Bytes>)> {
         self.seal_unlike(of, generation, &[])
     }
 
-    /// With a checksum that none of these notes of damage has: a store may not allow deleting them.
+    /// Like `seal`, but produces a checksum that differs from those of the given damage notes,
+    /// because the store may not allow deleting them.
     pub(crate) fn seal_unlike(
         self,
         of: (TopicId, i32),
@@ -147,7 +149,7 @@ impl Draft {
         let (batch_bytes, offsets) = (self.batch_bytes(), self.offsets?);
         let last = self.last_header.unwrap_or([0; BATCH_HEADER_BYTES]).to_vec();
         let label = label(of, generation, &offsets);
-        // The first piece's log start, which nobody reads back.
+        // The checksum is varied through the first piece's log start offset, which no reader uses.
         let varied = label.len() + size_of::<i64>()..label.len() + 2 * size_of::<i64>();
         let mut head = [label, self.entries, last].concat();
         let noted = Vec::from_iter(notes.iter().filter_map(|note| match note.kind {
@@ -176,7 +178,7 @@ impl Draft {
     }
 }
 
-/// What an object begins with.
+/// Returns the bytes that an object starts with.
 fn label((topic_id, partition): (TopicId, i32), generation: u32, offsets: &Range<i64>) -> Vec<u8> {
     let mut label = MAGIC.to_vec();
     label.put_u32(VERSION);
@@ -217,15 +219,15 @@ fn entry(head: &mut &[u8], from: i64) -> Option<Entry> {
 
 fn entries(of: (TopicId, i32), name: &Name, bytes: &[u8]) -> Result<(Seal, Vec<Entry>), String> {
     let Kind::Records(seal) = name.kind else {
-        return Err("is only a note".to_owned());
+        return Err("is a note, not a records object".to_owned());
     };
     let label = label(of, name.generation, &name.offsets);
     if bytes.len() >= label.len() && bytes.starts_with(MAGIC) && !bytes.starts_with(&label) {
-        return Err("is swapped: it says that it is another object".to_owned());
+        return Err("is swapped: its header identifies another object".to_owned());
     }
     let head = bytes
         .get(..seal.head_bytes as usize)
-        .ok_or("is cut short")?;
+        .ok_or("is truncated")?;
     let sound = head
         .strip_prefix(&label[..])
         .filter(|_| checksum(head) == seal.checksum);
@@ -239,7 +241,8 @@ fn entries(of: (TopicId, i32), name: &Name, bytes: &[u8]) -> Result<(Seal, Vec<E
     Ok((seal, all))
 }
 
-/// The pieces without their batches, from the first [`Seal::head_bytes`].
+/// Decodes the pieces, without their batches, from the first [`Seal::head_bytes`] bytes of an
+/// object.
 pub fn decode_head(of: (TopicId, i32), name: &Name, bytes: &[u8]) -> Result<Vec<Piece>, String> {
     Ok(entries(of, name, bytes)?
         .1
@@ -248,7 +251,8 @@ pub fn decode_head(of: (TopicId, i32), name: &Name, bytes: &[u8]) -> Result<Vec<
         .collect())
 }
 
-/// The header of the last batch, from a head that was decoded. A writer compares it with the log.
+/// Returns the header of the last batch from a head that has already been validated. A writer
+/// compares it with the log.
 pub(crate) fn last_batch(head: &[u8]) -> Option<BatchHeader> {
     BatchHeader::parse(head.last_chunk::<BATCH_HEADER_BYTES>()?).ok()
 }
@@ -270,12 +274,13 @@ pub fn decode(of: (TopicId, i32), name: &Name, bytes: &Bytes) -> Result<Vec<Piec
         }
         is_orderly(&piece)
             .then_some(piece)
-            .ok_or_else(|| "has batches out of place".to_owned())
+            .ok_or_else(|| "has batches with invalid offsets".to_owned())
     };
     entries.into_iter().map(fill).collect()
 }
 
-/// Whole batches with rising offsets, each of which touches the piece's.
+/// Returns whether the piece consists of complete batches with ascending offsets, each of which
+/// overlaps the piece's offset range.
 fn is_orderly(piece: &Piece) -> bool {
     let (mut next, mut size_bytes) = (0, 0);
     for batch in batches(&piece.batches) {

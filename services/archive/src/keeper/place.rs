@@ -1,8 +1,8 @@
-//! Whether what lies at the URL is the archive that this cluster writes to.
+//! Verifies that the store at the URL is the archive that this cluster writes to.
 //!
-//! A mount point without its mount, or a directory that each broker has for itself, looks like a
-//! new archive. So one broker leaves a mark in the store, once, and its name goes into the
-//! cluster's metadata: nobody writes to, or believes, a store without that mark.
+//! An unmounted mount point, or a directory that is local to each broker, looks like a new archive.
+//! One broker therefore writes a mark file to the store once, and records its name in the cluster
+//! metadata. Brokers neither write to nor trust a store without that mark.
 
 use std::time::SystemTime;
 
@@ -17,15 +17,15 @@ use crate::format::SIZE_BYTES_MAX;
 use crate::store::Store;
 
 const BULLETIN: &str = "keeper/bulletin.json";
-/// So many beats may pass before another broker's mark is missed.
+/// How many polls a broker waits for the manifest writer's mark before it reports an error.
 const MARK_BEATS: u32 = 60;
 
-/// What the scribe tells the others. It only says when to act: one that is stale, lost or
-/// unreadable delays a backup and cannot spoil one.
+/// The message from the manifest writer to the other brokers. It only signals when to act: a stale,
+/// lost or unreadable marker delays a backup but cannot corrupt one.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Bulletin {
     pub(super) backup_ms: i64,
-    /// The ends for which the next backup waits.
+    /// The end offsets that the next backup is waiting for.
     pub(super) wanted: Vec<(PartitionId, i64)>,
 }
 
@@ -58,7 +58,7 @@ impl Place {
     }
 
     pub(super) fn announce(&self, bulletin: &Bulletin) -> Outcome {
-        let bytes = serde_json::to_vec(bulletin).expect("numbers and ids are JSON");
+        let bytes = serde_json::to_vec(bulletin).expect("numbers and ids always serialize to JSON");
         self.store.put(BULLETIN, vec![bytes.into()])
     }
 }
@@ -71,25 +71,27 @@ fn find_mark(store: &Store, id: &str) -> Outcome {
     if store.get(&mark(id), 1)?.is_some() {
         return Ok(());
     }
-    let what = format!("{} is not the archive that this cluster began", store.url());
+    let what = format!("{} is not the archive that this cluster initialized", store.url());
     Err(
         Error::new(Reason::ArchiveMarkerMissing, ErrorKind::Conflict, what)
             .why(format!(
-                "{} is not there: a mount is gone, the brokers do not share the directory, or \
-             ottla.archive.url was changed",
+                "{} is missing: a mount is gone, the brokers do not share the directory, or \
+                 ottla.archive.url was changed",
                 mark(id)
             ))
             .hint(
-                "bring it back, or begin here with `ottla cluster config --reset ottla.archive.id`",
+                "make the archive available again, or start a new one here with `ottla cluster \
+                 config --reset ottla.archive.id`",
             ),
     )
 }
 
-/// The time in which the cluster has no mark.
+/// Initializes the archive while the cluster has no mark yet.
 #[derive(Default)]
 pub(super) struct Beginning {
     beats: u32,
-    /// Kept, so that failed attempts do not leave a mark each.
+    /// The id of the new mark. It is reused, so that failed attempts do not each leave a mark
+    /// behind.
     id: Option<String>,
 }
 
@@ -102,10 +104,11 @@ impl Beginning {
             self.beats += 1;
             return Ok(());
         }
-        let what = format!("broker {} has not begun the archive", view.scribe);
+        let what = format!("broker {} has not initialized the archive", view.scribe);
         Err(
             Error::new(Reason::ArchiveNotStarted, ErrorKind::Unavailable, what)
-                .hint("every broker needs ottla.archive.url; if that one has it, its log says why"),
+                .hint("every broker needs ottla.archive.url; if that broker has it, see its log \
+                     for the cause"),
         )
     }
 
@@ -117,7 +120,7 @@ impl Beginning {
         let changed = [("ottla.archive.id".to_owned(), Some(id.clone()))].into();
         let mut cluster = shared.host.connect()?;
         configuration::change(&Resource::Cluster, &changed, false, &mut cluster)?;
-        tracing::info!(archive, "the cluster begins to archive");
+        tracing::info!(archive, "initialized the archive");
         Ok(())
     }
 }

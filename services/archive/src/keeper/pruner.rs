@@ -1,4 +1,4 @@
-//! Prunes the archive from time to time, in the broker that writes manifests.
+//! Prunes the archive periodically, on the broker that writes manifests.
 
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -11,7 +11,7 @@ use super::trouble::Trouble;
 use super::{BEAT_MAX, Shared, View};
 use crate::prune::prune;
 
-/// A prune lists every partition, so it runs this often within the time that is kept.
+/// The number of prunes per retention period. It is limited because a prune lists every partition.
 const RUNS_PER_KEEP: u32 = 30;
 
 pub(super) fn run(shared: &Shared) {
@@ -41,7 +41,7 @@ fn step(shared: &Shared, view: &View, keep: Duration) -> Outcome<Option<()>> {
     };
     if report.objects > 0 {
         let (backups, objects, size_bytes) = (report.backups, report.objects, report.size_bytes);
-        tracing::info!(backups, objects, size_bytes, "the archive is pruned");
+        tracing::info!(backups, objects, size_bytes, "pruned the archive");
     }
     Ok(Some(()))
 }

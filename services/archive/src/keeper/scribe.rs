@@ -1,5 +1,6 @@
-//! The broker that writes manifests: it takes a moment, asks for its ends, and waits until it sees
-//! the objects itself. A topic that is offline or stuck stays at its last backup and is named.
+//! The manifest writer, which runs on one broker. It chooses a backup time, asks the brokers to
+//! copy up to the end offsets of that time, and waits until it can list the objects itself. A topic
+//! that is offline or makes no progress stays at its last backup and is reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -13,7 +14,8 @@ use crate::format::Manifest;
 use crate::parallel::in_parallel;
 use crate::settings::Settings;
 
-/// With a short interval, still long enough for a dead broker's share to pass to others.
+/// The minimum time to wait for progress. Even with a short backup interval, this is long enough
+/// for other brokers to take over a dead broker's partitions.
 const PATIENCE_MIN: Duration = Duration::from_secs(5);
 const NAMED_IN_LOG: usize = 3;
 
@@ -25,14 +27,15 @@ pub(super) struct Scribe {
 
 struct Pending {
     goal: Goal,
-    /// How many partitions were missing at the last look, and how many objects they had.
+    /// The number of incomplete partitions at the last poll, and the number of objects they had.
     seen: (usize, usize),
-    /// For how long that has not changed, without the time in which the store was down.
+    /// How long `seen` has been unchanged, not counting time during which the store was
+    /// unavailable.
     idle: Duration,
 }
 
 impl Scribe {
-    /// `Some` when a whole backup was written.
+    /// Advances the current backup. Returns `Some` when a complete backup has been written.
     pub(super) fn step(
         &mut self,
         host: &dyn Host,
@@ -95,7 +98,8 @@ impl Pending {
         })
     }
 
-    /// Leaves out the topics for which waiting is of no use.
+    /// Returns whether the backup must keep waiting. Leaves out the topics for which waiting cannot
+    /// help.
     fn must_wait(&mut self, view: &View, place: &Place, last: &Manifest) -> Outcome<bool> {
         let missing = self.goal.unreached(&place.catalog)?;
         let seen = (missing.len(), objects_towards(&missing, place, last)?);
@@ -124,7 +128,7 @@ impl Pending {
     }
 }
 
-/// How many objects lie between the last backup and the ends of the tasks.
+/// Counts the objects between the last backup and the end offsets of the tasks.
 fn objects_towards(tasks: &[Task], place: &Place, last: &Manifest) -> Outcome<usize> {
     let before = BTreeMap::from_iter(last.marks());
     let counts = in_parallel(tasks, |task| {

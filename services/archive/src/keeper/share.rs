@@ -1,4 +1,5 @@
-//! This broker's share of the partitions: when each is copied, how far, and from which replica.
+//! Copies this broker's share of the partitions. Decides when each partition is copied, up to which
+//! offset, and from which replica.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
@@ -11,7 +12,7 @@ use super::trouble::Trouble;
 use super::{LocalLog, PartitionId, Placement, Shared, View};
 use crate::backup::{Copier, Task};
 
-/// So much of one partition does not wait for the next backup.
+/// A partition with this many uncopied bytes is copied without waiting for the next backup.
 const GATHERED_BYTES: u64 = 32 << 20;
 
 pub(super) struct Order {
@@ -19,11 +20,11 @@ pub(super) struct Order {
     pub(super) wanted: BTreeMap<PartitionId, i64>,
 }
 
-/// All that is remembered of the store; it is forgotten whenever the store fails.
+/// The copier's cached knowledge of the store. It is discarded whenever the store fails.
 pub(super) struct Share {
     place: Arc<Place>,
     copier: Copier,
-    /// How far each partition is copied, and since when.
+    /// The offset up to which each partition is copied, and since when.
     stored: BTreeMap<PartitionId, (i64, Instant)>,
 }
 
@@ -53,8 +54,8 @@ impl Share {
         }
     }
 
-    /// A task for each partition of the share, so that the copier remembers them all; `None` when
-    /// none of them has anything to copy.
+    /// Returns a task for every partition of the share, so that the copier keeps its state for all
+    /// of them. Returns `None` if no partition has anything to copy.
     fn due(&mut self, shared: &Shared, view: &View, order: &Order) -> Option<Vec<Task>> {
         let (before, now) = (std::mem::take(&mut self.stored), Instant::now());
         let (mut tasks, mut is_due) = (Vec::new(), false);
@@ -67,16 +68,19 @@ impl Share {
             let has_news = log.as_ref().is_some_and(|log| log.high_watermark > stored);
             let since = if has_news { since } else { now };
             self.stored.insert(one.id(), (stored, since));
-            // Also when no backup asks: the scribe may fail, or a sibling partition be offline.
+            // Copy even when no backup requests it: the manifest writer may be failing, or another
+            // partition of the topic may be offline.
             let is_late = now - since > view.interval * 2;
             let is_ripe = |log: &&LocalLog| is_late || bytes_from(log, stored) >= GATHERED_BYTES;
             let ripe_end = log.as_ref().filter(is_ripe).map(|log| log.high_watermark);
-            // A follower learns the high watermark a fetch later; the leader is to be spared.
+            // A follower learns the high watermark one fetch later. Wait for that instead of
+            // putting load on the leader.
             let is_here = |end: &i64| log.as_ref().is_none_or(|log| log.high_watermark >= *end);
             let end = ripe_end.max(order.wanted.get(&one.id()).copied().filter(is_here));
             let end = end.filter(|end| *end > stored);
             is_due |= end.is_some();
-            // A replica whose disk was short of room may have compacted what its leader still has.
+            // A replica that was short of disk space may have compacted records that the leader
+            // still has.
             let is_whole = |log: &LocalLog| archived_end.is_none() || log.compacted_to <= stored;
             tasks.push(Task {
                 topic: one.topic.to_string(),
@@ -89,7 +93,7 @@ impl Share {
         is_due.then_some(tasks)
     }
 
-    /// Answers what kept a single partition from being copied.
+    /// Runs the tasks. Returns the first error that affected only a single partition, if any.
     fn copy(&mut self, shared: &Shared, tasks: &[Task]) -> Outcome<Option<Error>> {
         let (mut cluster, mut counted) = (shared.host.connect()?, 0);
         let mut count = |size_bytes: u64| {
@@ -135,7 +139,8 @@ fn not_copied(partition: &str, cause: Error) -> Error {
     }
 }
 
-/// As if all offsets of the log were of one size.
+/// Estimates the bytes from `offset` to the high watermark, assuming that all offsets have the same
+/// size.
 fn bytes_from(log: &LocalLog, offset: i64) -> u64 {
     let all = (log.high_watermark - log.log_start_offset).max(1);
     let part = (log.high_watermark - offset).clamp(0, all);

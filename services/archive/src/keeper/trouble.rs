@@ -1,4 +1,5 @@
-//! Failures of one duty: all are counted, the log gets a line a minute and one when they end.
+//! Reports the failures of one archiver task. Every failure is counted. The log gets one line per
+//! minute, and one more when the task recovers.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ const RIGHTS_HINT: &str = "brokers archive as their own user: add it to super.us
 
 pub(super) struct Trouble {
     duty: &'static str,
-    /// By the id of the fault, so that one cause does not hide another.
+    /// When each error id was last logged. Tracked per id, so that one cause does not hide another.
     said: Vec<(&'static str, Instant)>,
     owes_good_news: bool,
 }
@@ -25,7 +26,8 @@ impl Trouble {
         }
     }
 
-    /// `Ok(None)`: there was nothing to do, which shows neither failure nor success.
+    /// Records the outcome of an attempt. `Ok(None)` means that there was nothing to do, which is
+    /// neither a failure nor a success.
     pub(super) fn note<T>(&mut self, shared: &Shared, outcome: Outcome<Option<T>>) -> Option<T> {
         let done = outcome
             .map_err(|fault| self.failed(shared, &fault))

@@ -1,4 +1,5 @@
-//! One topic through the manifests: which backup reaches a cut, and where its logs began then.
+//! Follows one topic through the manifests, to find which backup covers a cut and what the log
+//! start offsets were at that time.
 
 use ottla_client::error::Outcome;
 use ottla_protocol::types::Offset;
@@ -9,7 +10,7 @@ use crate::format::{Marks, Topic};
 
 pub(super) struct Backups<'a> {
     pub(super) catalog: &'a Catalog,
-    /// As its last backup has it.
+    /// The topic as recorded by its last backup.
     pub(super) last: &'a Topic,
 }
 
@@ -19,7 +20,8 @@ impl Backups<'_> {
         Ok(topics.find(|topic| topic.id == self.last.id))
     }
 
-    /// The topic in its first backup from that time on, and the other topics of that manifest.
+    /// Returns the topic as recorded by its first backup at or after `time_ms`, and the other
+    /// topics of that manifest.
     pub(super) fn reaching(&self, time_ms: i64) -> Outcome<(Topic, Vec<Topic>)> {
         for at in self
             .catalog
@@ -34,7 +36,8 @@ impl Backups<'_> {
         Ok((self.last.clone(), Vec::new()))
     }
 
-    /// Of each partition the last deletion up to that time, as `topic` and earlier backups saw it.
+    /// Returns each partition's last deletion at or before `time_ms`, according to `topic` and
+    /// earlier backups.
     pub(super) fn deletions(&self, topic: &Topic, time_ms: i64) -> Outcome<Vec<Edge>> {
         let is_later = |edge: &Edge| edge.time_ms > Some(time_ms);
         let partitions = 0..topic.partitions.len() as i32;
@@ -58,7 +61,7 @@ impl Backups<'_> {
         Ok(edges)
     }
 
-    /// The last backup that `is_before`, and the first that is not.
+    /// Returns the last backup for which `is_before` holds, and the first for which it does not.
     pub(super) fn split(&self, is_before: impl Fn(&Topic) -> bool) -> Outcome<[Option<Topic>; 2]> {
         if is_before(self.last) {
             return Ok([Some(self.last.clone()), None]);
@@ -78,7 +81,8 @@ impl Backups<'_> {
     }
 }
 
-/// A partition that was added later was empty until then.
+/// Returns the offsets of a partition. A partition that was added after this backup counts as
+/// empty.
 pub(super) fn marks(topic: &Topic, partition: i32) -> Marks {
     topic
         .partitions
@@ -87,7 +91,8 @@ pub(super) fn marks(topic: &Topic, partition: i32) -> Marks {
         .unwrap_or_default()
 }
 
-/// A log start that no edge explains counts from the backup that saw it.
+/// Returns the partition's last deletion. If no recorded deletion explains the log start offset,
+/// the deletion is dated to the backup that observed it.
 pub(super) fn deletion(topic: &Topic, partition: i32) -> Edge {
     match marks(topic, partition) {
         Marks {
@@ -101,7 +106,7 @@ pub(super) fn deletion(topic: &Topic, partition: i32) -> Edge {
     }
 }
 
-/// [`slice::partition_point`] with a question that may fail.
+/// Like [`slice::partition_point`], with a fallible predicate.
 pub(super) fn halve<E>(
     count: usize,
     mut is_before: impl FnMut(usize) -> Result<bool, E>,

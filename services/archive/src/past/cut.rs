@@ -1,4 +1,5 @@
-//! Finds a cut of one topic in an archive, and what the archive lacks of its state.
+//! Finds a cut of one topic in an archive, and determines which records of its state the archive
+//! lacks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,7 +24,7 @@ pub(super) struct Cutter<'a> {
 }
 
 pub(super) struct Found {
-    /// In the backup that is read.
+    /// The topic as recorded by the backup that is read.
     pub(super) topic: Topic,
     pub(super) cut: ArchivedCut,
     pub(super) flaws: Vec<Flaw>,
@@ -32,7 +33,7 @@ pub(super) struct Found {
 pub(super) struct Flaw {
     pub(super) partition: i32,
     pub(super) offsets: Range<i64>,
-    /// Of compaction: states from then on do not need what it took.
+    /// For a flaw caused by compaction: states from this time on do not need the removed records.
     pub(super) until_ms: Option<i64>,
     pub(super) why: String,
 }
@@ -82,7 +83,7 @@ impl<'a> Cutter<'a> {
         let why = match self.backups.last {
             topic if time_ms < created_ms(topic) => "before the topic was created",
             topic if time_ms > topic.until_ms => "after the topic's last backup",
-            _ if !self.archived.pruned.keeps(time_ms) => "before the backups that a prune has kept",
+            _ if !self.archived.pruned.keeps(time_ms) => "before the oldest backup that a prune has kept",
             _ => return Ok(()),
         };
         Err(self.refuse(format!("{} lies {why}", time_text(time_ms))))
@@ -106,7 +107,7 @@ impl<'a> Cutter<'a> {
     pub(super) fn by_time(&self, time_ms: i64) -> Result<Found, StateError> {
         let (topic, others) = self.backups.reaching(time_ms).map_err(failed)?;
         let (mut cut, mut reaches, is_untimed) = self.as_appended(&topic, time_ms)?;
-        // A topic that this backup left out may be in a later one.
+        // A topic that this backup left out may be included in a later one.
         let all = self.archived.topics.iter();
         let later = all.filter(|one| one.until_ms >= time_ms).chain(&others);
         let mut foreign_ms = None;
@@ -130,8 +131,8 @@ impl<'a> Cutter<'a> {
         self.judge(topic, cut, &reaches, doubt)
     }
 
-    /// The cut of what was appended by then, how far the true one may lie at most, and whether
-    /// some append times are not known there.
+    /// Returns the cut of the records appended by `time_ms`, an upper bound for the true cut in
+    /// each partition, and whether any append times near the cut are unknown.
     fn as_appended(
         &self,
         topic: &Topic,
@@ -164,16 +165,16 @@ impl<'a> Cutter<'a> {
             return Err(self.refuse("the offsets lie beyond the topic's last backup".to_owned()));
         };
         let count = topic.partitions.len();
-        // Partitions that were added since were empty.
+        // Partitions that were added later were empty at that cut.
         let mut ends = ends.clone();
         ends.resize(count, 0);
         let mut bases = Vec::new();
         for (partition, &end) in (0..).zip(&ends) {
             let counts = |one: &Topic| deletion(one, partition).cut.0 <= end;
             let [last, _] = self.backups.split(counts).map_err(failed)?;
-            // The log start of that cut was in a manifest that is gone.
+            // The log start offset of that cut was recorded in a manifest that has been pruned.
             if last.is_none() && self.archived.pruned.before_ms > topic.since_ms {
-                let why = "the offsets lie before the backups that a prune has kept";
+                let why = "the offsets lie before the oldest backup that a prune has kept";
                 return Err(self.refuse(why.to_owned()));
             }
             let start = last.map_or(0, |last| deletion(&last, partition).below.0);
@@ -187,8 +188,9 @@ impl<'a> Cutter<'a> {
         self.judge(topic, cut, &ends, doubt)
     }
 
-    /// What a backup has from after its own time does not count: of a commit there, it may lack the
-    /// markers in other partitions.
+    /// Returns the first backup that covers the offsets. Records that a backup contains from after
+    /// its own time do not count: for a commit among them, the backup may lack the markers in other
+    /// partitions.
     fn reaching_offsets(&self, ends: &[i64]) -> Result<Option<Topic>, StateError> {
         let is_short = |one: &Topic| (0..).zip(ends).any(|(at, end)| marks(one, at).end < *end);
         let [_, Some(first)] = self.backups.split(is_short).map_err(failed)? else {
@@ -218,8 +220,8 @@ impl<'a> Cutter<'a> {
         brokers
     }
 
-    /// Notes the transactions that a cut by offsets tears. The flaw: a commit below the cut may
-    /// have had a marker beyond it, in an object that is lost.
+    /// Records in `bases` the transactions that a cut by offsets splits. Returns a flaw if a commit
+    /// below the cut may have had a marker beyond the cut in a lost object.
     fn tear(&self, topic: &Topic, bases: &mut [Basis]) -> Result<Option<Flaw>, StateError> {
         if topic
             .partitions
@@ -243,7 +245,8 @@ impl<'a> Cutter<'a> {
         Ok(None)
     }
 
-    /// Notes the flaws. `reaches`: how far the true cut may lie at most.
+    /// Collects the flaws of a cut. `reaches` has the upper bound of the true cut in each
+    /// partition.
     fn judge(
         &self,
         topic: Topic,
@@ -278,11 +281,11 @@ fn in_doubt(partition: i32) -> Flaw {
         partition,
         offsets: 0..0,
         until_ms: None,
-        why: "a commit may have been under way, and an object of that time is lost".to_owned(),
+        why: "a commit may have been in progress, and an object from that time is lost".to_owned(),
     }
 }
 
-/// With the offset from which on no record of the cut was removed.
+/// Returns the partition's flaws, and the offset from which no record of the cut has been removed.
 fn flaws_of(
     log: &Log<'_>,
     partition: i32,
@@ -325,7 +328,7 @@ fn flaws_of(
     flaws.extend(compacted.map(|(offsets, until_ms)| {
         let (first, last) = (offsets.start, offsets.end - 1);
         let mut why = format!("offsets {first} to {last} were compacted before they were archived");
-        why.extend(until_ms.map(|ms| format!(", which spoils cuts before {}", time_text(ms))));
+        why.extend(until_ms.map(|ms| format!(", so cuts before {} are not exact", time_text(ms))));
         Flaw {
             partition,
             offsets,

@@ -1,5 +1,6 @@
-//! A partition's objects as a replica of [`ottla_state`]. Their generation stands in for the leader
-//! epoch: it, too, says which of several histories a cut belongs to.
+//! Presents a partition's objects as a replica to [`ottla_state`]. The generation of the objects
+//! takes the place of the leader epoch: it also identifies which of several histories a cut belongs
+//! to.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -23,18 +24,19 @@ pub(super) struct Log<'a> {
     pub(super) shelf: &'a Shelf,
     of: (TopicId, i32),
     pub(super) marks: Marks,
-    /// The time of the backup that `marks` are of.
+    /// The time of the backup from which `marks` was taken.
     pub(super) until_ms: i64,
     watch: Watch<'a>,
-    /// While a cut is sought, reads go around what is lost; for a state they fail there.
+    /// Whether reads skip lost data. They do while searching for a cut; when reading a state they
+    /// fail instead.
     goes_around: bool,
-    /// A read went around something that the archive once had.
+    /// Set when a read skipped data that the archive once had.
     pub(super) met_damage: Cell<bool>,
-    /// What a refusal has no room for.
+    /// The underlying error, which a `Refusal` cannot carry.
     fault: Cell<Option<Error>>,
 }
 
-/// Of a cut that was found exact.
+/// Answers a state query for a cut that is already known to be exact.
 pub(super) fn state(
     shelf: &Shelf,
     question: &PartitionQuery,
@@ -62,7 +64,7 @@ pub(super) fn state(
 }
 
 impl<'a> Log<'a> {
-    /// To seek a cut in.
+    /// Creates a log for searching for a cut.
     pub(super) fn new(shelf: &'a Shelf, topic: &Topic, partition: i32, watch: Watch<'a>) -> Self {
         Log {
             shelf,
@@ -97,7 +99,7 @@ impl<'a> Log<'a> {
             .map_or(Ok(answer), |fault| Err(failed(fault)))
     }
 
-    /// The store's own fault, if that is behind the refusal.
+    /// Converts a refusal to an error, preferring the store's own error if that was the cause.
     pub(super) fn error(&self, topic: &Topic, refusal: Refusal) -> StateError {
         match self.fault.take() {
             Some(fault) => failed(fault),
@@ -121,7 +123,8 @@ impl<'a> Log<'a> {
             .map_err(|fault| self.refusal(fault))
     }
 
-    /// What retention took first is no damage: a broker, too, does without those markers.
+    /// Records that a read skipped this part. Records that retention removed before they were
+    /// archived do not count as damage: a broker also works without those markers.
     pub(super) fn go_around(&self, part: &Part) {
         if matches!(part, Part::Object(_)) || part.is_wanting() {
             self.met_damage.set(true);
@@ -142,7 +145,7 @@ impl<'a> Log<'a> {
     }
 }
 
-/// Those that have one of the offsets.
+/// Returns the parts that overlap `offsets`.
 pub(super) fn among<'a>(parts: &'a [Part], offsets: &Range<i64>) -> &'a [Part] {
     let rest = &parts[parts.partition_point(|part| part.offsets().end <= offsets.start)..];
     let is_in = |part: &Part| !offsets.is_empty() && part.offsets().start < offsets.end;
@@ -150,7 +153,8 @@ pub(super) fn among<'a>(parts: &'a [Part], offsets: &Range<i64>) -> &'a [Part] {
 }
 
 impl Source for Log<'_> {
-    /// The rest of a piece, however little is asked for: it is in memory anyway.
+    /// Returns the whole rest of a piece regardless of the size limit, since the piece is already
+    /// in memory.
     fn read(&self, offset: i64, _: u32) -> Result<Vec<Bytes>, Refusal> {
         for part in among(&self.parts()?, &(offset..self.marks.end)) {
             self.reached(offset)?;
@@ -183,7 +187,7 @@ impl Source for Log<'_> {
     }
 
     fn damaged(&self, why: String) -> Refusal {
-        // A later backup may have put another object in its place.
+        // Drop the cached listings: a later backup may have replaced the object.
         self.shelf.forget_listings();
         Refusal::Failed(format!("the archive cannot be read: {why}"))
     }
@@ -194,7 +198,8 @@ impl Replica for Log<'_> {
         self.of
     }
 
-    /// Without a window and a present: which cuts are exact is judged when one is found.
+    /// Reports neither a window nor a current time, because exactness is checked when a cut is
+    /// found.
     fn bounds(&self) -> Result<Bounds, Refusal> {
         Ok(Bounds {
             last_stable: self.marks.end,

@@ -1,4 +1,5 @@
-//! An archive in the place of a cluster: one broker that leads everything and answers at once.
+//! Presents an archive as a cluster with a single broker that leads every partition and responds
+//! synchronously.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,18 +15,18 @@ use super::log::{self, Log};
 use super::shelf::Shelf;
 use crate::format::Topic;
 
-/// No broker has this id.
+/// The broker id of the archive. No real broker has this id.
 const ARCHIVE: BrokerId = BrokerId(i32::MIN);
-/// For the keys of one pass: what a broker takes by default.
+/// The memory limit for the keys of one pass. It equals a broker's default.
 const MEMORY_BYTES: usize = 256 << 20;
 
 pub struct Reading<'a> {
     shelf: &'a Shelf,
     cluster: Option<&'a mut dyn Brokers>,
     watcher: Box<dyn FnMut(u64, u64) -> bool + 'a>,
-    /// Those that are searched for the markers of torn transactions.
+    /// The topics that are searched for the markers of transactions that the cut splits.
     pub(super) topics: BTreeMap<TopicId, &'a Topic>,
-    /// That search went around a lost object.
+    /// Set when the search for markers skipped a lost object.
     pub(super) met_damage: bool,
 }
 
@@ -62,8 +63,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// All but the questions of this archive's moments go to `cluster`, so that a state of each can
-    /// be compared.
+    /// Forwards everything except queries about this archive's cuts to `cluster`, so that an
+    /// archived state can be compared with a live one.
     #[must_use]
     pub fn beside(self, cluster: &'a mut dyn Brokers) -> Reading<'a> {
         Reading {
@@ -72,7 +73,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Of the question with this place among `count`.
+    /// Answers a query. `place` is its index among `count` queries, for progress reports.
     fn answer(
         &mut self,
         question: &PartitionQuery,

@@ -1,6 +1,6 @@
-//! The archive of a cluster as its brokers read it for their clients, who have no credentials for
-//! the store and are not told where it is. Topics are looked up by id, so another cluster's archive
-//! has none of them.
+//! Brokers read the cluster's archive on behalf of their clients, which have no credentials for the
+//! store and do not learn its location. Topics are looked up by id, so none is found in another
+//! cluster's archive.
 
 use std::sync::{Arc, OnceLock};
 
@@ -24,7 +24,7 @@ pub struct Served {
 }
 
 impl Served {
-    /// The store is not touched before somebody asks.
+    /// Does not access the store. That happens on the first query.
     pub fn new(store: Store) -> Served {
         Served {
             store,
@@ -59,7 +59,8 @@ impl Served {
             Err(StateError::NotArchived { lack, .. }) => *lack,
             cut => return Ok(Ok(Answer::ArchivedCut(Ok(cut?)))),
         };
-        // Rights to today's topic are none to what somebody else kept under its name.
+        // Permission to read the current topic does not grant access to an earlier topic of the
+        // same name.
         if let At::Time(time_ms) = at
             && archived
                 .topic_at(name, *time_ms)
@@ -100,7 +101,7 @@ impl Archive for Served {
                     "a state cannot be read from the archive"
                 );
             }
-            let why = format!("the archive cannot be read ({id}); the broker's log says why");
+            let why = format!("the archive cannot be read ({id}); see the broker's log for the cause");
             Err(Refusal::Failed(why))
         })
     }

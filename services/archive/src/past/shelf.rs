@@ -1,5 +1,5 @@
-//! What was read of an archive lately, within fixed bounds. Objects never change; a listing does,
-//! so it is forgotten when it has led to a failure.
+//! A size-bounded cache of recently read archive data. Objects never change. Listings do, so they
+//! are dropped after they have led to a failure.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -16,7 +16,7 @@ use crate::format::{Marks, Piece};
 const OBJECTS_BYTES: usize = 96 << 20;
 const SUMMARIES_BYTES: usize = 16 << 20;
 const LISTINGS_BYTES: usize = 16 << 20;
-/// What an entry takes besides its value, about.
+/// The approximate overhead of an entry, in addition to its value.
 const ENTRY_BYTES: usize = 400;
 
 pub(super) struct Shelf {
@@ -26,11 +26,12 @@ pub(super) struct Shelf {
     listings: Kept<Vec<Part>>,
 }
 
-/// What finding and judging a cut needs of most objects.
+/// The summary of an object. For most objects it is all that is needed to find and check a cut.
 #[derive(Default)]
 pub(super) struct Summary {
     pub(super) first: Option<Span>,
-    /// Offsets that compaction had been at when they were read, with the window that it had left.
+    /// The offset ranges that had already been compacted when they were copied, each with the
+    /// window that the compaction left.
     pub(super) compacted: Vec<(Range<i64>, Edge)>,
 }
 
@@ -44,7 +45,7 @@ impl Shelf {
         }
     }
 
-    /// Without a gap from 0 to the end of `marks`.
+    /// Returns parts that cover every offset from 0 to the end offset in `marks`.
     pub(super) fn parts(&self, of: (TopicId, i32), marks: &Marks) -> Outcome<Arc<Vec<Part>>> {
         let Marks {
             generation, end, ..
@@ -79,7 +80,7 @@ impl Shelf {
         Ok(pieces.into_iter().flat_map(own_spans).collect())
     }
 
-    /// `None`: its head is damaged.
+    /// Returns the object's summary, or `None` if its head is damaged.
     pub(super) fn summary(&self, object: &Object) -> Outcome<Option<Arc<Summary>>> {
         let read = self.summaries.get(key(object), || {
             let mut summary = Summary::default();
@@ -104,7 +105,7 @@ impl Shelf {
     }
 }
 
-/// A broker may send times of the neighbours, too.
+/// Returns the append times of this piece only. A broker may also send those of adjacent batches.
 fn own_spans(mut piece: Piece) -> Vec<Span> {
     piece.trim(&piece.offsets.clone());
     piece
@@ -117,7 +118,8 @@ fn key(object: &Object) -> String {
     format!("{} {:?}", object.path(), object.offsets)
 }
 
-/// The oldest entries make room. The newest stays, however large it is.
+/// A cache that evicts its oldest entries first. The newest entry is always kept, whatever its
+/// size.
 struct Kept<T> {
     max_bytes: usize,
     entries: Mutex<Entries<T>>,
@@ -125,7 +127,7 @@ struct Kept<T> {
 
 struct Entries<T> {
     by_key: BTreeMap<String, Arc<T>>,
-    /// With their sizes.
+    /// The keys with their sizes, oldest first.
     by_age: VecDeque<(String, usize)>,
     size_bytes: usize,
 }
@@ -148,7 +150,8 @@ impl<T> Kept<T> {
         }
     }
 
-    /// `read` runs without the lock, and tells the size with the value.
+    /// Returns the cached value, or loads it with `read`, which runs without the lock and returns
+    /// the size along with the value.
     fn get(&self, key: String, read: impl FnOnce() -> Outcome<(usize, T)>) -> Outcome<Arc<T>> {
         if let Some(known) = self.entries.lock().by_key.get(&key) {
             return Ok(Arc::clone(known));

@@ -1,4 +1,4 @@
-//! From times to offsets and back, by the heads of a partition's objects.
+//! Converts between append times and offsets, using the heads of a partition's objects.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::shelf::Summary;
 use crate::catalog::Part;
 
 impl Log<'_> {
-    /// `None`: it is a hole, or damaged.
+    /// Returns the part's summary, or `None` if the part is a hole or is damaged.
     pub(super) fn summary(&self, part: &Part) -> Result<Option<Arc<Summary>>, Refusal> {
         self.reached(part.offsets().start)?;
         match part {
@@ -41,7 +41,8 @@ impl Log<'_> {
         Ok(None)
     }
 
-    /// What lies before these offsets was appended by then, and what lies behind them later.
+    /// Returns the range of offsets whose position relative to `time_ms` is unknown. Records before
+    /// the range were appended by `time_ms`, and records after it were appended later.
     pub(super) fn untimed_at(&self, time_ms: i64) -> Result<Range<i64>, Refusal> {
         let (parts, is_before) = (self.parts()?, |span: &Span| span.time_ms <= time_ms);
         let begun = halve(parts.len(), |at| {
@@ -59,7 +60,7 @@ impl Log<'_> {
         };
         let most = next.map_or(self.marks.end, |next| next.from.0.min(self.marks.end));
         let least = before.last().map_or(0, |last| last.end.0);
-        // An edge of the window, too, tells how long the log was at its time.
+        // A window edge also shows how long the log was at the edge's time.
         let mut edges = vec![self.marks.deletion];
         for part in among(&parts, &(least..most)) {
             match self.summary(part)? {
@@ -75,8 +76,8 @@ impl Log<'_> {
             .min(most)..most)
     }
 
-    /// The cut among such offsets; true if their timestamps had to serve. At the time of the backup
-    /// they were there, whatever their timestamps claim.
+    /// Chooses the cut within `untimed`. The flag is true if record timestamps had to be used. At
+    /// the backup's own time all of these records existed, whatever their timestamps say.
     pub(super) fn choose(
         &self,
         time_ms: i64,
@@ -88,7 +89,7 @@ impl Log<'_> {
         }
     }
 
-    /// Of ascending offsets.
+    /// Returns the append times of `offsets`, which must be ascending.
     pub(super) fn times_of(&self, offsets: &[i64]) -> Result<Vec<Option<i64>>, Refusal> {
         let (parts, mut times) = (self.parts()?, Vec::with_capacity(offsets.len()));
         let place = |offset: &i64| parts.partition_point(|part| part.offsets().end <= *offset);

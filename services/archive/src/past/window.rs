@@ -1,6 +1,6 @@
-//! The oldest and the newest exact cut of an archived topic. Each is found by trying a time and
-//! stepping past its flaws, so a cut that is named is one that is answered. Cuts between the two
-//! may be spoilt.
+//! Finds the oldest and the newest exact cut of an archived topic. Each is found by trying a time
+//! and stepping past its flaws, so a reported cut can always be read. Cuts between the two may
+//! still be inexact.
 
 use ottla_state::topic::Window;
 use ottla_state::{Cut, StateError};
@@ -28,7 +28,8 @@ impl Cutter<'_> {
         }))
     }
 
-    /// Forwards with a `step_ms` of 1, backwards with -1.
+    /// Searches for an exact cut starting at `time_ms`: forwards if `step_ms` is 1, backwards if it
+    /// is -1.
     fn seek(&self, mut time_ms: i64, mut step_ms: i64) -> Result<Option<(i64, Cut)>, StateError> {
         let life = self.oldest_ms()..=self.backups.last.until_ms;
         while life.contains(&time_ms) {
@@ -43,7 +44,8 @@ impl Cutter<'_> {
                 Some(flaw) => self.before(&found.topic, flaw)?.min(time_ms),
             };
             if past_ms == time_ms {
-                // A commit is under way, and nothing tells for how long.
+                // A commit is in progress and its duration is unknown, so take exponentially
+                // growing steps.
                 time_ms = time_ms.saturating_add(step_ms);
                 step_ms = step_ms.saturating_mul(2);
             } else {
@@ -53,7 +55,8 @@ impl Cutter<'_> {
         Ok(None)
     }
 
-    /// A flaw ends when retention passes it, or the partition is copied anew.
+    /// Returns the time at which a flaw ends, which is when retention passes it or the partition is
+    /// copied again in a new generation.
     fn after(&self, topic: &Topic, flaw: &Flaw) -> Result<i64, StateError> {
         let generation = |one: &Topic| marks(one, flaw.partition).generation;
         let sides = self.backups.split(|one| {
@@ -73,7 +76,8 @@ impl Cutter<'_> {
             .unwrap_or(i64::MAX))
     }
 
-    /// The last backup without it, or just before the last record in front of it.
+    /// Returns a time before the flaw: the last backup without it, or just before the append of the
+    /// last record that precedes it.
     fn before(&self, topic: &Topic, flaw: &Flaw) -> Result<i64, StateError> {
         let (partition, first) = (flaw.partition, flaw.offsets.start);
         let reach = |one: &Topic| (marks(one, partition).generation, marks(one, partition).end);

@@ -1,4 +1,5 @@
-//! Which time is meant, and which of the archive's topics: one name may have belonged to several.
+//! Chooses the time to restore and the archived topics. One name may have belonged to several
+//! topics over time.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ const TOPICS_NAMED_MAX: usize = 10;
 pub struct Choice {
     pub time_ms: i64,
     pub topics: Vec<Topic>,
-    /// Wanted, but their last backup is older.
+    /// Selected topics whose last backup is older than the chosen time.
     pub ended: Vec<Topic>,
 }
 
@@ -27,7 +28,7 @@ pub fn choose(archived: &[Topic], target: &Target, wish: &Wish) -> Outcome<Choic
         let mark = target.marks.get(&wish.new_name(&topic.name))?;
         (mark.topic_id == topic.id).then_some(mark.time_ms)
     });
-    // With all topics excluded, what belongs to none still comes back.
+    // Even with all topics excluded, the cluster-wide settings are restored.
     let timed = match wanted.is_empty() && wish.is_whole() {
         true => Vec::from_iter(archived),
         false => wanted.clone(),
@@ -69,7 +70,7 @@ fn born_ms(topic: &Topic) -> i64 {
     topic.id.created_ms().unwrap_or(0).min(topic.since_ms)
 }
 
-/// Each thing that the user has named must bring a topic.
+/// Checks that a name or pattern given by the user selects at least one topic at that time.
 fn check(wanted: &[&Topic], time_ms: i64, what: &str, matches: impl Fn(&str) -> bool) -> Outcome {
     let meant = Vec::from_iter(wanted.iter().filter(|topic| matches(&topic.name)));
     if meant
@@ -94,6 +95,6 @@ fn check(wanted: &[&Topic], time_ms: i64, what: &str, matches: impl Fn(&str) -> 
     Err(
         Error::new(Reason::NoBackupAtTime, ErrorKind::NotFound, what)
             .why(Vec::from_iter(times).join("\n"))
-            .hint("give --at one of these times"),
+            .hint("pass one of these times to --at"),
     )
 }

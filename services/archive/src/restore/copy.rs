@@ -1,5 +1,5 @@
-//! The records of one partition, from where its mirror ends to the cut. While one object is written
-//! the next are downloaded and checked.
+//! Restores the records of one partition, from the current end of its mirror up to the cut. While
+//! one object is being written, the next ones are downloaded and verified.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,20 +33,21 @@ pub(super) struct Job<'a> {
     pub at: At,
     pub allow_missing: bool,
     pub tell: &'a (dyn Fn(Event) + Sync),
-    /// Another partition has failed.
+    /// Set when another partition has failed.
     pub is_in_vain: &'a AtomicBool,
 }
 
-/// What outlives an attempt.
+/// The progress that is kept across attempts.
 #[derive(Default)]
 struct Reached {
     end: i64,
-    /// So many parts are told as done.
+    /// The number of parts already reported as done.
     parts: usize,
 }
 
 impl Job<'_> {
-    /// Gives up when the cluster has taken nothing for its timeout.
+    /// Copies the partition, with retries. Fails once the cluster has accepted no records for the
+    /// client's timeout.
     pub(super) fn run(&self, cluster: &mut Cluster) -> Outcome {
         let mut reached = Reached::default();
         let mut stuck_at = -1;
@@ -77,7 +78,7 @@ impl Job<'_> {
             let what = format!("\"{topic}\" partition {partition} has records beyond the cut");
             return Err(
                 Error::new(Reason::RestoreTopicExists, ErrorKind::Conflict, what)
-                    .hint("delete it, and begin anew"),
+                    .hint("delete the topic and start the restore again"),
             );
         }
         if offsets.start > 0 && reached.end <= offsets.start {
@@ -116,7 +117,8 @@ impl Job<'_> {
         })
     }
 
-    /// In what an earlier run has copied. The log does not tell a hole from what compaction took.
+    /// Reports damaged objects among the parts that an earlier run copied. In the restored log, a
+    /// hole cannot be distinguished from offsets removed by compaction.
     pub(super) fn name_damage(&self, parts: &[Part]) -> Outcome {
         if self.allow_missing {
             for part in parts {
@@ -147,8 +149,9 @@ impl Job<'_> {
         Ok(())
     }
 
-    /// The transactions that are open before a hole are aborted in it, since their markers may be
-    /// lost. Each takes an offset, so a small hole may have to grow.
+    /// Writes a hole. Transactions that are open before the hole are aborted inside it, because
+    /// their markers may be lost. Each abort marker takes an offset, so a small hole may have to be
+    /// extended.
     fn skip(
         &self,
         cluster: &mut Cluster,
@@ -163,13 +166,14 @@ impl Job<'_> {
             }
             match hole.end < self.log.offsets.end {
                 true => hole.end += 1,
-                // No commit follows, and the release aborts them.
+                // The hole reaches the end, so no commit follows. Releasing the topic aborts the
+                // open transactions.
                 false => hole.is_lost = false,
             }
         }
         if hole.end > end {
             let flaw = format!(
-                "offsets {end} to {} gave way to abort markers",
+                "offsets {end} to {} were replaced by abort markers",
                 hole.end - 1
             );
             (self.tell)(Event::Missing(
@@ -220,7 +224,8 @@ impl Job<'_> {
 
     fn stretch(&self, mut piece: Piece) -> Outcome<Stretch> {
         let Log { offsets, torn, .. } = self.log;
-        // What the source had deleted by the time of the copy is back here.
+        // The records that the source had deleted by the time of the copy are restored here, so the
+        // deletion does not apply.
         if let Some(heritage) = &mut piece.heritage
             && heritage.deletion.below > Offset(offsets.start)
         {
@@ -243,7 +248,7 @@ impl Job<'_> {
     }
 }
 
-/// A cut by the records' timestamps may lie inside the last batch.
+/// Removes the records at or after `end`. A cut by record timestamps may lie inside the last batch.
 fn without_records_from(bytes: Bytes, end: i64) -> Outcome<Bytes> {
     let Some(last) = batches(&bytes)
         .last()
@@ -270,7 +275,7 @@ fn not_built(why: impl ToString) -> Error {
     Error::new(Reason::EncodeFailed, ErrorKind::Other, why.to_string())
 }
 
-/// With an empty batch in the place of each one from `from` on that is of no transaction.
+/// Replaces each non-transactional batch at or after `from` with an empty batch.
 fn without_plain_records(bytes: &[u8], from: i64) -> Outcome<Bytes> {
     let mut out = Vec::with_capacity(bytes.len());
     for batch in batches(bytes) {
@@ -290,7 +295,7 @@ fn without_plain_records(bytes: &[u8], from: i64) -> Outcome<Bytes> {
     Ok(out.into())
 }
 
-/// With an abort marker in the place of each commit marker at these offsets.
+/// Replaces the commit markers at the offsets in `torn` with abort markers.
 fn with_aborts(bytes: &[u8], torn: &Offsets) -> Outcome<Bytes> {
     let mut out = Vec::with_capacity(bytes.len());
     for batch in batches(bytes) {

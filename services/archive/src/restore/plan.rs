@@ -1,4 +1,5 @@
-//! What a restore will do, where it departs from the source, and what is in its way. No I/O.
+//! Plans a restore, without I/O: the actions to take, the differences from the source cluster, and
+//! the obstacles.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,14 +21,14 @@ const MIN_INSYNC: &str = "min.insync.replicas";
 pub struct Plan {
     pub time_ms: i64,
     pub topics: Vec<TopicPlan>,
-    /// Offsets with their metadata.
+    /// The offsets to commit for each group, with their metadata.
     pub groups: BTreeMap<String, BTreeMap<At, (i64, String)>>,
-    /// Those that belong to no topic, and that the cluster does not have.
+    /// The cluster-wide settings that the target cluster does not have yet.
     pub settings: Settings,
     pub notes: Vec<String>,
-    /// What is restored around.
+    /// Descriptions of the missing data that the restore skips.
     pub missing: Vec<String>,
-    /// With any of them nothing is done.
+    /// Errors that block the restore. If there is any, nothing is changed.
     pub obstacles: Vec<Error>,
 }
 
@@ -106,10 +107,10 @@ impl Plan {
                 exists
                     .why("another restore of it is not finished")
                     .hint(format!(
-                        "go on with --at {time} and {with} --all-records, or delete it"
+                        "resume it with --at {time} and {with} --all-records, or delete the topic"
                     ))
             }
-            _ => exists.hint("restore beside it with --suffix or --rename, or --exclude it"),
+            _ => exists.hint("restore under another name with --suffix or --rename, or --exclude it"),
         };
         self.obstacles.push(obstacle);
         Stage::InTheWay
@@ -135,7 +136,8 @@ impl Plan {
         }
     }
 
-    /// Records keep their timestamps, so the next round of retention would take the old ones.
+    /// Disables retention where necessary. Restored records keep their timestamps, so the next
+    /// retention check would delete the old ones.
     fn lift_retention(&mut self, topic: &mut TopicPlan, now_ms: i64) {
         let (name, SourceTopic { settings, logs, .. }) = (&topic.name, &topic.source);
         let too_old = settings.limit("retention.ms").filter(|limit_ms| {
@@ -210,14 +212,15 @@ impl Plan {
             if !target.active_groups.contains(&group) {
                 self.groups.insert(group, clamped);
             } else if keeps_a_name {
-                // They would begin to read the topic without their positions.
+                // The group's members would start consuming the topic without their committed
+                // offsets.
                 let hint = "stop them, or add --group-suffix or --no-groups";
                 self.obstacles.push(
                     Error::new(Reason::RestoreGroupActive, ErrorKind::Conflict, active).hint(hint),
                 );
             } else {
                 self.notes.push(format!(
-                    "{active} and gets no positions; see --group-suffix"
+                    "{active}, so its offsets are not restored; see --group-suffix"
                 ));
             }
         }
@@ -234,7 +237,7 @@ impl Plan {
                 Some(its) if its == value => continue,
                 _ if key.starts_with("ottla.archive.") => "an archive belongs to one cluster",
                 Some(_) => "the cluster has a value of its own",
-                None if has_others && key.starts_with("log.") => "it would act on other topics",
+                None if has_others && key.starts_with("log.") => "it would affect other topics",
                 None if key == MIN_INSYNC && value.parse().ok() > Some(target.brokers) => {
                     "there are too few brokers"
                 }
@@ -278,7 +281,7 @@ impl Plan {
         if !target.has_authorizer && !then.acls.is_empty() {
             let count = std::mem::take(&mut then.acls).len();
             self.notes.push(format!(
-                "ACLs are left out ({count}): without an authorizer everybody may do everything"
+                "ACLs are left out ({count}): without an authorizer all operations are allowed"
             ));
         }
         if !then.acls.is_empty() && self.topics.iter().any(|one| one.stage == Stage::InTheWay) {
@@ -299,8 +302,9 @@ impl Plan {
 
     fn add_users(&mut self, mut then: Vec<User>, target: &Target) {
         let (now, hidden) = (&target.settings.users, &target.hidden_users);
-        // A user of whom an interrupted restore has stored one mechanism gets the other. Without
-        // keys it cannot be told from another user of that name, who must get no second password.
+        // If an interrupted restore stored one SCRAM mechanism of a user, that user gets the other
+        // one. Without access to the keys, the user cannot be distinguished from another user of
+        // the same name, who must not get a second password.
         let is_resumed = self.topics.iter().any(|one| one.stage == Stage::Filled);
         for User {
             name, mechanism, ..
@@ -331,7 +335,7 @@ fn configs(topic: &SourceTopic, target: &Target) -> Configs {
     let mut configs = topic.settings.inherited.clone();
     configs.retain(|key, value| target.defaults.get(key) != Some(value));
     configs.extend(topic.settings.configs.clone());
-    // These name a link, or brokers, of the source.
+    // These settings refer to a link or to brokers of the source cluster.
     configs.retain(|key, _| key != MIRROR_OF && !key.ends_with(".throttled.replicas"));
     configs
 }

@@ -1,4 +1,5 @@
-//! Records name their schemas by ids, which mean something else in another cluster.
+//! Warns about records that refer to schemas by id, because the ids have a different meaning in
+//! another cluster.
 
 use ottla_client::error::{Outcome, Reason};
 use ottla_protocol::record::{Record, RecordLimits, Records};
@@ -11,7 +12,7 @@ use crate::parallel::in_parallel;
 
 const NAMED_MAX: usize = 5;
 
-/// For a restore into another cluster than the archive's.
+/// Returns the warning, if any, for a restore into a cluster other than the archive's own.
 pub(super) fn warning(catalog: &Catalog, topics: &[TopicPlan]) -> Outcome<Option<String>> {
     if topics.iter().any(|topic| topic.name == SCHEMAS_TOPIC) {
         return Ok(None);
@@ -34,7 +35,8 @@ pub(super) fn warning(catalog: &Catalog, topics: &[TopicPlan]) -> Outcome<Option
     }))
 }
 
-/// By the first record of each batch in the last object of one partition.
+/// Guesses whether a topic uses schema ids, from the first record of each batch in the last object
+/// of one partition.
 fn names_schemas(catalog: &Catalog, topic: &TopicPlan) -> Outcome<bool> {
     let lasts = topic
         .source

@@ -1,4 +1,5 @@
-//! What the archive has for the chosen time: cuts, objects, settings and groups' positions.
+//! Reads what the archive contains for the chosen time: cuts, objects, settings and committed group
+//! offsets.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,7 +21,7 @@ use crate::parallel::on_threads;
 use crate::past::{Archived, TopicCut};
 use crate::settings::{Position, Settings, TopicSettings};
 
-/// So many backups are looked through, each way, for one that has the settings.
+/// How many backups are searched, in each direction, for one that has the settings.
 const BACKUPS_MAX: usize = 200;
 
 pub type Groups = BTreeMap<String, Vec<Position>>;
@@ -30,10 +31,10 @@ pub struct Source {
     pub time_ms: i64,
     pub topics: Vec<SourceTopic>,
     pub groups: Groups,
-    /// Those that belong to no topic, if they are wanted.
+    /// The cluster-wide settings, if they are to be restored.
     pub settings: Settings,
     pub notes: Vec<String>,
-    /// What the backup was not told of them.
+    /// The cluster-wide settings that the backup could not read.
     pub missing: Vec<String>,
     pub obstacles: Vec<Error>,
 }
@@ -45,23 +46,24 @@ pub struct SourceTopic {
     pub settings: TopicSettings,
     pub settings_ms: i64,
     pub logs: Vec<Log>,
-    /// Partitions, and what they lack.
+    /// The partitions with missing records, each with a description.
     pub flaws: Vec<(i32, String)>,
-    /// With flaws: the times that have none.
+    /// If there are flaws, the oldest and the newest time without any.
     pub window: Option<Window>,
 }
 
-/// What comes back of one partition.
+/// The data to restore for one partition.
 #[derive(Debug, Default)]
 pub struct Log {
     pub offsets: Range<i64>,
-    /// Commit markers whose transaction ended after the cut's time.
+    /// The offsets of commit markers whose transaction ended after the time of the cut.
     pub torn: Offsets,
-    /// From here on only transactions come back.
+    /// From this offset on, only transactional records are restored.
     pub plain_end: Option<i64>,
-    /// Dense, and cut to `offsets`.
+    /// Contiguous parts, trimmed to `offsets`.
     pub parts: Vec<Part>,
-    /// Of its first batch, which retention by time takes first. `None`: not known.
+    /// The timestamp of the first batch, which time-based retention would delete first. `None` if
+    /// unknown.
     pub timestamp_ms: Option<i64>,
 }
 
@@ -73,7 +75,7 @@ impl Log {
         })
     }
 
-    /// Of the objects that are read for it.
+    /// Returns the total size of the objects that are read for this partition.
     pub fn size_bytes(&self) -> u64 {
         self.objects().map(|object| object.size_bytes).sum()
     }
@@ -120,7 +122,8 @@ fn logs(
     settings: &TopicSettings,
     wish: &Wish,
 ) -> Outcome<Vec<Log>> {
-    // Partitions that were added after that time would send keys elsewhere.
+    // Omit partitions that were added after that time: they would change which partition a key maps
+    // to.
     let count = settings.partitions.max(1) as usize;
     if cut.bases.iter().skip(count).all(|basis| basis.end == 0) {
         cut.bases.truncate(count);
@@ -144,7 +147,7 @@ fn logs(
         || Ok(()),
         read,
     )?;
-    // The cut knows only the holes from its own log start on.
+    // The cut reports only holes at or after its own log start offset.
     for ((partition, log), basis) in (0..).zip(&logs).zip(&cut.bases) {
         for part in &log.parts {
             if let Part::Hole(hole) = part
@@ -157,12 +160,13 @@ fn logs(
     Ok(logs)
 }
 
-/// What a backup says of a topic that it left out begins with the name.
+/// Returns the topic name from a manifest's sentence about a left-out topic. The sentence starts
+/// with the name.
 fn left_out(lack: &str) -> &str {
     lack.split(' ').next().unwrap_or_default()
 }
 
-/// The backups around a time.
+/// The backups before and after a given time.
 struct Backups<'a> {
     catalog: &'a Catalog,
     before: Option<Rc<Manifest>>,
@@ -170,7 +174,8 @@ struct Backups<'a> {
 }
 
 impl Backups<'_> {
-    /// The last that fits up to the time, or else the first after it.
+    /// Returns the last backup up to the time that satisfies `fits`, or else the first one after
+    /// it.
     fn nearest(
         &self,
         fits: impl Fn(&Manifest) -> bool,
@@ -254,7 +259,7 @@ impl Source {
         Ok(source)
     }
 
-    /// Topics that the cluster had, and that no backup could copy.
+    /// Adds an obstacle for each selected topic that the cluster had but no backup could copy.
     fn refuse_unarchived(&mut self, backup: &Manifest, choice: &Choice, wish: &Wish) {
         for lack in &backup.lacks {
             let name = left_out(lack);
@@ -268,7 +273,8 @@ impl Source {
         }
     }
 
-    /// Only a topic that is known to be gone by that time is left out without being asked to.
+    /// Handles a topic whose last backup is before the chosen time. It is left out automatically
+    /// only if it is known to have been deleted by then.
     fn leave_out(&mut self, topic: &Topic, whole: Option<&Manifest>) {
         let (name, until) = (format!("\"{}\"", topic.name), time_text(topic.until_ms));
         let is_gone = whole.is_some_and(|whole| {
@@ -281,7 +287,7 @@ impl Source {
                 .push(format!("{name} is left out: its last backup is of {until}"));
         }
         let what = format!("{name} is archived only up to {until}");
-        let hint = "give --at that time, or --exclude the topic and restore it by itself";
+        let hint = "pass that time to --at, or --exclude the topic and restore it separately";
         self.obstacles
             .push(Error::new(Reason::NoBackupAtTime, ErrorKind::NotFound, what).hint(hint));
     }
@@ -305,7 +311,7 @@ impl Source {
             .flatten();
         self.note_cut(name, &cut);
         let logs = logs(catalog, &mut cut, &settings, wish)?;
-        // Those of a later backup would skip records.
+        // Committed offsets from a later backup would make consumers skip records.
         let is_earlier = backup.time_ms <= self.time_ms;
         if !wish.no_groups {
             for (group, positions) in &backup.settings.groups {
@@ -348,7 +354,8 @@ impl Source {
         }
     }
 
-    /// Replaces the manifests' positions, if the archive has the commits themselves.
+    /// Replaces the manifests' group offsets with those in the archived offsets topic, if the
+    /// archive has that topic.
     fn read_groups(&mut self, archived: &Archived, before: Option<&Manifest>) -> Outcome {
         let mut lacks = before
             .iter()

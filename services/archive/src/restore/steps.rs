@@ -1,5 +1,6 @@
-//! A plan carried out. Each step can be repeated. No topic takes producers before all have their
-//! records and positions, and what could slow down or lock out the restore itself comes last.
+//! Executes a restore plan. Every step is idempotent. No topic accepts producers until all topics
+//! have their records and group offsets. Settings that could throttle or lock out the restore
+//! itself are applied last.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
@@ -24,13 +25,13 @@ use crate::settings::Settings;
 const TOPICS_AT_ONCE: usize = 50;
 
 pub enum Event {
-    /// So many more bytes of objects are in the cluster.
+    /// This many more bytes of objects have been written to the cluster.
     Copied(u64),
-    /// Something that the plan has does not come back; it may be told twice.
+    /// Something in the plan could not be restored. The same message may be reported twice.
     Missing(String),
 }
 
-/// The plan must have no obstacles.
+/// Executes the plan, which must have no obstacles.
 pub fn carry_out(
     plan: &Plan,
     catalog: &Catalog,
@@ -61,13 +62,14 @@ pub fn carry_out(
     }
     let check = |_: &mut (), job: &Job<'_>| job.name_damage(&job.log.parts);
     on_threads(&filled, wish.parallel, || Ok(()), check)?;
-    // The largest first, so that it is not copied alone at the end.
+    // Start with the largest partition, so that it is not copied alone at the end.
     jobs.sort_by_cached_key(|job| std::cmp::Reverse(job.log.size_bytes()));
     while !jobs.is_empty() {
         on_threads(&jobs, wish.parallel, connect, |cluster, job| {
             job.run(cluster)
         })?;
-        // A broker that has crashed since may have lost what it had acknowledged without a sync.
+        // Check the end offsets again: a broker that crashed in the meantime may have lost records
+        // that it acknowledged without an fsync.
         let (mut cluster, all) = (
             connect()?,
             BTreeSet::from_iter(jobs.iter().map(|job| job.at.clone())),
@@ -81,7 +83,7 @@ pub fn carry_out(
     finish(&mut connect()?, plan, tell)
 }
 
-/// The new ones among `all`; gives the refusals.
+/// Creates the new topics among `all`. Returns the errors of those that were rejected.
 pub(super) fn create(
     cluster: &mut Cluster,
     all: &[TopicPlan],
@@ -108,7 +110,8 @@ pub(super) fn create(
 }
 
 fn begin(cluster: &mut Cluster, plan: &Plan) -> Outcome {
-    // Their records have aged since the first attempt.
+    // Update the retention of partly restored topics, because their records have aged since the
+    // first attempt.
     for topic in plan
         .topics
         .iter()
@@ -130,7 +133,7 @@ fn begin(cluster: &mut Cluster, plan: &Plan) -> Outcome {
 
 fn finish(cluster: &mut Cluster, plan: &Plan, tell: &dyn Fn(Event)) -> Outcome {
     let settings = &plan.settings;
-    // In one request: the first ACL may take away the right to make the second.
+    // Create all ACLs in one request: the first ACL may revoke the permission to create the second.
     let add_acls = |cluster: &mut Cluster| match &settings.acls[..] {
         [] => Ok(()),
         all => acls::create(cluster, all),
@@ -143,7 +146,8 @@ fn finish(cluster: &mut Cluster, plan: &Plan, tell: &dyn Fn(Event)) -> Outcome {
     let mark = |topic: &TopicPlan| ((topic.name.clone(), 0), (0, topic.mark.to_string()));
     let marks = plan.topics.iter().map(mark).collect();
     for (group, positions) in plan.groups.iter().chain([(&journal, &marks)]) {
-        // A coordinator refuses an outsider if the group has got members meanwhile.
+        // The coordinator rejects a commit from a non-member if the group has gained members in the
+        // meantime.
         let code = cluster.commit_with_metadata(group, OUTSIDER, positions)?;
         accepted(&format!("committing for group \"{group}\""), code, None)?;
     }
@@ -160,7 +164,8 @@ fn finish(cluster: &mut Cluster, plan: &Plan, tell: &dyn Fn(Event)) -> Outcome {
         delete_journal(cluster, &journal);
         return Ok(());
     }
-    // These ACLs may forbid the deletion. After it, the same command no longer goes on.
+    // The new ACLs may forbid deleting the group, so delete it first. After that, repeating the
+    // command no longer resumes the restore.
     delete_journal(cluster, &journal);
     if let Err(fault) = add_acls(cluster) {
         let why = fault.why.unwrap_or(fault.what);
@@ -188,7 +193,7 @@ fn apply(cluster: &mut Cluster, settings: &Settings, tell: &dyn Fn(Event)) -> Ou
     for (key, value) in &settings.cluster {
         let changed = [(key.clone(), Some(value.clone()))].into();
         match configuration::change(&Resource::Cluster, &changed, false, cluster) {
-            // It may name a listener or a file that these brokers do not have.
+            // The setting may refer to a listener or a file that these brokers do not have.
             Err(fault) if fault.kind == ErrorKind::InvalidInput && !fault.is_retriable() => {
                 tell(Event::Missing(format!(
                     "{key}={value}: {}",

@@ -1,8 +1,9 @@
-//! What the cluster has already, the traces of an interrupted restore among it.
+//! Reads what the target cluster already has, including the traces of an interrupted restore.
 //!
-//! A topic that is being filled has its [`Mark`] as `ottla.mirror.of`. That key goes when the topic
-//! is opened, so before that the mark is committed for it in a group, which is deleted at the very
-//! end. Both go with the topic, so a later one of its name is never mistaken for it.
+//! While a topic is being filled, its `ottla.mirror.of` setting holds its [`Mark`]. That setting is
+//! removed when the topic is made writable. Before then, the mark is committed as offset metadata
+//! for the topic in a progress group, which is deleted at the very end. Both are deleted along with
+//! the topic, so a later topic of the same name is never mistaken for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,10 +17,10 @@ use ottla_protocol::types::TopicId;
 
 use crate::settings::{Configs, Settings};
 
-/// With the time, the name of that group.
+/// The name of the progress group is this prefix followed by the restore time.
 pub(super) const JOURNAL: &str = "ottla-restore-";
 
-/// What a topic is a restore of.
+/// Identifies the archived topic and the time from which a topic is being restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     pub topic_id: TopicId,
@@ -50,21 +51,22 @@ pub struct Target {
     pub brokers: i16,
     pub topics: BTreeSet<String>,
     pub marks: BTreeMap<String, Mark>,
-    /// Marked topics that have all their records and positions.
+    /// The marked topics that already have all their records and group offsets.
     pub filled: BTreeSet<String>,
     pub active_groups: BTreeSet<String>,
-    /// Of a new topic.
+    /// The default configuration of a new topic.
     pub defaults: Configs,
     pub has_authorizer: bool,
-    /// Those that belong to no topic.
+    /// The cluster-wide settings.
     pub settings: Settings,
-    /// Users whose keys are not told, with their mechanisms.
+    /// The users whose SCRAM keys the cluster does not disclose, with their mechanisms.
     pub hidden_users: BTreeMap<String, Vec<i8>>,
 }
 
 impl Target {
     pub(super) fn of(cluster: &mut Cluster, is_whole: bool) -> Outcome<Target> {
-        // Records need the same right as users' keys: its lack shows before a topic is made.
+        // Writing the records needs the same permission as exporting users' keys, so a missing
+        // permission is detected before any topic is created.
         let keys = users::export(cluster).map_err(|fault| match fault.kind {
             ErrorKind::AccessDenied => Error {
                 what: "this user cannot restore".to_owned(),
@@ -116,7 +118,8 @@ impl Target {
     }
 }
 
-/// Empty if they are not told.
+/// Returns the default configuration of a new topic, or an empty map if the cluster does not
+/// disclose it.
 fn defaults(cluster: &mut Cluster) -> Outcome<Configs> {
     let imagined = topics::new_topic("ottla-restore-defaults", 1, 1, &[]);
     let told = topics::create_all(cluster, vec![imagined], true)?.topics;

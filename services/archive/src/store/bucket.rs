@@ -1,6 +1,7 @@
-//! Objects in an S3-compatible store, through object_store on a runtime of its own.
+//! Stores objects in an S3-compatible bucket, using object_store on a dedicated runtime.
 //!
-//! Only the endpoint is reached, and without a key the service that gives out credentials.
+//! The only hosts contacted are the endpoint and, if no access key is given, the credentials
+//! service.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,10 +19,11 @@ use super::options::Options;
 use super::{roles, unusable};
 use crate::buffers::Buffers;
 
-/// A listing of many pages may take so many times as long as one request.
+/// The timeout of a whole call, as a multiple of the request timeout. A listing may consist of many
+/// pages.
 const TIMEOUTS_PER_CALL: u32 = 10;
 const WHY_CHARS_MAX: usize = 600;
-/// The options that object_store knows with `aws_` in front.
+/// The options that are passed to object_store with the prefix `aws_`.
 const PASSED_ON: [&str; 6] = [
     "region",
     "access_key_id",
@@ -34,7 +36,8 @@ const TRUST_HINT: &str = "SSL_CERT_FILE names a PEM file with the authorities to
 
 pub(super) struct Bucket {
     s3: AmazonS3,
-    /// For a bucket with Object Lock, which demands a checksum header that other stores refuse.
+    /// The client for a bucket with Object Lock, which requires a checksum header that other stores
+    /// reject.
     with_checksums: AmazonS3,
     needs_checksums: AtomicBool,
     prefix: Path,
@@ -46,7 +49,8 @@ pub(super) struct Bucket {
 }
 
 impl Drop for Bucket {
-    /// Dropping a runtime would wait for a name server, and panic inside another runtime.
+    /// Shuts the runtime down in the background. Dropping it would wait for pending DNS lookups,
+    /// and would panic inside another runtime.
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -59,7 +63,7 @@ impl Bucket {
         let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
         if !is_name(name) {
             return Err(unusable(
-                "after s3:// comes the name of a bucket; host and credentials are options",
+                "s3:// must be followed by the name of a bucket; host and credentials are options",
             ));
         }
         let options = Options::gather(query, given)?;
@@ -113,7 +117,7 @@ impl Bucket {
                 {
                     return Ok(None);
                 }
-                // An empty object has no first byte.
+                // A range request for an empty object fails, because the object has no first byte.
                 Err(error) if causes(&error).contains("416 Range") => {
                     return Ok(Some(Bytes::new()));
                 }
@@ -160,7 +164,7 @@ impl Bucket {
         }
         let found = self.wait(self.s3.list_with_delimiter(Some(&prefix)))?;
         let objects = found.objects.into_iter().map(|object| object.location);
-        // Consoles make a folder by an empty object of its name.
+        // Web consoles create a folder as an empty object with the folder's name.
         let inside = objects
             .chain(found.common_prefixes)
             .filter(|path| *path != prefix);
@@ -179,17 +183,17 @@ impl Bucket {
         self.handle.block_on(async {
             tokio::select! {
                 biased;
-                _ = cancelled.wait_for(|is| *is) => Err(failed("the work was stopped")),
+                _ = cancelled.wait_for(|is| *is) => Err(failed("the operation was cancelled")),
                 done = call => done.map_err(|error| self.explained(&error)),
                 () = tokio::time::sleep(self.timeout * TIMEOUTS_PER_CALL) => {
-                    Err(failed("the store's answer does not end"))
+                    Err(failed("the store's response timed out"))
                 }
             }
         })
     }
 
     fn explained(&self, error: &object_store::Error) -> Error {
-        // A store that refuses a signature quotes the request, with its token.
+        // A store that rejects a signature quotes the request, including its session token.
         let hide = |text: String, secret| text.replace(secret, "[hidden]");
         let text = self.options.secrets().fold(causes(error), hide);
         let element = |name: &str| Some(text.split_once(name)?.1.split_once('<')?.0);
@@ -208,7 +212,7 @@ impl Bucket {
             let why = ottla_security::tls::describe(cause);
             return failed(&format!("TLS with the store failed: {why}")).hint(hint);
         }
-        // Listings report every status as the same kind of error.
+        // Listings report every HTTP status as the same kind of error, so inspect the text.
         match text.contains("403 Forbidden") || text.contains("401 Unauthorized") {
             true => Error::new(Reason::StoreAccessDenied, ErrorKind::AccessDenied, "")
                 .why(format!("the credentials are refused; {why}")),
@@ -240,7 +244,7 @@ fn is_name(text: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
 }
 
-/// Those of the platform's role, if there is no key.
+/// Returns the credential options of the platform's role, if no access key is given.
 fn role(options: &Options) -> Outcome<Vec<(Key, String)>> {
     let has_key = ["access_key_id", "secret_access_key"]
         .iter()
@@ -264,7 +268,7 @@ fn builder(options: &Options, timeout: Duration) -> Outcome<AmazonS3Builder> {
         return Err(unusable("a region is a name such as eu-west-1"));
     }
     let mut client = ClientOptions::new().with_timeout(timeout);
-    // Objects are deleted one at a time, and some stores have no bulk delete.
+    // Objects are deleted one at a time, and some stores do not support bulk deletes.
     let mut builder = AmazonS3Builder::new().with_disable_bulk_delete(true);
     if let Some(endpoint) = options.text("endpoint") {
         let url = reqwest::Url::parse(endpoint).ok().filter(|url| {
@@ -273,7 +277,7 @@ fn builder(options: &Options, timeout: Duration) -> Outcome<AmazonS3Builder> {
                 && !endpoint.contains(['@', '?', '#'])
         });
         let url = url.ok_or_else(|| unusable("an endpoint is https://HOST or http://HOST:PORT"))?;
-        // A machine without certificates can still reach a store without TLS.
+        // A machine without CA certificates must still be able to reach a store without TLS.
         let is_plain = url.scheme() == "http";
         client = client
             .with_allow_http(is_plain)

@@ -1,7 +1,7 @@
-//! Objects as files that only their owner can read.
+//! Stores objects as files that only their owner can read.
 //!
-//! object_store's own directories take their modes from the umask, and would make the root anew on
-//! the disk below a mount that was lost.
+//! object_store's local file system is not used: it takes file modes from the umask, and after a
+//! mount is lost it would recreate the root directory on the underlying disk.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::buffers::Buffers;
 
-/// Files lie here until they are whole and synced.
+/// The folder that holds files until they are complete and synced.
 const PARTIAL: &str = ".partial";
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
@@ -47,7 +47,7 @@ impl Directory {
         buffers: &Buffers,
     ) -> io::Result<Option<Bytes>> {
         let path = self.root.join(path);
-        // Opening a pipe would wait for ever.
+        // Accept only regular files: opening a named pipe would block forever.
         let Some(about) = if_found(path.metadata())?.filter(|about| about.is_file()) else {
             return Ok(None);
         };
@@ -91,7 +91,8 @@ impl Directory {
 }
 
 fn make_folder(folder: &Path) -> io::Result<()> {
-    // No thread may count on a folder that another has made and not yet synced.
+    // The lock keeps a thread from relying on a folder that another thread has created but not yet
+    // synced.
     static MAKING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let _alone = MAKING.lock();
     match DirBuilder::new().mode(0o700).create(folder) {

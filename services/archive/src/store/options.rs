@@ -1,4 +1,4 @@
-//! The options of a bucket, from the three places where they may stand.
+//! The options of a bucket, merged from the caller, the URL and the environment.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use ottla_client::error::Outcome;
 
 use super::unusable;
 
-/// Each with the variables that stand in for it.
+/// The known options, each with the environment variables that it falls back on.
 const KNOWN: [(&str, &[&str]); 11] = [
     ("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]),
     ("region", &["AWS_REGION", "AWS_DEFAULT_REGION"]),
@@ -32,7 +32,7 @@ impl Options {
             let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
             if SECRET.contains(&name) {
                 return Err(unusable(format!(
-                    "{name} must not stand in a URL, which is shown"
+                    "{name} must not be part of a URL, because URLs are displayed"
                 )));
             }
             let value = percent_encoding::percent_decode_str(value).decode_utf8_lossy();
@@ -43,10 +43,10 @@ impl Options {
         if let Some(name) = all.keys().find(|name| !names.contains(&name.as_str())) {
             let names = names.join(", ");
             return Err(unusable(format!(
-                "\"{name}\" is none of the options {names}"
+                "\"{name}\" is not one of the options {names}"
             )));
         }
-        // A token in the environment belongs to the key in the environment.
+        // A session token in the environment is valid only with the access key in the environment.
         if all.contains_key("secret_access_key") {
             all.entry("session_token".to_owned()).or_default();
         }
@@ -56,7 +56,8 @@ impl Options {
                 all.entry(name.to_owned()).or_insert(value);
             }
         }
-        // They go into headers, and the signer panics at what cannot.
+        // The values go into HTTP headers, and the request signer panics on characters that are
+        // invalid there.
         let is_plain = |value: &str| value.trim().bytes().all(|byte| byte.is_ascii_graphic());
         match all.iter().find(|(_, value)| !is_plain(value)) {
             Some((name, _)) => Err(unusable(format!("{name} has a space or is not ASCII"))),

@@ -1,13 +1,13 @@
-//! Credentials that the platform hands out and renews: web identities and those of containers.
+//! Credentials that the platform issues and renews: web identity and container credentials.
 //!
-//! They come only from the variables that the platform sets. As options they would let a URL send
-//! any file of this machine to any host.
+//! They are configured only through the environment variables that the platform sets. As options,
+//! they would let a URL send any file on this machine to any host.
 
 use object_store::aws::AmazonS3ConfigKey as Key;
 
 type Variable = (&'static str, Key);
 
-/// Of each kind the variables that it needs, and those that it may have.
+/// For each kind of credentials, the required and the optional variables.
 const KINDS: [(&[Variable], &[Variable]); 3] = [
     (
         &[
@@ -41,8 +41,8 @@ const KINDS: [(&[Variable], &[Variable]); 3] = [
     ),
 ];
 
-/// Of the first kind that is complete. With half of one, the library would ask the metadata
-/// service of an EC2 instance.
+/// Returns the options of the first kind whose required variables are all set. With an incomplete
+/// set, the library would contact the EC2 instance metadata service.
 pub(super) fn of_environment() -> Option<Vec<(Key, String)>> {
     let read = |(name, key): &Variable| {
         let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;

@@ -1,5 +1,5 @@
-//! What a request to the registry says, read as leniently as its clients write it: unknown and
-//! empty parameters are ignored, and Python's `True` is true.
+//! Extractors for registry requests. They are as lenient as the clients require: unknown and empty
+//! parameters are ignored, and Python's `True` counts as true.
 
 use std::sync::Arc;
 
@@ -16,13 +16,13 @@ use super::refusal::Refusal;
 use crate::input::{Query, Text, object};
 use crate::state::{Node, in_turn};
 
-/// The largest schema, with every letter escaped.
+/// The body limit. It fits the largest schema with every character escaped.
 pub(super) const SCHEMA_BODY_BYTES_MAX: usize = 2 * MAX_SCHEMA_BYTES;
 
-/// The one parameter here that clients repeat.
+/// The only parameter here that clients repeat.
 const FIND_TAGS: &str = "findTags";
 
-/// The parameters of the query.
+/// The query parameters.
 pub(super) struct Asked<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
@@ -37,11 +37,11 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
         given.retain(|(_, value)| !value.is_empty());
         serde_json::from_value(given.into_iter().collect())
             .map(Asked)
-            .map_err(|why| Refusal::new(400, format!("The query is not understood: {why}")))
+            .map_err(|why| Refusal::new(400, format!("The query is invalid: {why}")))
     }
 }
 
-/// A body that may be as large as a schema, with its part of the room for large bodies.
+/// A body that may be as large as a schema, with its share of the memory budget for large bodies.
 pub(super) struct Sent<T>(pub(super) T, pub(super) Option<OwnedSemaphorePermit>);
 
 impl<T: DeserializeOwned + Send + 'static, S: Sync> FromRequest<S> for Sent<T>
@@ -75,10 +75,10 @@ fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct Page {
-    /// So many entries are left out at the start.
+    /// The number of entries to skip.
     #[serde(default, deserialize_with = "number")]
     offset: Option<i64>,
-    /// At most so many entries; all unless it is above 0.
+    /// The maximum number of entries. Unlimited unless it is greater than 0.
     #[serde(default, deserialize_with = "number")]
     limit: Option<i64>,
 }
@@ -94,10 +94,10 @@ impl Page {
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Listing {
-    /// Also what is soft-deleted.
+    /// Includes soft-deleted entries.
     #[serde(default, deserialize_with = "flag")]
     deleted: bool,
-    /// Only what is soft-deleted.
+    /// Returns only soft-deleted entries.
     #[serde(default, deserialize_with = "flag")]
     deleted_only: bool,
     #[serde(flatten)]
@@ -125,10 +125,10 @@ pub(super) fn also_deleted(is_asked: bool) -> Deleted {
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Form {
-    /// `resolved`: Avro with its references written out. `serialized`: Protobuf's descriptor.
+    /// `resolved`: Avro with its references inlined. `serialized`: the Protobuf descriptor.
     pub(super) format: Option<String>,
-    /// `qualified`: the subjects of references with their context.
+    /// `qualified`: the subjects of references include their context.
     pub(super) reference_format: Option<String>,
-    /// Adds `schemaTags`, the records and fields that have one of these tags; `*` is any.
+    /// Adds `schemaTags`: the records and fields that have one of these tags. `*` matches any tag.
     pub(super) find_tags: Option<String>,
 }

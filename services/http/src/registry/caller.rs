@@ -1,5 +1,6 @@
-//! One request to the registry, and where its work is done: a hit on the listeners' thread, all
-//! that parses, lists or waits in a turn on another. The time counts against the user's quota.
+//! The context of one registry request, and the choice of thread for it. In-memory lookups run on
+//! the listener thread. Anything that parses, lists or blocks runs on a blocking thread, under a
+//! permit. The time spent counts against the user's request quota.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -26,14 +27,15 @@ use crate::problem::Problem;
 use crate::state::{CLIENT_ID, Node, in_turn};
 use crate::visit::Visit;
 
-/// The body of an answer.
+/// The body of a response, or an error.
 pub(super) type Told = Result<Vec<u8>, Error>;
 
 pub(super) fn json(body: &impl Serialize) -> Told {
     serde_json::to_vec(body).map_err(|_| Problem::defect().into())
 }
 
-/// Empty where the path has none, which of a subject means the registry as a whole.
+/// The path parameters. Each is empty if the path lacks it. An empty subject means the whole
+/// registry.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Names {
@@ -45,7 +47,8 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// A subject or a prefix, in the context that the path begins with if it has none of its own.
+    /// Qualifies a subject or a prefix with the context from the path, unless it has its own
+    /// context.
     pub(super) fn in_context(&self, name: Option<&str>) -> Option<String> {
         match self.context.as_str() {
             "" => name.map(str::to_owned),
@@ -96,7 +99,8 @@ impl Caller {
         self.names.version.as_deref().unwrap_or_default().parse()
     }
 
-    /// For one entry of the index: a turn is taken only if memory does not have the answer.
+    /// Looks up one index entry. Moves to a blocking thread only if the result is not available in
+    /// memory.
     pub(super) async fn look(
         self,
         ask: impl Fn(&Caller, &View<'_>) -> Told + Send + 'static,
@@ -127,7 +131,8 @@ impl Caller {
         self.in_turn(&places, work).await
     }
 
-    /// Writers that wait for a leader take no turn from readers.
+    /// Runs a write on a blocking thread. Writes have their own permits, so writers that wait for a
+    /// leader do not block readers.
     pub(super) async fn writing(
         self,
         work: impl FnOnce(&Caller) -> Told + Send + 'static,
@@ -146,14 +151,14 @@ impl Caller {
         caller.answer(told).await
     }
 
-    /// Within a turn.
+    /// Reads from the registry. Call it only on a blocking thread.
     pub(super) fn read(&self, ask: impl Fn(&View<'_>) -> Told) -> Told {
         self.rights
             .read(&self.visit.registry, |view| self.timed(|| ask(view)))
     }
 
-    /// Within a turn. `check` sees the view that the command is decided on, so that no alias can
-    /// change between the two.
+    /// Executes a command. Call it only on a blocking thread. `check` sees the same view as the
+    /// command, so that no alias can change between the two.
     pub(super) fn write<C: Command>(
         &self,
         command: &C,
@@ -166,7 +171,7 @@ impl Caller {
         })
     }
 
-    /// Makes a schema of `subject` ready to be sent, and returns the tags that were asked for.
+    /// Formats a schema of `subject` for the response, and returns the requested tags.
     pub(super) fn shape(
         &self,
         view: &View<'_>,
@@ -203,12 +208,13 @@ impl Caller {
         Ok(tags)
     }
 
-    /// Nobody is told this error: [`Caller::look`] asks again in a turn.
+    /// Fails if long-running work is about to run on the listener thread. The error never reaches
+    /// the client: [`Caller::look`] retries on a blocking thread.
     pub(super) fn needs_turn_if(&self, is_long: bool) -> Result<(), Error> {
         match is_long && !self.has_turn {
             true => Err(Error::new(
                 Code::TIMEOUT,
-                "too much for the listeners' thread",
+                "too much work for the listener thread",
             )),
             false => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! The routes below `/schemas`: a schema by its id or its GUID, and where it is used.
+//! The routes under `/schemas`: a schema by its id or its GUID, and where it is used.
 
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::{SchemaText, SubjectVersion};
@@ -13,15 +13,16 @@ use super::refusal::Reply;
 use super::rights::{no_schema, text_of};
 use super::subjects::Prefixed;
 
-/// An answer is made whole in memory.
+/// The size limit of a listing, because the whole response is built in memory.
 const LISTED_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ById {
-    /// The id is one of this subject's context, or of the one in which it has the id.
+    /// Looks up the id in this subject's context, or in the context in which the subject has that
+    /// id.
     subject: Option<String>,
-    /// Adds `maxId`, the highest id of the context.
+    /// Adds `maxId`, the highest id in the context.
     #[serde(default, deserialize_with = "flag")]
     fetch_max_id: bool,
     #[serde(flatten)]
@@ -30,7 +31,8 @@ pub(super) struct ById {
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct Uses {
-    /// The id is one of this subject's context, or of the one in which it has the id.
+    /// Looks up the id in this subject's context, or in the context in which the subject has that
+    /// id.
     subject: Option<String>,
     #[serde(flatten)]
     listing: Listing,
@@ -42,7 +44,7 @@ pub(super) struct All {
     /// Only the latest version of each subject.
     #[serde(default, deserialize_with = "flag")]
     latest_only: bool,
-    /// Also the subjects whose alias has the prefix, with `aliases`.
+    /// Also returns subjects whose alias has the prefix, and adds `aliases`.
     #[serde(default, deserialize_with = "flag")]
     aliases: bool,
     /// Only versions with a rule of this type, such as `ENCRYPT`.
@@ -66,7 +68,7 @@ impl Caller {
         }
     }
 
-    /// The subject that tells the context of the id.
+    /// Returns the subject that determines the context of the id.
     fn subject_for(&self, view: &View<'_>, asked: Option<&str>) -> Option<String> {
         let subject = self.names.in_context(asked)?;
         Some(match self.number() {

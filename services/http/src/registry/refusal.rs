@@ -1,4 +1,4 @@
-//! Errors as `{error_code, message}`, the only form that the registry's clients read.
+//! Errors as `{error_code, message}`, the only format that registry clients parse.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -7,7 +7,7 @@ use ottla_registry::{Code, Error};
 use crate::problem::{Problem, error_response};
 use crate::route::JSON;
 
-/// The first, unless a client accepts only another.
+/// The response media types. The first is used unless the client accepts only another one.
 pub(super) const MEDIA: &[&str] = &[
     "application/vnd.schemaregistry.v1+json",
     "application/vnd.schemaregistry+json",
@@ -40,7 +40,7 @@ impl From<Problem> for Error {
             Code(status.into())
         };
         match status {
-            // Their hints are about the other routes.
+            // The hints for these statuses refer to routes outside the registry.
             400 | 413 => Error::new(code, detail),
             _ => Error::new(code, format!("{detail}; {hint}")),
         }

@@ -1,8 +1,9 @@
-//! Who may do what with a subject, by the ACLs of topics: Kafka has no resource for subjects, and
-//! its tools could not manage a new one.
+//! Authorizes access to subjects by the ACLs of topics. Kafka has no resource type for subjects,
+//! and its tools could not manage a new one.
 //!
-//! A name has the same rights in every context. An alias needs them on both of its ends, and
-//! whatever is made from references needs Describe on all that they lead to.
+//! A name has the same permissions in every context. Using an alias requires permission on both the
+//! alias and its target. Any result derived from references requires Describe on every subject that
+//! they lead to.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -20,11 +21,12 @@ use ottla_security::acl::{CLUSTER, Operation, ResourceType};
 use super::refusal::FORBIDDEN;
 use crate::visit::Visit;
 
-/// Those of one request.
+/// The authorization state of one request.
 pub(super) struct Rights {
-    /// `None` without an authorizer.
+    /// The user to authorize. `None` if there is no authorizer.
     user: Option<(Arc<Broker>, Identity)>,
-    /// A request may be decided several times, and is in the audit log once.
+    /// The decisions already written to the audit log. A request may be evaluated several times,
+    /// but is logged once.
     recorded: RefCell<BTreeSet<(Operation, Subject, bool)>>,
     was_refused_an_id: Cell<bool>,
 }
@@ -36,7 +38,7 @@ fn resource(subject: &Subject) -> (ResourceType, String) {
         .or_else(|| name.strip_suffix("-value"));
     match topic.filter(|topic| !topic.is_empty()).unwrap_or(name) {
         "" => (ResourceType::Cluster, CLUSTER.to_owned()),
-        // The authorizer would take `a@b` for a view of topic `a`.
+        // Escape `@`, because the authorizer would treat `a@b` as a view of topic `a`.
         topic => (ResourceType::Topic, topic.replace('@', "%40")),
     }
 }
@@ -56,7 +58,8 @@ impl Rights {
         })
     }
 
-    /// For listings: it is not recorded.
+    /// Returns whether the user may describe the subject. Used to filter listings, and not written
+    /// to the audit log.
     pub(super) fn sees(&self, subject: &Subject) -> bool {
         self.user.as_ref().is_none_or(|(broker, user)| {
             let (kind, name) = resource(subject);
@@ -91,12 +94,13 @@ impl Rights {
         Err(Error::new(FORBIDDEN, message))
     }
 
-    /// Whoever chooses ids can use up those of all subjects.
+    /// Requires a cluster-wide permission, because a user who chooses ids can exhaust the ids of
+    /// all subjects.
     pub(super) fn need_to_import(&self) -> Result<(), Error> {
         self.need(Operation::AlterConfigs, &Subject::parse(""))
     }
 
-    /// On `subject` and on what it is an alias of, which is given back.
+    /// Requires the permission on `subject` and on the target of its alias. Returns the target.
     pub(super) fn need_through(
         &self,
         view: &View<'_>,
@@ -129,7 +133,8 @@ impl Rights {
             .try_for_each(|one| self.need(Operation::Describe, one))
     }
 
-    /// Gives the first subject of the id, in whose context its references are meant.
+    /// Requires Describe on one of the id's subjects. Returns the id's first subject, in whose
+    /// context its references are resolved.
     pub(super) fn need_id<'a>(
         &self,
         view: &View<'a>,
@@ -141,7 +146,7 @@ impl Rights {
         let best = holders.find(|one| self.sees(one)).unwrap_or(first);
         self.need(Operation::Describe, best).map_err(|_| {
             self.was_refused_an_id.set(true);
-            // It does not name the subjects: ids are easy to guess.
+            // The message does not name the subjects, because ids are easy to guess.
             let why = "needs DESCRIBE on the topic of one of its subjects";
             Error::new(
                 FORBIDDEN,
@@ -151,7 +156,8 @@ impl Rights {
         Ok(first)
     }
 
-    /// An id that is refused may just have got a subject of this user at another node.
+    /// Reads from the registry. If access to an id is denied, catches up and retries: the id may
+    /// just have been registered under one of this user's subjects on another node.
     pub(super) fn read<T>(
         &self,
         registry: &Registry,
@@ -189,7 +195,8 @@ pub(super) fn text_of(
 }
 
 impl Visit {
-    /// If this user may read it and all that it refers to. Not for the thread of the listeners.
+    /// Returns the schema if this user may read it and everything it refers to. Blocking. Do not
+    /// call it on the listener thread.
     pub(crate) fn schema(&self, id: SchemaId, of: &str) -> Result<Arc<Schema>, Error> {
         let rights = Rights::of(self)?;
         rights.read(&self.registry, |view| {

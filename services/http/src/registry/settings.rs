@@ -1,5 +1,5 @@
-//! The routes for configurations, modes and contexts, and those by which a registry is recognised.
-//! Settings belong to the name itself, also where that is an alias.
+//! The routes for configurations, modes and contexts, and those that clients use to recognize a
+//! registry. Settings apply to the name itself, even if it is an alias.
 
 use std::collections::BTreeSet;
 
@@ -25,21 +25,21 @@ use crate::state::This;
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Inherited {
-    /// What holds for the subject, also if it has no setting of its own.
+    /// Returns the effective setting, even if the subject has none of its own.
     #[serde(default, deserialize_with = "flag")]
     default_to_global: bool,
 }
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct Forced {
-    /// Sets IMPORT although there are schemas.
+    /// Sets IMPORT even if schemas exist.
     #[serde(default, deserialize_with = "flag")]
     force: bool,
 }
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct Recursive {
-    /// Of a context: also the modes of its subjects.
+    /// For a context, also deletes the modes of its subjects.
     #[serde(default, deserialize_with = "flag")]
     recursive: bool,
 }
@@ -47,14 +47,15 @@ pub(super) struct Recursive {
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Contexts {
-    /// Only those that begin so, with their dot.
+    /// Only contexts with this prefix, including the leading dot.
     context_prefix: Option<String>,
     #[serde(flatten)]
     page: Page,
 }
 
 impl Caller {
-    /// Whose settings are meant, if the user has this right there.
+    /// Checks the permission and returns the subject whose settings are addressed, or `None` for
+    /// the global settings.
     fn scope(&self, operation: Operation) -> Result<Option<String>, Error> {
         let subject = &self.names.subject;
         self.rights.need(operation, &Subject::parse(subject))?;

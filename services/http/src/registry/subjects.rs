@@ -1,5 +1,5 @@
-//! The routes below `/subjects` and `/compatibility`: versions are listed, read, looked up,
-//! checked, registered and deleted.
+//! The routes under `/subjects` and `/compatibility`, which list, read, look up, check, register
+//! and delete versions.
 
 use ottla_registry::bodies::{Deleted, Mode, NewSchema, Registered, Verdict};
 use ottla_registry::commands::{DeleteSubject, DeleteVersion, Register};
@@ -18,7 +18,7 @@ use crate::problem::Answer;
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Prefixed {
-    /// Only subjects that begin so; after `:*:`, in any context.
+    /// Only subjects with this prefix. A prefix that starts with `:*:` matches in any context.
     pub(super) subject_prefix: Option<String>,
     #[serde(flatten)]
     pub(super) listing: Listing,
@@ -26,17 +26,17 @@ pub(super) struct Prefixed {
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct One {
-    /// Also if it is soft-deleted.
+    /// Also finds a soft-deleted version.
     #[serde(default, deserialize_with = "flag")]
     deleted: bool,
     #[serde(flatten)]
     form: Form,
 }
 
-/// Beside the other parameters of a route that is sent a schema.
+/// Adds `normalize` to the other parameters of a route that receives a schema.
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct Normalize<T> {
-    /// An order without meaning makes no difference.
+    /// Ignores differences in ordering that have no meaning.
     #[serde(default, deserialize_with = "flag")]
     normalize: bool,
     #[serde(flatten)]
@@ -45,7 +45,8 @@ pub(super) struct Normalize<T> {
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct Registration {
-    /// Skips the check of compatibility. That takes the right to change the subject's level.
+    /// Skips the compatibility check. Requires the permission to change the subject's compatibility
+    /// level.
     #[serde(default, deserialize_with = "flag")]
     force: bool,
     #[serde(flatten)]
@@ -55,7 +56,7 @@ pub(super) struct Registration {
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Versions {
-    /// Also the soft-deleted ones, each with a minus.
+    /// Includes soft-deleted versions as negative numbers.
     #[serde(default, deserialize_with = "flag")]
     deleted_as_negative: bool,
     #[serde(flatten)]
@@ -64,14 +65,15 @@ pub(super) struct Versions {
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct Verbose {
-    /// Adds `messages`, each with a rule and a field.
+    /// Adds `messages`, each of which names a rule and a field.
     #[serde(default, deserialize_with = "flag")]
     verbose: bool,
 }
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct Deletion {
-    /// Removes what was soft-deleted before. Records with an id that is gone cannot be decoded.
+    /// Permanently removes what was already soft-deleted. Records that use a removed id can no
+    /// longer be decoded.
     #[serde(default, deserialize_with = "flag")]
     permanent: bool,
 }
@@ -82,7 +84,8 @@ impl Caller {
             .need_through(view, operation, &self.names.subject)
     }
 
-    /// The reasons of a comparison name fields of what either side refers to.
+    /// Also requires access to the references of both sides, because incompatibility messages name
+    /// fields of referenced schemas.
     fn need_to_compare(
         &self,
         view: &View<'_>,
@@ -257,7 +260,7 @@ pub(super) async fn register(
         force: asked.rest.force,
     };
     let reply = caller.writing(move |caller| {
-        // Without that right a compatible schema is still taken.
+        // Without the permission to force, a compatible schema is still accepted.
         let may_force = |view: &View<'_>| caller.need(view, AlterConfigs);
         let registry = &caller.visit.registry;
         command.force = command.force && caller.rights.read(registry, may_force).is_ok();
@@ -271,7 +274,7 @@ pub(super) async fn register(
                 _ => Ok(()),
             }
         })?;
-        // It is stored, so a form that cannot be made must not look like a refusal.
+        // The schema is already stored, so a formatting failure must not look like a rejection.
         let shaped =
             caller.read(|view| json(&caller.shaped(view, stored.clone(), &asked.rest.form)?));
         shaped.or_else(|_| json(&stored))

@@ -1,5 +1,5 @@
-//! The registry's routes, one row per method and path. Its router, `/openapi.json` and reference
-//! page are made from them. A test runs the examples in the order of the rows.
+//! The registry's routes, one row per method and path. The router, `/openapi.json` and the
+//! reference page are generated from them. A test runs the examples in row order.
 
 use axum::Json;
 use axum::http::Uri;
@@ -30,18 +30,19 @@ pub(crate) static API: Api = Api {
     address: "localhost:8081",
     routes: ROUTES,
     answers_of_all: &[
-        (400, "the request is not understood"),
-        (401, "it needs a login, or that is wrong"),
+        (400, "the request is malformed"),
+        (401, "credentials are missing or wrong"),
         (
             403,
-            "its user lacks a right, or it comes from another site or by an unknown name",
+            "the user lacks a permission, or the request is cross-site or uses an unknown host \
+             name",
         ),
-        (404, "what it names does not exist"),
-        (408, "its body did not arrive within 30 s"),
-        (413, "its body is too large"),
-        (422, "it asks for what cannot be"),
-        (500, "the topic `_schemas` cannot be read or written now"),
-        (503, "this broker starts or stops"),
+        (404, "the requested resource does not exist"),
+        (408, "the body did not arrive within 30 s"),
+        (413, "the body is too large"),
+        (422, "the request is well-formed but invalid"),
+        (500, "the topic `_schemas` cannot be read or written at the moment"),
+        (503, "this broker is starting or stopping"),
     ],
     error_media: MEDIA[0],
     error: SchemaGenerator::subschema_for::<Error>,
@@ -81,23 +82,24 @@ const READONLY: &str = r#"{"mode":"READONLY"}"#;
 #[rustfmt::skip]
 const ROUTES: &[Route] = &[
     row("POST", "/subjects/{subject}/versions", || post(subjects::register))
-        .help("Registers a schema as the next version, unless the subject has it already.")
+        .help("Registers a schema as the next version, unless the subject already has it.")
         .query::<Normalize<Registration>>("")
         .schema(INT)
-        .answers(&[(200, "it is stored"), (409, "it is not compatible")])
+        .answers(&[(200, "the schema is stored"), (409, "the schema is incompatible")])
         .result::<Registered>(FIRST),
     row("POST", "/subjects/{subject}", || post(subjects::lookup))
-        .help("The version that is this schema.")
+        .help("Looks up the version that has this schema.")
         .query::<Normalize<One>>("")
         .schema(INT)
         .result::<Registered>(FIRST),
     row("POST", "/compatibility/subjects/{subject}/versions", || post(subjects::check))
-        .help("Whether a schema fits the versions that a registration would compare it with.")
+        .help("Checks a schema for compatibility with the versions that a registration would \
+             check it against.")
         .query::<Normalize<Verbose>>("")
         .schema(r#"{"schema": "\"long\""}"#)
         .result::<Verdict>(r#"{"is_compatible":true}"#),
     row("POST", "/compatibility/subjects/{subject}/versions/{version}", || post(subjects::check))
-        .help("Whether a schema fits one version.")
+        .help("Checks a schema for compatibility with one version.")
         .query::<Normalize<Verbose>>("verbose=true")
         .schema(r#"{"schema": "\"string\""}"#)
         .result::<Verdict>(r#"{"is_compatible":false,"messages":["TYPE_MISMATCH at ..."]}"#),
@@ -106,7 +108,7 @@ const ROUTES: &[Route] = &[
         .query::<Prefixed>("")
         .result::<Vec<String>>(r#"["events-value"]"#),
     row("GET", "/subjects/{subject}/versions", || get(subjects::versions))
-        .help("The numbers of a subject's versions.")
+        .help("The version numbers of a subject.")
         .query::<Versions>("")
         .result::<Vec<i32>>("[1]"),
     row("GET", "/subjects/{subject}/versions/{version}", || get(subjects::get))
@@ -114,7 +116,7 @@ const ROUTES: &[Route] = &[
         .query::<One>("")
         .result::<Registered>(FIRST),
     row("GET", "/subjects/{subject}/versions/{version}/schema", || get(subjects::text))
-        .help("Only the text of its schema.")
+        .help("Only the schema text of one version.")
         .query::<One>("")
         .prints(r#""int""#),
     row("GET", "/subjects/{subject}/versions/{version}/referencedby", || {
@@ -135,80 +137,81 @@ const ROUTES: &[Route] = &[
         .help("The values of `schemaType`.")
         .result::<Vec<String>>(r#"["JSON","PROTOBUF","AVRO"]"#),
     row("GET", "/schemas/ids/{id}", || get(ids::get))
-        .help("The schema of an id, also after a soft delete.")
+        .help("The schema with this id, even after a soft delete.")
         .query::<ids::ById>("")
         .result::<SchemaText>(TEXT),
     row("GET", "/schemas/ids/{id}/schema", || get(ids::text))
-        .help("Only its text.")
+        .help("Only the text of the schema with this id.")
         .query::<ids::ById>("")
         .prints(r#""int""#),
     row("GET", "/schemas/ids/{id}/subjects", || get(ids::subjects))
-        .help("The subjects that have an id.")
+        .help("The subjects that use this id.")
         .query::<ids::Uses>("")
         .result::<Vec<String>>(r#"["events-value"]"#),
     row("GET", "/schemas/ids/{id}/versions", || get(ids::versions))
-        .help("The versions that have an id.")
+        .help("The versions that use this id.")
         .query::<ids::Uses>("")
         .result::<Vec<SubjectVersion>>(r#"[{"subject":"events-value","version":1}]"#),
     row("GET", "/schemas/guids/{guid}", || get(ids::get))
-        .help("The schema of a GUID, which is the same in all contexts.")
+        .help("The schema with this GUID. A GUID is the same in all contexts.")
         .query::<Form>("")
         .result::<SchemaText>(TEXT),
     row("GET", "/schemas/guids/{guid}/ids", || get(ids::of_guid))
-        .help("Its id in each context.")
+        .help("The id of the schema with this GUID in each context.")
         .result::<Vec<ContextId>>(r#"[{"context":".","id":1}]"#),
     row("PUT", "/config", || put(settings::set_config))
-        .help("Changes the configuration that the subjects of the default context fall back on.")
+        .help("Changes the default configuration for the subjects of the default context.")
         .body::<ConfigChange>(r#"{"compatibility": "FULL"}"#)
         .result::<ConfigChange>(r#"{"compatibility":"FULL"}"#),
     row("GET", "/config", || get(settings::config))
-        .help("That configuration.")
+        .help("The default configuration.")
         .result::<Config>(FULL),
     row("DELETE", "/config", || delete(settings::delete_config))
-        .help("Goes back to BACKWARD, and answers what was set.")
+        .help("Resets the default configuration to BACKWARD, and returns the previous one.")
         .result::<Config>(FULL),
     row("PUT", "/config/{subject}", || put(settings::set_config))
-        .help("Changes the configuration of a subject, or as `:.CONTEXT:` of a context.")
+        .help("Changes the configuration of a subject, or of a context written as `:.CONTEXT:`.")
         .body::<ConfigChange>(r#"{"compatibility": "NONE"}"#)
         .result::<ConfigChange>(r#"{"compatibility":"NONE"}"#),
     row("GET", "/config/{subject}", || get(settings::config))
-        .help("That configuration.")
+        .help("The configuration of a subject or a context.")
         .query::<settings::Inherited>("")
         .result::<Config>(NONE),
     row("DELETE", "/config/{subject}", || delete(settings::delete_config))
-        .help("Removes it, and answers what was set.")
+        .help("Removes the configuration of a subject or a context, and returns it.")
         .result::<Config>(NONE),
     row("PUT", "/mode", || put(settings::set_mode))
-        .help("Sets the mode that the subjects of the default context fall back on.")
+        .help("Sets the default mode for the subjects of the default context.")
         .query::<settings::Forced>("")
         .body::<ModeBody>(READONLY)
         .result::<ModeBody>(READONLY),
     row("GET", "/mode", || get(settings::mode))
-        .help("That mode.")
+        .help("The default mode.")
         .result::<ModeBody>(READONLY),
     row("DELETE", "/mode", || delete(settings::delete_mode))
-        .help("Goes back to READWRITE, and answers what was set.")
+        .help("Resets the default mode to READWRITE, and returns the previous one.")
         .query::<settings::Recursive>("")
         .result::<ModeBody>(READONLY),
     row("PUT", "/mode/{subject}", || put(settings::set_mode))
-        .help("Sets the mode of a subject, or as `:.CONTEXT:` of a context.")
+        .help("Sets the mode of a subject, or of a context written as `:.CONTEXT:`.")
         .query::<settings::Forced>("")
         .body::<ModeBody>(READONLY)
         .result::<ModeBody>(READONLY),
     row("GET", "/mode/{subject}", || get(settings::mode))
-        .help("That mode.")
+        .help("The mode of a subject or a context.")
         .query::<settings::Inherited>("")
         .result::<ModeBody>(READONLY),
     row("DELETE", "/mode/{subject}", || delete(settings::delete_mode))
-        .help("Removes it, and answers what was set.")
+        .help("Removes the mode of a subject or a context, and returns it.")
         .query::<settings::Recursive>("")
         .result::<ModeBody>(READONLY),
     row("DELETE", "/subjects/{subject}/versions/{version}", || delete(subjects::delete))
-        .help("Soft-deletes a version, and answers its number. Its id can still be read.")
+        .help("Soft-deletes a version, and returns its number. The schema can still be read by \
+             its id.")
         .query::<Deletion>("")
         .result::<i32>("1"),
     row("DELETE", "/subjects/{subject}", || delete(subjects::delete))
-        .help("The same for all versions of a subject.")
+        .help("Soft-deletes all versions of a subject, and returns their numbers.")
         .query::<Deletion>("permanent=true")
         .result::<Vec<i32>>("[1]"),
     row("GET", "/contexts", || get(settings::contexts))
@@ -218,7 +221,7 @@ const ROUTES: &[Route] = &[
     row("DELETE", "/contexts/{context}", || delete(settings::delete_context))
         .needs(Operation::AlterConfigs)
         .help("Removes a context that has no subjects.")
-        .answers(&[(204, "it is gone")]),
+        .answers(&[(204, "the context is deleted")]),
     row("GET", "/v1/metadata/id", || get(settings::cluster_id))
         .help("The cluster's id.")
         .prints(r#"{"id":"...","scope":{"clusters":{"kafka-cluster":"...",...},"path":[]}}"#),
@@ -226,11 +229,11 @@ const ROUTES: &[Route] = &[
         .help("Ottla's version.")
         .prints(r#"{"commitId":"","version":"..."}"#),
     row("GET", "/", || get(settings::root))
-        .help("For probes: it needs no login, and answers 503 until the broker is ready.")
+        .help("For health probes. Needs no login, and returns 503 until the broker is ready.")
         .open()
         .prints("{}"),
     row("POST", "/", || post(settings::root))
-        .help("The same.")
+        .help("The same as `GET /`.")
         .open()
         .prints("{}"),
     route("GET", "/openapi.json", || get(openapi))

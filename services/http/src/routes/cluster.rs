@@ -1,4 +1,5 @@
-//! The cluster at a glance: a verdict with its reasons, the brokers, and this broker's clients.
+//! The cluster overview: the health status with its reasons, the brokers, and this broker's
+//! clients.
 
 use axum::Json;
 use ottla_broker::observe::clients::ClientReport;
@@ -13,41 +14,41 @@ use crate::visit::Visit;
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Overview {
-    /// `healthy`; `degraded` with reasons; `unavailable` when a partition or the metadata has no
-    /// leader; `unknown` when a broker does not answer or may have stale metadata.
+    /// `healthy`; `degraded`, with reasons; `unavailable` if a partition or the metadata quorum has
+    /// no leader; `unknown` if a broker does not respond or may have stale metadata.
     verdict: &'static str,
     reasons: Vec<String>,
-    /// The reasons in detail, then the remarks. Each has `id`, `severity`, `node`, `cause`, `next`,
-    /// `count` and `of`.
+    /// The reasons in detail, followed by the remarks. Each has `id`, `severity`, `node`, `cause`,
+    /// `next`, `count` and `of`.
     #[schemars(with = "Vec<serde_json::Map<String, serde_json::Value>>")]
     problems: Vec<Problem>,
     cluster_id: String,
-    /// The broker that answers.
+    /// The broker that served this request.
     node_id: i32,
     version: &'static str,
-    /// The node that leads the metadata.
+    /// The active controller.
     controller: Option<i32>,
-    /// Internal ones included, here and in `partitions`.
+    /// The number of topics. This count and `partitions` include internal topics.
     topics: usize,
     partitions: usize,
     brokers: Vec<BrokerRow>,
-    /// Through the broker that answers, since it started.
+    /// The traffic of the broker that served this request, since it started.
     traffic: Traffic,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct BrokerRow {
     id: i32,
-    /// Of its first listener.
+    /// The address of the broker's first listener.
     address: String,
     alive: bool,
-    /// It has a vote on the metadata.
+    /// Whether the node is a voter in the metadata quorum.
     voter: bool,
-    /// Partitions that it leads.
+    /// The number of partitions that the broker leads.
     leaders: usize,
-    /// Partitions that it has a copy of.
+    /// The number of partitions with a replica on the broker.
     replicas: usize,
-    /// Those of them in which it is in sync.
+    /// The number of those replicas that are in the ISR.
     in_sync: usize,
 }
 
@@ -113,7 +114,7 @@ fn look(node: &Visit, findings: Findings) -> Answer<Overview> {
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Clients {
     node_id: i32,
-    /// Of each connection: `client_id`, `software`, `version`, `address`, `listener`,
+    /// For each connection: `client_id`, `software`, `version`, `address`, `listener`,
     /// `connected_ms`, the counters `requests`, `received_bytes` and `sent_bytes`, and the
     /// `metrics` that the client last pushed.
     #[schemars(with = "Vec<serde_json::Map<String, serde_json::Value>>")]

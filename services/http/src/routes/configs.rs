@@ -1,4 +1,5 @@
-//! The configuration of a topic or a broker, with its documentation, and changes of it.
+//! Reads the configuration of a topic or a broker, with its documentation, and changes that of a
+//! topic.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::problem::Answer;
 use crate::visit::Visit;
 
 #[derive(Deserialize, JsonSchema)]
-#[serde(untagged, expecting = "a setting is a text, a number, true or false")]
+#[serde(untagged, expecting = "a setting must be a string, a number, true or false")]
 #[schemars(inline)]
 enum Setting {
     Text(String),
@@ -22,12 +23,13 @@ enum Setting {
     Switch(bool),
 }
 
-/// Values by key. Times and sizes may be written as `7d` and `64MiB`; `null` is the default.
+/// Values by key. Times and sizes may be written as `7d` and `64MiB`. `null` resets a key to its
+/// default.
 #[derive(Default, Deserialize, JsonSchema)]
 pub(crate) struct Settings(BTreeMap<String, Option<Setting>>);
 
 impl Settings {
-    /// As Kafka writes them.
+    /// Converts the values to Kafka's notation.
     pub(super) fn changed(self) -> Answer<Changed> {
         let pairs = self.0.into_iter().map(|(key, setting)| {
             let value = match setting {
@@ -50,7 +52,7 @@ pub(crate) struct Configuration {
 #[derive(Serialize, JsonSchema)]
 struct Key {
     key: String,
-    /// `null` also for secrets.
+    /// The value. `null` if it is unset or a secret.
     value: Option<String>,
     /// `topic`, `broker`, `cluster`, `broker file` or `default`.
     source: &'static str,

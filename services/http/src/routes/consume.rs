@@ -1,4 +1,4 @@
-//! Consuming in a group: join, take records, commit, leave.
+//! Consuming as a member of a group: join, poll, commit and leave.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,22 +25,24 @@ use crate::scan::{Isolation, PORTION};
 use crate::state::TIMEOUT;
 use crate::visit::Visit;
 
-/// The name of a consumer that was given none.
+/// The default name of a consumer.
 const UNNAMED: &str = "http";
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Join {
-    /// Its name in later requests. Joining again under it goes back to the committed offsets.
+    /// The consumer's name in later requests. Joining again under the same name resumes at the
+    /// committed offsets.
     consumer_id: String,
-    /// What it reads.
+    /// The topics to subscribe to.
     #[schemars(length(min = 1))]
     topics: Vec<String>,
-    /// Where partitions without a committed offset begin: `start` (the default), `end`, `@-2h`.
+    /// Where to start in partitions without a committed offset: `start` (the default), `end`,
+    /// `@-2h`.
     from: Option<String>,
     /// `read_uncommitted` also shows the records of open and aborted transactions.
     isolation: Option<Isolation>,
-    /// Without a request for so long it leaves the group; 300,000 by default.
+    /// The consumer leaves the group after this long without a request. The default is 300,000.
     #[schemars(range(min = 1_000, max = 86_400_000))]
     idle_timeout_ms: Option<u32>,
 }
@@ -49,7 +51,7 @@ impl Join {
     async fn subscription(&self, node: &Visit) -> Answer<Subscription> {
         check_name("consumer_id", &self.consumer_id)?;
         if self.topics.is_empty() {
-            return Err(Problem::usage("topics names no topic"));
+            return Err(Problem::usage("topics must not be empty"));
         }
         self.topics
             .iter()
@@ -76,10 +78,10 @@ impl Join {
 #[derive(Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Position {
-    /// May be left out by a consumer of one topic.
+    /// May be omitted if the consumer reads only one topic.
     topic: Option<String>,
     partition: i32,
-    /// Of the next record to read: one more than that of the last one that was dealt with.
+    /// The offset of the next record to read: the offset of the last processed record plus one.
     #[schemars(range(min = 0))]
     offset: i64,
 }
@@ -98,7 +100,8 @@ pub(crate) struct Joined {
     group: String,
     consumer_id: String,
     topics: BTreeSet<String>,
-    /// Its partitions, and where each begins; `null` while the group still waits for other members.
+    /// The assigned partitions with their start offsets. `null` while the group is still waiting
+    /// for other members.
     assignment: Option<Vec<Position>>,
 }
 
@@ -140,15 +143,17 @@ pub(crate) async fn leave(
 pub(crate) struct Poll {
     /// The group's id.
     group: String,
-    /// Without it the group's only consumer on this broker. One that is not there joins.
+    /// The consumer's name. Defaults to the group's only consumer on this broker. A consumer that
+    /// does not exist yet joins the group.
     consumer: Option<String>,
-    /// So many records at most; 500 by default.
+    /// The maximum number of records. The default is 500.
     #[schemars(range(min = 1, max = 10_000))]
     max: Option<u32>,
-    /// How long to wait for the first record; 1,000 by default.
+    /// How long to wait for the first record. The default is 1,000.
     #[schemars(range(max = 30_000))]
     timeout_ms: Option<u32>,
-    /// Shows keys and values that name a schema as `json`, or as that JSON in a `text`.
+    /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
+    /// JSON with `text`.
     decode: Option<Decode>,
 }
 
@@ -156,7 +161,7 @@ pub(crate) struct Poll {
 pub(crate) struct Consumed {
     group: String,
     consumer_id: String,
-    /// In order within each partition.
+    /// The records, in offset order within each partition.
     #[schemars(with = "Vec<RecordSchema>")]
     messages: Vec<Record>,
 }
@@ -179,7 +184,7 @@ pub(crate) async fn consume(
         return Err(Problem::new(StatusCode::CONFLICT, "E1608", detail, hint));
     }
     let until = Instant::now() + Duration::from_millis(wait_ms.into());
-    // In short steps, between which the member sends its heartbeats and takes commits.
+    // Poll in short steps, so that the member can send heartbeats and handle commits in between.
     let messages = loop {
         let wait = until
             .saturating_duration_since(Instant::now())
@@ -220,7 +225,7 @@ pub(crate) async fn consume(
     }))
 }
 
-/// The consumer that a poll means, which joins if it is not there.
+/// Returns the consumer that a poll refers to, and starts it if it does not exist.
 async fn meant(
     members: &Arc<Members>,
     node: &Visit,
@@ -250,7 +255,7 @@ async fn meant(
         ..Join::default()
     };
     let subscription = join.subscription(node).await?;
-    // Another request may have made it meanwhile.
+    // Another request may have started the consumer in the meantime.
     members
         .get(node, &poll.group, id)
         .or_else(|_| enrol(members, node, &poll.group, id, subscription))
@@ -259,8 +264,9 @@ async fn meant(
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Commit {
-    /// Each with `partition`, the `offset` of the next record to read, and with several topics its
-    /// `topic`. Without this: everything that the consumer has been given.
+    /// The offsets to commit. Each has `partition`, the `offset` of the next record to read, and
+    /// `topic` if the consumer reads several. By default, everything delivered to the consumer is
+    /// committed.
     offsets: Option<Vec<Position>>,
 }
 
@@ -288,7 +294,7 @@ pub(crate) async fn commit(
             let detail = format!(
                 "\"{topic}\" partition {partition} is not assigned to this consumer; nothing was committed"
             );
-            let hint = "leave it out: its owner goes on at the last committed offset";
+            let hint = "leave it out: its new owner resumes at the last committed offset";
             return Err(Problem::new(StatusCode::CONFLICT, "E1608", detail, hint));
         }
         let offsets = named.unwrap_or(own);
@@ -301,7 +307,7 @@ pub(crate) async fn commit(
         .run(TIMEOUT, work, |_, _| {})
         .await?
         .ok_or_else(|| {
-            let why = "the group still waits for its other members";
+            let why = "the group is still waiting for its other members";
             Error::broker("committing", ErrorCode::REBALANCE_IN_PROGRESS.0, Some(why))
         })?
 }
@@ -309,7 +315,7 @@ pub(crate) async fn commit(
 fn by_partition(named: Vec<Position>, topics: &BTreeSet<String>) -> Answer<BTreeMap<At, i64>> {
     let only = topics.first().filter(|_| topics.len() == 1);
     let entry = |one: Position| match one.topic.or_else(|| only.cloned()) {
-        _ if one.offset < 0 => Err(Problem::usage("an offset is not below 0")),
+        _ if one.offset < 0 => Err(Problem::usage("an offset must not be negative")),
         Some(topic) => Ok(((topic, one.partition), one.offset)),
         None => Err(Problem::usage(
             "the consumer reads several topics, so each offset needs its topic",

@@ -1,5 +1,5 @@
-//! Groups of either protocol, wherever they are coordinated: how far behind they are, and moving
-//! their offsets.
+//! Shows the lag of groups and resets their offsets. Works for both group protocols and for any
+//! coordinator.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -16,7 +16,7 @@ use crate::input::{Body, Path, Query, check_topic};
 use crate::problem::{Answer, Problem};
 use crate::visit::Visit;
 
-/// The lag of each costs a few requests.
+/// The page size. Computing the lag of each group takes a few requests.
 const GROUPS_PER_PAGE: usize = 100;
 
 #[derive(Deserialize, JsonSchema)]
@@ -25,19 +25,20 @@ pub(crate) struct Listing {
     /// Only groups with this text in their id.
     #[serde(rename = "match")]
     text: Option<String>,
-    /// Only groups behind this one: the last of the page before.
+    /// Only groups that sort after this one. Pass the last group of the previous page.
     after: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Groups {
-    /// The first 100, by id.
+    /// The first 100 groups, sorted by id.
     groups: Vec<GroupRow>,
-    /// How many follow.
+    /// The number of groups after this page.
     more: usize,
 }
 
-/// What its coordinator or a leader does not tell now is `null`.
+/// A field is `null` if the group's coordinator or a partition leader cannot provide it at the
+/// moment.
 #[derive(Serialize, JsonSchema)]
 struct GroupRow {
     group: String,
@@ -90,12 +91,13 @@ fn row(cluster: &mut Cluster, listed: ListedGroup) -> GroupRow {
     }
 }
 
-/// Lag is what lies between the committed offset and the end; in seconds it is the age of the first
-/// record that is not read. Both are 0 when all are, and `null` when nothing is committed.
+/// Lag is the distance from the committed offset to the end offset. Lag in seconds is the age of
+/// the first unread record. Both are 0 if all records are read, and `null` if no offset is
+/// committed.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Group {
     cluster_id: String,
-    /// Its coordinator.
+    /// The group's coordinator.
     node_id: i32,
     group: String,
     /// `classic` or `consumer`.
@@ -108,7 +110,7 @@ pub(crate) struct Group {
     offsets: Vec<Offset>,
     lag: i64,
     lag_seconds: Option<f64>,
-    /// Only its coordinator knows, and only since it runs.
+    /// Known only to the group's coordinator, and only for rebalances since it started.
     last_rebalance: Option<Rebalance>,
 }
 
@@ -206,9 +208,10 @@ fn member(view: MemberView) -> Member {
 pub(crate) struct Reset {
     /// `start`, `end`, an offset, or a time: `@2026-11-24T09:00:00Z`, `@-2h`.
     to: String,
-    /// All partitions of this topic; without it those that have a committed offset.
+    /// Resets all partitions of this topic. By default, the partitions that have a committed offset
+    /// are reset.
     topic: Option<String>,
-    /// Only shows what would be moved, also while the group has members.
+    /// Only shows what would change. This also works while the group has members.
     #[serde(default)]
     dry_run: bool,
 }
@@ -252,7 +255,7 @@ pub(crate) async fn reset(
         };
         if partitions.is_empty() {
             return Err(Problem::usage(
-                "the group has committed nothing, so a topic must be named",
+                "the group has no committed offsets, so a topic must be named",
             ));
         }
         let moves = seek::plan(cluster, &target, &partitions, &current)?;

@@ -1,4 +1,4 @@
-//! How this node is: for probes, and for people. Nothing here asks another node.
+//! The health of this node, for probes and for operators. These routes never contact another node.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use crate::state::This;
 
-/// A reason names this many partitions, brokers or files.
+/// The maximum number of partitions, brokers or files that a reason names.
 pub(super) const NAMED_MAX: usize = 10;
-/// Where HTTP needs a login, this open route gives names only for these kinds: the others name
-/// topics.
+/// If HTTP requires a login, this unauthenticated route includes names only for these kinds of
+/// problems. The other kinds would reveal topic names.
 const NAMED_TO_ALL: [Kind; 8] = [
     health::VOTERS_BEHIND,
     health::BROKERS_FENCED,
@@ -25,12 +25,13 @@ const NAMED_TO_ALL: [Kind; 8] = [
     health::SEGMENTS_DAMAGED,
 ];
 
-/// The process runs and answers; nothing more.
+/// Reports only that the process is running and responding.
 pub(crate) async fn live() -> Json<Value> {
     Json(json!({ "status": "live" }))
 }
 
-/// 200 once Kafka clients are served, 503 with the progress before and after.
+/// Returns 200 while Kafka clients are served. During startup and shutdown, returns 503 with the
+/// progress.
 pub(crate) async fn ready(node: This) -> (StatusCode, Json<Value>) {
     let progress = node.readiness.progress();
     let is_ready = progress.phase == Phase::Ready;
@@ -60,8 +61,8 @@ fn log_dir(dir: &LogDirSample) -> Value {
     })
 }
 
-/// As `/ready`, with reasons when something is wrong; a broker that serves some partitions but not
-/// all is degraded, and still answers 200.
+/// Like `/ready`, with the reasons if something is wrong. A broker that serves only some of its
+/// partitions is degraded, and still returns 200.
 pub(crate) async fn health(node: This) -> (StatusCode, Json<Value>) {
     let progress = node.readiness.progress();
     let is_ready = progress.phase == Phase::Ready;

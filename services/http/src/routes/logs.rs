@@ -1,4 +1,4 @@
-//! This node's log: its last lines, and its levels.
+//! This node's recent log lines and its log levels.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use ottla_broker::logging::{self, LevelError};
 use crate::input::Body;
 use crate::problem::{Answer, Problem};
 
-/// By logger; `None` takes a logger's own level away.
+/// The requested level for each logger. `None` removes a logger's own level.
 pub(crate) type WantedLevels = BTreeMap<String, Option<String>>;
 pub(crate) type Levels = BTreeMap<String, &'static str>;
 
@@ -29,7 +29,7 @@ pub(crate) async fn set_levels(Body(wanted): Body<WantedLevels>) -> Answer<Json<
     Ok(levels().await)
 }
 
-/// All or nothing.
+/// Applies all of the changes, or none if any is invalid.
 fn change(wanted: &WantedLevels) -> Result<(), LevelError> {
     let levels = logging::levels();
     for (logger, level) in wanted {

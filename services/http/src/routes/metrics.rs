@@ -1,4 +1,5 @@
-//! `/metrics`, made beside the listeners' thread: with many partitions it takes a while.
+//! `/metrics`. It is rendered off the listener thread, because that takes a while with many
+//! partitions.
 
 use std::sync::{Arc, Once};
 
@@ -25,7 +26,7 @@ enum Depth {
 
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct Scrape {
-    /// `partition`: every partition and group one by one, however many there are.
+    /// `partition`: reports every partition and group individually, however many there are.
     detail: Option<Depth>,
 }
 
@@ -46,7 +47,7 @@ pub(crate) async fn scrape(
         static WARNED: Once = Once::new();
         WARNED.call_once(|| {
             tracing::warn!(
-                "/metrics was read without a login, and left out all series of topics and groups; \
+                "/metrics was read without a login, so all topic and group series were left out; \
                  give the scraper a user with DESCRIBE on the cluster"
             );
         });

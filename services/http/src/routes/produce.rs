@@ -1,5 +1,5 @@
-//! `POST /produce/{topic}`. Clients send again after an error, so only a request of which nothing
-//! is stored gets one; where that is not known, the answer says so.
+//! `POST /produce/{topic}`. Clients retry after an error, so an error is returned only if none of
+//! the records is stored. If the outcome is unknown, the response says so.
 
 use std::sync::Arc;
 
@@ -25,19 +25,20 @@ pub(crate) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Manner {
-    /// All messages or none, for readers of committed records. Needs `transaction_id` in the body.
+    /// Consumers with `read_committed` see all of the messages or none. Requires `transaction_id`
+    /// in the body.
     transactional: Option<bool>,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Produced<'a> {
     topic: &'a str,
-    /// Of a single message: the same as in `offsets`.
+    /// For a single message: the same value as in `offsets`.
     #[serde(skip_serializing_if = "Option::is_none")]
     partition: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     offset: Option<i64>,
-    /// What became of each message, in their order.
+    /// The result for each message, in request order.
     offsets: Vec<Placed>,
 }
 
@@ -67,13 +68,14 @@ pub(crate) async fn produce(
         .is_some_and(|wanted| wanted != order.transaction_id.is_some())
     {
         return Err(Problem::usage(
-            "?transactional=true and a transaction_id in the body go together",
+            "?transactional=true and a transaction_id in the body must be used together",
         ));
     }
     let own = |key| Arc::from(format!("{:?} {key}", node.principal()));
     let key = key.map(|key| (own(key), keys.fingerprint((&topic, utf8))));
     let place = producers.admit()?;
-    // A task of its own goes on when the client has gone, so that a repetition finds its receipt.
+    // A separate task continues after the client disconnects, so that a retry finds the cached
+    // response.
     let stored = tokio::spawn(panics::catch_async(async move {
         let _held_until_done = (room, place);
         let store = store(&producers, &node, &topic, order);
@@ -163,7 +165,7 @@ fn placed(fate: &Fate) -> Placed {
         Fate::Refused(ref fault) => Error::clone(fault).into(),
         Fate::Unknown(ref fault) => Problem::from(Error::clone(fault)).told_as(
             StatusCode::GATEWAY_TIMEOUT,
-            "it may be stored: look into the topic before sending it anew",
+            "it may be stored: check the topic before sending it again",
         ),
     };
     Placed::Not { error }
@@ -172,6 +174,6 @@ fn placed(fate: &Fate) -> Placed {
 fn json(status: StatusCode, body: &impl Serialize) -> Receipt {
     (
         status,
-        serde_json::to_vec(body).expect("all keys are text").into(),
+        serde_json::to_vec(body).expect("all map keys are strings").into(),
     )
 }

@@ -1,4 +1,5 @@
-//! The records of a topic without a group: a page of them, or a stream that follows the topic.
+//! Reads the records of a topic without a group, either as a page or as a stream that follows the
+//! topic.
 
 use std::io::{self, Write as _};
 use std::sync::Arc;
@@ -26,24 +27,26 @@ use crate::visit::Visit;
 pub(crate) const EVENTS: &str = "text/event-stream";
 pub(crate) const NDJSON: &str = "application/x-ndjson";
 pub(crate) const LAST_EVENT_ID: &str = "Last-Event-ID";
-/// A page ends early after so long a search, or with so much.
+/// A page ends early once the search has taken this long, or the page has reached `PAGE_BYTES`.
 const PAGE_TIME: Duration = Duration::from_secs(2);
 const PAGE_BYTES: usize = 4 << 20;
-/// A quiet stream says something before this broker or a proxy takes it for idle.
+/// An idle stream sends a keep-alive at this interval, so that neither this broker nor a proxy
+/// closes it.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
-/// Each event names an offset for each partition; so many of them make one piece of a stream.
+/// Each event's id has one offset per partition. This limits the total number of such offsets in
+/// one chunk of a stream.
 const OFFSETS_PER_PIECE: usize = 50_000;
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Page {
-    /// In order within each partition.
+    /// The records, in offset order within each partition.
     #[schemars(with = "Vec<RecordSchema>")]
     records: Vec<Record>,
-    /// For the next page.
+    /// The cursor for the next page.
     cursor: String,
-    /// The end was reached. A page before that may be short, or empty.
+    /// Whether the end was reached. Earlier pages may be short or empty.
     done: bool,
-    /// Records that were looked at.
+    /// The number of records that were examined.
     scanned: usize,
 }
 
@@ -96,12 +99,12 @@ pub(crate) async fn stream(
     }
     let place = Arc::clone(&node.streams).try_acquire_owned();
     let place =
-        place.map_err(|_| Problem::busy(format!("this broker sends {STREAMS_MAX} streams")))?;
+        place.map_err(|_| Problem::busy(format!("this broker already serves {STREAMS_MAX} streams")))?;
     let decoder = decoder(&node, selection.decode);
     let begin = move |cluster| Scan::begin(cluster, decoder, topic, selection, (Place::End, None));
     let scan = node.with_client(begin).await?;
     let has_events = accepted(&headers).contains(EVENTS);
-    // A slow reader holds the scan back.
+    // The channel's capacity of one makes a slow reader apply backpressure to the scan.
     let (pieces, mut body) = mpsc::channel(1);
     let stream = Stream { pieces, has_events };
     tokio::task::spawn_blocking(move || {
@@ -118,7 +121,7 @@ pub(crate) async fn stream(
 
 struct Stream {
     pieces: mpsc::Sender<io::Result<Vec<u8>>>,
-    /// Server-sent events; otherwise a record a line.
+    /// Whether to send server-sent events. Otherwise, one record is sent per line.
     has_events: bool,
 }
 
@@ -127,7 +130,8 @@ impl Stream {
         let _reader_gone = self.pieces.blocking_send(Ok(piece.into()));
     }
 
-    /// Tells where the stream stands: whoever loses it before the first record misses none.
+    /// Sends the current position, so that a client that is disconnected before the first record
+    /// can resume without missing any.
     fn mark(&self, cursor: &Cursor) {
         self.send(format!("id: {cursor}\n\n"));
     }
@@ -145,11 +149,12 @@ impl Stream {
             match records.is_empty() {
                 false => self.send(
                     self.piece(cursor, &records)
-                        .expect("memory takes everything"),
+                        .expect("writing to a Vec cannot fail"),
                 ),
                 true if said.elapsed() < SIGN_OF_LIFE => continue,
                 true if self.has_events => self.mark(&cursor),
-                // Before the next record on its line: an empty line is no JSON.
+                // The keep-alive is a space before the next record, because an empty line is not
+                // valid JSON.
                 true => self.send(" "),
             }
             said = Instant::now();
@@ -170,7 +175,8 @@ impl Stream {
         Ok(piece)
     }
 
-    /// A browser connects again when a stream ends, unless its page is told why.
+    /// Ends the stream with a final event. A browser reconnects when a stream ends, unless the page
+    /// is notified of the reason.
     fn end(self, problem: Option<Problem>) {
         let problem = problem.map(|problem| serde_json::json!(problem));
         match (self.has_events, problem) {

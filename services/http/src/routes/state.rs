@@ -1,5 +1,5 @@
-//! The state of a topic at a cut. Bodies hold only what was asked for; which cut it is, and what
-//! else a reader should know, is in headers.
+//! The state of a topic at a cut. The body contains only the requested data. The resolved cut and
+//! all other information about the result are in headers.
 
 pub(crate) mod asked;
 
@@ -61,7 +61,7 @@ impl Head {
         if let Some(value) = value {
             let value = HeaderValue::try_from(value.to_string());
             self.0
-                .insert(name, value.expect("numbers, times and our own words"));
+                .insert(name, value.expect("numbers, times and fixed words are valid header values"));
         }
         self
     }
@@ -151,7 +151,7 @@ pub(crate) async fn key(
     );
     if line.is_empty() {
         let detail = format!("the key is not in this state of \"{topic}\"");
-        let hint = "/history behind the key shows when it was written and deleted";
+        let hint = "append /history to the key to see when it was written and deleted";
         let absent = Problem::new(StatusCode::NOT_FOUND, "E1721", detail, hint);
         return Ok((head.0, absent).into_response());
     }
@@ -240,7 +240,7 @@ pub(crate) async fn diff(
 #[derive(Serialize, JsonSchema)]
 struct Sums {
     keys: u64,
-    /// Over keys, values and headers, in hexadecimal.
+    /// The digest of keys, values and headers, in hexadecimal.
     digest: String,
     digest_without_headers: String,
 }
@@ -309,13 +309,13 @@ pub(crate) async fn digest(
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Window {
-    /// The oldest cut by offsets.
+    /// The oldest cut, as offsets.
     from: String,
-    /// The latest.
+    /// The latest cut, as offsets.
     to: String,
-    /// The oldest cut by time.
+    /// The oldest cut, as a time.
     from_time: String,
-    /// The brokers' time.
+    /// The brokers' current time.
     to_time: String,
 }
 
@@ -348,7 +348,7 @@ struct Snapshot {
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Snapshots {
     topic: String,
-    /// Each replica has its own.
+    /// The snapshots. Each replica has its own.
     snapshots: Vec<Snapshot>,
 }
 

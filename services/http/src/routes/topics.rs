@@ -1,4 +1,4 @@
-//! Topics: made, listed, described, compacted and deleted.
+//! Creates, lists, describes, compacts and deletes topics.
 
 use std::collections::BTreeMap;
 
@@ -26,10 +26,10 @@ use crate::visit::Visit;
 pub(crate) struct NewTopic {
     /// Letters, digits, dots, dashes and underscores.
     name: String,
-    /// The broker's `num.partitions` without it.
+    /// Defaults to the broker's `num.partitions`.
     partitions: Option<i32>,
-    /// The broker's `default.replication.factor` without it. More than there are brokers is
-    /// lowered.
+    /// Defaults to the broker's `default.replication.factor`. A higher value than the number of
+    /// brokers is lowered to that number.
     replication_factor: Option<i16>,
     /// Values by key, such as `{"retention.ms": "7d"}`.
     #[serde(default)]
@@ -41,7 +41,7 @@ pub(crate) struct Created {
     name: String,
     partitions: i32,
     replication_factor: i16,
-    /// What was made otherwise than asked.
+    /// Describes how the topic differs from the request, if it does.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
 }
@@ -53,7 +53,8 @@ pub(crate) async fn create(
     check_topic(&new.name)?;
     let configs = new.config.changed()?.into_iter();
     let configs = Vec::from_iter(configs.filter_map(|(key, value)| Some((key, value?))));
-    // Brokers that are away count: a restart must not make a topic with fewer copies for ever.
+    // Offline brokers count too: a topic created during a restart must not end up permanently with
+    // fewer replicas.
     let brokers = node.broker()?.metadata.image().brokers.iter().count();
     let asked = new.replication_factor.unwrap_or(-1);
     let factor = asked.min(i16::try_from(brokers).unwrap_or(i16::MAX));
@@ -111,12 +112,12 @@ struct TopicRow {
     partitions: usize,
     replication_factor: usize,
     internal: bool,
-    /// Offsets between start and end: more than there are records after compaction and
-    /// transactions. `null` while a leader is away.
+    /// The number of offsets between start and end. After compaction or transactions this exceeds
+    /// the number of records. `null` while a leader is unavailable.
     records: Option<i64>,
-    /// Of one copy.
+    /// The size of one replica.
     size_bytes: Option<i64>,
-    /// Partitions with a replica that is not in sync, or without a leader.
+    /// The number of partitions that are under-replicated or have no leader.
     troubled: usize,
 }
 
@@ -176,7 +177,8 @@ pub(crate) async fn describe(node: Visit, Path(topic): Path<String>) -> Answer<J
     .await
 }
 
-/// What a leader does not tell is left open: a list is wanted most when a broker is away.
+/// Describes topics. Values that a leader fails to provide are left as `None`, because the list is
+/// needed most when a broker is offline.
 fn described(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Vec<Topic> {
     let mut led_by: BTreeMap<i32, Leaders> = BTreeMap::new();
     for topic in topics {
@@ -247,7 +249,7 @@ impl Marks {
     }
 }
 
-/// Each broker compacts its own copies. The body is ignored.
+/// Requests compaction of this broker's replicas only. The request body is ignored.
 pub(crate) async fn compact(
     node: Visit,
     Path(topic): Path<String>,

@@ -1,5 +1,5 @@
-//! The registry in its node: it reads and writes its topic with the broker's own rights, and tells
-//! the broker which schemas there are.
+//! Embeds the registry in its node. The registry reads and writes its topic with the broker's own
+//! permissions, and answers the broker's schema lookups.
 
 use std::sync::{Arc, Weak};
 
@@ -43,7 +43,8 @@ pub(super) fn registry_of(node: &Weak<Node>) -> Registry {
     })
 }
 
-/// As many as the offsets of groups get: in a young cluster also the voters that are yet to come.
+/// Returns the replication factor of the schemas topic, chosen as for the offsets topic. In a new
+/// cluster, voters that have not registered yet count as brokers.
 fn replicas(broker: &Broker) -> i16 {
     let replication = &broker.config.replication;
     let voters = match replication.is_controller {

@@ -1,5 +1,5 @@
-//! A new link. No topic that exists is taken over before all are checked and a broker has reached
-//! the source.
+//! Creates a link. No existing topic is taken over until all topics have been checked and a broker
+//! has reached the source.
 
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
@@ -10,7 +10,8 @@ use super::way_back::{Existing, Sides};
 use crate::definition::{Keys, Link, link_of, mark};
 use crate::layout::Layout;
 
-/// With `set_aside`, a topic that is no prefix of the source's is copied anew.
+/// Creates a link. With `set_aside`, a topic that is not a prefix of the source's topic is copied
+/// again from the start.
 pub fn create(
     here: &mut Cluster,
     source: &mut Cluster,
@@ -40,7 +41,7 @@ pub fn create(
     let existing = examine(&mut sides, &link, set_aside)?;
     let objections = Vec::from_iter(existing.iter().flat_map(|one| one.objections.clone()));
     if !objections.is_empty() && !set_aside {
-        let what = "topics of this cluster have the names of the source's, and other records";
+        let what = "topics in this cluster have the same names as the source's, but other records";
         return Err(
             Error::new(Reason::LinkTopicDiverged, ErrorKind::Conflict, what)
                 .why(objections.join("\n")),
@@ -55,7 +56,7 @@ pub fn create(
     status(here, name)
 }
 
-/// The topics that both sides have.
+/// Checks the topics that exist in both clusters.
 fn examine(sides: &mut Sides<'_>, link: &Link, set_aside: bool) -> Outcome<Vec<Existing>> {
     let matches = link.matcher()?;
     let mut names = Vec::from_iter(sides.theirs.topics.keys().filter(|it| matches(it)).cloned());
@@ -74,7 +75,7 @@ fn examine(sides: &mut Sides<'_>, link: &Link, set_aside: bool) -> Outcome<Vec<E
                 Some(other) => format!("it belongs to link \"{other}\""),
                 None => format!("it is being written by {mark}"),
             },
-            // A copy of this very topic goes on as after a restart, without being read.
+            // A copy of this same source topic resumes as after a restart, without being compared.
             Some(old) if !set_aside && link_of(old).is_some_and(|of| mark(of, id) == *old) => {
                 existing.push(Existing {
                     name,
@@ -83,7 +84,7 @@ fn examine(sides: &mut Sides<'_>, link: &Link, set_aside: bool) -> Outcome<Vec<E
                 continue;
             }
             None if marks_there.contains_key(&name) => {
-                "the source's is a read-only copy itself: promote it there first".to_owned()
+                "the source topic is itself a read-only copy: promote it there first".to_owned()
             }
             _ => {
                 existing.push(sides.compare(&name, !marks.contains_key(&name))?);
@@ -96,7 +97,8 @@ fn examine(sides: &mut Sides<'_>, link: &Link, set_aside: bool) -> Outcome<Vec<E
     Ok(existing)
 }
 
-/// The copies of an earlier link of this name that do not match go to a name that no link can have.
+/// Detaches the copies of an earlier link of this name that the new pattern does not match, by
+/// marking them with a name that no link can have.
 fn leave_behind(here: &mut Cluster, link: &Link) -> Outcome {
     let (name, matches) = (&link.name, link.matcher()?);
     let copies = stored::copies(here, name)?.into_keys();

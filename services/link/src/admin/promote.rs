@@ -1,6 +1,8 @@
-//! Making the topics of a link writable: catch up, stop, note what is lacking, release.
+//! Promotes a link, which makes its topics writable: catch up, stop copying, record what is
+//! missing, and release the topics.
 //!
-//! What is lacking is stored before the first topic is released, so a repetition tells the same.
+//! The record of what is missing is stored before the first topic is released, so a repeated
+//! command reports the same result.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -16,17 +18,19 @@ use super::{state, stored};
 use crate::definition::{LACKS_PREFIX, State};
 use crate::report::{Health, Line, Progress};
 
-/// A value in the metadata has at most 32 kB, and a line takes less than 4 kB.
+/// The size at which a list is split. A metadata value holds at most 32 kB, and one line takes less
+/// than 4 kB.
 const LIST_BYTES: usize = 28_000;
 
-/// What the copies lack, or may: at the ends of partitions, and in words all else.
+/// The data that the copies lack or may lack: the partitions that are behind, and notes about
+/// everything else.
 type Lacking = (Vec<Progress>, Vec<String>);
 
-/// `at_once` does not ask the source.
+/// Promotes a link. With `at_once`, the source is not contacted.
 pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking> {
     let copies = releasable(here, name)?;
     let link = match stored::existing(here, name) {
-        // A deleted link has left them. Nothing is known of their source.
+        // The copies belong to a deleted link, so nothing is known about their source.
         Err(fault) if fault.kind == ErrorKind::NotFound && at_once && !copies.is_empty() => {
             release(here, name)?;
             return Ok((
@@ -60,7 +64,8 @@ pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking
     status(here, name).map(|status| (status.partitions, status.notes))
 }
 
-/// The link's partitions. A user who may not release all fails here, before anything is changed.
+/// Returns the link's partitions. A user who is not allowed to release all topics fails here,
+/// before anything is changed.
 fn releasable(here: &mut Cluster, name: &str) -> Outcome<Leaders> {
     let topics = Vec::from_iter(stored::copies(here, name)?.into_keys());
     let unmarked = [(MIRROR_OF.to_owned(), None)].into();
@@ -76,9 +81,10 @@ fn release(here: &mut Cluster, name: &str) -> Outcome {
     copies.keys().try_for_each(|topic| here.release(topic))
 }
 
-/// False if the source is gone.
+/// Waits until the copies have caught up. Returns false if the source is gone.
 fn catch_up(here: &mut Cluster, name: &str) -> Outcome<bool> {
-    // Positions are cut to what is copied, so they are taken again when the records are here.
+    // Group offsets are clamped to the copied records, so a second round syncs them again after the
+    // records have arrived.
     for _ in 0..2 {
         let round = fresh_round(here, name)?;
         match round.trouble {
@@ -93,8 +99,8 @@ fn catch_up(here: &mut Cluster, name: &str) -> Outcome<bool> {
     Ok(true)
 }
 
-/// Waits for the ends that the source has in this round, as long as they come nearer. Producers
-/// that go on writing there do not keep it waiting.
+/// Waits until the copies reach the source's end offsets of this round, for as long as they make
+/// progress. Producers that keep writing to the source do not prolong the wait.
 fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
     let mut goals = BTreeMap::new();
     let (mut before, mut moved_at) = (Vec::new(), Instant::now());
@@ -119,7 +125,7 @@ fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
         } else if moved_at.elapsed() >= here.timeout() {
             let cause = status
                 .trouble()
-                .unwrap_or("nothing has come within --timeout");
+                .unwrap_or("no records were copied within --timeout");
             return Err(behind(
                 name,
                 &format!("{topic}-{partition} is behind: {cause}"),
@@ -137,7 +143,7 @@ fn behind(name: &str, why: &str) -> Error {
         .hint(hint)
 }
 
-/// At least one key, also where nothing is lacking.
+/// Splits the lines into metadata values. Returns at least one key, even if nothing is missing.
 fn lists(lines: impl Iterator<Item = Line>) -> Vec<(String, Option<String>)> {
     let (mut lists, mut list) = (Vec::new(), String::new());
     for row in lines.flat_map(|line| serde_json::to_string(&line)) {

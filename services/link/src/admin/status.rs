@@ -1,4 +1,4 @@
-//! The reports of all brokers put together, and waiting for what they say.
+//! Merges the reports of all brokers into a link's status, and waits for a given status.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,16 +13,18 @@ use crate::layout::Layout;
 use crate::report::{Health, Line, Progress, Round};
 
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A broker needs some of its own timeouts to find that a silent source is gone.
+/// The minimum time to wait. A broker needs several of its own timeouts to conclude that an
+/// unresponsive source is gone.
 const PATIENCE_MIN: Duration = Duration::from_secs(60);
 
 pub struct Status {
     pub link: Link,
-    /// Of a promoted link: those that lacked something, or may have.
+    /// The progress of each partition. For a promoted link, only the partitions that lacked
+    /// records, or may have.
     pub partitions: Vec<Progress>,
     pub round: Option<Round>,
     pub notes: Vec<String>,
-    /// The brokers that answer all know the link's state, and none is writing.
+    /// Whether all responding brokers know the link's current state, and none of them is writing.
     is_settled: bool,
 }
 
@@ -84,7 +86,8 @@ fn gather(here: &mut Cluster, status: &mut Status) -> Outcome {
                 .push(format!("broker {broker}: {}", fault.what)),
         }
     }
-    // After the reports, so that the topics which a reported round has made are among them.
+    // List the copies after reading the reports, so that the list includes the topics that a
+    // reported round created.
     let copies = stored::copies(here, name)?;
     status.notes.extend(status.link.missed_of(&copies));
     let names = Vec::from_iter(copies.into_keys());
@@ -108,7 +111,8 @@ fn gather(here: &mut Cluster, status: &mut Status) -> Outcome {
                 Line::Writing => status.is_settled = false,
             }
         }
-        // Only a copier that is at work knows where its partition ends.
+        // Only an active copier reports the end offset of its partition. Ask the leader for the
+        // others.
         let idle = all.values().filter(|one| one.health != Health::Well);
         let idle = idle
             .map(|one| one.at.clone())
@@ -140,7 +144,8 @@ fn wait(here: &mut Cluster, name: &str, until: impl Fn(&Status) -> bool) -> Outc
     }
 }
 
-/// Has the brokers look at the source now, and waits for the steward.
+/// Makes the brokers check the source now, and waits until the metadata sync has finished that
+/// round.
 pub(super) fn fresh_round(here: &mut Cluster, name: &str) -> Outcome<Round> {
     let mut attempts = 0;
     loop {
@@ -149,14 +154,16 @@ pub(super) fn fresh_round(here: &mut Cluster, name: &str) -> Outcome<Round> {
         let is_done = |status: &Status| status.round.iter().any(|one| one.number >= number);
         let round = wait(here, name, is_done)?.round.unwrap_or_default();
         attempts += 1;
-        // The trouble may be a connection that has grown stale, or a topic that is just being made.
+        // Retry, because the failure may be due to a stale connection or to a topic that is just
+        // being created.
         if round.trouble.is_none() || round.is_source_gone || attempts == 3 {
             return Ok(round);
         }
     }
 }
 
-/// Goes into a state in which nothing is written, and waits for the last writes.
+/// Changes the link to a state in which nothing is written, and waits for the last writes to
+/// finish.
 pub(super) fn halt(here: &mut Cluster, name: &str, state: State) -> Outcome<Status> {
     stored::change(here, name, [super::state(state)])?;
     wait(here, name, |status| status.is_settled)

@@ -25,7 +25,8 @@ fn resource(kind: i8, name: &str, key: Option<&str>) -> DescribeConfigsResource 
         .with_configuration_keys(key.map(|key| vec![str_bytes(key)]))
 }
 
-/// The keys of a link and the report of `broker`, or of the one that takes our changes.
+/// Reads the keys of a link and the report of `broker`. Without `broker`, asks the broker that
+/// receives this client's changes.
 pub(super) fn read(
     here: &mut Cluster,
     broker: Option<i32>,
@@ -43,14 +44,14 @@ pub(super) fn read(
             return Err(Error::new(
                 Reason::LinksUnsupported,
                 ErrorKind::Other,
-                "this cluster cannot have links",
+                "this cluster does not support links",
             )
             .why("it is an older Ottla, or another kind of broker"));
         }
         accepted("asking for links", result.error_code, result.error_message)?;
         for row in result.configs {
             match (row.name.as_str(), row.value.as_deref().unwrap_or("")) {
-                // A later version may have more kinds of lines.
+                // Ignore lines that do not parse: a later version may add more kinds.
                 (REPORT, line) if !name.is_empty() => {
                     lines.extend(serde_json::from_str::<Line>(line))
                 }
@@ -93,7 +94,7 @@ pub(super) fn replace(here: &mut Cluster, name: &str, keys: &Keys, validate_only
     results.try_for_each(|one| accepted(&doing, one.error_code, one.error_message))
 }
 
-/// A key without a value is deleted.
+/// Changes keys of a link. A key whose value is `None` is deleted.
 pub(crate) fn change(
     here: &mut Cluster,
     name: &str,
@@ -116,7 +117,8 @@ pub(crate) fn change(
     results.try_for_each(|one| accepted(&doing, one.error_code, one.error_message))
 }
 
-/// One key or all, with an error of its own for each topic.
+/// Describes one configuration key of the topics, or all keys. Each topic's result has its own
+/// error code.
 pub(crate) fn describe_topics(
     cluster: &mut Cluster,
     names: &[String],
@@ -131,7 +133,7 @@ pub(crate) fn describe_topics(
     Ok(results)
 }
 
-/// `ottla.mirror.of` of those that have it.
+/// Returns the value of `ottla.mirror.of` for each of the topics that has it.
 pub(super) fn marks(cluster: &mut Cluster, names: &[String]) -> Outcome<Keys> {
     let mut marks = Keys::new();
     for result in describe_topics(cluster, names, Some(MIRROR_OF))? {
@@ -155,7 +157,8 @@ pub(super) fn set_mark(here: &mut Cluster, topic: &str, mark: String) -> Outcome
     configuration::change(&Resource::Topic(topic), &marked, false, here)
 }
 
-/// The ids of the topics that carry the link's mark, by name. The link need not exist any more.
+/// Returns the ids, by name, of the topics that carry the link's mark. The link itself may no
+/// longer exist.
 pub(super) fn copies(here: &mut Cluster, link: &str) -> Outcome<Keys> {
     let (_, lines) = read(here, None, link)?;
     if lines.is_empty() && !link.is_empty() {

@@ -1,5 +1,6 @@
-//! A topic that is here before its link, as on the old source after a failover: it goes on if it
-//! is a prefix of the source's, or else its own records move to another topic.
+//! Failback: handles a topic that exists before its link is created, as on the old source after a
+//! failover. If the topic is a prefix of the source's topic, copying resumes at its end. Otherwise
+//! its diverging records are moved to another topic.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,14 +27,15 @@ pub(super) struct Sides<'a> {
 #[derive(Default)]
 pub(super) struct Existing {
     pub(super) name: String,
-    /// Why it cannot go on.
+    /// The reasons why copying cannot resume at the end of this topic.
     pub(super) objections: Vec<String>,
-    /// For each partition, the offset from which its records are its own.
+    /// For each partition, the first offset whose records exist only in this cluster.
     pub(super) own_from: Vec<i64>,
 }
 
 impl Sides<'_> {
-    /// Reads all of the topic here, and as much of the source's.
+    /// Compares the topic with the source's. Reads the whole local topic and the same offsets from
+    /// the source.
     pub(super) fn compare(&mut self, name: &str, is_writable: bool) -> Outcome<Existing> {
         self.here
             .say(&format!("comparing topic \"{name}\" with the source's"));
@@ -42,7 +44,7 @@ impl Sides<'_> {
         for index in 0..count(&self.ours) {
             let at = (name.to_owned(), index);
             let mut ours = fetch(self.here, &at, 0)?;
-            // Only an answer from within the log has the last stable offset.
+            // Only the response to an offset within the log carries the last stable offset.
             while ours.is_lost {
                 ours = fetch(self.here, &at, ours.end)?;
             }
@@ -93,17 +95,19 @@ impl Sides<'_> {
         })
     }
 
-    /// What a producer has added since the comparison is found by the copier, which then stops.
+    /// Marks the topic as a copy of the link. If a producer has appended records since the
+    /// comparison, the copier detects that and stops.
     pub(super) fn go_on(&mut self, topic: &Existing, mark: String) -> Outcome {
         set_mark(self.here, &topic.name, mark)?;
         self.here.say(&format!(
-            "topic \"{}\" goes on where it ends, read-only",
+            "topic \"{}\" is now read-only, and copying resumes at its end",
             topic.name
         ));
         Ok(())
     }
 
-    /// The topic is deleted last, and the link makes it again.
+    /// Moves the topic's diverging records to a new topic. The original topic is deleted last, and
+    /// the link creates it again.
     pub(super) fn set_aside(&mut self, topic: &Existing, link: &str) -> Outcome {
         let name = &topic.name;
         let mut names = (1..).map(|number| format!("set-aside-{number}.{name}"));
@@ -123,7 +127,8 @@ impl Sides<'_> {
             topics::new_topic(&aside, count, -1, &settings),
             false,
         )?;
-        // A user who may not write copies fails here, while the topic is as it was.
+        // A user who is not allowed to write to copies fails here, while the topic is still
+        // unchanged.
         end_of(self.here, &(aside.clone(), 0))?;
         set_mark(self.here, name, unproven_mark(link))?;
         for (index, from) in (0..).zip(&topic.own_from) {
@@ -139,7 +144,7 @@ impl Sides<'_> {
             deleted?;
         }
         self.here.say(&format!(
-            "topic \"{name}\" is copied anew; see topic \"{aside}\" for:"
+            "topic \"{name}\" is copied again from the start; see topic \"{aside}\" for:"
         ));
         topic
             .objections
@@ -149,7 +154,8 @@ impl Sides<'_> {
     }
 }
 
-/// Asks the leader of a partition, again while it changes or has not heard of a mark yet.
+/// Sends a request to a partition's leader. Retries while leadership changes or the leader does not
+/// know the topic's mark yet.
 fn ask<T>(
     cluster: &mut Cluster,
     at: &At,
@@ -175,11 +181,12 @@ fn fetch(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<Stretch> {
     })
 }
 
-/// Below the end of a log, where an empty answer must not be taken for that end.
+/// Fetches at an offset below the log end. An empty response is an error, so that it is not
+/// mistaken for the end of the log.
 fn fetch_some(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<Stretch> {
     let stretch = fetch(cluster, at, from)?;
     if stretch.is_empty() {
-        let what = format!("{}-{} gives no records at offset {from} now", at.0, at.1);
+        let what = format!("{}-{} currently returns no records at offset {from}", at.0, at.1);
         return Err(Error::new(
             Reason::LinkTimedOut,
             ErrorKind::Unavailable,
@@ -205,8 +212,9 @@ fn read(
     pieces.flatten()
 }
 
-/// Where the oldest transaction begins that is open at the end of `shared`, or else that end. The
-/// promotion has aborted its records, so they are committed only here, if at all.
+/// Returns the first offset of the oldest transaction that is open at the end of `shared`, or else
+/// that end. The promotion aborted that transaction, so its records are committed only in this
+/// cluster, if at all.
 fn first_undecided(here: &mut Cluster, at: &At, shared: Range<i64>) -> Outcome<i64> {
     let (mut open, mut next) = (BTreeMap::new(), shared.start);
     while next < shared.end {
@@ -237,7 +245,7 @@ fn end_of(here: &mut Cluster, at: &At) -> Outcome<i64> {
     })
 }
 
-/// With the same offsets, into an empty partition.
+/// Copies the records from `from` on into an empty partition, preserving their offsets.
 fn copy(here: &mut Cluster, at: &At, from: i64, to: &At) -> Outcome {
     let end = end_of(here, at)?;
     let mut next = 0;

@@ -1,4 +1,5 @@
-//! One conversation with one broker of the source: fetch, make sure whose records these are, write.
+//! Copies from one source broker: fetches, verifies that the records come from the expected topic,
+//! and writes them.
 
 mod check;
 
@@ -22,7 +23,8 @@ use crate::report::{Health, sentence};
 
 const POLL: Duration = Duration::from_millis(500);
 const WHILE_PAUSED: Duration = Duration::from_secs(2);
-/// A broker gives the first batch whole, whatever the limit.
+/// Limits that fetch a single batch. A broker returns the first batch whole, regardless of the
+/// limit.
 const ONE_BATCH: Limits = Limits {
     wait: Duration::ZERO,
     partition_bytes: 1,
@@ -31,13 +33,13 @@ const ONE_BATCH: Limits = Limits {
 
 pub(super) type Share = BTreeMap<At, Arc<LocalTopic>>;
 
-/// What is known of a partition since its last failure.
+/// The fetch state of a partition since its last failure.
 struct Place {
     topic_id: TopicId,
     end: i64,
-    /// The source's log start and high watermark.
+    /// The source's log start offset and high watermark.
     marks: Option<(i64, i64)>,
-    /// Under whom the source's log was seen to continue the copy.
+    /// The source leader and epoch under which the source's log was verified to continue the copy.
     checked: Option<Leader>,
 }
 
@@ -47,7 +49,8 @@ struct Copier<'a> {
     source: Cluster,
     here: Cluster,
     places: BTreeMap<At, Place>,
-    /// Left out until then: a partition with an error would end every long poll at once.
+    /// Partitions that are left out of fetches until the given time. A partition with an error
+    /// would otherwise end every long poll immediately.
     resting: BTreeMap<At, Instant>,
     round: i64,
     /// When the last fetch was sent.
@@ -89,7 +92,8 @@ fn all_on<'a>(broker: i32, partitions: impl IntoIterator<Item = &'a At>) -> Lead
         .collect()
 }
 
-/// Then its start does not follow the source's.
+/// Returns whether the copy overrides retention. If so, its log start offset does not follow the
+/// source's.
 fn has_own_retention(link: &Link, topic: &LocalTopic) -> bool {
     let record = link.followed.get(&topic.name);
     record.is_some_and(|record| {
@@ -184,7 +188,7 @@ impl<'a> Copier<'a> {
                 wait: POLL,
                 ..Limits::default()
             },
-            // Only to hear how far the source is ahead.
+            // While paused, fetch only to learn how far ahead the source is.
             _ => ONE_BATCH,
         };
         let ends = self
@@ -214,7 +218,8 @@ impl<'a> Copier<'a> {
             }
             Ok(())
         };
-        // What was fetched during a pause is not checked for losses, though the pause may be over.
+        // Records fetched while paused were not checked for losses, so they are not written even if
+        // the pause has ended since.
         if link.state == State::Following && run.write(write).is_ok() {
             return;
         }

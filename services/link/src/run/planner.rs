@@ -1,4 +1,5 @@
-//! Hands each partition that this broker leads to the copier for its leader at the source.
+//! Assigns each partition that this broker leads to the copier for that partition's leader at the
+//! source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ pub(super) type Remote = (i32, String);
 
 pub(super) fn run(run: &Arc<Run>) {
     let mut kept = None;
-    // A copier ends when its share is dropped here.
+    // A copier exits when its share is removed from this map.
     let mut copiers: BTreeMap<Remote, Arc<Mutex<Share>>> = BTreeMap::new();
     run.repeat(|link| {
         let led = led_here(run, link);
@@ -44,7 +45,7 @@ pub(super) fn run(run: &Arc<Run>) {
                 }
                 kept = Some(source);
             }
-            // Copiers may still reach their brokers, and speak for themselves.
+            // Existing copiers may still reach their brokers, and report their own errors.
             Err(fault) => {
                 let is_given = |at| copiers.values().any(|share| share.lock().contains_key(at));
                 for (at, topic) in led.iter().filter(|(at, _)| !is_given(*at)) {
@@ -59,7 +60,7 @@ pub(super) fn run(run: &Arc<Run>) {
     });
 }
 
-/// From now on these are reported, and no others.
+/// Returns the link's partitions that this broker leads, and limits the progress report to them.
 fn led_here(run: &Run, link: &Link) -> Share {
     let mut led = Share::new();
     for topic in run.node.copies(&link.name).into_iter().map(Arc::new) {
@@ -80,7 +81,8 @@ fn led_here(run: &Run, link: &Link) -> Share {
     led
 }
 
-/// A transaction may have records in a partition that was just added at the source.
+/// Records when each copy was last known to have all of the source's partitions. A transaction may
+/// have records in a partition that was just added at the source.
 fn note_counts(run: &Run, led: &Share, layout: &Layout, asked_ms: i64) {
     for (at, copy) in led {
         let Some(source) = layout.topics.get(&copy.name) else {

@@ -1,7 +1,8 @@
-//! What one broker does for the whole link: new topics and partitions, settings, groups' positions.
+//! The metadata sync, which one broker runs for the whole link. It creates new topics and
+//! partitions, and copies settings and group offsets.
 //!
-//! A round compares both sides anew, so another broker can take over at any time. A topic or a
-//! group that fails holds up no other.
+//! Each round compares both clusters from scratch, so another broker can take over at any time. A
+//! failure for one topic or group does not block the others.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -29,7 +30,7 @@ const RECORDS_PER_REQUEST: usize = 500;
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// By group, the positions that the link has committed here.
+/// The offsets that the link has committed in this cluster, by group.
 type Put = BTreeMap<String, BTreeMap<At, i64>>;
 
 struct Steward<'a> {
@@ -39,7 +40,7 @@ struct Steward<'a> {
     here: Cluster,
     notes: Vec<String>,
     trouble: Option<String>,
-    /// The link's keys that this round has outdated.
+    /// The pending updates to the link's metadata keys from this round.
     records: Vec<(String, Option<String>)>,
 }
 
@@ -85,7 +86,8 @@ pub(super) fn run(run: &Run) {
                 steward.bear(outcome);
                 (notes, round.trouble) = (steward.notes, steward.trouble);
                 (kept_source, kept_here) = (Some(steward.source), Some(steward.here));
-                // Thousands of groups are not asked for without a break.
+                // Pause for as long as the round took, so that thousands of groups are not queried
+                // continuously.
                 pause = began.elapsed().clamp(PAUSE_MIN, PAUSE_MAX);
             }
         }
@@ -106,12 +108,12 @@ fn report(run: &Run, round: Round, notes: Vec<String>, last_trouble: &mut Option
         tracing::warn!(
             link = run.name,
             cause,
-            "a link is in trouble, and keeps trying"
+            "a link's metadata sync failed; retrying"
         );
     }
     last_trouble.clone_from(&round.trouble);
     let mut lines = run.of_steward.lock();
-    // What was left out is still left out when the source is gone.
+    // If the source was not reached, keep the earlier notes: what was left out is still left out.
     lines.retain(|line| !round.has_reached_source && matches!(line, Line::Note(_)));
     lines.extend(
         notes
@@ -149,7 +151,8 @@ impl Steward<'_> {
             }
         }
         let described = stored::describe_topics(&mut self.source, &names, None)?;
-        // A short retention of a topic that was just made anew must not reach the old one's copy.
+        // Check the topic ids again: the short retention of a topic that was just recreated must
+        // not be applied to the copy of the old topic.
         let after = Layout::from(self.source.metadata(Some(&names), false)?);
         let mut new = Vec::new();
         for settings in described {
@@ -197,7 +200,8 @@ impl Steward<'_> {
         Ok(wanted)
     }
 
-    /// The topic to make, if there is no copy yet.
+    /// Syncs the partitions and settings of one topic. Returns the topic to create if there is no
+    /// copy yet.
     fn follow_topic(
         &mut self,
         topic: &Topic,
@@ -295,7 +299,7 @@ impl Steward<'_> {
         if wanted.is_empty() {
             return Ok(());
         }
-        // The coordinator takes an outsider's commit only for a group without members.
+        // The coordinator accepts a commit from a non-member only if the group has no members.
         let code = self
             .run
             .write(|| self.here.commit_with_metadata(group, OUTSIDER, &wanted))?;

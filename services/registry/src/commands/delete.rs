@@ -1,5 +1,5 @@
-//! Deleting takes two steps. After the soft one a version is hidden and its id still answers; after
-//! the permanent one it is gone, and its id is not given out again.
+//! Deletion takes two steps. After a soft delete, a version is hidden but its id can still be
+//! looked up. After a permanent delete it is gone, and its id is never reused.
 
 use std::collections::BTreeSet;
 
@@ -77,14 +77,16 @@ impl Command for DeleteSubject {
             (true, false) => return Err(refusal(Code::SUBJECT_NOT_SOFT_DELETED, SOFT_FIRST)),
             (false, true) => return Err(refusal(Code::SUBJECT_SOFT_DELETED, SOFT_ALREADY)),
             (true, true) => removal(view, &subject, gone),
-            // Deleted versions count: compaction drops the earlier record that hid them.
+            // Use the highest version including deleted ones, because compaction drops the earlier
+            // record that soft-deleted them.
             (false, false) => vec![Change::DeleteSubject(subject, all[0].version)],
         };
         Ok(view.decision(&changes, gone.iter().rev().map(|one| one.version).collect()))
     }
 }
 
-/// The configuration and the mode of a subject go with its last version.
+/// Returns the changes that permanently delete these versions. A subject's configuration and mode
+/// are deleted with its last version.
 fn removal(view: &View<'_>, subject: &Subject, gone: &[Found<'_>]) -> Vec<Change> {
     let mut changes: Vec<_> = gone.iter().map(Found::tombstone).collect();
     if view.index.history(subject, Deleted::With).count() == gone.len() && !subject.is_context() {
@@ -104,7 +106,8 @@ fn removal(view: &View<'_>, subject: &Subject, gone: &[Found<'_>]) -> Vec<Change
     changes
 }
 
-/// A soft-deleted schema still decodes records, so what it refers to is not removed for good.
+/// Fails if another schema refers to one of these versions. A soft-deleted schema is still used to
+/// decode records, so its references block permanent deletion.
 pub(super) fn check_unreferenced(
     view: &View<'_>,
     gone: &[Found<'_>],

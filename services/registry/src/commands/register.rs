@@ -1,4 +1,5 @@
-//! A new version of a subject. A schema that its context knows keeps its id and its stored text.
+//! Registers a new version of a subject. A schema that already exists in the context keeps its id
+//! and its stored text.
 
 use std::sync::Arc;
 
@@ -21,14 +22,14 @@ pub struct Register {
     pub subject: String,
     pub schema: NewSchema,
     pub normalize: bool,
-    /// Without a check of compatibility.
+    /// Skips the compatibility check.
     pub force: bool,
 }
 
 impl Command for Register {
     type Reply = Registered;
 
-    // Serializers register their schema at each start.
+    // Serializers register their schema every time they start.
     const MAY_BE_A_LOOKUP: bool = true;
 
     fn decide(&self, view: &View<'_>) -> Result<Decision<Registered>> {
@@ -74,7 +75,8 @@ impl Command for Register {
 }
 
 impl Register {
-    /// A change of tags is meant for the latest version, also where it gives an earlier text.
+    /// Returns the requested version. A tag change applies to the latest version, even if it
+    /// produces the text of an earlier one.
     fn wanted_version(&self) -> Option<i32> {
         self.schema
             .version
@@ -115,7 +117,8 @@ impl Register {
         }
     }
 
-    /// Who names a version gets it into the metadata, and so do the versions that inherit those.
+    /// Writes the version into the metadata if the request specifies a version, or if the schema
+    /// inherits metadata that has one.
     fn note_version(&self, content: &mut Content, latest: Option<&Found<'_>>, version: i32) {
         let has_it = |content: &Content| content.property(VERSION_PROPERTY).is_some();
         let inherits = self.schema.metadata.is_none()
@@ -204,7 +207,7 @@ fn laid_out(new: &Candidate<'_>, imports: bool) -> Result<Arc<Stored>> {
     let (mut content, parsed) = (new.completed.clone(), new.parsed()?);
     let is_descriptor =
         content.schema_type == Format::Protobuf && !content.schema.contains([';', '{']);
-    // An import keeps its text, because the guid that records carry follows from it.
+    // An import keeps its text, because the GUID that records carry is derived from it.
     if new.normalize {
         content.schema = parsed.schema.normalized().into();
         content.references.sort();
@@ -225,7 +228,7 @@ fn changes(view: &View<'_>, made: Found<'_>) -> Vec<Change> {
         made.version,
         Some(made.entry.clone()),
     ));
-    // A schema that comes back takes the place of its soft-deleted version.
+    // A schema that is registered again replaces its soft-deleted version.
     for old in view.index.history(made.subject, Deleted::Only) {
         let is_needed = || {
             view.index

@@ -1,5 +1,6 @@
-//! The configuration and the mode of a subject, of a context (`:.name:`), or without a subject of
-//! the default context. Aliases are not followed here: this is where they are set.
+//! Commands that set the configuration and the mode of a subject, of a context (`:.name:`), or,
+//! without a subject, of the default context. Aliases are not followed, because these commands are
+//! how aliases are set.
 
 use super::delete::check_unreferenced;
 use super::{Command, Decision, not_permitted};
@@ -68,7 +69,7 @@ pub struct DeleteConfig {
 }
 
 impl Command for DeleteConfig {
-    /// As it was.
+    /// The previous configuration.
     type Reply = Config;
 
     fn decide(&self, view: &View<'_>) -> Result<Decision<Config>> {
@@ -90,7 +91,8 @@ impl Command for DeleteConfig {
 pub struct SetMode {
     pub subject: Option<String>,
     pub mode: Mode,
-    /// Without it IMPORT begins with nothing: it refuses versions, and removes soft-deleted ones.
+    /// Without `force`, IMPORT requires an empty scope: it is rejected if live versions exist, and
+    /// removes soft-deleted ones.
     pub force: bool,
 }
 
@@ -108,7 +110,7 @@ impl Command for SetMode {
                 .filter(|one| scope.covers(one.subject))
                 .collect();
             if all.iter().any(|one| !one.entry.deleted) {
-                let message = "There are schemas already; force=true imports beside them";
+                let message = "Schemas already exist; force=true imports in addition to them";
                 return Err(not_permitted(message.to_owned()));
             }
             check_unreferenced(view, &all, true)?;
@@ -122,12 +124,12 @@ impl Command for SetMode {
 #[derive(Clone, Debug)]
 pub struct DeleteMode {
     pub subject: Option<String>,
-    /// Of a context: also the modes of its subjects.
+    /// For a context, also deletes the modes of its subjects.
     pub recursive: bool,
 }
 
 impl Command for DeleteMode {
-    /// As it was.
+    /// The previous mode.
     type Reply = Mode;
 
     fn decide(&self, view: &View<'_>) -> Result<Decision<Mode>> {

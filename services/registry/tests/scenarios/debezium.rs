@@ -1,5 +1,6 @@
-//! The schemas that Debezium registers for a PostgreSQL table through Confluent's converters, laid
-//! out as those print them: every common column type, then a changed table.
+//! Tests with the schemas that Debezium registers for a PostgreSQL table through Confluent's
+//! converters, formatted as those print them. Covers every common column type, and then a changed
+//! table.
 
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::Deleted;
@@ -8,7 +9,8 @@ use super::*;
 
 const SUBJECT: &str = "db.public.items-value";
 
-/// A column's name, its type in Avro, and its declaration in Protobuf with `@` for name and number.
+/// A column's name, its Avro type, and its Protobuf declaration, in which `@` stands for the name
+/// and number.
 type Column = (&'static str, Value, String);
 
 fn named(base: &str, name: &str) -> Value {

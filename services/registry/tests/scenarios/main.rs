@@ -1,4 +1,5 @@
-//! The registry's decisions on a log in memory, and several registries on a real broker.
+//! Tests of the registry's decisions on an in-memory log, and of several registries on a real
+//! broker.
 
 #![allow(clippy::unwrap_used)]
 
@@ -45,7 +46,7 @@ impl Log {
         Ok(decision.reply)
     }
 
-    /// The id and the version.
+    /// Registers a schema. Returns its id and version.
     fn add(&mut self, subject: &str, schema: &Value, more: Value) -> Result<(i32, i32), i32> {
         self.run(register(subject, schema, more))
             .map(|made| (made.id, made.version))
@@ -104,7 +105,7 @@ fn record(name: &str, kind: impl Into<Value>) -> Value {
     json!({"type": "record", "name": name, "fields": [{"name": "f", "type": kind.into()}]})
 }
 
-/// All of them can read each other.
+/// Returns one of a family of schemas that are all compatible with each other.
 fn numbered(number: i32) -> Value {
     let field = json!({"name": format!("f{number}"), "type": "int", "default": 0});
     json!({"type": "record", "name": "R", "fields": [field]})

@@ -1,4 +1,5 @@
-//! Registries that share one real broker, which they reach through a relay that can fail.
+//! Tests of registries that share one real broker, which they reach through a relay that can inject
+//! failures.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

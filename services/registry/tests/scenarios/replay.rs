@@ -1,4 +1,5 @@
-//! The topic: what we write, what other registries wrote, and what compaction leaves of both.
+//! Tests of the `_schemas` topic: the records that we write, those of other registries, and the
+//! effect of compaction on both.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -12,7 +13,7 @@ use super::*;
 const SUBJECTS: [&str; 4] = ["R", "s", ":.c:R", ":.c:s"];
 
 impl Log {
-    /// After a restart, when the tombstones are gone, too.
+    /// Returns the log as seen after a restart, once compaction has removed the tombstones too.
     fn compacted(&self) -> Log {
         let (mut seen, mut log) = (HashSet::new(), Log::default());
         let last = self
@@ -24,7 +25,8 @@ impl Log {
         log
     }
 
-    /// The properties of the key are sorted, which is not our order.
+    /// Appends a record as another registry would. The key's properties are sorted, which differs
+    /// from our order.
     fn foreign(&mut self, key: Value, value: Value) {
         self.append([(key.to_string().into(), Some(value.to_string().into()))]);
     }
@@ -150,7 +152,7 @@ fn a_cycle_and_an_endless_chain_of_references_are_refused() {
     assert!(refusal(5001).unwrap().contains("cycle"));
 }
 
-/// Many of these are refused. It tells the id of a registration.
+/// Runs a random command, many of which are rejected. Returns the id if it was a registration.
 fn do_anything(log: &mut Log, subject: &str, chance: &mut StdRng) -> Option<i32> {
     let (number, named) = (chance.random_range(1..6), Some(subject.to_owned()));
     match chance.random_range(0..16) {

@@ -1,4 +1,4 @@
-//! What commands decide, and what views answer afterwards.
+//! Tests of the decisions of commands, and of what views return afterwards.
 
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::Deleted;
@@ -16,7 +16,7 @@ fn each_level_looks_its_way_and_as_far_back_as_it_says() {
         "FORWARD_TRANSITIVE",
         "FULL_TRANSITIVE",
     ];
-    // The new field is a long: it reads an int, and a double reads it.
+    // The new field is a long: it can read an int, and a double can read it.
     for (history, taken) in [
         (["long", "int"], "+--+--"),
         (["long", "double"], "-+--+-"),

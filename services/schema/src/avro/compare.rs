@@ -1,7 +1,9 @@
-//! The specification's schema resolution, asked of every value that a writer can write.
+//! Checks that the Avro specification's schema resolution succeeds for every value that the writer
+//! can write.
 //!
-//! A reader picks the branch of a union by kind and name, never by trying. So all pairs of types
-//! that meet must fit, and a queue that takes each pair once needs no recursion.
+//! A reader selects a union branch by kind and name, never by trial. Every pair of types that
+//! resolution matches must therefore be compatible, and a queue that visits each pair once needs no
+//! recursion.
 
 use std::collections::{HashMap, HashSet};
 use std::iter::{once, successors};
@@ -11,8 +13,9 @@ use super::encode::Encoder;
 use super::{Avro, Enum, Id, Kind, Logical, Record, Type, Union, brief, path, some_of};
 use crate::{Findings, Incompatibility, MAX_REASONS};
 
-/// Names match without their namespace, so each of n types can meet each of n others. A schema of a
-/// megabyte whose types meet one partner each takes less than half of this.
+/// The work limit. Names match without their namespace, so each of n types can be matched with each
+/// of n others. A one-megabyte schema in which each type has one counterpart takes less than half
+/// of this.
 const MAX_STEPS: usize = 2_000_000;
 
 impl Avro {
@@ -36,7 +39,7 @@ impl Avro {
             && comparison.found.reasons.len() < MAX_REASONS
         {
             if comparison.steps > MAX_STEPS {
-                let reason = "too many types of the reader meet too many of the writer to check";
+                let reason = "too many pairs of reader and writer types to check";
                 comparison.refuse("TOO_COMPLEX", None, reason.to_owned());
                 break;
             }
@@ -47,7 +50,7 @@ impl Avro {
     }
 }
 
-/// An index into `Comparison::places`; `None` is the top.
+/// An index into `Comparison::places`. `None` is the top level.
 type Place = Option<usize>;
 
 #[derive(Clone, Copy)]
@@ -63,7 +66,7 @@ struct Comparison<'a> {
     defaults: Encoder<'a>,
     queue: Vec<Meeting>,
     seen: HashSet<(Id, Id)>,
-    /// The name of a field, and where its record is.
+    /// The path elements: each is a field name with the path of its record.
     places: Vec<(&'a str, Place)>,
     steps: usize,
     found: Findings,
@@ -151,7 +154,7 @@ impl<'a> Comparison<'a> {
     }
 
     fn record(&mut self, reader: &'a Record, writer: &Record, outer: Place) {
-        // An alias renames the writer's field: it is then gone under the name it had.
+        // An alias renames the writer's field, which then no longer matches by its original name.
         let renamed: HashSet<_> = reader
             .fields
             .iter()
@@ -192,7 +195,7 @@ impl<'a> Comparison<'a> {
     fn union(&mut self, reader: &Union, written: &[Id], place: Place) {
         let (readers, writers) = (self.readers, self.writers);
         let (mut by_alias, mut by_simple_name) = (HashMap::new(), HashMap::new());
-        // Backwards, so that the first of several stays.
+        // Iterate backwards, so that the first of several matching branches wins.
         for id in reader.branches.iter().rev() {
             let Type {
                 kind,
@@ -234,7 +237,8 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Resolution ignores what the numbers of a type mean.
+/// Returns a warning if the reader would misinterpret the value. Schema resolution ignores logical
+/// types.
 fn misreading(reader: &Type, writer: &Type) -> Option<(&'static str, String)> {
     let is_value =
         |one: &Type| !matches!(one.kind, Kind::Union(_) | Kind::Record(_) | Kind::Enum(_));
@@ -265,7 +269,7 @@ fn misreading(reader: &Type, writer: &Type) -> Option<(&'static str, String)> {
     }
 }
 
-/// What else a written type can be read as.
+/// Returns the types to which a written type can be promoted.
 fn promotions(writer: &Type) -> &'static [&'static str] {
     match writer.kind {
         Kind::Int => &["long", "float", "double"],

@@ -1,5 +1,5 @@
-//! The logical type `decimal`: digits to an integer in two's complement, and back. Nothing is
-//! rounded.
+//! The logical type `decimal`: converts between decimal digits and a two's complement integer.
+//! Nothing is rounded.
 
 use std::fmt;
 
@@ -7,20 +7,21 @@ use super::parse::count;
 use super::{Fault, brief};
 use crate::tree::Tree;
 
-/// Of digits and of bytes, since a change of base takes quadratic time. PostgreSQL's greatest
-/// declared precision.
+/// The maximum number of digits and of bytes, because base conversion takes quadratic time. It
+/// equals PostgreSQL's maximum declared precision.
 const MAX_LENGTH: usize = 1000;
 
 #[derive(Clone, Copy)]
 pub(super) struct Decimal {
     pub(super) precision: usize,
     pub(super) scale: usize,
-    /// That of a `fixed`.
+    /// The size in bytes, if the underlying type is a `fixed`.
     size: Option<usize>,
 }
 
 impl Decimal {
-    /// `None` for an invalid one, which the specification says is its underlying type.
+    /// Returns `None` for an invalid decimal, which the specification says to treat as its
+    /// underlying type.
     pub(super) fn of(tree: &Tree, size: Option<usize>) -> Option<Decimal> {
         let precision = count(tree, "precision")?;
         let scale = tree
@@ -56,7 +57,7 @@ impl Decimal {
         Ok(text)
     }
 
-    /// `number` is one of JSON.
+    /// Encodes `number`, which must be a JSON number.
     pub(super) fn bytes(self, number: &str) -> Result<Vec<u8>, Fault> {
         let digits = (self.unscaled(number.trim_start_matches('-')))
             .ok_or_else(|| format!("{} has more digits than {self} holds", brief(number)))?;
@@ -101,7 +102,8 @@ fn negate(bytes: &mut [u8]) {
     }
 }
 
-/// The greatest digit comes first on both sides; zeros fill up to `width`.
+/// Converts digits from one base to another. Both sides have the most significant digit first, and
+/// the result is zero-padded to `width`.
 fn rebase<const FROM: u32, const TO: u32>(
     digits: impl Iterator<Item = u8>,
     width: usize,

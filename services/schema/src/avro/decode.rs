@@ -1,5 +1,5 @@
-//! Avro's binary encoding as JSON. Every value adds to the text, so one limit on the text bounds
-//! memory and time, also for a billion nulls that take no bytes.
+//! Decodes Avro's binary encoding to JSON. Every value adds to the output, so a single limit on the
+//! output bounds both memory and time, even for a billion nulls that take no input bytes.
 
 use std::fmt::{self, Write};
 
@@ -97,7 +97,7 @@ impl<'a> Decoder<'a> {
             Kind::Null => self.put("null"),
             Kind::Boolean => match self.chunk()? {
                 [byte @ (0 | 1)] => self.put(byte == 1),
-                [byte] => Err(format!("{byte} is no boolean").into()),
+                [byte] => Err(format!("{byte} is not a boolean").into()),
             },
             Kind::Int => match i32::try_from(self.long()?) {
                 Ok(int) => self.put(int),
@@ -147,7 +147,8 @@ impl<'a> Decoder<'a> {
         if let Some(Logical::Decimal(decimal)) = one.logical {
             return self.put(decimal.text(bytes)?);
         }
-        // Only ASCII is shown as it is: a terminal would obey some of the characters above it.
+        // Escape everything except printable ASCII, because a terminal would interpret some of the
+        // other characters.
         self.put('"')?;
         for byte in bytes {
             match char::from(*byte) {
@@ -173,7 +174,8 @@ impl<'a> Decoder<'a> {
         self.put('}')
     }
 
-    /// How many items follow. A negative count has the block's size behind it, for those who skip.
+    /// Reads the item count of a block. A negative count is followed by the block's size, for
+    /// readers that skip blocks.
     fn block(&mut self) -> Result<u64, Fault> {
         let count = self.long()?;
         if count < 0 {
@@ -212,8 +214,8 @@ impl<'a> Decoder<'a> {
         self.put('}')
     }
 
-    /// Whether the bare value could be taken for another branch, or for `{"branch": value}`. Reads
-    /// ahead to tell.
+    /// Returns whether the bare value could be mistaken for another branch, or for
+    /// `{"branch": value}`. Reads ahead to decide.
     fn needs_name(&mut self, union: &Union, branch: &Type) -> Result<bool, Fault> {
         let has_strings = !union.shaped(Shape::String).is_empty();
         Ok(match &branch.kind {

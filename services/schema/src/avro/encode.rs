@@ -1,5 +1,6 @@
-//! JSON into Avro's binary encoding. Branches of unions are tried in turn and defaults can hold
-//! more defaults; both can multiply at every level, so all work is paid for from one budget.
+//! Encodes JSON in Avro's binary encoding. Union branches are tried one after another, and defaults
+//! can contain further defaults. Both can multiply at every level, so all work is charged to one
+//! budget.
 
 use std::str::FromStr;
 
@@ -8,7 +9,7 @@ use super::{brief, some_of, too_deep};
 use crate::Invalid;
 use crate::tree::Tree;
 
-/// What a value or a field costs, where a byte that is read or written costs 1.
+/// The cost of a value or a field, where reading or writing one byte costs 1.
 const STEP: usize = 16;
 
 impl Avro {
@@ -30,7 +31,8 @@ pub(super) struct Encoder<'a> {
     types: &'a [Type],
     bytes: Vec<u8>,
     budget: usize,
-    /// A default names no branch, and is written in the underlying type of a logical one.
+    /// Whether a default is being encoded. A default does not name its union branch, and uses the
+    /// underlying type of a logical type.
     in_default: bool,
 }
 
@@ -136,7 +138,7 @@ impl<'a> Encoder<'a> {
             (Kind::Bytes, _) => self.raw(one, tree).map(|bytes| self.with_length(&bytes))?,
             (Kind::Fixed(size), _) => {
                 let mut bytes = self.raw(one, tree)?;
-                // Java cuts a default to the size, or fills it with zeros.
+                // Java truncates a default to the size, or pads it with zeros.
                 if bytes.len() != *size && !self.in_default {
                     return Err(format!("{one} has {size} bytes, not {}", bytes.len()).into());
                 }
@@ -149,14 +151,15 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    /// The content of a `bytes` or a `fixed`.
+    /// Returns the content of a `bytes` or `fixed` value.
     fn raw(&mut self, one: &Type, tree: &Tree) -> Result<Vec<u8>, Fault> {
         match (one.logical.filter(|_| !self.in_default), tree) {
             (Some(Logical::Decimal(decimal)), Tree::Number(number)) => {
                 let bytes = decimal.bytes(number)?;
                 self.spend(bytes.len().pow(2) / 4).map(|()| bytes)
             }
-            // "12" could be twelve, or the two bytes that Avro's JSON means by it.
+            // A string is ambiguous: "12" could be twelve, or the two bytes that it denotes in
+            // Avro's JSON encoding.
             (Some(Logical::Decimal(_)), _) => Err(expected("a number without quotes", tree)),
             (Some(Logical::Uuid), Tree::String(text)) => match uuid::Uuid::try_parse(text) {
                 Ok(uuid) => Ok(uuid.as_bytes().to_vec()),
@@ -223,7 +226,8 @@ impl<'a> Encoder<'a> {
             Tree::Null => &[Shape::Null],
             Tree::Bool(_) => &[Shape::Boolean],
             Tree::Number(_) => &[Shape::Number],
-            // "NaN" is a number, and so is a decimal whose default is bytes.
+            // A string can also be a number: "NaN", or the default of a decimal, which is given as
+            // bytes.
             Tree::String(_) => &[Shape::String, Shape::Number],
             Tree::Array(_) => &[Shape::Array],
             Tree::Object(_) => &[Shape::Object],
@@ -262,7 +266,7 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// 3.0 counts as 3: some programs write every number so.
+/// Parses an integer. 3.0 is accepted as 3, because some programs write all numbers that way.
 fn integer<T: FromStr>(number: &str) -> Option<T> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     whole

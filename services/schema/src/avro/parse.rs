@@ -1,6 +1,6 @@
-//! From a schema's text to its types. What registries in Java have stored must open here, so
-//! comments are allowed, and namespaces, aliases and the defaults of fields are not checked. A name
-//! may be used above its definition, and be defined again in the same way.
+//! Parses a schema's text into its types. Any schema that a Java registry has stored must parse
+//! here, so comments are allowed, and namespaces, aliases and field defaults are not validated. A
+//! name may be used before its definition, and may be defined again identically.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
@@ -12,7 +12,7 @@ use crate::tree::Tree;
 use crate::{Invalid, Referenced};
 
 const MAX_NAME_BYTES: usize = 1000;
-/// Java drops these from a type that has no use for them, such as the `doc` of a string.
+/// Java drops these keys from a type that does not use them, such as the `doc` of a string.
 const TYPE_KEYS: [&str; 10] = [
     "type",
     "name",
@@ -30,7 +30,7 @@ const FIELD_KEYS: [&str; 6] = ["name", "type", "doc", "default", "order", "alias
 impl Avro {
     pub(crate) fn parse(text: &str, referenced: &[Referenced<'_>]) -> Result<Avro, Invalid> {
         let mut avro = Avro::default();
-        // One schema can be referred to by the name of each type in it.
+        // The same schema may be referenced several times, under the name of each type in it.
         let mut seen = HashSet::new();
         for Referenced { name, text } in referenced.iter().filter(|one| seen.insert(one.text)) {
             avro.add_text(text)
@@ -39,7 +39,8 @@ impl Avro {
         avro.first_own = avro.types.len();
         let (root, is_reordered) = avro.add_text(text)?;
         avro.root = root;
-        // Types are stored where they are first used, which can nest them deeper than they were.
+        // The stored text defines each type where it is first used, which can nest types more
+        // deeply than the input did.
         if is_reordered {
             Tree::parse_within(&avro.canonical(), MAX_DEPTH)
                 .map_err(|why| Invalid(format!("with each type where it is first used, {why}")))?;
@@ -47,7 +48,7 @@ impl Avro {
         Ok(avro)
     }
 
-    /// Also says whether a name was used above its definition.
+    /// Parses one text. Returns its root type, and whether a name was used before its definition.
     fn add_text(&mut self, text: &str) -> Result<(Id, bool), Invalid> {
         let tree = Tree::parse_within(&without_comments(text), MAX_DEPTH)?;
         let mut parser = Parser {
@@ -64,19 +65,19 @@ impl Avro {
     }
 }
 
-/// Of one text.
+/// The parser for one schema text.
 struct Parser<'a> {
     avro: &'a mut Avro,
-    /// The first of each name, wherever it stands.
+    /// The first definition of each name, wherever it appears.
     definitions: HashMap<Name, &'a Tree>,
-    /// The types that were used above their definition.
+    /// The types that were used before their definition.
     early: HashMap<Name, Id>,
-    /// The records whose fields are being read.
+    /// The records whose fields are currently being parsed.
     open: Vec<Id>,
 }
 
 impl<'a> Parser<'a> {
-    /// Mistakes are left for `add` to find.
+    /// Collects the named definitions. Errors are ignored here and reported by `add`.
     fn note_definitions(&mut self, tree: &'a Tree, space: &Arc<str>) {
         let (inner, space) = match text(tree, "type") {
             Ok("array") => (Vec::from_iter(tree.get("items")), space.clone()),
@@ -175,7 +176,7 @@ impl<'a> Parser<'a> {
         Ok(self.early[&name])
     }
 
-    /// All of a named type but for its fields.
+    /// Creates a named type, complete except for its fields.
     fn declare(&mut self, name: Name, tree: &Tree) -> Result<Id, Fault> {
         let keyword = text(tree, "type")?;
         let kind = match keyword {
@@ -201,7 +202,7 @@ impl<'a> Parser<'a> {
             Some(id) => *id,
             None => self.declare(name.clone(), tree)?,
         };
-        // Known before its fields are read, which may name it.
+        // Register the name before parsing the fields, which may refer to it.
         let first = *self.avro.named.entry(name.clone()).or_insert(id);
         if matches!(self.avro.types[id].kind, Kind::Record(_)) {
             self.open.push(id);
@@ -243,7 +244,7 @@ impl<'a> Parser<'a> {
             return Err("`order` must be ascending, descending or ignore".into());
         }
         let mut default = tree.get("default").cloned();
-        // Java reads "1.5" as a number here, and stores it so.
+        // Java parses the string "1.5" as a number here, and stores it as one.
         if let (Kind::Float | Kind::Double, Some(Tree::String(text))) =
             (&self.avro.types[of].kind, &default)
             && let Some(number) = text.parse().ok().filter(|number: &f64| number.is_finite())
@@ -314,7 +315,7 @@ fn enumeration(tree: &Tree) -> Result<Enum, Fault> {
     let places = places("symbol", symbols.iter())?;
     match optional_text(tree, "default") {
         Some(default) if !places.contains_key(&default) => {
-            Err(format!("the default {:?} is no symbol of the enum", brief(&default)).into())
+            Err(format!("the default {:?} is not a symbol of the enum", brief(&default)).into())
         }
         default => Ok(Enum {
             symbols,
@@ -338,7 +339,8 @@ fn places<'a>(
     Ok(places)
 }
 
-/// The specification has only the letters of ASCII; Java takes those of every script.
+/// Validates a name. The specification allows only ASCII letters, but Java accepts letters of every
+/// script.
 fn check_name(name: &str) -> Result<(), Fault> {
     let begins_well = name.starts_with(|c: char| c.is_alphabetic() || c == '_');
     if !begins_well || name.contains(|c: char| !c.is_alphanumeric() && c != '_') {
@@ -410,7 +412,7 @@ fn properties(tree: &Tree, reserved: &[&str]) -> Properties {
         .collect()
 }
 
-/// Comments become spaces, so that an error's line and column stay right.
+/// Replaces comments with spaces, so that the line and column of errors stay correct.
 fn without_comments(text: &str) -> String {
     let mut kept = String::with_capacity(text.len());
     let (mut rest, mut quoted, mut escaped) = (text, false, false);

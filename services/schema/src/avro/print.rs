@@ -1,5 +1,5 @@
-//! A schema as Java's `Schema.toString()` writes it. That is the text in a `_schemas` topic that
-//! was mirrored in, and a schema keeps its id only if it comes out the same here.
+//! Prints a schema exactly as Java's `Schema.toString()` does. That is the text found in a mirrored
+//! `_schemas` topic, and a schema keeps its id only if it prints identically here.
 
 use std::sync::Arc;
 
@@ -12,17 +12,19 @@ impl Avro {
         self.print(self.first_own, false)
     }
 
-    /// Properties and aliases in order. That of fields, symbols and branches decides the bytes.
+    /// Prints with properties and aliases sorted. Fields, symbols and branches keep their order,
+    /// because it determines the encoding.
     pub(crate) fn normalized(&self) -> String {
         self.print(self.first_own, true)
     }
 
-    /// Referenced types are defined where they are first used.
+    /// Prints with each referenced type defined where it is first used.
     pub(crate) fn resolved(&self) -> String {
         self.print(0, false)
     }
 
-    /// Without recursion: references that are written out can nest as deep as their chain is long.
+    /// Prints without recursion, because inlined references can nest as deeply as their chain is
+    /// long.
     fn print(&self, first_to_define: Id, sorted: bool) -> String {
         let mut defined: Vec<_> = (0..self.types.len())
             .map(|id| id < first_to_define)
@@ -53,7 +55,8 @@ impl Avro {
     }
 }
 
-/// `hidden`: the simple name alone would be taken for one of `space`.
+/// Returns `name` as written inside namespace `space`. `hidden` means that the simple name alone
+/// would resolve to a type in `space`.
 fn relative(name: &Name, space: &Arc<str>, hidden: bool) -> String {
     if name.space == *space && !is_keyword(&name.simple) {
         name.simple.clone()
@@ -66,11 +69,11 @@ fn relative(name: &Name, space: &Arc<str>, hidden: bool) -> String {
 
 enum Piece<'a> {
     Text(String),
-    /// With the namespace around it.
+    /// A type that remains to be printed, with its enclosing namespace.
     Type(Id, &'a Arc<str>),
 }
 
-/// The text of one type, with gaps for the types in it.
+/// The text of one type, with placeholders for the types nested in it.
 struct Definition<'a> {
     pieces: Vec<Piece<'a>>,
     sorted: bool,
@@ -192,7 +195,8 @@ fn strings(all: Vec<String>) -> Tree {
     Tree::Array(all.into_iter().map(Tree::String).collect())
 }
 
-/// Java keeps integers, and prints any other number as a double: 1.50 as 1.5, 1e7 as 1.0E7.
+/// Formats a number as Java does: integers are unchanged, and any other number is printed as a
+/// double, so 1.50 becomes 1.5 and 1e7 becomes 1.0E7.
 pub(super) fn number_of_java(text: &str) -> String {
     match text.parse::<f64>() {
         _ if text == "-0" => "0".to_owned(),

@@ -1,12 +1,13 @@
-//! Whether a type's second definition says the same as its first. As in Java, docs and aliases may
-//! differ, and the first definition counts.
+//! Checks whether a second definition of a type is equivalent to the first. As in Java, docs and
+//! aliases may differ, and the first definition is used.
 
 use super::print::number_of_java;
 use super::{Avro, Field, Id, Kind, Properties};
 use crate::tree::Tree;
 
 impl Avro {
-    /// The named types within them have one id each, so this goes only as deep as their JSON.
+    /// Nested named types are compared by id, so the recursion is only as deep as the JSON of the
+    /// two definitions.
     pub(super) fn says_the_same(&self, first: Id, second: Id) -> bool {
         let (first, second) = (&self.types[first], &self.types[second]);
         let inner =

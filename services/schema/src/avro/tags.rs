@@ -1,4 +1,4 @@
-//! The records and fields of a schema's stored text, as entities that can have tags.
+//! Visits the records and fields of an Avro schema's stored text, as entities that can have tags.
 
 use super::{Avro, MAX_DEPTH};
 use crate::Invalid;

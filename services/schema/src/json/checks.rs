@@ -1,4 +1,4 @@
-//! The keywords of one schema that hold no subschema, in the spelling of draft 2020-12.
+//! The keywords of one schema that contain no subschema, normalized to draft 2020-12.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,18 +37,19 @@ const OTHERS: [&str; 9] = [
 
 #[derive(Default, PartialEq)]
 pub(super) struct Checks {
-    /// Roughly the steps that it takes to go through the lists and texts below.
+    /// The approximate number of steps needed to go through the lists and strings below.
     bulk: usize,
     pub types: Types,
-    /// `enum` and `const`, by their `spelling`.
+    /// The values of `enum` and `const`, keyed by their `spelling`.
     pub values: Option<BTreeMap<String, Value>>,
     pub numbers: BTreeMap<&'static str, Number>,
     pub pattern: Option<String>,
     pub unique: bool,
     pub required: BTreeSet<String>,
-    /// `dependentRequired`.
+    /// The `dependentRequired` keyword.
     pub needs: BTreeMap<String, BTreeSet<String>>,
-    /// Draft 2019-09's `unevaluatedItems` also looks at the items that `contains` found.
+    /// Set for draft 2019-09's `unevaluatedItems`, which also applies to the items that `contains`
+    /// matched.
     pub older_unevaluated: bool,
 }
 
@@ -127,7 +128,7 @@ impl Checks {
 fn respelled(schema: &Value, draft: Draft) -> Value {
     let copy = |word: &str| Some((word.to_owned(), draft.get(schema, word)?.clone()));
     let mut plain: Map<_, _> = NUMBERS.into_iter().chain(OTHERS).filter_map(copy).collect();
-    // Draft 4's flags, which generators for OpenAPI write whatever the draft.
+    // Convert draft 4's boolean flags, which OpenAPI generators write regardless of the draft.
     for (flag, bound) in [
         ("exclusiveMinimum", "minimum"),
         ("exclusiveMaximum", "maximum"),

@@ -1,9 +1,10 @@
-//! Whether a reader accepts every document that a writer accepts.
+//! Checks whether a reader schema accepts every document that a writer schema accepts.
 //!
-//! Each keyword of the reader must follow from what is known of the writer's value, a `Case`. No
-//! reasons means that it was shown; reasons mean only that it was not, so nothing is ever concluded
-//! from them. Two things are let pass, as in Confluent's registry: a required property that has a
-//! default, and objects that fit several alternatives of a `oneOf`.
+//! Each keyword of the reader must follow from what is known about the writer's value, which is a
+//! `Case`. An empty list of reasons means that compatibility was proved. Reasons mean only that it
+//! was not proved, so nothing is ever concluded from them. As in Confluent's registry, two things
+//! are tolerated: a required property that has a default, and objects that match several
+//! alternatives of a `oneOf`.
 
 mod arrays;
 mod bounds;
@@ -57,7 +58,7 @@ pub(super) fn cannot_read(
     reasons.0
 }
 
-/// Their paths begin at the value that is being compared.
+/// Reasons for incompatibility. Their paths are relative to the value being compared.
 #[derive(Clone, Default)]
 struct Reasons(Vec<Incompatibility>);
 
@@ -102,7 +103,8 @@ impl Reasons {
         self
     }
 
-    /// If there are any: one reason by another rule, with the first of them as its detail.
+    /// If there are any reasons, replaces them with one reason under `rule` that has the first of
+    /// them as its detail.
     fn summed_up(self, rule: &'static str, what: impl Display) -> Reasons {
         let Some(first) = self.0.first() else {
             return self;
@@ -135,11 +137,12 @@ impl FromIterator<Reasons> for Reasons {
     }
 }
 
-/// The writer's nodes, the reader's, and whether nothing is let pass.
+/// A memoization key: the writer's nodes, the reader's node, and whether the comparison is strict.
 type Question = (Vec<*const Node>, *const Node, bool);
 
 enum Answer {
-    /// Being worked out. A recursive schema that comes back to it assumes that it fits.
+    /// The comparison is in progress. A recursive schema that reaches it again assumes that it is
+    /// compatible.
     Open {
         assumed: bool,
     },
@@ -153,16 +156,19 @@ struct Comparison<'a> {
     strict: Cell<bool>,
     is_lenient: bool,
     answers: RefCell<HashMap<Question, Answer>>,
-    /// What was found to fit, in that order: it is forgotten if an assumption before it fails.
+    /// The comparisons found compatible, in order. They are discarded if an earlier assumption
+    /// turns out to be false.
     fitting: RefCell<Vec<Question>>,
-    /// Questions that were met too deep in the stack, and assumed to fit until `run` asks them.
+    /// Comparisons that were reached too deep in the stack. They are assumed compatible until `run`
+    /// performs them.
     postponed: RefCell<Vec<(Vec<At<'a>>, At<'a>, bool)>>,
     same: RefCell<HashMap<(*const Node, *const Node), bool>>,
     patterns: RefCell<HashMap<&'a str, Option<Regex>>>,
 }
 
 impl<'a> Comparison<'a> {
-    /// Each further round knows of one more question that does not fit.
+    /// Compares in rounds. Each additional round knows of one more postponed comparison that is
+    /// incompatible.
     fn run(&self, writer: At<'a>, reader: At<'a>) -> Reasons {
         loop {
             self.strict.set(false);
@@ -186,7 +192,8 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// After the first `false` the verdict is fixed, and callers return whatever is quickest.
+    /// Charges `steps` to the budget. After the first `false` the overall result is fixed, and
+    /// callers return whatever is quickest.
     fn spend(&self, steps: usize) -> bool {
         self.steps.set(self.steps.get().saturating_add(steps));
         self.steps.get() <= MAX_STEPS
@@ -207,12 +214,13 @@ impl<'a> Comparison<'a> {
         reasons
     }
 
-    /// Whether properties that only one side names are let pass.
+    /// Returns whether properties that only one side names are tolerated.
     fn overlooks_unnamed(&self) -> bool {
         self.is_lenient && !self.strict.get()
     }
 
-    /// For conclusions that are turned around, as under `not`.
+    /// Runs a comparison with nothing tolerated. This is required where the result is negated, as
+    /// under `not`.
     fn strictly(&self, work: impl FnOnce() -> Reasons) -> bool {
         let before = self.strict.replace(true);
         let fits = work().is_empty();
@@ -220,7 +228,7 @@ impl<'a> Comparison<'a> {
         fits
     }
 
-    /// `None` if the pattern cannot be run.
+    /// Returns whether `text` matches `pattern`, or `None` if the pattern cannot be evaluated.
     fn matches(&self, pattern: &'a str, text: &str) -> Option<bool> {
         if !self.spend(1 + pattern.len() / 64 + text.len() * (1 + text.len() / 16)) {
             return None;
@@ -233,7 +241,7 @@ impl<'a> Comparison<'a> {
         Some(regex.as_ref()?.is_match(text))
     }
 
-    /// For a value that all of `writers` accept.
+    /// Checks that `reader` accepts any value that all of `writers` accept.
     fn compare(&self, writers: &[At<'a>], reader: At<'a>) -> Reasons {
         if !self.spend(STEPS_TO_REMEMBER + writers.len())
             || writers.iter().any(|one| self.same(*one, reader))
@@ -287,7 +295,7 @@ impl<'a> Comparison<'a> {
         changed.map(|part| self.keywords(case, part)).collect()
     }
 
-    /// The keywords that need no reasoning by cases.
+    /// Checks the keywords that need no case analysis.
     fn plain(&self, case: &Case<'a>, reader: At<'a>) -> Reasons {
         let weight = |at: &At<'a>| {
             at.checks().weight()

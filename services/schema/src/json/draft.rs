@@ -7,15 +7,16 @@ pub(super) enum Draft {
     V4,
     V6,
     V7,
-    /// Draft 7, with what generators that name no draft take from others: pydantic's
-    /// `prefixItems`, Jackson's `id`, `"required": true` and `"type": "any"`.
+    /// Draft 7, plus the keywords that generators which declare no draft borrow from other drafts:
+    /// pydantic's `prefixItems`, Jackson's `id`, `"required": true` and `"type": "any"`.
     Unnamed,
     V2019,
     V2020,
 }
 
 impl Draft {
-    /// People spell `$schema` with either scheme, without the zero, or with a slash too many.
+    /// Returns the draft that `$schema` names. Users write it with either URL scheme, without the
+    /// leading zero, or with an extra slash.
     pub(super) fn named_by(schema: &Value) -> Option<Draft> {
         let url = schema.get("$schema")?.as_str()?.to_ascii_lowercase();
         let number = url
@@ -32,7 +33,8 @@ impl Draft {
         }
     }
 
-    /// The value of a keyword, if it means something in this draft and beside its neighbours.
+    /// Returns the value of a keyword, if it is effective in this draft and in combination with the
+    /// schema's other keywords.
     pub(super) fn get<'a>(self, schema: &'a Value, word: &str) -> Option<&'a Value> {
         let value = schema.get(word)?;
         let known = match word {
@@ -55,7 +57,7 @@ impl Draft {
         known.then_some(value)
     }
 
-    /// The subschemas, each under the keyword that draft 2020-12 has for it.
+    /// Returns the subschemas, each with the draft 2020-12 name of its keyword.
     pub(super) fn subschemas(
         self,
         schema: &Value,
@@ -134,7 +136,7 @@ const MAPS: [&str; 6] = [
     "$defs",
 ];
 
-/// How a keyword holds a subschema.
+/// How a keyword contains a subschema: directly, in a list, or under a name.
 pub(super) enum Slot<'a> {
     One,
     Listed,

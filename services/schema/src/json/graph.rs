@@ -1,12 +1,11 @@
-//! A schema and all that it refers to as one graph, in the words of draft 2020-12 whatever draft it
-//! was written in. A `$ref` is one more entry of `allOf`. Every cycle passes through a property or
-//! an item.
+//! A schema and everything it refers to as one graph, normalized to draft 2020-12. A `$ref` becomes
+//! another entry of `allOf`. Every cycle passes through a property or an item.
 
 use std::collections::{BTreeMap, HashSet};
 
 use super::checks::Checks;
 
-/// Keywords whose schemas look at the value itself, not at a part of it.
+/// The keywords whose subschemas apply to the value itself and not to a part of it.
 const IN_PLACE: [&str; 8] = [
     "allOf",
     "anyOf",
@@ -18,7 +17,7 @@ const IN_PLACE: [&str; 8] = [
     "dependentSchemas",
 ];
 
-/// The nodes that every graph begins with.
+/// The ids of the first two nodes of every graph.
 pub(super) const ANYTHING: usize = 0;
 pub(super) const ROOT: usize = 1;
 
@@ -26,14 +25,15 @@ pub(super) const ROOT: usize = 1;
 pub(super) struct Node {
     pub checks: Checks,
     pub has_default: bool,
-    /// Keywords with one schema, a list of schemas, and schemas by name.
+    /// The subschemas, in three maps: keywords with a single schema, with a list of schemas, and
+    /// with named schemas.
     pub ones: BTreeMap<&'static str, usize>,
     pub lists: BTreeMap<&'static str, Vec<usize>>,
     pub maps: BTreeMap<&'static str, BTreeMap<String, usize>>,
 }
 
 impl Node {
-    /// Keyword, name (empty if there is none) and node of each subschema.
+    /// Iterates over the subschemas as keyword, name (empty if there is none) and node id.
     pub(super) fn edges(&self) -> impl Iterator<Item = (&'static str, &str, usize)> {
         let ones = self.ones.iter().map(|(word, id)| (*word, "", *id));
         let lists = self
@@ -63,7 +63,8 @@ impl Graph {
         (0..self.0.len()).map(|id| self.at(id))
     }
 
-    /// A node that reaches itself without a step into the document: validating it would not end.
+    /// Finds a node that reaches itself without descending into the document. Validation against it
+    /// would never terminate.
     pub(super) fn endless(&self) -> Option<usize> {
         let (mut entered, mut left) = (vec![false; self.0.len()], vec![false; self.0.len()]);
         let mut stack: Vec<_> = (0..self.0.len()).rev().map(|id| (id, false)).collect();
@@ -80,10 +81,10 @@ impl Graph {
         None
     }
 
-    /// Turns `unevaluated*` into `additionalProperties` and `items`, which can be compared, where
-    /// what is evaluated does not depend on the document.
+    /// Rewrites `unevaluated*` as `additionalProperties` and `items`, which can be compared,
+    /// wherever the set of evaluated members does not depend on the document.
     pub(super) fn settle_unevaluated(&mut self) {
-        // Each heir gets a copy of the names that it inherits.
+        // Limit the memory: each inheriting node gets its own copy of the inherited names.
         let mut room: usize = 1 << 20;
         for id in 0..self.0.len() {
             let alone = self.at(id).in_place().next().is_none();
@@ -132,7 +133,7 @@ impl Graph {
     }
 }
 
-/// A node with the graph that it is in.
+/// A node together with its graph.
 #[derive(Clone, Copy)]
 pub(super) struct At<'a> {
     pub graph: &'a Graph,
@@ -144,7 +145,7 @@ impl<'a> At<'a> {
         &self.graph.0[self.id]
     }
 
-    /// Tells nodes apart, also those of two graphs.
+    /// Returns a unique key for the node, which also distinguishes nodes of different graphs.
     pub(super) fn key(self) -> *const Node {
         self.node()
     }
@@ -199,7 +200,7 @@ impl<'a> At<'a> {
             .or_else(|| self.one("items"))
     }
 
-    /// The subschemas of a keyword of any shape.
+    /// Returns the subschemas of a keyword, whether it has one, a list or a map.
     pub(super) fn under(self, word: &str) -> impl Iterator<Item = At<'a>> + use<'a> {
         self.one(word)
             .into_iter()
@@ -211,7 +212,7 @@ impl<'a> At<'a> {
         IN_PLACE.into_iter().flat_map(move |word| self.under(word))
     }
 
-    /// This node and all that `allOf` and `$ref` add to it, each once.
+    /// Returns this node and all nodes that `allOf` and `$ref` add to it, each once.
     pub(super) fn conjuncts(self) -> Vec<At<'a>> {
         let (mut all, mut seen, mut next) = (vec![self], HashSet::new(), 0);
         while let Some(&at) = all.get(next) {

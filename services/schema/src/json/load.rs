@@ -1,5 +1,6 @@
-//! From documents to the graph: every subschema is checked, and every reference that the root
-//! reaches is resolved. A URL is only a name here, looked up among the documents that were given.
+//! Builds the graph from schema documents. Every subschema is validated, and every reference
+//! reachable from the root is resolved. URLs are never fetched: a URL is only a name, looked up
+//! among the given documents.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -17,19 +18,19 @@ use crate::Invalid;
 const MAX_SUBSCHEMAS: usize = 200_000;
 const MAX_URL_BYTES: usize = 2048;
 
-/// What stands for a meta-schema, and for any part of one.
+/// The substitutes for a meta-schema and for any part of one.
 static OF_META_SCHEMA: LazyLock<[Value; 2]> =
     LazyLock::new(|| [json!({"type": ["object", "boolean"]}), json!({})]);
 
-/// A subschema, by where it lies in memory.
+/// Identifies a subschema by its memory address.
 type Address = *const Value;
-/// The subschema that is wrong, and why.
+/// An invalid subschema and the reason.
 type Wrong<'a> = (&'a Value, String);
 
 #[derive(Clone)]
 struct Scope<'a> {
     draft: Draft,
-    /// The nearest schema around with an `$id`, which `#` means, and its URL.
+    /// The nearest enclosing schema with an `$id`, to which `#` refers. `base` is its URL.
     resource: &'a Value,
     base: Rc<str>,
 }
@@ -40,10 +41,10 @@ struct Loader<'a> {
     checks: HashMap<Address, Checks>,
     resources: HashMap<String, &'a Value>,
     anchors: HashMap<(Address, &'a str), &'a Value>,
-    /// By name and resource. A `$recursiveAnchor` has the empty name.
+    /// The dynamic anchors, keyed by name and resource. A `$recursiveAnchor` has the empty name.
     dynamic: HashMap<&'a str, HashMap<Address, &'a Value>>,
     ids: HashMap<Address, usize>,
-    /// The subschema of each node from `ROOT` on.
+    /// The subschema of each node, starting at `ROOT`.
     reached: Vec<&'a Value>,
 }
 
@@ -100,7 +101,8 @@ impl<'a> Loader<'a> {
         self.scopes[&schema].clone()
     }
 
-    /// Recurses as deep as the document is nested, which its parser has limited.
+    /// Indexes a schema and its subschemas. The recursion depth is the document's nesting depth,
+    /// which the JSON parser has limited.
     fn index(&mut self, schema: &'a Value, mut scope: Scope<'a>) -> Result<(), Wrong<'a>> {
         if self.scopes.contains_key(&(schema as Address)) {
             return Ok(());
@@ -233,12 +235,14 @@ impl<'a> Loader<'a> {
         };
         let target = resource.pointer(&fragment).or_else(anchor);
         let target = target.ok_or_else(|| wrong("points at nothing"))?;
-        // It may lie under a keyword of no draft, such as OpenAPI's `components`.
+        // The target may be under a keyword that no draft defines, such as OpenAPI's `components`,
+        // and so may not be indexed yet.
         self.index(target, self.scope(resource))?;
         Ok(target)
     }
 
-    /// Where a dynamic reference leads, if that is the same on every way to it.
+    /// Resolves a dynamic reference. Fails unless the target is the same on every path that leads
+    /// to the reference.
     fn outermost(&self, target: &'a Value, name: &str) -> Result<&'a Value, String> {
         let resource: Address = self.scope(target).resource;
         let Some(all) = self
@@ -266,7 +270,8 @@ fn split(url: &str) -> (&str, &str) {
     url.split_once('#').unwrap_or((url, ""))
 }
 
-/// As RFC 3986 resolves a reference, but the base may be a bare name such as `common/money.json`.
+/// Resolves a URL reference as in RFC 3986, except that the base may be a bare name such as
+/// `common/money.json`.
 fn join(base: &str, url: &str) -> String {
     if url
         .split('/')

@@ -1,5 +1,5 @@
-//! JavaScript's regular expressions for the `regex` crate, which never backtracks. A pattern with
-//! look-around or a back-reference is a valid part of a schema, but cannot be run.
+//! Translates JavaScript regular expressions for the `regex` crate, which never backtracks. A
+//! pattern with look-around or a back-reference is valid in a schema, but cannot be evaluated.
 
 use regex::{Regex, RegexBuilder};
 
@@ -9,7 +9,8 @@ const MAX_TEXT_BYTES: usize = 16 << 10;
 const MAX_COMPILED_BYTES: usize = 256 << 10;
 const SPACE: &str = r"\t-\r \xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000\ufeff";
 
-/// Refuses only what no dialect takes: brackets that do not pair, or a backslash at the end.
+/// Translates a pattern. Rejects only what no dialect accepts: unbalanced brackets, or a trailing
+/// backslash.
 pub(super) fn translate(pattern: &str) -> Result<String, String> {
     let broken = || {
         format!(
@@ -29,7 +30,7 @@ pub(super) fn translate(pattern: &str) -> Result<String, String> {
                 out += r"[^\n\r\u2028\u2029]";
                 continue;
             }
-            // The crate has nested classes and operators on them.
+            // The `regex` crate has nested classes and class operators, so escape these characters.
             '[' | '&' | '~' if in_class => out.push('\\'),
             '-' if in_class && out.ends_with('-') && !out.ends_with(r"\-") => out.push('\\'),
             '[' | ']' => in_class = c == '[',
@@ -70,7 +71,8 @@ pub(super) fn compile(pattern: &str) -> Option<Regex> {
         .ok()
 }
 
-/// Whether the two begin with different words, as `^s_` and `^n_` do, so that no text has both.
+/// Returns whether two patterns are anchored to different literal prefixes, like `^s_` and `^n_`,
+/// so that no string matches both.
 pub(super) fn exclude_each_other(one: &str, other: &str) -> bool {
     fn start(pattern: &str) -> &str {
         let body = pattern

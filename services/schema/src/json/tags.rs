@@ -1,5 +1,5 @@
-//! The objects and properties of a schema, as entities that can have tags. A path names each step,
-//! as in `object.lines.array.object.price`.
+//! Visits the objects and properties of a JSON Schema, as entities that can have tags. A path names
+//! each step, as in `object.lines.array.object.price`.
 
 use crate::Invalid;
 use crate::tags::{EntityKind, Visit, paths_too_long, visit_object, without_alternatives};
@@ -7,7 +7,7 @@ use crate::tree::Tree;
 
 const MAX_PATH_BYTES: usize = 2048;
 
-/// `above` is empty or ends with a dot.
+/// Visits the entities of `schema`. `above` is the path so far, which is empty or ends with a dot.
 pub(super) fn walk(schema: &mut Tree, above: &str, visit: &mut Visit<'_>) -> Result<(), Invalid> {
     if above.len() > MAX_PATH_BYTES {
         return Err(paths_too_long());

@@ -1,6 +1,6 @@
-//! All that boon is asked. It never sees a user's schema as it was written: it refuses patterns
-//! with look-ahead, follows `$ref`s by recursion without a limit, and has no budget. It gets the
-//! graph, and only documents whose cost was counted before.
+//! All use of the boon validator. boon never sees a user's schema as written, because it rejects
+//! patterns with look-ahead, follows `$ref`s with unbounded recursion, and has no work limit. It
+//! gets the graph instead, and only documents whose validation cost has been checked.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -16,19 +16,19 @@ use super::values::{Types, clipped};
 
 const URL: &str = "urn:schema";
 const MAX_PATTERNS: usize = 4000;
-/// boon takes about 6 KiB of stack for each node on its way.
+/// The depth limit. boon uses about 6 KiB of stack for each nested node.
 const MAX_DEPTH: usize = 200;
 const MAX_STEPS: usize = 4_000_000;
 
 fn compiler() -> Compiler {
     let mut compiler = Compiler::new();
     compiler.set_default_draft(boon::Draft::V2020_12);
-    // This loader knows no scheme; the default one reads files.
+    // Use a loader that supports no URL scheme. The default loader reads files.
     compiler.use_loader(Box::new(SchemeUrlLoader::new()));
     compiler
 }
 
-/// Holds the keywords of one schema against the meta-schema.
+/// Validates the keywords of one schema against the meta-schema.
 pub(super) fn keywords(plain: &Value) -> Result<(), String> {
     static META: LazyLock<(Schemas, SchemaIndex)> = LazyLock::new(|| {
         let mut schemas = Schemas::new();
@@ -41,7 +41,8 @@ pub(super) fn keywords(plain: &Value) -> Result<(), String> {
         .map_err(|error| cause(&error).trim_start_matches('/').to_owned())
 }
 
-/// The complaint that got furthest into the document: of alternatives, the one that was meant.
+/// Describes the error that is deepest in the document. Among alternatives, that is most likely the
+/// intended one.
 fn cause(error: &ValidationError<'_, '_>) -> String {
     let (mut stack, mut leaves) = (vec![error], Vec::new());
     while let Some(one) = stack.pop() {
@@ -73,7 +74,7 @@ fn cause(error: &ValidationError<'_, '_>) -> String {
     )
 }
 
-/// `None` for a pattern that cannot be run.
+/// The compiled patterns. `None` for a pattern that cannot be evaluated.
 type Patterns = HashMap<String, Option<Regex>>;
 
 pub(super) struct Validator {
@@ -109,7 +110,8 @@ impl Validator {
                 .compile(&format!("{URL}#/$defs/{place}"), &mut schemas)
                 .map_err(|error| error.to_string())
         };
-        // One call takes time by the square of what is new to it, so the parts go first.
+        // The time of one compile call is quadratic in the number of new subschemas, so compile the
+        // parts first.
         let mut done: Vec<_> = graph.0.iter().map(|node| node.is_leaf()).collect();
         for (id, node) in graph.0.iter().enumerate().rev() {
             for (name, _) in graph.at(id).map("properties").filter(|one| done[one.1.id]) {
@@ -147,12 +149,13 @@ impl Validator {
         verdict.map_err(|error| format!("the record does not fit the schema at {}", cause(&error)))
     }
 
-    /// Goes every way that boon might go.
+    /// Returns whether validation stays within the limits, by walking every path that boon might
+    /// take.
     fn affordable(&self, graph: &Graph, document: &Value) -> bool {
         let name = Value::from("");
         let (mut stack, mut steps) = (vec![(graph.at(ROOT), document, 0)], 0);
         while let Some((at, value, depth)) = stack.pop() {
-            // Each of boon's complaints holds its whole path.
+            // Each of boon's errors stores its whole path, so deeper steps cost more.
             steps += 1 + depth / 4;
             if steps + stack.len() > MAX_STEPS || depth > MAX_DEPTH {
                 return false;
@@ -199,7 +202,8 @@ fn patterns_of(at: At<'_>) -> impl Iterator<Item = &str> {
         .chain(at.checks().pattern.as_deref())
 }
 
-/// boon divides in binary, where 19.99 is no multiple of 0.01.
+/// Returns whether `multipleOf` has a fraction. boon divides in binary, where 19.99 is not a
+/// multiple of 0.01.
 fn has_fractional_step(at: At<'_>) -> bool {
     let step = at
         .checks()
@@ -209,7 +213,8 @@ fn has_fractional_step(at: At<'_>) -> bool {
     step.is_some_and(|step| step.fract() != 0.0)
 }
 
-/// For each node, whether it takes more than it should, since a check in or below it is left out.
+/// Returns for each node whether it accepts more than it should, because a check in it or below it
+/// is omitted.
 fn loose(graph: &Graph, patterns: &Patterns) -> Vec<bool> {
     let mut parents = vec![Vec::new(); graph.0.len()];
     for at in graph.all() {
@@ -229,7 +234,7 @@ fn loose(graph: &Graph, patterns: &Patterns) -> Vec<bool> {
     loose
 }
 
-/// A node as a schema of draft 2020-12.
+/// Converts a node to a draft 2020-12 schema.
 fn written(at: At<'_>, patterns: &Patterns, loose: &[bool]) -> Value {
     let (node, checks) = (at.node(), at.checks());
     let link = |id: &usize| json!({ "$ref": format!("#/$defs/{id}") });
@@ -237,7 +242,8 @@ fn written(at: At<'_>, patterns: &Patterns, loose: &[bool]) -> Value {
     let loose_under = |word: &str| at.under(word).any(|part| loose[part.id]);
     let mut put = |word: &str, value| match word {
         "multipleOf" if has_fractional_step(at) => {}
-        // Under these, a part that takes too much would have a valid record refused.
+        // Under these keywords, a subschema that accepts too much would cause a valid record to be
+        // rejected.
         "not" | "if" if loose_under(word) => {}
         "maxContains" if loose_under("contains") => {}
         "unevaluatedItems" | "unevaluatedProperties" if loose[at.id] => {}

@@ -1,10 +1,10 @@
-//! JSON values as JSON Schema sees them: their types, and when two are equal.
+//! The types and the equality of JSON values, as JSON Schema defines them.
 
 use std::fmt;
 
 use serde_json::Value;
 
-/// A set of types. `number` is two of them: integers, and numbers with a fraction.
+/// A set of JSON types. `number` consists of two members: integers, and numbers with a fraction.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Types(u8);
 
@@ -29,7 +29,7 @@ impl Types {
     pub(super) const BOOLEAN: Types = Types(32);
     pub(super) const NULL: Types = Types(64);
 
-    /// By the value of the keyword `type`; all of them if there is none.
+    /// Parses the value of the keyword `type`. Returns all types if it is absent.
     pub(super) fn named(names: &Value) -> Types {
         match names {
             Value::Array(names) => names.iter().map(Types::named).collect(),
@@ -112,7 +112,7 @@ impl fmt::Display for Types {
     }
 }
 
-/// The same text for equal values, such as `1` and `1.0`.
+/// Returns a canonical string, which is the same for equal values such as `1` and `1.0`.
 pub(super) fn spelling(value: &Value) -> String {
     fn plain(value: &Value) -> Value {
         match (value, value.as_f64()) {
@@ -130,7 +130,7 @@ pub(super) fn spelling(value: &Value) -> String {
     plain(value).to_string()
 }
 
-/// A user's text, short enough for a message.
+/// Truncates user input for an error message.
 pub(super) fn clipped(text: &str) -> String {
     match text.char_indices().nth(200) {
         Some((end, _)) => format!("{}...", &text[..end]),

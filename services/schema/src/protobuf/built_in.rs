@@ -1,5 +1,5 @@
-//! The files that clients import without registering them. The library has `google/protobuf/`;
-//! of the others, here are the names and numbers that records and options depend on.
+//! The files that clients import without registering them. The library provides `google/protobuf/`.
+//! For the others, this module has the names and numbers that records and options depend on.
 
 use prost_reflect::DescriptorPool;
 use prost_reflect::prost_types::FileDescriptorProto;
@@ -22,7 +22,7 @@ pub(super) fn text(name: &str) -> Option<String> {
         "google/type" => GOOGLE_TYPE,
         "confluent" => &[("meta", META)],
         "confluent/type" => CONFLUENT_TYPE,
-        // Where older clients have it.
+        // Older clients import the decimal type from this folder.
         "confluent/types" => &[("decimal", "import public 'confluent/type/decimal.proto';")],
         _ => return None,
     };

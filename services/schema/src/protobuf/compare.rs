@@ -1,5 +1,5 @@
-//! Whether one file reads the records of another: messages are matched by name, fields by number.
-//! Pairs of messages wait in a queue and are compared once, so chains and cycles cost no stack.
+//! Checks whether one file can read the records of another. Messages are matched by name and fields
+//! by number. Pairs of messages are queued and compared once, so chains and cycles use no stack.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
@@ -14,7 +14,7 @@ type Fields = BTreeMap<u32, Field>;
 
 #[derive(Default)]
 struct Comparison {
-    /// The reader's message and the writer's.
+    /// The pairs of reader message and writer message that remain to be compared.
     waiting: VecDeque<(MessageDescriptor, MessageDescriptor)>,
     seen: HashSet<(String, String)>,
     reasons: Vec<Incompatibility>,
@@ -97,7 +97,7 @@ impl Comparison {
                 self.field(path, *number, reads, writes);
             }
         }
-        // A oneof that goes as a whole is like any field that goes.
+        // Removing a whole oneof is treated like removing any other field.
         let kept = writer
             .iter()
             .filter(|(number, _)| reader.contains_key(number));
@@ -196,7 +196,8 @@ impl Comparison {
     }
 }
 
-/// Repeated numbers may be packed, and who expects one number skips them all.
+/// Checks a change of label. Repeated numbers may be packed, and a reader that expects a single
+/// number skips all of them.
 fn labels(reader: &Field, writer: &Field) -> Option<&'static str> {
     let changed = match (reader.label(), writer.label()) {
         (Some(reads), Some(writes)) => reads != writes,
@@ -205,7 +206,7 @@ fn labels(reader: &Field, writer: &Field) -> Option<&'static str> {
     (changed && writer.is_numeric()).then_some("FIELD_NUMERIC_LABEL_CHANGED")
 }
 
-/// One type for all that are encoded alike.
+/// Maps all types with the same wire encoding to one representative type.
 fn family(kind: Kind) -> Kind {
     match kind {
         Kind::Int32 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => Kind::Int64,
@@ -217,7 +218,8 @@ fn family(kind: Kind) -> Kind {
     }
 }
 
-/// Whether the reader's type has every value of the writer's, which is of the same family.
+/// Returns whether the reader's type can hold every value of the writer's type, which is in the
+/// same family.
 fn holds(reader: &Kind, writer: &Kind) -> bool {
     reader == writer
         || matches!(

@@ -1,5 +1,5 @@
-//! From text or base64 to a descriptor whose names are resolved. Files are added one by one, each
-//! after its imports: protox's own compiler would recurse along a chain of them.
+//! Compiles text or base64 to a descriptor with resolved names. Files are added one by one, each
+//! after its imports, because protox's own compiler would recurse along a chain of imports.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -11,20 +11,23 @@ use prost_reflect::{DescriptorError, DescriptorPool, FileDescriptor};
 use super::{built_in, guard, implicit, refuse, repair};
 use crate::{Invalid, Referenced};
 
-/// Text has no file name. Clients know this one from Confluent's registry.
+/// The file name given to schema text, which has none. Clients know this name from Confluent's
+/// registry.
 const NAME: &str = "default";
-/// Numbers of the fields of a `FileDescriptorProto`.
+/// Field numbers in a `FileDescriptorProto`.
 const DEPENDENCY: u32 = 3;
 const SOURCE_CODE_INFO: u32 = 9;
 const SYNTAX: u32 = 12;
-/// The library searches all positions for each error and each option.
+/// The limit on source positions, because the library searches all of them for each error and each
+/// option.
 const MAX_POSITIONS: usize = 20_000;
-/// The library walks every path of `import public`, and their number can double with each file.
+/// The limit on `import public` paths. The library walks every path, and their number can double
+/// with each file.
 const MAX_PUBLIC_PATHS: usize = 2000;
 
 struct Source {
     file: FileDescriptorProto,
-    /// A client's descriptor as it came: `file` has no room for its custom options.
+    /// The client's descriptor as received, because `file` cannot hold its custom options.
     encoded: Option<Vec<u8>>,
     positions: Option<SourceCodeInfo>,
 }
@@ -68,7 +71,7 @@ impl Source {
     }
 }
 
-/// An encoded message without some fields, which are chosen by their number and their bytes.
+/// Removes fields from an encoded message. `is_dropped` selects them by field number and bytes.
 fn without(mut rest: &[u8], is_dropped: impl Fn(u32, &[u8]) -> bool) -> Option<Vec<u8>> {
     use prost_reflect::prost::encoding::{DecodeContext, decode_key, skip_field};
     let mut kept = Vec::new();
@@ -84,7 +87,7 @@ fn without(mut rest: &[u8], is_dropped: impl Fn(u32, &[u8]) -> bool) -> Option<V
     Some(kept)
 }
 
-/// The descriptor with the imports and the syntax that its author wrote.
+/// Encodes the descriptor with the imports and the syntax that its author wrote.
 pub(super) fn encoded(file: &FileDescriptor) -> Vec<u8> {
     let bytes = file.encode_to_vec();
     let last = file.file_descriptor_proto().dependency.last();
@@ -111,7 +114,8 @@ pub(super) fn encoded(file: &FileDescriptor) -> Vec<u8> {
     .concat()
 }
 
-/// Both libraries tell the place only in `Debug`, as `file:line:column: what`.
+/// Converts a library error. Both libraries report the position only in `Debug`, as
+/// `file:line:column: what`.
 fn located(error: impl std::fmt::Debug) -> Invalid {
     let told = format!("{error:?}");
     let told = told
@@ -135,7 +139,8 @@ pub(super) struct Imports {
 impl Imports {
     pub(super) fn of(referenced: &[Referenced<'_>]) -> Result<Imports, Invalid> {
         let mut imports = Imports::default();
-        // The library relies on the shape of the well-known types, so its own stand in for copies.
+        // The library relies on the exact definitions of the well-known types, so its own versions
+        // replace any referenced copies.
         for one in referenced
             .iter()
             .filter(|one| built_in::well_known(one.name).is_none())
@@ -200,7 +205,7 @@ impl Imports {
                 .add_file_descriptor_proto(import)
                 .map_err(located)?;
         }
-        // What is appended to an encoded message is merged into it.
+        // Fields that are appended to an encoded message are merged into it.
         let mut bytes = encoded.unwrap_or_else(|| file.encode_to_vec());
         bytes.extend(more.encode_to_vec());
         let Err(error) = self.pool.decode_file_descriptor_proto(&*bytes) else {
@@ -212,15 +217,16 @@ impl Imports {
         Err(located(self.error_with_line(file).unwrap_or(error)))
     }
 
-    /// Adds the file once more. A pool that has refused a file is not fit for another.
+    /// Adds the file again to get an error with a line number. Uses a new pool, because a pool that
+    /// has rejected a file cannot be reused.
     fn error_with_line(&self, file: FileDescriptorProto) -> Option<DescriptorError> {
         file.source_code_info.as_ref()?;
         let mut pool = DescriptorPool::decode(&*self.pool.encode_to_vec()).ok()?;
         pool.add_file_descriptor_proto(file).err()
     }
 
-    /// Makes every option one that the library knows, and returns the files that declare them.
-    /// `own` has the names of the file's own extensions.
+    /// Rewrites the options so that the library knows all of them, and returns the files that
+    /// declare them. `own` has the names of the file's own extensions.
     fn declare(
         &mut self,
         options: guard::Options<'_>,
@@ -253,7 +259,8 @@ impl Imports {
                 needed.insert(implicit::UNDECLARED.to_owned());
                 *option = implicit::as_text(owner, option);
             }
-            // Java writes `(confluent.field_meta)` also inside of a package like `io.confluent`.
+            // Java writes `(confluent.field_meta)` without a leading dot even inside a package such
+            // as `io.confluent`.
             for part in &mut option.name {
                 let is_qualified = part.name_part.find('.').is_some_and(|dot| dot > 0);
                 if is_qualified && self.pool.get_extension_by_name(&part.name_part).is_some() {
@@ -264,7 +271,7 @@ impl Imports {
         Ok(needed)
     }
 
-    /// The file of an extension whose full name is or ends with this one.
+    /// Returns the file that declares an extension whose full name equals or ends with `name`.
     fn declaring(&self, name: &str) -> Option<String> {
         let ending = format!(".{name}");
         let found = self.pool.get_extension_by_name(name).or_else(|| {
@@ -275,8 +282,9 @@ impl Imports {
         Some(found?.parent_file().name().to_owned())
     }
 
-    /// The file's name; and since the library sees through only one `import public`, a file that
-    /// is imported repeats those of the files that it passes on.
+    /// Returns the fields to merge into the file, starting with its name. The library follows only
+    /// one level of `import public`, so an imported file must also repeat the public imports of the
+    /// files that it re-exports.
     fn amendment(
         &mut self,
         name: &str,

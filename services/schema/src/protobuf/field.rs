@@ -1,4 +1,5 @@
-//! A field or an extension, which the library keeps apart, and the words that declare it.
+//! One type for fields and extensions, which the library treats separately, and the text that
+//! declares them.
 
 use prost_reflect::prost_types::FieldDescriptorProto;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
@@ -24,7 +25,7 @@ macro_rules! either {
 }
 
 impl Field {
-    /// Those that have a value in `message`.
+    /// Returns the fields and extensions that are set in `message`.
     pub(super) fn set_in(message: &DynamicMessage) -> impl Iterator<Item = (Field, &Value)> {
         let own = message
             .fields()
@@ -56,7 +57,7 @@ impl Field {
         either!(self, default_value)
     }
 
-    /// Its name in JSON and in the value of an option.
+    /// Returns the field's name in JSON and in option values.
     pub(super) fn key(&self) -> &str {
         match self {
             Field::Own(field) => field.name(),
@@ -64,7 +65,7 @@ impl Field {
         }
     }
 
-    /// Bools and enums are numbers on the wire.
+    /// Returns whether the field is encoded as a number, which includes bools and enums.
     pub(super) fn is_numeric(&self) -> bool {
         !matches!(self.kind(), Kind::String | Kind::Bytes | Kind::Message(_))
     }
@@ -83,7 +84,8 @@ impl Field {
             .cloned()
     }
 
-    /// Not the one that a descriptor wraps around proto3's `optional`.
+    /// Returns the containing oneof, ignoring the synthetic one that a descriptor creates for
+    /// proto3's `optional`.
     pub(super) fn oneof(&self) -> Option<OneofDescriptor> {
         match self {
             Field::Own(field) if !self.proto().proto3_optional() => field.containing_oneof(),
@@ -91,7 +93,7 @@ impl Field {
         }
     }
 
-    /// As it stands in the text.
+    /// Returns the label as it is written in `.proto` text.
     pub(super) fn label(&self) -> Option<&'static str> {
         let proto2 = !implicit::is_proto3(&either!(self, parent_file));
         match self.proto().label() {
@@ -102,7 +104,7 @@ impl Field {
         }
     }
 
-    /// All that stands before its name.
+    /// Returns the part of the declaration before the field's name.
     pub(super) fn declaration(&self) -> String {
         match self.label() {
             Some(label) => format!("{label} {}", self.type_name()),
@@ -132,12 +134,12 @@ pub(super) fn map_value_kind(map: &Kind) -> Kind {
     entry.map_entry_value_field().kind()
 }
 
-/// Of the message that a map declares.
+/// Returns the name of the entry message that a map field declares.
 pub(super) fn entry_name(field: &str) -> String {
     camel_case(&format!("_{field}Entry"))
 }
 
-/// The JSON name of a field that chooses none.
+/// Returns the default JSON name of a field.
 pub(super) fn camel_case(name: &str) -> String {
     let mut words = name.split('_');
     let mut joined = words.next().unwrap_or_default().to_owned();

@@ -1,5 +1,5 @@
-//! What is refused before the libraries see it: what would cost them unbounded stack or memory,
-//! and mistakes that protoc finds and they do not.
+//! Rejects input before the libraries see it: input that would make them use unbounded stack or
+//! memory, and errors that protoc detects but they do not.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
@@ -16,15 +16,16 @@ use super::field::entry_name;
 use super::{implicit, refuse};
 use crate::Invalid;
 
-/// Of a full name. Each field holds a copy of its message's.
+/// The maximum length of a full name. Each field stores a copy of its message's full name.
 pub(super) const MAX_NAME_BYTES: usize = 512;
-/// Of brackets, and of the parts of a name: both nest the value of an option.
+/// The maximum nesting of brackets and number of parts in a name. Both nest the value of an option.
 const MAX_DEPTH: usize = 40;
-/// Each field is held against each range of its message.
+/// The maximum number of ranges in a message. Each field is checked against each range.
 const MAX_RANGES: usize = 1000;
-/// They are searched one by one for each custom option.
+/// The maximum number of extensions. They are searched linearly for each custom option.
 const MAX_EXTENSIONS: usize = 2000;
-/// The options of an `extensions` statement are copied for each of its ranges.
+/// The limit on copied options. The options of an `extensions` statement are copied for each of its
+/// ranges.
 const MAX_COPIED_BYTES: usize = 1 << 20;
 
 const EDITIONS: &str = "editions are not supported: use syntax \"proto3\" or \"proto2\"";
@@ -38,7 +39,8 @@ pub(super) static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
 
 pub(super) fn text(text: &str) -> Result<(), Invalid> {
     let (mut depth, mut parts, mut name_bytes, mut copied) = (0usize, 0, 0, 0);
-    // Within an `extensions` statement: its depth, its commas, and whether its options have begun.
+    // Inside an `extensions` statement: its depth, its number of commas, and whether its options
+    // have started.
     let mut ranges: Option<(usize, usize, bool)> = None;
     let mut last = "";
     let tokens = TOKEN.find_iter(text).map(|token| token.as_str());
@@ -75,8 +77,9 @@ pub(super) fn text(text: &str) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// protox's lexer takes a stack frame for each byte beyond ASCII in a string or a comment. Their
-/// escapes mean the same and take none. Short lines stay, so that errors have the right column.
+/// Escapes non-ASCII bytes in long lines. protox's lexer uses a stack frame for each such byte in a
+/// string or comment, but none for the equivalent escape. Short lines are unchanged, so that errors
+/// report the right column.
 pub(super) fn with_long_lines_in_ascii(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for line in text.split_inclusive('\n') {
@@ -94,7 +97,7 @@ pub(super) fn with_long_lines_in_ascii(text: &str) -> String {
     safe
 }
 
-/// Before `file` joins `pool`.
+/// Checks the number of extensions before `file` is added to `pool`.
 pub(super) fn few_extensions(
     file: &FileDescriptorProto,
     pool: &DescriptorPool,
@@ -127,7 +130,7 @@ fn too_long<T>(name: &str) -> Result<T, Invalid> {
     ))
 }
 
-/// Each with its owner, as in `FieldOptions`.
+/// Uninterpreted options, each with the kind of its owner, such as `Field` for `FieldOptions`.
 pub(super) type Options<'a> = Vec<(&'static str, &'a mut UninterpretedOption)>;
 
 macro_rules! options_of {
@@ -139,7 +142,7 @@ macro_rules! options_of {
     };
 }
 
-/// Returns the options that are still text, wherever they stand.
+/// Validates a descriptor. Returns all of its options that are still uninterpreted.
 pub(super) fn descriptor(file: &mut FileDescriptorProto) -> Result<Options<'_>, Invalid> {
     match file.syntax() {
         "" | "proto2" | "proto3" => {}
@@ -177,7 +180,8 @@ pub(super) fn descriptor(file: &mut FileDescriptorProto) -> Result<Options<'_>, 
     Ok(options)
 }
 
-/// The length of the full name. A descriptor may call anything a name, and names get printed.
+/// Validates a name and returns the length of the full name. A descriptor can contain any string as
+/// a name, and names are printed as `.proto` text.
 fn named(scope: usize, name: &str) -> Result<usize, Invalid> {
     if scope + name.len() > MAX_NAME_BYTES {
         return too_long(name);
@@ -271,7 +275,7 @@ fn enums<'a>(
     Ok(())
 }
 
-/// Each by its first and its last number.
+/// Validates number ranges, each given by its first and last number.
 fn ranges(owner: &str, mut all: Vec<(i64, i64)>) -> Result<(), Invalid> {
     if all.len() > MAX_RANGES {
         return refuse(format!(
@@ -300,7 +304,8 @@ fn unreserved<'a>(
     }
 }
 
-/// Java's serializer spells maps out as messages with `option map_entry = true`.
+/// Returns whether the message is a map entry. Java's serializer writes maps as messages with
+/// `option map_entry = true`.
 pub(super) fn is_map_entry(message: &DescriptorProto) -> bool {
     let says_so = |option: &UninterpretedOption| {
         matches!(&option.name[..], [name] if name.name_part == "map_entry" && !name.is_extension)

@@ -1,10 +1,12 @@
-//! What a file gets without importing it, so that the library compiles what Confluent's registry
-//! takes. It all comes through one more import, the last, which is neither printed nor served.
+//! Implicit imports, which make the library compile the files that Confluent's registry accepts.
+//! They are all added through one extra import at the end of the list, which is neither printed nor
+//! served.
 //!
-//! - Options that some known file declares, such as `confluent.field_meta`, bring that file along.
-//! - Other options are carried as text in an extension of their own.
-//! - The library refuses proto3 fields such as `deleted` and `__deleted` in one message. Such a
-//!   file is compiled as proto2, which reads the same records; the import's name remembers it.
+//! - An option that a known file declares, such as `confluent.field_meta`, imports that file.
+//! - Any other option is carried as text in a dedicated extension.
+//! - The library rejects proto3 fields such as `deleted` and `__deleted` in the same message. Such
+//!   a file is compiled as proto2, which reads the same records, and the name of the extra import
+//!   records that it was proto3.
 
 use std::collections::HashSet;
 
@@ -45,7 +47,7 @@ pub(super) fn undeclared_file() -> String {
     format!("{head} {}", extensions.concat())
 }
 
-/// The file that passes `needed` on to the file `name`.
+/// Returns the extra import for the file `name`, which re-exports the files in `needed`.
 pub(super) fn import(name: &str, needed: Vec<String>, was_proto3: bool) -> FileDescriptorProto {
     let folder = if was_proto3 {
         OF_PROTO3
@@ -60,7 +62,7 @@ pub(super) fn import(name: &str, needed: Vec<String>, was_proto3: bool) -> FileD
     }
 }
 
-/// As its author wrote it.
+/// Returns whether the author wrote the file as proto3.
 pub(super) fn is_proto3(file: &FileDescriptor) -> bool {
     let last = file.file_descriptor_proto().dependency.last();
     file.syntax() == Syntax::Proto3 || last.is_some_and(|name| name.starts_with(OF_PROTO3))
@@ -76,7 +78,7 @@ pub(super) fn needs_proto2(file: &FileDescriptorProto) -> bool {
     file.syntax() == "proto3" && file.message_type.iter().any(has_similar_fields)
 }
 
-/// Those that the file declares itself.
+/// Returns the extensions that the file itself declares.
 pub(super) fn extensions(file: &FileDescriptorProto) -> Vec<&FieldDescriptorProto> {
     let (mut all, mut left) = (
         Vec::from_iter(&file.extension),
@@ -89,8 +91,8 @@ pub(super) fn extensions(file: &FileDescriptorProto) -> Vec<&FieldDescriptorProt
     all
 }
 
-/// The files for the options that a descriptor may set without an import. A key that is among its
-/// bytes by chance only costs time.
+/// Returns the files needed for options that a descriptor may set without importing them. The check
+/// searches the raw bytes for the field's key, and a false positive only costs time.
 pub(super) fn for_descriptor(
     encoded: &[u8],
     file: &FileDescriptorProto,
@@ -117,14 +119,14 @@ pub(super) fn is_meta(option: &str) -> bool {
     )
 }
 
-/// Whether `descriptor.proto` has it.
+/// Returns whether `descriptor.proto` defines this option.
 pub(super) fn is_standard(owner: &str, option: &str) -> bool {
     let options = format!("google.protobuf.{owner}Options");
     let options = DescriptorPool::global().get_message_by_name(&options);
     options.is_some_and(|all| all.get_field_by_name(option).is_some())
 }
 
-/// The option of [`UNDECLARED`] that holds this one as `name = value`.
+/// Converts an option to the [`UNDECLARED`] option that carries it as the text `name = value`.
 pub(super) fn as_text(owner: &str, option: &UninterpretedOption) -> UninterpretedOption {
     let parts = option.name.iter().map(|part| match part.is_extension {
         true => format!("({})", part.name_part),

@@ -1,5 +1,5 @@
-//! Options and constants as `.proto` text. The library's text format will not do: it prints maps in
-//! a new order each time, and the text decides the id.
+//! Prints options and constants as `.proto` text. The library's text format is unsuitable: it
+//! prints maps in a different order each time, and the text determines the schema id.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashSet};
@@ -14,13 +14,15 @@ use super::tags::{self, Retagged};
 use super::{implicit, refuse};
 use crate::{EntityKind, Invalid};
 
-/// Its methods return one `name = value` for each option.
+/// Prints the options of one file. Its methods return one `name = value` for each option.
 pub(super) struct Options {
     file: FileDescriptor,
     retagged: Retagged,
-    /// Names within some scope. A full name that begins with one may need its leading dot.
+    /// The names defined in any inner scope. A full name that starts with one of them may need its
+    /// leading dot.
     inner_names: OnceCell<HashSet<String>>,
-    /// The file as a message: the only way to the options of a range of extensions.
+    /// The file as a dynamic message, which is the only way to access the options of an extension
+    /// range.
     reflected: OnceCell<Option<DynamicMessage>>,
 }
 
@@ -52,7 +54,7 @@ impl Options {
         Ok(all)
     }
 
-    /// Of a message or a field, with its new tags if it gets some.
+    /// Prints the options of a message or a field, with its new tags if it has been retagged.
     pub(super) fn of_entity(
         &self,
         kind: EntityKind,
@@ -131,7 +133,8 @@ impl Options {
         find().map_or_else(|| Ok(Vec::new()), |options| self.of(options))
     }
 
-    /// Without the dot where that is safe, since clients look options up by their spelling.
+    /// Prints the name of a custom option. The leading dot is omitted where that is safe, because
+    /// clients look options up by their spelling.
     fn custom(&self, full_name: &str) -> String {
         let inner_names = self.inner_names.get_or_init(|| {
             let (pool, mut names) = (self.file.parent_pool(), HashSet::new());
@@ -163,7 +166,7 @@ fn declared(message: &DynamicMessage) -> Result<impl Iterator<Item = (Field, &Va
     }
 }
 
-/// One for each element of a list or a map, otherwise one.
+/// Prints a value as constants: one for each element of a list or map, otherwise exactly one.
 fn constants(value: &Value, kind: &Kind) -> Result<Vec<String>, Invalid> {
     let one = match value {
         Value::Bool(value) => value.to_string(),
@@ -209,7 +212,7 @@ fn braced(message: &DynamicMessage) -> Result<String, Invalid> {
             .as_ref()
             .map_or_else(|| field.key(), MessageDescriptor::name);
         let values = constants(value, &field.kind())?;
-        // protobufjs, which kafkajs parses with, takes only scalars between square brackets.
+        // protobufjs, the parser that kafkajs uses, accepts only scalars between square brackets.
         if value.as_list().is_some() && field.kind().as_message().is_none() {
             parts.push(format!("{name}: [{}]", values.join(", ")));
         } else {

@@ -1,5 +1,6 @@
-//! A descriptor as `.proto` text. Records name their message by its index, and a map or a group
-//! declares a message too: so each message gets the same index when the text is compiled again.
+//! Prints a descriptor as `.proto` text. Records identify their message by index, and a map or a
+//! group also declares a message, so the text is ordered to give each message the same index when
+//! it is compiled again.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
@@ -16,7 +17,7 @@ use crate::{EntityKind, Invalid};
 
 const MAX_FIELD_NUMBER: i32 = (1 << 29) - 1;
 
-/// Of what has no meaning by its order.
+/// How to order the declarations whose order has no meaning.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Order {
     Declared,
@@ -27,7 +28,7 @@ pub(super) enum Order {
 
 struct Statement {
     text: String,
-    /// Of the first message that it declares.
+    /// The index of the first message that the statement declares.
     index: Option<i32>,
 }
 
@@ -36,7 +37,7 @@ struct Printer {
     options: Options,
 }
 
-/// The messages of one scope that are not printed yet, by their paths.
+/// The messages of one scope that have not been printed yet, keyed by their paths.
 type Unprinted = BTreeMap<Vec<i32>, MessageDescriptor>;
 
 pub(super) fn file(file: &FileDescriptor, order: Order) -> Result<String, Invalid> {
@@ -108,7 +109,8 @@ impl Printer {
         Ok(option_statements(&self.options.of(options)?))
     }
 
-    /// What both a file and a message can hold.
+    /// Prints the declarations that both a file and a message can contain: messages, extensions and
+    /// enums.
     fn types(
         &self,
         mut messages: Unprinted,
@@ -170,7 +172,7 @@ impl Printer {
         }) {
             let mut numbers = range(one.start(), one.end() - 1, MAX_FIELD_NUMBER);
             let options = bracketed(&self.options.of_range(message, at)?);
-            // protox takes no options after a single number.
+            // protox does not accept options after a single number.
             if !options.is_empty() && one.start() == one.end() - 1 {
                 numbers = format!("{numbers} to {numbers}");
             }
@@ -195,7 +197,7 @@ impl Printer {
         let declared = message.descriptor_proto().field.iter();
         let declared = declared.filter_map(|field| message.get_field_by_name(field.name()));
         let (mut statements, mut oneofs) = (Vec::new(), HashSet::new());
-        // No record names the entry of a map, so maps may take each other's indexes.
+        // No record refers to a map entry by index, so map entries may swap indexes.
         let mut of_maps = message
             .child_messages()
             .zip(0..)
@@ -280,7 +282,7 @@ impl Printer {
             .value
             .iter()
             .filter_map(|value| one.get_value_by_name(value.name()));
-        // The first value is the default.
+        // The first value is the default, so it must stay first.
         for (_, value) in self.ordered(values.enumerate(), |(at, value)| (*at > 0, value.number()))
         {
             let options = bracketed(&self.options.of(&value.options())?);
@@ -319,7 +321,8 @@ fn unprinted(messages: impl Iterator<Item = MessageDescriptor>) -> Unprinted {
         .collect()
 }
 
-/// `first`, then `second`, of which only as much moves up as the indexes demand.
+/// Returns `first` followed by `second`, moving statements of `second` forward only as far as the
+/// message indexes require.
 fn interleaved(first: Vec<Statement>, second: Vec<Statement>) -> Vec<Statement> {
     let mut waiting: VecDeque<i32> = second
         .iter()

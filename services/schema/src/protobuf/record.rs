@@ -1,4 +1,5 @@
-//! A record after its schema's id: the indexes that lead to its message, then that message.
+//! Encodes and decodes the part of a record after the schema id: the message indexes, followed by
+//! the message.
 
 use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::{decode_varint, encode_varint};
@@ -8,12 +9,12 @@ use super::field::Field;
 use super::{refuse, to_json};
 use crate::Invalid;
 
-/// No message is nested deeper.
+/// The maximum number of message indexes. No message is nested more deeply.
 const MAX_INDEXES: usize = 32;
 
 pub(super) fn decode(file: &FileDescriptor, payload: &[u8]) -> Result<String, Invalid> {
     decode_indexed(file, payload).or_else(|why| {
-        // The serializer of kafkajs writes no indexes, and by default the first message.
+        // The kafkajs serializer writes no indexes, and uses the first message by default.
         let first = file.messages().next();
         let bare = first.and_then(|message| DynamicMessage::decode(message, payload).ok());
         let fitting = bare.filter(|message| message.unknown_fields().next().is_none());
@@ -25,8 +26,9 @@ fn decode_indexed(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, I
     let Some(indexes) = indexes(&mut payload) else {
         return refuse("the record does not begin with the indexes of a Protobuf message");
     };
-    // Clients that go by the descriptor count the entries of maps among the nested messages,
-    // JavaScript's does not. The second reading wins only where the record fits it better.
+    // Clients that use the descriptor count map entries among the nested messages, but the
+    // JavaScript client does not. The second interpretation is used only if the record fits it
+    // better.
     let mut meant: Vec<_> = [true, false]
         .into_iter()
         .filter_map(|maps| at(file, &indexes, maps))
@@ -34,7 +36,7 @@ fn decode_indexed(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, I
     meant.dedup();
     let readings = meant.into_iter().map(|message| {
         DynamicMessage::decode(message.clone(), payload)
-            .map_err(|why| Invalid(format!("the record is no {}: {why}", message.full_name())))
+            .map_err(|why| Invalid(format!("the record is not a valid {}: {why}", message.full_name())))
     });
     let best = readings.min_by_key(|read| {
         read.as_ref()
@@ -49,7 +51,7 @@ fn decode_indexed(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, I
 }
 
 fn indexes(payload: &mut &[u8]) -> Option<Vec<usize>> {
-    // In zigzag, odd numbers are the negative ones.
+    // In zigzag encoding, odd numbers represent negative values.
     let mut next = || usize::try_from(decode_varint(payload).ok().filter(|n| n & 1 == 0)? / 2).ok();
     match next()? {
         0 => Some(vec![0]),
@@ -82,7 +84,7 @@ pub(super) fn encode(
         .and_then(|message| reader.end().map(|()| message))
         .map_err(|why| Invalid(format!("the JSON is no {}: {why}", chosen.full_name())))?;
     complete(&message)?;
-    // A path has the number of a descriptor's field before each index.
+    // A descriptor path alternates between field numbers and indexes.
     let mut indexes: Vec<u64> = chosen.path().chunks(2).map(|step| step[1] as u64).collect();
     if indexes == [0] {
         indexes.clear();
@@ -117,7 +119,8 @@ fn named(file: &FileDescriptor, name: Option<&str>) -> Result<MessageDescriptor,
         })
 }
 
-/// The library writes a message without its required fields, and consumers then fail on it.
+/// Checks that all required fields are set. The library would encode a message without them, and
+/// consumers would then fail on it.
 fn complete(message: &DynamicMessage) -> Result<(), Invalid> {
     fn within(value: &Value) -> Result<(), Invalid> {
         match value {

@@ -1,5 +1,5 @@
-//! Spellings that Confluent's registry takes and the libraries here do not, rewritten in a file
-//! that came as text. A file that the libraries take stays as it is.
+//! Rewrites syntax that Confluent's registry accepts but our libraries do not, in files that
+//! arrived as text. A file that the libraries accept is left unchanged.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,7 +9,8 @@ use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
 use super::field::{camel_case, entry_name};
 use super::guard::{TOKEN, is_map_entry};
 
-/// protox takes options only after a range: `extensions 5 [..]` becomes `extensions 5 to 5 [..]`.
+/// protox accepts options only after a range, so `extensions 5 [..]` becomes
+/// `extensions 5 to 5 [..]`.
 pub(super) fn text(text: &str) -> String {
     let (mut repaired, mut copied) = (String::with_capacity(text.len()), 0);
     let (mut lists_ranges, mut last) = (false, ["", ""]);
@@ -56,7 +57,8 @@ fn message(one: &mut DescriptorProto) {
     one.nested_type.iter_mut().for_each(message);
 }
 
-/// Java calls the entry of `tags` `tagsEntry`, where protoc has `TagsEntry`.
+/// Renames map entries as protoc does. For a field `tags`, Java uses `tagsEntry` where protoc uses
+/// `TagsEntry`.
 fn name_map_entries(message: &mut DescriptorProto) {
     let entries = message.nested_type.iter_mut();
     let mut entries: HashMap<String, _> = entries
@@ -86,7 +88,8 @@ fn simple_name(name: &str) -> &str {
     name.rsplit('.').next().unwrap_or(name)
 }
 
-/// `user_id` and `userId` would have one name in JSON: each keeps its own there.
+/// Fields such as `user_id` and `userId` would get the same JSON name, so each uses its own name in
+/// JSON instead.
 fn separate_json_names(message: &mut DescriptorProto) {
     let mut users: HashMap<String, usize> = HashMap::new();
     for field in &message.field {

@@ -1,4 +1,5 @@
-//! The tags of messages and fields, which stand in `confluent.message_meta` and `field_meta`.
+//! The tags of messages and fields, which are stored in the options `confluent.message_meta` and
+//! `field_meta`.
 
 use std::collections::HashMap;
 
@@ -9,7 +10,7 @@ use super::options::quoted;
 use crate::Invalid;
 use crate::tags::{Entity, EntityKind, Tagged, Visit};
 
-/// New tags by the full name of a message or field.
+/// The new tags, keyed by the full name of a message or field.
 pub(super) type Retagged = HashMap<String, Vec<String>>;
 
 pub(super) fn visit_all(file: &FileDescriptor, visit: &mut Visit<'_>) -> Result<Retagged, Invalid> {
@@ -76,7 +77,7 @@ fn tags_in(options: &DynamicMessage, kind: EntityKind) -> Vec<String> {
     find().unwrap_or_default()
 }
 
-/// Takes the old tags out of `options`, and returns a `name = value` for each new one.
+/// Removes the old tags from `options`, and returns a `name = value` for each new tag.
 pub(super) fn replace(
     options: &mut DynamicMessage,
     kind: EntityKind,

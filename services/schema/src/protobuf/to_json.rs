@@ -1,6 +1,7 @@
-//! A message in Protobuf's JSON mapping, with the field names of the `.proto`. The library's own
-//! writer is left the well-known types: it follows `Any` within `Any` without a limit, fails on an
-//! `Any` of a type from elsewhere, and writes the same map in a new order each time.
+//! Writes a message in Protobuf's JSON mapping, with the field names of the `.proto`. The library's
+//! own writer is used only for the well-known types, because it follows nested `Any` without a
+//! limit, fails on an `Any` of an unknown type, and writes the same map in a different order each
+//! time.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use serde::ser::{Error, Serialize, SerializeMap, Serializer};
 use super::field::{Field, map_value_kind};
 use crate::Invalid;
 
-/// Of messages; Protobuf's parsers have the same limit.
+/// The maximum nesting depth of messages. Protobuf's own parsers have the same limit.
 const MAX_DEPTH: usize = 100;
 const ANY: &str = "google.protobuf.Any";
 
@@ -20,7 +21,7 @@ pub(super) fn line(message: &DynamicMessage) -> Result<String, Invalid> {
         .map_err(|why| Invalid(format!("the record cannot be shown as JSON: {why}")))
 }
 
-/// With its depth.
+/// A message with its nesting depth.
 struct MessageAt<'a>(&'a DynamicMessage, usize);
 struct ValueAt<'a>(&'a Value, &'a Kind, usize);
 
@@ -64,7 +65,8 @@ fn members<M: SerializeMap>(
     })
 }
 
-/// The type of an `Any` and its message, or its bytes where the schema cannot read them.
+/// Unpacks an `Any`. Returns its type URL and its message, or the raw bytes if the schema cannot
+/// decode them.
 fn packed_in(any: &DynamicMessage) -> Option<(String, Value)> {
     let kind = Some(any.descriptor()).filter(|kind| kind.full_name() == ANY)?;
     let url = any
@@ -108,7 +110,7 @@ fn has_own_form(message: &MessageDescriptor) -> bool {
     )
 }
 
-/// Within an `Any`, it stands under the key `value`.
+/// Returns whether this type is written under the key `value` inside an `Any`.
 fn is_wrapped(message: &MessageDescriptor) -> bool {
     has_own_form(message) || message.full_name() == ANY
 }

@@ -1,6 +1,6 @@
-//! `sim SEED [COUNT]`: runs COUNT seeds from SEED on, prints a line for each failing one and a
-//! summary. `sim cluster SEED [COUNT] [DEFECT]` does so with several brokers, and with a rule that
-//! is broken on purpose; `sim state` and `sim bank` the same with questions for states.
+//! `sim SEED [COUNT]` runs COUNT seeds starting at SEED, and prints a line for each failing seed
+//! and a summary. `sim cluster SEED [COUNT] [DEFECT]` simulates several brokers, optionally with an
+//! injected defect. `sim state` and `sim bank` also run state queries against the cluster.
 
 use std::panic::catch_unwind;
 use std::process::ExitCode;
@@ -12,7 +12,7 @@ use ottla_sim::cluster::{self, Defect};
 const USAGE: &str =
     "usage: sim [SEED] [COUNT]\n       sim cluster|state|bank [SEED] [COUNT] [DEFECT]";
 
-#[allow(clippy::disallowed_methods)] // how long the simulation itself took
+#[allow(clippy::disallowed_methods)] // measures the real duration of the run
 fn main() -> ExitCode {
     let mut arguments: Vec<String> = std::env::args().skip(1).collect();
     let (run, defects): (Run, &[Defect]) = match arguments.first().map(String::as_str) {
@@ -60,7 +60,7 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(failed > 0))
 }
 
-/// What the brokers say, if somebody asks for it: RUST_LOG=info sim cluster 7
+/// Prints the brokers' logs if `RUST_LOG` is set, as in `RUST_LOG=info sim cluster 7`.
 fn listen() {
     if std::env::var_os("RUST_LOG").is_some() {
         tracing_subscriber::fmt()
@@ -71,7 +71,7 @@ fn listen() {
     }
 }
 
-/// What is added up over all seeds, and all that there is to say of one.
+/// The result of one seed: counters to sum over all seeds, and the seed's full summary.
 type Ran = Result<(Counts, String), String>;
 type Run = fn(u64, Option<Defect>) -> Ran;
 

@@ -1,4 +1,4 @@
-//! How the clients of [`super::states`] and [`super::bank`] reach the brokers.
+//! Request helpers for the clients of [`super::states`] and [`super::bank`].
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::link::Link;
 
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// A request on a connection of its own.
+/// An in-flight request on a dedicated connection.
 pub(super) struct Sent {
     link: Link,
     broker: BrokerId,
@@ -27,12 +27,12 @@ pub(super) struct Sent {
 pub(super) enum Progress {
     Answered(Bytes),
     Waiting,
-    /// The broker has stopped, or took too long.
+    /// The broker has stopped, or the request timed out.
     Lost,
 }
 
 impl Sent {
-    /// `None` when the broker is down.
+    /// Sends `frame` to `broker`. Returns `None` if the broker is down.
     pub(super) fn to(world: &World, broker: BrokerId, frame: &Bytes) -> Option<Sent> {
         let seat = seat_of(&world.seats, broker)?;
         let mut link = Link::open(seat.broker()?, 0, ListenerName::new("PLAINTEXT"));
@@ -59,7 +59,7 @@ impl Sent {
     }
 }
 
-/// What a broker answers to questions for states.
+/// Returns a broker's responses to state queries.
 pub(super) fn answers(
     world: &World,
     id: BrokerId,
@@ -73,7 +73,7 @@ pub(super) fn answers(
     Ok(questions.iter().map(answer).collect())
 }
 
-/// Of any broker: it may be behind.
+/// Returns the topic layout from a random broker, whose metadata may be stale.
 pub(super) fn layout_of_any(
     world: &mut World,
     name: Option<&str>,

@@ -1,9 +1,10 @@
-//! A bank on a cluster that suffers every fault. Its tellers read balances that others have
-//! committed and move money in transactions, while partitions are added, settings change, logs are
-//! compacted and clocks differ.
+//! A bank workload on a cluster under fault injection. Its tellers read balances that other tellers
+//! have committed and move money in transactions, while partitions are added, configurations
+//! change, logs are compacted and clocks are skewed.
 //!
-//! The oracle is the application's own: at any time the accounts add up to zero, and the two
-//! counters that a teller writes with each transfer are equal. It knows nothing of cuts or stamps.
+//! The oracle is the application's own invariant: at any time the accounts add up to zero, and the
+//! two counters that a teller writes with each transfer are equal. The oracle does not depend on
+//! cuts or commit timestamps.
 
 mod books;
 mod teller;
@@ -36,7 +37,8 @@ const PATIENCE_MS: i64 = 1_000;
 const TOPICS: [&str; 2] = ["checking", "savings"];
 const PARTITIONS_MAX: usize = 5;
 const TELLERS: u8 = 4;
-/// A teller uses a balance no sooner after its commit. Clocks that differ by less keep the order.
+/// The minimum time between the commit of a balance and its use by a teller. A smaller clock skew
+/// preserves the causal order.
 const THINK_MS: i64 = 40;
 
 struct Bank {
@@ -45,12 +47,12 @@ struct Bank {
     tellers: Vec<Teller>,
     skew_ms: i64,
     asked_ms: i64,
-    /// What went wrong while a question waited.
+    /// A violation that occurred while a state query was waiting.
     broken: Option<Violation>,
     counts: Counts,
 }
 
-/// Runs the world of one seed to its end.
+/// Runs the simulation for one seed to completion.
 pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
     let mut bank = Bank::new(seed, defect);
     match bank.live() {
@@ -201,7 +203,7 @@ impl Bank {
         });
     }
 
-    /// What a thread of each broker does.
+    /// Runs a random broker's tombstone check, which has a background thread in production.
     fn check_tombstones(&mut self) {
         let at = self.world.victim();
         let seat = &self.world.seats[at];

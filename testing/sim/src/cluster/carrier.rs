@@ -21,9 +21,9 @@ type Line = (BrokerId, Channel);
 
 const COURIERS_FROM: u16 = 25_000;
 const PATIENCE: Duration = Duration::from_millis(1_500);
-/// What was sent on a connection that was given up may be read so much later.
+/// The delay after which a request on an abandoned connection may still be read.
 const LATE: Duration = Duration::from_millis(100);
-/// Of so many errands one is sent again although it has arrived, and read twice.
+/// One in this many requests is duplicated, so that the receiver handles it twice.
 const TWICE_EVERY: u64 = 5;
 
 struct Running {
@@ -33,17 +33,18 @@ struct Running {
     asked_at: Instant,
 }
 
-/// Of one broker, by whom it asks and what for.
+/// One broker's in-flight requests, by destination and request kind.
 #[derive(Default)]
 pub(super) struct Carrier {
     running: BTreeMap<Line, Running>,
-    /// Given up, with something that is still to be read there.
+    /// Abandoned connections with a request that the destination has yet to read.
     ghosts: Vec<(Line, Link, u64, Instant)>,
     sent: u64,
 }
 
 impl Carrier {
-    /// With every other broker, as it can be reached now.
+    /// Runs one step for one destination and request kind, given the destination's current
+    /// reachability.
     pub(super) fn turn(
         &mut self,
         me: &Arc<Broker>,
@@ -52,7 +53,7 @@ impl Carrier {
     ) -> Result<(), Violation> {
         let now = me.clock.now();
         let Some(other) = other else {
-            // Dropped, both are answered as lost.
+            // Dropping the in-flight batch and the queued batch completes both as lost.
             self.running.remove(&line);
             drop(me.inter_broker.take(|to, channel| (to, channel) == line));
             return Ok(());
@@ -107,7 +108,8 @@ impl Carrier {
     }
 }
 
-/// Takes what waits for another broker, and sends it there; also the same on another connection.
+/// Sends the next batch queued for another broker. Also returns a second connection that carries a
+/// duplicate of the request.
 fn send(
     me: &Arc<Broker>,
     (line, other): (Line, &Leader<'_>),

@@ -1,5 +1,5 @@
-//! The clients of a world: each has one connection at a time, to the broker that it believes to be
-//! the right one.
+//! The clients of the cluster simulation. Each has one connection at a time, to the broker that it
+//! assumes is its leader or coordinator.
 
 use ottla_config::ListenerName;
 use ottla_replica::clock::Clock as _;
@@ -23,14 +23,14 @@ pub(super) enum Role {
 
 pub(super) struct Client {
     pub(super) role: Role,
-    /// The broker that it believes to lead its topic.
+    /// The index of the broker that the client assumes leads its topic.
     pub(super) at: usize,
-    /// With the number of the process at the other end.
+    /// The connection, with the number of the broker process at the other end.
     pub(super) line: Option<(Link, u64)>,
 }
 
 impl World {
-    /// What clients had said on connections that they have given up is read at last.
+    /// Delivers, after a random delay, the requests that clients left on abandoned connections.
     pub(super) fn hear_ghosts(&mut self) {
         for at in (0..self.ghosts.len()).rev() {
             let (link, seat, process) = &mut self.ghosts[at];
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    /// A transactional client knows whom it has to ask.
+    /// Points a transactional client at the leader that its next request needs.
     fn turn_to_leader(&mut self, at: usize) {
         let client = &mut self.clients[at];
         let Role::Transactor(transactor) = &mut client.role else {
@@ -62,7 +62,8 @@ impl World {
         client.line = None;
     }
 
-    /// A member of a group was told where its coordinator is, and that is another broker.
+    /// Reconnects a group member that has learned that another broker is its coordinator. Returns
+    /// whether it did.
     fn follow_coordinator(&mut self, at: usize) -> bool {
         let client = &mut self.clients[at];
         let Role::Member(member) = &mut client.role else {
@@ -78,7 +79,7 @@ impl World {
         true
     }
 
-    /// A client does something, and hears what its broker says.
+    /// Runs one step of a client: sends its requests and reads the responses.
     pub(super) fn visit(&mut self, at: usize) -> Result<(), Violation> {
         self.turn_to_leader(at);
         let client = &mut self.clients[at];
@@ -111,7 +112,8 @@ impl World {
                 transactor.act(link, self.clock.elapsed(), shared);
             }
         }
-        // What a transactional client says arrives late, and it has said it again by then.
+        // Delay a transactional client's request, so that it arrives after the client has retried
+        // it.
         if matches!(client.role, Role::Transactor(_)) && self.rng.random_ratio(1, 60) {
             self.ghosts.extend(client.give_up_line());
             client.role.disconnected();
@@ -126,7 +128,7 @@ impl World {
             return Ok(());
         }
         let client = &mut self.clients[at];
-        // Now and then it has waited for too long.
+        // Occasionally the client also times out.
         if !is_open || client.role.is_troubled() || self.rng.random_ratio(1, 1_000) {
             self.ghosts.extend(client.give_up_line());
             client.role.disconnected();
@@ -157,7 +159,7 @@ impl World {
 }
 
 impl Client {
-    /// What it has sent there and nobody has read may still be read.
+    /// Abandons the connection. Returns it if the broker may still read requests from it.
     fn give_up_line(&mut self) -> Option<(Link, usize, u64)> {
         let (link, process) = self.line.take()?;
         let is_late = matches!(&self.role, Role::Transactor(one) if one.may_be_late());
@@ -165,7 +167,7 @@ impl Client {
         is_ghost.then_some((link, self.at, process))
     }
 
-    /// Asks another broker next time, or the same.
+    /// Sometimes picks a random broker for the next connection.
     pub(super) fn move_on(&mut self, rng: &mut StdRng, brokers: usize) {
         if rng.random_bool(0.3) {
             self.at = rng.random_range(0..brokers);
@@ -183,7 +185,7 @@ impl Role {
         }
     }
 
-    /// It has nothing on the way, and begins nothing new.
+    /// Whether the client has no request in flight and will start no new one.
     pub(super) fn is_done(&self) -> bool {
         match self {
             Role::Producer(producer) => producer.is_done(),
@@ -206,7 +208,7 @@ impl Role {
         std::mem::take(match self {
             Role::Producer(producer) => &mut producer.is_troubled,
             Role::Consumer(consumer) => &mut consumer.is_troubled,
-            // It asks now and then who its coordinator is.
+            // These clients look up their coordinator periodically instead.
             Role::Member(_) | Role::Transactor(_) => return false,
         })
     }

@@ -1,5 +1,5 @@
-//! Rules that are broken on purpose: the simulation is worth something if it notices. The brokers
-//! are as they ship; a defect changes what they are configured with, told or asked.
+//! Injected defects, which prove that the simulation detects broken rules. The brokers run
+//! production code; a defect changes their configuration or the messages that they receive.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,74 +15,81 @@ use ottla_replica::trust::Trust;
 use super::seat::Seat;
 use super::wires::What;
 
-/// A follower that lags so far is left out.
+/// The lag at which `LeadersShrinkAlone` drops a follower from the ISR.
 const SLOW: Duration = Duration::from_millis(100);
-/// How a message of raft begins that carries a snapshot: our format, then its first field.
+/// The prefix of a Raft message that carries a snapshot: our format byte, then the message's first
+/// field.
 const SNAPSHOT: [u8; 3] = [1, 0x08, 7];
 
 /// A rule that is broken on purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defect {
-    /// A follower asks for more before it has synced what it got: the leader counts it as kept.
+    /// A follower fetches again before it has synced its records, so the leader counts them as
+    /// durable.
     FollowersDoNotWaitForTheirDisk,
-    /// Followers do not say what the last record they have belongs to: nobody notices that it is
-    /// another history.
+    /// Followers omit the last fetched epoch, so log divergence goes undetected.
     FetchesNameNoEpoch,
-    /// A broker that starts again is taken for the process that ran before.
+    /// A restarted broker is mistaken for its previous incarnation.
     RestartsGoUnnoticed,
-    /// A node with an empty disk takes part in elections at once.
+    /// A node with an empty disk votes in elections immediately.
     EmptyDisksVote,
-    /// Voters do not notice that the metadata log of another one has gone back.
+    /// Voters do not notice that another voter's metadata log has lost entries.
     RestoredVotersElect,
-    /// Producers count on what one replica has.
+    /// Producers use `acks=1` but expect the guarantees of `acks=all`.
     OneAckIsEnough,
     /// Writes are acknowledged while only one replica is in sync.
     OneReplicaIsEnough,
-    /// A marker does not say that it ends one transaction only, and comes again.
+    /// A transaction marker does not identify the one transaction that it ends, and is delivered
+    /// twice.
     MarkersHaveNoGeneration,
-    /// Consumed offsets are committed beside the transaction.
+    /// Consumed offsets are committed outside the transaction.
     OffsetsAreCommittedBeside,
-    /// In class `memory` a broker that lost its power is relied on like one that was stopped.
+    /// In durability class `memory`, a broker that lost power is trusted as if it had shut down
+    /// cleanly.
     UncleanStartsAreTrusted,
-    /// When nobody is left, all replicas report the same end.
+    /// When no eligible leader is left, all replicas report the same log end.
     LogsAreNotCompared,
-    /// A broker renews its lease whenever it hears another node.
+    /// A broker renews its lease on any heartbeat that it receives from another node.
     LeasesCountFromHearing,
-    /// A silent broker keeps its leaderships and its places in the ISRs.
+    /// A broker that stops sending heartbeats keeps its leaderships and stays in the ISRs.
     SilentBrokersAreNotFenced,
-    /// Snapshots of the metadata do not name a new member, so raft ignores them.
+    /// Metadata snapshots do not list a new member, so Raft ignores them.
     SnapshotsMissNewMembers,
     /// A replica outside the ISR and the ELR may be elected.
     AnybodyMayLead,
-    /// A follower is taken into the ISR before it has reached the high watermark.
+    /// A follower is added to the ISR before it has reached the high watermark.
     FollowersJoinEarly,
-    /// A leader leaves a slow follower out of the high watermark without asking the controller.
+    /// A leader advances the high watermark past a slow follower without having the controller
+    /// shrink the ISR.
     LeadersShrinkAlone,
-    /// A follower that is proposed for the ISR does not hold the high watermark yet.
+    /// A follower that is proposed for the ISR does not yet hold back the high watermark.
     ProposedFollowersDoNotCount,
-    /// The controller takes a proposal that was made from an earlier ISR.
+    /// The controller accepts an ISR change that is based on a stale ISR.
     StaleProposalsCount,
-    /// A replica may lead because its broker's id is in the ISR, whatever became of its log.
+    /// A replica may lead because its broker ID is in the ISR, even if its log was lost.
     BrokerIdsAreTrusted,
-    /// Followers do not know what is committed, and delete it when their leader lacks it.
+    /// Followers do not know the high watermark, and truncate committed records that their leader
+    /// lacks.
     FollowersDeleteCommitted,
-    /// When the last replica that was relied on has lost its disk, no logs are compared.
+    /// When the last ELR member has lost its disk, the logs are not compared to elect a leader.
     EmptyElrsNeverElect,
-    /// The controller does not hear of disks that hang or are full.
+    /// Stalled or full disks are not reported to the controller.
     SickDisksKeepLeading,
     /// A reassignment finishes with one replica in sync.
     ReassignmentsIgnoreMinIsr,
-    /// Markers on other brokers carry the time of their append.
+    /// Transaction markers on other brokers carry their append time instead of the commit
+    /// timestamp.
     MarkersHaveNoStamp,
-    /// Followers note when records reached them, not when their leader appended them.
+    /// Followers record the time at which they received records instead of the leader's append
+    /// time.
     FollowersKeepTheirOwnTimes,
-    /// `ottla.state.window.ms` does not reach the topic.
+    /// `ottla.state.window.ms` is not applied to the topic.
     CompactionIgnoresTheWindow,
-    /// Leaders do not say since when their logs begin where they do.
+    /// Leaders do not report since when their log start offsets apply.
     WindowsAreNotTold,
-    /// Nobody looks for the other markers of a transaction.
+    /// State queries do not look for a transaction's markers in its other partitions.
     TornTransactionsCount,
-    /// A transaction counts at a time if all its markers were appended by then.
+    /// A transaction is visible at a given time if all its markers were appended by that time.
     CutsGoByMarkers,
     /// A tombstone expires although its key has an older value in another partition.
     TombstonesExpireAlone,
@@ -115,7 +122,7 @@ impl Defect {
         Defect::SickDisksKeepLeading,
         Defect::ReassignmentsIgnoreMinIsr,
     ];
-    /// Those that show in the worlds of [`states`].
+    /// The defects that the [`states`] simulation detects.
     pub const OF_STATES: [Defect; 5] = [
         Defect::MarkersHaveNoStamp,
         Defect::FollowersKeepTheirOwnTimes,
@@ -123,7 +130,7 @@ impl Defect {
         Defect::WindowsAreNotTold,
         Defect::TornTransactionsCount,
     ];
-    /// Those that show in the worlds of [`super::bank`].
+    /// The defects that the [`super::bank`] simulation detects.
     pub const OF_BANKS: [Defect; 2] = [Defect::CutsGoByMarkers, Defect::TombstonesExpireAlone];
 
     pub(super) fn settings(self) -> &'static [(&'static str, &'static str)] {
@@ -138,7 +145,8 @@ impl Defect {
         }
     }
 
-    /// What the defect does to the partitions that a broker leads, in each of its turns.
+    /// Applies the defect to the partitions that `broker` leads. Called in each of the broker's
+    /// steps.
     pub(super) fn mislead(self, broker: &Arc<Broker>, is_round: bool, now: Instant) {
         let image = broker.metadata.image();
         let epoch_of = |id| Some((id, image.brokers.get(id)?.epoch));
@@ -183,7 +191,7 @@ impl Defect {
         }
     }
 
-    /// What the defect makes of a broker's report on its logs.
+    /// Applies the defect to a broker's report of its log ends.
     pub(super) fn spoil_report(self, broker: &Broker, report: &mut Command) {
         let Command::ElectLongest { partitions } = report else {
             return;
@@ -203,7 +211,8 @@ impl Defect {
         }
     }
 
-    /// What the defect makes of a letter before `receiver` reads it; false: as good as lost.
+    /// Applies the defect to a message before `receiver` reads it. Returns false to drop the
+    /// message.
     pub(super) fn falsify(self, what: &mut What, receiver: &Seat) -> bool {
         match (self, what) {
             (Defect::SnapshotsMissNewMembers, What::Raft(message)) => {
@@ -226,7 +235,8 @@ impl Defect {
     }
 }
 
-/// A replica forgets its doubts when it sees itself outside ISR and ELR: so it is shown that.
+/// Makes the broker trust all its logs. A replica stops doubting its log when it is outside both
+/// the ISR and the ELR, so each one briefly gets such an assignment.
 pub(super) fn trust_all(broker: &Broker) {
     let (image, now) = (broker.metadata.image(), broker.clock.now());
     for replica in broker.replicas.partitions.all() {

@@ -1,6 +1,6 @@
-//! Single faults in the healed cluster, whose outcome is known exactly: a leader's disk hangs or
-//! fills up, a leader starts without its log although all says that it has it, and a voter that has
-//! lost metadata starts beside one that lags.
+//! Single faults with an exactly known outcome, injected into the recovered cluster: a leader's
+//! disk stalls or fills up, a leader starts without its log although all metadata says that it has
+//! the log, and a voter that has lost metadata starts together with a lagging voter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +18,12 @@ use super::operator::{copy, remove_folder};
 use super::{Defect, World};
 use crate::model::Violation;
 
-/// A disk is known to hang after five seconds; then the quorum may have to elect, too.
+/// The timeout for a leader change. Detecting a stalled disk takes five seconds, and the quorum may
+/// then need an election too.
 const HAND_OVER_MAX: Duration = Duration::from_secs(10);
 
 impl World {
-    /// About one world in three has a drill.
+    /// Runs a drill for about one seed in three.
     pub(super) fn drill(&mut self) -> Result<(), Violation> {
         match self.rng.random_range(0..12) {
             0 => self.trouble_leader(true),
@@ -39,7 +40,8 @@ impl World {
         self.known[&self.topics[0]][0].leader
     }
 
-    /// Another replica takes over, and no preferred election brings the partition back.
+    /// Stalls or fills the leader's disk. Another replica must take over, and a preferred leader
+    /// election must not move the leadership back.
     fn trouble_leader(&mut self, hangs: bool) -> Result<(), Violation> {
         self.elect_preferred();
         self.run_for(Duration::from_millis(200))?;
@@ -65,10 +67,11 @@ impl World {
         self.judge()
     }
 
-    /// The cluster is stopped, and an operator removes the last leader's log together with the
-    /// checkpoint files that would tell. Its followers must not delete their records.
+    /// Stops the cluster and removes the last leader's log, together with the checkpoint files that
+    /// would reveal the loss. The followers must not truncate their records.
     fn erase_leader(&mut self) -> Result<(), Violation> {
-        // Until it resigns, the leader tells consumers that their offsets are out of range.
+        // Remove the clients: until the leader resigns, it answers consumers with
+        // OFFSET_OUT_OF_RANGE.
         self.clients.clear();
         let last = self.leader().0 as usize - 1;
         let replicas = self.known[&self.topics[0]][0].replicas.clone();
@@ -90,12 +93,12 @@ impl World {
         }
         for disk in self.seats[last].disks() {
             remove_folder(disk, "t0-0");
-            // A directory without logs has no such file.
+            // The file does not exist in a directory without logs.
             let _ = disk.remove(checkpoint::RECOVERY_POINTS);
         }
         self.note(format!("broker {} loses t0, and cannot know it", last + 1));
         self.summary.logs_lost += 1;
-        // No check of the ISRs holds while it leads.
+        // The ISR checks do not hold while this broker leads.
         self.committed.clear();
         self.is_copy_missing = true;
         drop(down);
@@ -103,8 +106,9 @@ impl World {
         self.judge()
     }
 
-    /// The third voter stops, the two others go on and stop too. The first comes back with an empty
-    /// disk or an older copy, and the second only later: nothing may be decided without it.
+    /// The third voter stops; the other two commit more metadata and then crash. The first restarts
+    /// with an empty disk or an older copy. The second restarts later, and the quorum must not
+    /// commit anything without it.
     fn set_back_voter(&mut self) -> Result<(), Violation> {
         let old = Vec::from_iter(self.seats[0].disks().map(|disk| copy(disk, 0)));
         self.change_metadata("1000")?;

@@ -1,4 +1,4 @@
-//! What goes wrong, and how often, in the world of one seed.
+//! Fault injection: which faults occur for a seed, and how often.
 
 use std::time::Duration;
 
@@ -11,12 +11,13 @@ use rand::seq::IteratorRandom as _;
 use super::operator::Habits;
 use super::{Defect, World};
 
-/// What the swarm chose for this seed: a kind of fault comes once in so many turns, or never.
+/// The fault rates that swarm testing chose for this seed. Each kind of fault occurs once in that
+/// many steps on average, or never if the value is 0.
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
     pub(super) brokers: i32,
     pub(super) topics: u32,
-    /// Of the first topic; all else is of class `commit`.
+    /// Whether the first topic has durability class `memory`. All other topics have class `commit`.
     pub(super) is_class_memory: bool,
     pub(super) habits: Habits,
     kills: u32,
@@ -31,7 +32,7 @@ pub(super) struct Plan {
     slow_disks: u32,
 }
 
-/// Half of the kinds do not happen in a world at all.
+/// Picks a random fault interval. Returns 0 half of the time, which disables that kind of fault.
 pub(super) fn often(rng: &mut StdRng, every: u32) -> u32 {
     match rng.random_bool(0.5) {
         true => every * rng.random_range(1..=4),
@@ -59,7 +60,7 @@ impl Plan {
         }
     }
 
-    /// A time means nothing where clocks jump by an hour.
+    /// Adapts the plan to state queries, whose times are meaningless if clocks jump by an hour.
     pub(super) fn for_states(self) -> Plan {
         Plan {
             is_class_memory: false,
@@ -68,8 +69,9 @@ impl Plan {
         }
     }
 
-    /// That class loses nothing as long as one replica keeps its page cache, so what is not synced
-    /// is lost in blackouts only, which spare one machine.
+    /// Adapts the plan to durability class `memory`, which loses nothing as long as one replica
+    /// keeps its page cache. Unsynced data is therefore lost only in blackouts, which spare one
+    /// machine.
     pub(super) fn in_class_memory(self) -> Plan {
         Plan {
             is_class_memory: true,
@@ -91,7 +93,7 @@ impl World {
         self.rng.random_range(0..self.seats.len())
     }
 
-    /// Perhaps something goes wrong now, or ends to be wrong.
+    /// Randomly injects or heals faults in this step.
     pub(super) fn strike(&mut self) {
         let plan = self.plan.clone();
         if self.strikes(plan.kills) {
@@ -171,7 +173,7 @@ impl World {
         }
     }
 
-    /// One direction between two brokers, both, or all of one broker's.
+    /// Cuts one direction between two brokers, both directions, or all links of one broker.
     fn cut_network(&mut self) {
         let (one, other) = (self.victim(), self.victim());
         let (one, other) = (self.seats[one].id, self.seats[other].id);
@@ -193,7 +195,7 @@ impl World {
         self.summary.cuts += 1;
     }
 
-    /// All brokers end at once.
+    /// Crashes all brokers at once.
     fn black_out(&mut self) {
         let (mut spared, is_whole) = (None, self.is_in_sync());
         if self.plan.is_class_memory {
@@ -206,14 +208,14 @@ impl World {
             if spared == Some(at) {
                 self.crash(at, Crash::Process);
             } else if self.defect == Some(Defect::UncleanStartsAreTrusted) {
-                // Nothing is torn, so that only the marker is wrong.
+                // No write is torn, so the false clean-shutdown marker is the only fault.
                 let image = self.seats[at]
                     .broker()
                     .map(|broker| broker.metadata.image());
                 let own = image.and_then(|image| image.brokers.get(self.seats[at].id).cloned());
                 self.crash(at, Crash::PowerLossOfAllUnsynced);
                 for (disk, own) in self.seats[at].disks().zip(own.iter().cycle()) {
-                    // A full disk takes no marker.
+                    // Writing the marker fails on a full disk.
                     let _ = layout::write_clean_shutdown(disk, own.epoch.0);
                 }
             } else {
@@ -221,7 +223,7 @@ impl World {
             }
         }
         self.summary.blackouts += 1;
-        // One machine that lost its power may stay off for a while, and lose its disks as well.
+        // One machine that lost power may stay off for a while and also lose its disks.
         let at = self.victim();
         if spared.is_some_and(|spared| spared != at) && is_whole && self.rng.random() {
             self.is_copy_missing = true;
@@ -230,7 +232,8 @@ impl World {
         }
     }
 
-    /// The leader of the first topic, while it serves: it has all that was acknowledged.
+    /// Returns the leader of the first topic if it is serving. Its log has all acknowledged
+    /// records.
     fn longest_log(&self) -> Option<usize> {
         let topic = self.topics.first()?;
         let leader = self.known.get(topic)?.first()?.leader;
@@ -250,7 +253,7 @@ impl World {
         self.seats[at].disks().for_each(|disk| disk.crash(crash));
     }
 
-    /// The process of a broker has ended, however.
+    /// Cleans up after a broker's process has ended for any reason.
     pub(super) fn end_process(&mut self, at: usize, machine_runs: bool) {
         let seat = &mut self.seats[at];
         seat.process = super::Process::Down;
@@ -263,8 +266,9 @@ impl World {
         self.wires.process_ended(id, &others, machine_runs);
     }
 
-    /// What is acknowledged is on two machines, so one may lose it, and the next one has to wait
-    /// until everybody has everything again.
+    /// Returns whether a machine may lose data now, and if so records the loss. Acknowledged
+    /// records are on two machines, so one may lose them; the next loss must wait until all
+    /// replicas are in sync again.
     pub(super) fn may_lose_a_copy(&mut self) -> bool {
         self.is_copy_missing &= !self.is_in_sync();
         !std::mem::replace(&mut self.is_copy_missing, true)
@@ -280,21 +284,22 @@ impl World {
         self.note(format!("broker {} gets an empty disk", at + 1));
     }
 
-    /// One machine gets an empty disk.
+    /// Replaces one machine's disks with empty ones.
     fn replace_disk(&mut self) {
         if !self.may_lose_a_copy() {
             return;
         }
         let at = self.victim();
         self.wipe(at);
-        // Those that are left may be the ones that had missed something.
+        // Often cut another machine's power too, so that the survivors may be the replicas that
+        // were lagging.
         let other = self.victim();
         if other != at && self.rng.random_bool(0.7) {
             self.cut_power(other);
         }
     }
 
-    /// From now on nothing goes wrong any more.
+    /// Heals all faults.
     pub(super) fn calm_down(&mut self) {
         self.note("all is calm");
         self.wires.mend();
@@ -307,7 +312,7 @@ impl World {
             self.seats[at].hung_until = Duration::ZERO;
             self.seats[at].frozen_until = Duration::ZERO;
             self.seats[at].slow_until = Duration::ZERO;
-            // Partitions that a failed disk took offline come back with the broker.
+            // Partitions that went offline with a failed disk need a broker restart to come back.
             if self.summary.disk_faults + self.summary.full_disks > 0 && !self.seats[at].is_down() {
                 self.crash(at, Crash::Process);
             }

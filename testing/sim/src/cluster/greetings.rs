@@ -1,5 +1,6 @@
-//! Greetings and the leases that their heartbeats earn. They travel on connections: not over a cut
-//! in either direction, late in bad weather, and a frozen process reads them when it goes on.
+//! Peer heartbeats and the leases that they renew. Heartbeats travel on connections: a network cut
+//! in either direction blocks them, network delays apply, and a frozen process reads them when it
+//! resumes.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::model::Violation;
 
 const SESSION: Duration = Duration::from_millis(1_500);
 
-/// A greeting on its way from one process to another: their seats, and their numbers there.
+/// A heartbeat in flight between two processes, each identified by machine index and process
+/// number.
 pub(super) struct Underway {
     from: (usize, u64),
     to: (usize, u64),
@@ -44,7 +46,7 @@ impl World {
                             .iter_mut()
                             .for_each(|one| one.trouble = None);
                     }
-                    // An empty disk would be noticed by its log end, too.
+                    // Hide the log end offset, which would also reveal an empty disk.
                     if let Some(Defect::RestoredVotersElect | Defect::EmptyDisksVote) = self.defect
                     {
                         greeting.log_end = None;
@@ -80,8 +82,8 @@ impl World {
         }
     }
 
-    /// Whoever is fenced, and leads because it does not know it yet, has no lease. In a world
-    /// without leases everybody has one.
+    /// Checks that a fenced broker that does not yet know that it is fenced holds no lease. If
+    /// leases are disabled, gives every broker an unlimited lease instead.
     pub(super) fn check_leases(&self) -> Result<(), Violation> {
         if !self.has_leases {
             let mailboxes = self.seats.iter().filter_map(|seat| seat.event_queue());
@@ -93,7 +95,7 @@ impl World {
         };
         for fenced in image.brokers.iter().filter(|broker| broker.fenced) {
             let seat = seat_of(&self.seats, fenced.id);
-            // One that stops has asked for it.
+            // A broker that is shutting down has asked to be fenced.
             let Some(up) = seat
                 .and_then(|seat| seat.up())
                 .filter(|up| !up.is_leaving())

@@ -1,5 +1,6 @@
-//! The end of a world: everybody is in sync again without help, all have the same bytes, and
-//! everything that clients were told is there. And what must hold of ISRs on the way.
+//! The final checks of a run: all replicas get back in sync without intervention, are
+//! byte-identical, and contain everything that was acknowledged to clients. Also the ISR invariants
+//! that are checked in every step.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,15 +26,16 @@ use crate::member;
 use crate::model::Violation;
 use crate::transactor;
 
-/// Within this time everything must be as if nothing had happened.
+/// The cluster must have recovered fully within this time.
 const HEAL_MAX: Duration = Duration::from_secs(120);
-/// An election, and a session.
+/// Allows for one election and one session timeout.
 const FAILOVER_MAX: Duration = Duration::from_secs(5);
 const JUDGE: u16 = 9_999;
 const LOG_BYTES_MAX: u64 = 1 << 30;
 
 impl World {
-    /// All brokers serve, and every partition has all its replicas in sync, with proven logs.
+    /// Whether all brokers are serving, and all replicas of every partition are in the ISR with
+    /// trusted logs.
     pub(super) fn is_in_sync(&self) -> bool {
         let Some(image) = self.newest_image() else {
             return false;
@@ -48,7 +50,7 @@ impl World {
         self.seats.iter().all(is_proven) && partitions.all(|p| p.isr.len() == p.replicas.len())
     }
 
-    /// Every partition has all its replicas in sync, and all of them have everything.
+    /// Whether all replicas of every partition are in the ISR and fully caught up.
     pub(super) fn is_whole(&self) -> bool {
         let Some(broker) = self.seats.iter().find_map(|seat| seat.broker()) else {
             return false;
@@ -68,7 +70,7 @@ impl World {
                 let seat = self.seats.iter().find(|seat| seat.id == *id)?;
                 let replica = seat.broker()?.replicas.partitions.get(name, 0)?;
                 let marks = replica.marks().ok()?;
-                // Whatever transactions were open have ended.
+                // All open transactions must have ended.
                 let ends = [marks.high_watermark, marks.last_stable_offset];
                 (ends == [marks.log_end_offset; 2]).then_some(marks.log_end_offset)
             };
@@ -110,7 +112,7 @@ impl World {
         }
         let brokers = self.seats.iter().filter_map(|seat| seat.broker());
         let mut incidents = brokers.flat_map(|one| one.replicas.incidents());
-        // After an election without it, a replica keeps also what was not committed.
+        // After an election that it missed, a replica also quarantines uncommitted records.
         let is_explained = |one: &Incident| {
             let image = self.newest_image();
             let topics = image.as_ref().map(|image| &image.topics);
@@ -128,10 +130,10 @@ impl World {
         self.judge_groups()
     }
 
-    /// At any moment: who is in an ISR has all that was ever committed, and so could lead,
-    /// and two replicas have it unless a disk was lost.
+    /// Checks two invariants: every ISR member has all records that were ever committed, and so
+    /// could lead; and at least two replicas have those records unless a disk was lost.
     pub(super) fn check_isrs(&mut self) -> Result<(), Violation> {
-        // Whoever knew the newest metadata may be down.
+        // The brokers with the newest metadata may be down.
         let Some(image) = self.newest_image().filter(|one| one.applied >= self.noted) else {
             return Ok(());
         };
@@ -141,7 +143,8 @@ impl World {
                 let broker = seat_of(&self.seats, id)?.broker()?;
                 broker.replicas.partitions.get(&topic.name, 0)
             };
-            // One whose log may be short is about to leave, or to be compared.
+            // Skip a replica whose log may be incomplete: it is about to leave the ISR or to have
+            // its log compared.
             let is_proven = |one: &Arc<Partition>| one.trust() == Trust::Proven;
             let marks = |id: BrokerId| replica(id).filter(is_proven)?.marks().ok();
             let committed = self.committed.entry(topic.id).or_default();
@@ -170,7 +173,8 @@ impl World {
         Ok(())
     }
 
-    /// In the healed cluster a leader freezes: soon it is fenced, and by that out of every ISR.
+    /// Freezes a leader in the recovered cluster, and checks that it is soon fenced and thereby
+    /// removed from every ISR.
     pub(super) fn judge_failover(&mut self) -> Result<(), Violation> {
         let leader = self.known[&self.topics[0]][0].leader;
         let give_up_at = self.clock.elapsed() + FAILOVER_MAX;
@@ -191,7 +195,8 @@ impl World {
         Err(Violation::Stuck { what })
     }
 
-    /// What committed transactions wrote, and the offset that was committed with the last of them.
+    /// Checks the records of committed transactions, and the offset that was committed with the
+    /// last one.
     fn judge_ledger(&self) -> Result<(), Violation> {
         let leader_of = |topic: &str| {
             let partition = self.known.get(topic)?.first()?;
@@ -225,7 +230,7 @@ impl World {
         self.ledger.judge([one, other], offset)
     }
 
-    /// Every committed offset is where it was, or further.
+    /// Checks that no committed offset has moved backwards.
     fn judge_groups(&mut self) -> Result<(), Violation> {
         let broker = self.seats.iter().find_map(|seat| seat.broker());
         let image = broker.map(|broker| broker.metadata.image());
@@ -304,7 +309,7 @@ impl World {
     }
 }
 
-/// What a reader of committed records gets, which drops what was aborted.
+/// Returns the values that a `read_committed` consumer gets, without those of aborted transactions.
 fn committed_numbers(partition: &Arc<Partition>) -> Result<Vec<i64>, PartitionError> {
     let mut numbers = Vec::new();
     let mut offset = partition.marks()?.log_start_offset;
@@ -352,7 +357,7 @@ fn committed_numbers(partition: &Arc<Partition>) -> Result<Vec<i64>, PartitionEr
     }
 }
 
-/// All segments, one after another, without the space that is reserved behind the last.
+/// Returns all segments concatenated, without the preallocated space at the end.
 fn log_bytes(disk: &dyn Disk, topic: &str) -> std::io::Result<Vec<u8>> {
     let dir = layout::partition_dir(&TopicPartition::new(topic, 0));
     let mut names: Vec<String> = disk.list(&dir)?.into_iter().map(|one| one.name).collect();
@@ -367,7 +372,7 @@ fn log_bytes(disk: &dyn Disk, topic: &str) -> std::io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The first batches that are not alike, as offset and leader epoch.
+/// Describes the headers of the first pair of batches that differ.
 fn first_difference(one: &[u8], other: &[u8]) -> (String, String) {
     let (mut one, mut other) = (one, other);
     loop {

@@ -1,6 +1,6 @@
-//! What operators do to a cluster, beside its faults: they replace one directory, remove a folder,
-//! restore a disk from a snapshot, reuse a broker's id, reassign partitions and ask for preferred
-//! leaders. Their disks fill up and hang.
+//! Operator actions, in addition to the faults: replacing a log directory, removing a partition
+//! directory, restoring a disk from a snapshot, reusing a broker ID, reassigning partitions and
+//! electing preferred leaders. Also full and stalled disks.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -30,7 +30,8 @@ pub(super) struct Habits {
     reassignments: u32,
     full_disks: u32,
     hung_disks: u32,
-    /// Attempts to finalise the feature level; the cluster begins at level 0 if there are any.
+    /// The rate of attempts to finalise the feature level. If nonzero, the cluster starts at level
+    /// 0.
     pub(super) upgrades: u32,
 }
 
@@ -48,7 +49,7 @@ impl Habits {
 }
 
 impl World {
-    /// Perhaps an operator does something now.
+    /// Randomly performs operator actions in this step.
     pub(super) fn operate(&mut self) {
         let habits = self.plan.habits.clone();
         if self.strikes(habits.losses) {
@@ -82,7 +83,8 @@ impl World {
         }
     }
 
-    /// `has_room`: a little is left below the mark from which records are refused.
+    /// Fills a machine's disks. With `has_room` some space stays free, but less than the threshold
+    /// at which records are rejected.
     pub(super) fn fill_disk(&mut self, at: usize, has_room: bool, lasts: Duration) {
         let seat = &mut self.seats[at];
         seat.full_until = Some(self.clock.elapsed() + lasts);
@@ -104,7 +106,7 @@ impl World {
         }
     }
 
-    /// The active controller, if it runs.
+    /// Returns the event queue of the active controller, if it is running.
     pub(super) fn controller(&self) -> Option<&Arc<ControllerQueue>> {
         let running = self.seats.iter().filter(|seat| !seat.is_frozen());
         let mut leaders = running.filter_map(|seat| Some((seat.id, &seat.up()?.event_queue)));
@@ -125,9 +127,10 @@ impl World {
         }
     }
 
-    /// Two or three replicas on any brokers, also on those that are down.
+    /// Reassigns a partition to two or three random brokers, including brokers that are down.
     fn reassign(&mut self) {
-        // A blackout spares the leader of a topic of class `memory`, which must stay a replica.
+        // Skip a topic of class `memory`: a blackout spares its leader, which must remain a
+        // replica.
         let topics = &self.topics[usize::from(self.plan.is_class_memory)..];
         let (Some(image), Some(name)) = (self.newest_image(), topics.choose(&mut self.rng)) else {
             return;
@@ -181,8 +184,8 @@ impl World {
             && self.seats.iter().all(agrees)
     }
 
-    /// One broker loses data, or gets a snapshot from which it can. The next one has to wait until
-    /// all replicas are in sync again.
+    /// Makes one broker lose data, or takes a disk snapshot for a later restore. The next loss must
+    /// wait until all replicas are in sync again.
     fn lose_data(&mut self) {
         let at = self.victim();
         let kind = self.rng.random_range(0..5);
@@ -198,7 +201,8 @@ impl World {
             self.reuse_id(at);
             return;
         }
-        // Where the others run on, the broker comes back as a follower anyway.
+        // Usually crash all brokers: if the others keep running, this broker simply returns as a
+        // follower.
         match self.rng.random_bool(0.7) {
             true => (0..self.seats.len()).for_each(|at| self.crash(at, Crash::Process)),
             false => self.crash(at, Crash::Process),
@@ -218,7 +222,7 @@ impl World {
         }
     }
 
-    /// Of a broker that is down.
+    /// Restores the disks of a broker that is down from `snapshot`.
     pub(super) fn restore(&mut self, at: usize, snapshot: &[MemoryDisk]) {
         let (seat, seed) = (&mut self.seats[at], self.rng.random());
         seat.disk = copy(&snapshot[0], seed);
@@ -227,14 +231,15 @@ impl World {
         self.note(format!("broker {} is restored from a snapshot", at + 1));
     }
 
-    /// The broker is unregistered, and a machine with empty disks takes its id afterwards.
+    /// Unregisters the broker. A machine with empty disks then reuses its ID.
     fn reuse_id(&mut self, at: usize) {
         let broker_id = self.seats[at].id;
         self.wipe(at);
         let Some(controller) = self.controller().cloned() else {
             return;
         };
-        // It is dropped with the answer, and also when the controller's process ends.
+        // Keeps the machine down until the callback is dropped: on the response, or when the
+        // controller's process ends.
         let pending = Arc::new(());
         self.seats[at].kept_down = Arc::downgrade(&pending);
         let done = move |_| drop(pending);
@@ -252,7 +257,7 @@ pub(super) fn remove_folder(disk: &MemoryDisk, folder: &str) {
     }
 }
 
-/// What a snapshot of the volume holds.
+/// Copies a disk, like a volume snapshot.
 pub(super) fn copy(from: &MemoryDisk, seed: u64) -> MemoryDisk {
     let to = MemoryDisk::with_seed(seed);
     let copied = copy_folder(from, &to, "").and_then(|()| to.sync_all());

@@ -1,5 +1,5 @@
-//! Follows one leader over a simulated connection: what `broker/src/start/followers.rs` does with
-//! threads and sockets, around the same `Fetcher`.
+//! Replicates from one leader over a simulated connection. It drives the production `Fetcher`, and
+//! replaces the threads and sockets of `broker/src/start/followers.rs`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,9 +19,9 @@ use crate::link::Link;
 use crate::model::Violation;
 use crate::producer::{decode, encode};
 
-/// Connections of followers have numbers of their own.
+/// The first connection number of the range reserved for followers.
 const FOLLOWERS_FROM: u16 = 20_000;
-/// A connection that is silent for longer is given up.
+/// The request timeout, after which the connection is closed.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 enum Awaited {
@@ -31,17 +31,17 @@ enum Awaited {
 
 struct Line {
     link: Link,
-    /// The leader's process at the other end.
+    /// The number of the leader's process at the other end.
     process: u64,
     awaited: Option<(Awaited, Instant)>,
     lost: Vec<Key>,
 }
 
-/// The leader as a follower reaches it now.
+/// A leader, with its current reachability from a follower.
 pub(super) struct Leader<'a> {
     pub(super) broker: &'a Arc<Broker>,
     pub(super) process: u64,
-    /// It works, and is not frozen.
+    /// Whether the leader's process is running and not frozen.
     pub(super) runs: bool,
     pub(super) is_heard: bool,
     pub(super) hears: bool,
@@ -68,7 +68,7 @@ impl Puller {
         }
     }
 
-    /// Sends what is to be sent and takes what has come.
+    /// Sends the next request if one is due, and handles the response if it has arrived.
     pub(super) fn turn(
         &mut self,
         me: &Arc<Broker>,
@@ -179,7 +179,7 @@ impl Puller {
     }
 }
 
-/// What the defect does to the times and the window that come with the records.
+/// Applies the defect to the append-time metadata in a Fetch response.
 fn spoil(response: &mut FetchResponse, defect: Defect, now_ms: i64) {
     let partitions = response
         .responses

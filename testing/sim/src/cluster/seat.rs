@@ -1,4 +1,4 @@
-//! One machine of the cluster: a disk, a clock, and the broker that runs on it, if one does.
+//! One machine of the cluster: its disks, its clock, and its broker process if one is running.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,20 +32,21 @@ use crate::node::Node;
 
 /// How often a defect proposes a wrong ISR.
 const ISR_ROUND: Duration = Duration::from_millis(500);
-/// How long a stop waits until others lead.
+/// How long a controlled shutdown waits for leadership to move.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
-/// Jobs of the flusher that are done in one turn.
+/// The bound on the number of flusher jobs per step.
 const JOBS_MAX: usize = 8;
 
 pub(super) enum Process {
     Down,
-    /// It has no metadata and waits for others, to found a cluster with them or to join theirs.
+    /// The process has no metadata, and waits for other nodes to bootstrap a cluster or to join
+    /// theirs.
     Empty,
     Arriving(Box<BrokerRegistration>, NodeDirectories),
     Up(Box<Up>),
 }
 
-/// A broker that serves.
+/// A broker that is serving requests.
 pub(super) struct Up {
     pub(super) node: Node,
     pub(super) pullers: BTreeMap<BrokerId, Puller>,
@@ -64,26 +65,26 @@ struct Leaving {
 pub(super) struct Seat {
     pub(super) id: BrokerId,
     pub(super) clock: Arc<SimClock>,
-    /// With the metadata log.
+    /// The disk that holds the metadata log.
     pub(super) disk: MemoryDisk,
     pub(super) second_disk: Option<MemoryDisk>,
     /// Copies of the disks from some earlier time.
     pub(super) snapshot: Option<Vec<MemoryDisk>>,
     pub(super) full_until: Option<Duration>,
-    /// Until then its disks answer nothing: it only sends and hears heartbeats.
+    /// The disks are stalled until this time: the broker only sends and receives heartbeats.
     pub(super) hung_until: Duration,
-    /// No process starts before then, nor while this lives.
+    /// No process starts before this time, nor while `kept_down` has a strong reference.
     pub(super) off_until: Duration,
     pub(super) kept_down: Weak<()>,
-    /// It stands for a node of feature level 0.
+    /// Whether this machine simulates a node of feature level 0.
     pub(super) is_old: bool,
     pub(super) process: Process,
-    /// Counts the processes that ran here.
+    /// The number of processes started on this machine, which identifies the current one.
     pub(super) number: u64,
     pub(super) frozen_until: Duration,
-    /// Until then its disk syncs nothing.
+    /// The disk completes no sync until this time.
     pub(super) slow_until: Duration,
-    /// Why the last process ended, if it had to.
+    /// The error that ended the last process, if any.
     pub(super) ended_by: String,
     /// The rows of the task table whose duties the world runs itself.
     pub(super) taken_over: &'static [&'static str],
@@ -121,7 +122,7 @@ impl Seat {
         [&self.disk].into_iter().chain(&self.second_disk)
     }
 
-    /// It serves nothing: its process is paused, or waits for its disks.
+    /// Whether the broker cannot serve because its process is paused or its disks are stalled.
     pub(super) fn is_frozen(&self) -> bool {
         self.is_paused() || self.hung_until > self.clock.elapsed()
     }
@@ -134,7 +135,8 @@ impl Seat {
         self.kept_down.strong_count() == 0 && self.off_until <= self.clock.elapsed()
     }
 
-    /// Stands for the threads that probe the log directories. False while the broker is frozen.
+    /// Simulates the threads that probe the log directories. Returns false while the broker is
+    /// frozen.
     pub(super) fn probe_disks(&self) -> bool {
         let (is_frozen, broker) = (
             self.is_frozen(),
@@ -183,7 +185,7 @@ impl Seat {
         Uuid::from_u128(self.number.into())
     }
 
-    /// What another node hears of it; `None` while no process runs.
+    /// Returns this node's heartbeat message for node `to`, or `None` if no process is running.
     pub(super) fn greeting(&self, to: BrokerId) -> Option<Greeting> {
         if self.is_down() {
             return None;
@@ -208,7 +210,7 @@ impl Seat {
         })
     }
 
-    /// A process starts on what is on the disk.
+    /// Starts a process from the current disk contents.
     pub(super) fn start(&mut self, wires: &Arc<Wires>, rng: &mut StdRng) -> Result<(), String> {
         self.number += 1;
         if Controller::has_begun(&self.disk).map_err(|error| error.to_string())? {
@@ -218,7 +220,8 @@ impl Seat {
         Ok(())
     }
 
-    /// A process without metadata learns what to do.
+    /// Lets a process without metadata decide whether to bootstrap a cluster, join one or keep
+    /// waiting.
     pub(super) fn begin(
         &mut self,
         greetings: &BTreeMap<BrokerId, Greeting>,
@@ -289,7 +292,7 @@ impl Seat {
         Ok(())
     }
 
-    /// Lets the process work. An error means that it has ended.
+    /// Runs one step of the process. An error means that the process has ended.
     pub(super) fn turn(&mut self, rng: &mut StdRng, defect: Option<Defect>) -> Result<(), String> {
         let (now, now_ms) = (self.clock.now(), self.clock.wall_ms());
         match std::mem::replace(&mut self.process, Process::Down) {
@@ -339,7 +342,7 @@ impl Seat {
         })
     }
 
-    /// The generator that a process draws its names from.
+    /// Returns the random number generator from which a process generates its IDs.
     pub(super) fn chance(&self, rng: &mut StdRng, defect: Option<Defect>) -> StdRng {
         match defect {
             Some(Defect::RestartsGoUnnoticed) => {
@@ -351,7 +354,7 @@ impl Seat {
 }
 
 impl Up {
-    /// False when it has stopped as an operator wanted it to.
+    /// Runs one step of the broker. Returns false when its controlled shutdown has completed.
     fn turn(
         &mut self,
         is_slow: bool,

@@ -1,8 +1,9 @@
-//! The state of topics in a cluster that suffers every fault: keyed histories with tombstones and
-//! transactions, retention, DeleteRecords, compaction and snapshots, and questions at random cuts.
-//! Each answer equals a plain replay into a map, or is refused for a reason that the model shares.
+//! Simulates state queries at random cuts on a cluster under fault injection. The workload has
+//! keyed records with tombstones and transactions, retention, DeleteRecords, compaction and
+//! snapshots. Each result must equal a plain replay of the log into a map, or be a refusal that the
+//! model also allows.
 //!
-//! Tombstones whose keys lie in several partitions expire in [`super::bank`], not here.
+//! The expiry of tombstones whose key occurs in several partitions is tested in [`super::bank`].
 
 mod questions;
 mod truth;
@@ -33,46 +34,47 @@ const STORM: Duration = Duration::from_secs(25);
 const PATIENCE_MS: i64 = 1_000;
 const HEAL_MAX: Duration = Duration::from_secs(120);
 const TOPICS: [&str; 2] = ["accounts", "orders"];
-/// Of each topic.
+/// The number of partitions per topic.
 const PARTITIONS: usize = 2;
 const KEYS: u8 = 24;
-/// Producers' clocks are wrong: only append times give the right cut.
+/// The maximum error of the producers' clocks. Only append times give the correct cut.
 const TIMESTAMP_ERROR_MS: i64 = 200;
 
-/// A topic by its number, and a partition.
+/// A topic index and a partition index.
 type Home = (usize, usize);
 
 fn homes() -> impl Iterator<Item = Home> {
     (0..TOPICS.len()).flat_map(|topic| (0..PARTITIONS).map(move |index| (topic, index)))
 }
 
-/// How often each thing happened in a run.
+/// Event counters of a run, by name.
 pub type Counts = BTreeMap<&'static str, u64>;
 
 struct States {
     world: World,
     truth: Truth,
     writers: Vec<Writer>,
-    /// A key may be in any partition; otherwise tombstones expire.
+    /// Whether a key may be written to any partition. Tombstones expire only if this is false.
     scatters: bool,
     /// `ottla.state.window.ms` of each topic.
     windows_ms: [i64; 2],
-    /// When the cleaner ran last, anywhere.
+    /// When the log cleaner last ran on any broker.
     compacted_ms: i64,
     created_ms: i64,
-    /// When the question at hand began.
+    /// When the current query started.
     asked_ms: i64,
-    /// A broker was asked that takes itself for a leader and is none any more.
+    /// Whether the current query reached a deposed leader that still acts as the leader.
     has_asked_deposed: bool,
-    /// Two brokers that do not hear each other until then: long enough for one to be deposed.
+    /// Two brokers that are partitioned from each other until the given time, which is long enough
+    /// for one to lose its leaderships.
     feud: Option<([BrokerId; 2], Duration)>,
     is_stormy: bool,
-    /// What went wrong while a question waited.
+    /// A violation that occurred while a query was waiting.
     broken: Option<Violation>,
     counts: Counts,
 }
 
-/// Runs the world of one seed to its end.
+/// Runs the simulation for one seed to completion.
 pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
     let mut states = States::new(seed, defect);
     match states.live() {
@@ -89,7 +91,7 @@ fn wrong<T>(what: String) -> Result<T, Violation> {
 }
 
 impl World {
-    /// As the newest metadata has it.
+    /// Returns the machine of a partition's leader according to the newest metadata.
     fn leader_seat(&self, topic: &str, index: usize) -> Option<&Seat> {
         seat_of(&self.seats, self.known.get(topic)?.get(index)?.leader)
     }
@@ -198,7 +200,8 @@ impl States {
         Ok(())
     }
 
-    /// The first topic is compacted; the second loses its beginning, and is compacted or not.
+    /// Starts the cluster and creates the topics. The first is compacted; the second has old
+    /// records deleted, and may be compacted too.
     fn begin(&mut self) -> Result<(), Violation> {
         self.world.found()?;
         let rng = &mut self.world.rng;
@@ -288,7 +291,8 @@ impl States {
         if rng.random_ratio(1, 3) {
             let topic = rng.random_range(0..2);
             let _ = cleaner.compact_topic(TOPICS[topic]);
-            // Such a round syncs first, and would remove unseen what that commits.
+            // A forced compaction syncs first, and could remove the records that this sync commits
+            // before the model has seen them.
             for own in (0..PARTITIONS).filter_map(|index| replica(seat, (topic, index))) {
                 replicas.flush.run(Job::Checkpoint(own));
             }
@@ -350,7 +354,8 @@ impl Brokers for States {
         }
     }
 
-    /// A storm is too short to wait for every answer.
+    /// Limits the wait for a query during the fault phase, which is too short to wait for every
+    /// result.
     fn progress(&mut self, _: u64, _: u64) -> bool {
         !self.is_stormy || self.world.clock.wall_ms() < self.asked_ms + PATIENCE_MS
     }

@@ -1,9 +1,9 @@
-//! Nodes of two feature levels in one cluster: they are upgraded, go back, and the level is
-//! finalised at last.
+//! Simulates nodes of two feature levels in one cluster: nodes are upgraded and rolled back, and at
+//! the end the level is finalised.
 //!
-//! All nodes run this release's code. One that stands for level 0 announces no version, and the
-//! fields that level 0 does not know are removed from its heartbeats and commands, in both
-//! directions. `scripts/upgrade-test` runs the real binary.
+//! All nodes run this release's code. A node that simulates level 0 announces no version, and
+//! fields unknown to level 0 are removed from its heartbeats and commands in both directions.
+//! `scripts/upgrade-test` runs the real old binary.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use super::{World, seat_of};
 use crate::model::Violation;
 
 impl World {
-    /// Before a start: an operator may have changed the node's binary.
+    /// Randomly upgrades or rolls back a node's binary before it restarts.
     pub(super) fn choose_binary(&mut self, at: usize) {
         let seat = &mut self.seats[at];
         if self.plan.habits.upgrades > 0 && seat.number > 0 && self.rng.random() {
@@ -30,7 +30,8 @@ impl World {
         }
     }
 
-    /// The controller must refuse it while a node is old. No node goes back afterwards.
+    /// Requests to finalise the feature level. The controller must refuse while any node is old. No
+    /// node is rolled back after this call.
     pub(super) fn finalize(&mut self) {
         // A controller of level 0 does not know the feature.
         let is_new = |id: BrokerId| seat_of(&self.seats, id).is_some_and(|seat| !seat.is_old);
@@ -56,7 +57,7 @@ impl World {
         image.is_some_and(|image| Level::of(&image) == Level::NEWEST)
     }
 
-    /// In the healed cluster the remaining nodes are upgraded, and the level is finalised.
+    /// Upgrades the remaining nodes of the recovered cluster and finalises the feature level.
     pub(super) fn finish_upgrade(&mut self) -> Result<(), Violation> {
         if self.plan.habits.upgrades == 0 {
             return Ok(());
@@ -69,12 +70,12 @@ impl World {
             }
             self.crash(at, Crash::Process);
             self.seats[at].is_old = false;
-            // The others learn first that its process has ended.
+            // Let the other nodes first learn that this node's process has ended.
             self.seats[at].off_until = self.clock.elapsed() + Duration::from_millis(100);
             self.run_until("upgraded node", |world| world.seats[at].up().is_some())?;
             self.judge()?;
         }
-        // The controller refuses until it has heard all nodes.
+        // The controller refuses until it has a heartbeat from every node.
         for _ in 0..5 {
             self.finalize();
             self.run_for(Duration::from_millis(200))?;
@@ -85,7 +86,7 @@ impl World {
     }
 }
 
-/// A greeting between two nodes of which one or both are old.
+/// Removes the fields unknown to level 0 from a heartbeat if the sender or the receiver is old.
 pub(super) fn downgrade_greeting(greeting: &mut Greeting, from: &Seat, to: &Seat) {
     if from.is_old {
         greeting.version = Version::unannounced();
@@ -102,7 +103,7 @@ pub(super) fn downgrade_greeting(greeting: &mut Greeting, from: &Seat, to: &Seat
     }
 }
 
-/// A command from or to an old node.
+/// Clears the fields unknown to level 0 in a command from or to an old node.
 pub(super) fn downgrade_letter(what: &mut What) {
     match what {
         What::Command {

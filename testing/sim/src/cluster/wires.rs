@@ -1,9 +1,8 @@
-//! The network between controllers: messages take their time, overtake each other and get lost, by
-//! seed; a direction between two nodes may be cut.
+//! The simulated network between controllers. The seed decides how messages are delayed, reordered
+//! and lost, and each direction between two nodes can be cut.
 //!
-//! Stands where `ottla_broker::peers` is in a real broker, and keeps its promises to the
-//! controller: raft's messages may vanish, a command that was passed on is answered, or lost,
-//! exactly once.
+//! It replaces `ottla_broker::peers` and gives the controller the same guarantees: Raft messages
+//! may be lost, and a forwarded command completes exactly once, with a response or as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +17,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::clock::SimClock;
 
-/// After so long a silent connection counts as broken.
+/// The time after which a silent connection is considered broken.
 const BROKEN_AFTER: Duration = Duration::from_secs(2);
 
 type PassedOn = Box<dyn FnOnce(ForwardOutcome) + Send>;
@@ -34,11 +33,11 @@ pub(super) enum What {
         position: Offset,
         reply: CommandReply,
     },
-    /// Nobody will answer.
+    /// The command will get no response.
     Lost {
         ticket: u64,
     },
-    /// Of its process, as a refused connection shows it.
+    /// The node's process has ended, as detected by a refused connection.
     Ended(BrokerId),
 }
 
@@ -50,26 +49,26 @@ pub(super) struct Letter {
 
 struct State {
     rng: StdRng,
-    /// By the time at which they arrive.
+    /// The messages in flight, by arrival time.
     letters: BTreeMap<(Duration, u64), Letter>,
     numbers: u64,
-    /// By ticket: who asked whom.
+    /// Forwarded commands by ticket: sender, receiver and completion callback.
     asked: BTreeMap<u64, (BrokerId, BrokerId, PassedOn)>,
     cuts: BTreeSet<(BrokerId, BrokerId)>,
-    /// Nodes that greet before their time.
+    /// Nodes that send their next heartbeat early.
     hurried: BTreeSet<BrokerId>,
-    /// One of so many messages gets lost; 0: none.
+    /// One in this many Raft messages is lost; 0 disables loss.
     loss_every: u32,
     delay_max_ms: u64,
 }
 
-/// See the module documentation.
+/// The simulated network; see the module documentation.
 pub(super) struct Wires {
     clock: Arc<SimClock>,
     state: Mutex<State>,
 }
 
-/// The network as one node has it.
+/// One node's endpoint of the network.
 pub(super) struct Socket {
     pub(super) node: BrokerId,
     pub(super) wires: Arc<Wires>,
@@ -97,7 +96,7 @@ impl Wires {
         (state.loss_every, state.delay_max_ms) = (loss_every, delay_max_ms);
     }
 
-    /// A node always reaches itself.
+    /// Cuts the direction from `from` to `to`. A node can always reach itself.
     pub(super) fn cut(&self, from: BrokerId, to: BrokerId) {
         if from != to {
             self.state.lock().cuts.insert((from, to));
@@ -120,7 +119,7 @@ impl Wires {
         std::mem::take(&mut self.state.lock().hurried)
     }
 
-    /// How long a message takes that leaves now.
+    /// Returns a random delay for a message that is sent now.
     pub(super) fn delay(&self) -> Duration {
         self.state.lock().delay()
     }
@@ -134,7 +133,8 @@ impl Wires {
         if let What::Command { command, .. } = &what
             && matches!(command, Command::AlterPartitions(_))
         {
-            // It comes once more, as from a connection that was given up; nobody has ticket 0.
+            // Deliver a late duplicate, as if from an abandoned connection. No sender waits for
+            // ticket 0.
             let late = Duration::from_millis(state.rng.random_range(0..5_000));
             let (ticket, command) = (0, command.clone());
             let what = What::Command { ticket, command };
@@ -144,8 +144,9 @@ impl Wires {
         state.put(self.clock.elapsed() + delay, Letter { from, to, what });
     }
 
-    /// The process of a node has ended: what it had asked is forgotten, and what it was asked is
-    /// lost. On a machine that runs on, others are refused when they connect again.
+    /// Handles the end of a node's process: drops the commands that it sent, and reports those sent
+    /// to it as lost. `is_refused` means that the machine is still up, so other nodes are refused
+    /// when they reconnect.
     pub(super) fn process_ended(&self, node: BrokerId, others: &[BrokerId], is_refused: bool) {
         let state = &mut *self.state.lock();
         let (forgotten, others_asked) = std::mem::take(&mut state.asked)
@@ -176,7 +177,7 @@ impl Wires {
         drop(forgotten);
     }
 
-    /// The next letter that has arrived by now.
+    /// Returns the next message whose arrival time has passed.
     pub(super) fn next(&self) -> Option<Letter> {
         let state = &mut *self.state.lock();
         let (due, _) = *state.letters.first_key_value()?.0;
@@ -245,7 +246,7 @@ impl State {
         self.letters.insert((due, self.numbers), letter);
     }
 
-    /// Whoever waits for an answer hears that none will come.
+    /// Notifies the node that waits for a response, if any, that the command is lost.
     fn give_up(&mut self, letter: Letter, at: Duration) {
         let (ticket, asker) = match letter.what {
             What::Command { ticket, .. } => (ticket, letter.from),

@@ -1,4 +1,4 @@
-//! `kafka-consumer-groups --reset-offsets`: only `--execute` moves anything.
+//! `kafka-consumer-groups --reset-offsets`. Offsets are committed only with `--execute`.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -22,34 +22,34 @@ use crate::output::{put, put_bytes, say};
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("target")))]
 pub(super) struct ResetArgs {
-    /// All that the group has committed offsets for
+    /// All topics for which the group has committed offsets
     #[arg(long, conflicts_with = "topic")]
     all_topics: bool,
-    /// To the start
+    /// Reset to the earliest offset
     #[arg(long, group = "target")]
     to_earliest: bool,
-    /// To the end
+    /// Reset to the latest offset
     #[arg(long, group = "target")]
     to_latest: bool,
-    /// To where it is
+    /// Reset to the currently committed offset
     #[arg(long, group = "target")]
     to_current: bool,
-    /// To this offset
+    /// Reset to this offset
     #[arg(long, group = "target")]
     to_offset: Option<i64>,
-    /// To a time such as 2026-11-24T09:00:00.000, in UTC unless it ends like +01:00
+    /// Reset to a time such as 2026-11-24T09:00:00.000; UTC unless it has a suffix such as +01:00
     #[arg(long, group = "target", value_parser = datetime_ms)]
     to_datetime: Option<i64>,
-    /// To so long ago, such as P1DT2H30M
+    /// Reset to this long ago, such as P1DT2H30M
     #[arg(long, group = "target", value_parser = period)]
     by_duration: Option<Duration>,
-    /// By so many records
+    /// Shift the offsets by this many records
     #[arg(long, group = "target", allow_hyphen_values = true)]
     shift_by: Option<i64>,
-    /// To what --export has printed
+    /// Reset to the offsets in a file written with --export
     #[arg(long, group = "target", value_name = "FILE")]
     from_file: Option<PathBuf>,
-    /// Move them
+    /// Commit the new offsets
     #[arg(long)]
     execute: bool,
     /// Only show the plan
@@ -127,7 +127,8 @@ fn target(args: &ResetArgs, group: &str) -> Outcome<Target> {
         .unwrap_or(Target::Current))
 }
 
-/// The groups of `pattern`, which are empty where they have no part in it.
+/// Matches `text` and returns the capture groups of `pattern`. A group that did not participate is
+/// empty.
 fn parts<'a, const N: usize>(pattern: &str, text: &'a str) -> Option<[&'a str; N]> {
     let found = Regex::new(pattern).ok()?.captures(text)?;
     Some(std::array::from_fn(|index| {

@@ -1,4 +1,4 @@
-//! The tables of `kafka-consumer-groups`, with its columns and their widths. Pure.
+//! Formats the tables of `kafka-consumer-groups` with the same columns and widths as Kafka. No I/O.
 
 use ottla_client::group::lag::LagRow;
 use ottla_client::group::view::{GroupView, MemberView};
@@ -6,10 +6,10 @@ use ottla_protocol::consumer_protocol::Assignment;
 
 use crate::commands::scripts::commas;
 
-/// A table that grows to the right.
+/// A table that is built column by column.
 pub(super) struct Columns<'a, R> {
     rows: &'a [R],
-    /// The heads first.
+    /// The cells of each line, starting with the header line.
     lines: Vec<Vec<String>>,
 }
 
@@ -21,7 +21,8 @@ impl<'a, R> Columns<'a, R> {
         }
     }
 
-    /// At least `width` wide; 0 is not filled up at all. A missing cell is a dash.
+    /// Appends a column that is at least `width` wide. A width of 0 disables padding. A missing
+    /// cell is shown as a dash.
     pub(super) fn with<C: ToString>(
         mut self,
         head: &str,
@@ -64,7 +65,7 @@ pub(super) fn offsets(view: &GroupView, rows: &[LagRow]) -> String {
         .with("PARTITION", 10, |row| Some(row.partition))
         .with("CURRENT-OFFSET", 15, |row| row.committed)
         .with("LOG-END-OFFSET", 15, |row| row.end)
-        // Kafka's tool counts offsets, whether records are behind them or not.
+        // Kafka's tool subtracts offsets, whether or not records exist at those offsets.
         .with("LAG", 15, |row| row.end?.checked_sub(row.committed?))
         .with("CONSUMER-ID", 15, |row| Some(&owner(row)?.member_id))
         .with("HOST", 15, |row| Some(&owner(row)?.host))

@@ -1,5 +1,5 @@
-//! The value of `--add-scram`: `SCRAM-SHA-256=[name=admin,password=secret]`. No error repeats a
-//! part of it, since any part may belong to a password.
+//! Parses the value of `--add-scram`, such as `SCRAM-SHA-256=[name=admin,password=secret]`. Errors
+//! never quote the input, because any part of it may belong to a password.
 
 use std::collections::BTreeMap;
 

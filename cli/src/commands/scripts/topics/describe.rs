@@ -24,10 +24,10 @@ pub(super) struct Only {
     /// Only partitions without a leader
     #[arg(long)]
     unavailable_partitions: bool,
-    /// Only partitions with fewer in sync than min.insync.replicas
+    /// Only partitions with fewer in-sync replicas than min.insync.replicas
     #[arg(long)]
     under_min_isr_partitions: bool,
-    /// Only partitions with just so many
+    /// Only partitions with exactly min.insync.replicas in-sync replicas
     #[arg(long)]
     at_min_isr_partitions: bool,
     /// Only topics whose configuration is not the default, without their partitions
@@ -116,7 +116,8 @@ fn ids(brokers: &[BrokerId]) -> String {
     commas(brokers.iter().map(|id| id.0))
 }
 
-/// In the order of the Java hash map that Kafka's tool holds all keys in.
+/// Formats the non-default settings in the iteration order of the Java `HashMap` in which Kafka's
+/// tool holds all keys.
 fn not_default(mut config: Vec<Entry>) -> String {
     let buckets = (config.len() * 4).div_ceil(3).next_power_of_two().max(16);
     config.retain(|entry| entry.config_source != SOURCE_DEFAULT);
@@ -135,7 +136,8 @@ fn not_default(mut config: Vec<Entry>) -> String {
     }))
 }
 
-/// As far as the cluster tells this client.
+/// Returns the topic's ongoing reassignments. Empty if the request fails, for example for lack of
+/// permission.
 fn moving(cluster: &mut Cluster, name: &str) -> BTreeMap<i32, OngoingPartitionReassignment> {
     let told = cluster.on_controller(|_version| {
         api::ListPartitionReassignmentsRequest::default().with_topics(None)
@@ -147,7 +149,7 @@ fn moving(cluster: &mut Cluster, name: &str) -> BTreeMap<i32, OngoingPartitionRe
     partitions.map(|one| (one.partition_index, one)).collect()
 }
 
-/// Who may lead each partition when nobody is in sync, and who last could.
+/// Returns the eligible leader replicas (ELR) and the last known ELR of each partition.
 fn eligible(cluster: &mut Cluster, name: &str) -> Outcome<BTreeMap<i32, [String; 2]>> {
     let mut found = BTreeMap::new();
     let mut next = cluster

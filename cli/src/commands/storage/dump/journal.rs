@@ -1,4 +1,5 @@
-//! A file of the write-ahead journal in `ottla storage dump`: a line for each batch and release.
+//! Dumps a write-ahead journal file for `ottla storage dump`, with one line per batch and per
+//! release.
 
 use std::io;
 use std::path::Path;
@@ -39,7 +40,8 @@ pub(super) fn is_journal(name: &str) -> bool {
     FILES.contains(&name.strip_suffix(SALVAGED_SUFFIX).unwrap_or(name))
 }
 
-/// For a partition's folder, whose segments are shown as they are.
+/// Prints a hint if `folder` is a partition directory next to a journal, because its segments are
+/// dumped without replaying the journal.
 pub(super) fn hint_at(folder: &Path) {
     let journal = folder.join("..").join(FILES[0]);
     if journal.exists() {
@@ -50,7 +52,7 @@ pub(super) fn hint_at(folder: &Path) {
     }
 }
 
-/// Whether the file is damaged.
+/// Dumps a journal file, and returns whether it is damaged.
 pub(super) fn dump(
     args: &DumpArgs,
     disk: &dyn Disk,
@@ -110,7 +112,7 @@ fn padded(cells: impl IntoIterator<Item = Value>) -> Vec<Value> {
     cells.into_iter().chain(nulls).take(ENTRY.len()).collect()
 }
 
-/// Each batch with its position in the bytes.
+/// Iterates over the batch headers in `batches`, each with its byte position.
 fn headers(batches: &[u8]) -> impl Iterator<Item = (usize, BatchHeader)> {
     let mut next = 0;
     std::iter::from_fn(move || {

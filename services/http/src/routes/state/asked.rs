@@ -1,4 +1,4 @@
-//! What a request for a state names: cuts, keys, and where a listing goes on.
+//! The parameters of a state request: cuts, keys, and the position at which a listing continues.
 
 use axum::http::Uri;
 use base64::Engine as _;
@@ -14,16 +14,18 @@ use crate::decode::Decode;
 use crate::input::check_topic;
 use crate::problem::{Answer, Problem};
 
-// A misspelt parameter is refused: passed over, it would give the latest state for an earlier one.
+// Unknown parameters are rejected. If a misspelled one were ignored, the client would get the
+// latest state instead of an earlier one.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct When {
     /// A time (`2026-12-18T03:00:00Z`), an age (`1h`), or `latest`, which is the default.
     at: Option<String>,
-    /// Instead of `at`: of each partition the first offset that does not count (`0:120,1:98`).
+    /// An alternative to `at`: for each partition, the first offset that is not included
+    /// (`0:120,1:98`).
     offsets: Option<String>,
-    /// For a cut before the window: what the log still has. `Ottla-Partial` then names the offsets
-    /// before which records may be missing. Needs no value.
+    /// For a cut before the window, returns what the log still has. `Ottla-Partial` then gives the
+    /// offsets before which records may be missing. Needs no value.
     partial: Option<String>,
 }
 
@@ -34,7 +36,8 @@ pub(crate) struct OfKey {
     pub(super) when: When,
     /// The key is given in base64. Needs no value.
     base64: Option<String>,
-    /// Shows keys and values that name a schema as `json`, or as that JSON in a `text`.
+    /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
+    /// JSON with `text`.
     pub(super) decode: Option<Decode>,
 }
 
@@ -43,31 +46,34 @@ pub(crate) struct OfKey {
 pub(crate) struct Listing {
     #[serde(flatten)]
     pub(super) when: When,
-    /// Only keys that begin so.
+    /// Only keys with this prefix.
     prefix: Option<String>,
     /// The prefix is given in base64. Needs no value.
     base64: Option<String>,
-    /// At most so many records; all without it.
+    /// The maximum number of records. Unlimited by default.
     #[schemars(range(min = 1))]
     pub(super) limit: Option<u32>,
-    /// `Ottla-Next` of the page before. It holds that page's cut, which goes before `at`.
+    /// The `Ottla-Next` header of the previous page. It contains that page's cut, which overrides
+    /// `at`.
     after: Option<String>,
-    /// Shows keys and values that name a schema as `json`, or as that JSON in a `text`.
+    /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
+    /// JSON with `text`.
     pub(super) decode: Option<Decode>,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Between {
-    /// A cut: a time, an age, or offsets.
+    /// The first cut: a time, an age, or offsets.
     pub(super) from: String,
-    /// Another; `latest` without it.
+    /// The second cut. The default is `latest`.
     pub(super) to: Option<String>,
-    /// For a cut before the window: what the log still has. Needs no value.
+    /// For a cut before the window, uses what the log still has. Needs no value.
     partial: Option<String>,
-    /// Only keys that begin so.
+    /// Only keys with this prefix.
     pub(super) prefix: Option<String>,
-    /// Shows keys and values that name a schema as `json`, or as that JSON in a `text`.
+    /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
+    /// JSON with `text`.
     pub(super) decode: Option<Decode>,
 }
 
@@ -91,13 +97,14 @@ impl When {
             (None, None) => Ok(At::Latest),
             (Some(at), None) => Ok(cut::parse(at)?),
             (None, Some(offsets)) => offsets.parse().map(At::Offsets).map_err(Problem::usage),
-            (Some(_), Some(_)) => Err(Problem::usage("a cut is given by at or by offsets")),
+            (Some(_), Some(_)) => Err(Problem::usage("specify a cut with either at or offsets, not both")),
         }
     }
 }
 
 impl OfKey {
-    /// From `/state/{topic}/keys/{key}`. axum's own reading of a path takes only UTF-8.
+    /// Extracts the topic and the key from `/state/{topic}/keys/{key}`. axum's path extractor
+    /// accepts only UTF-8.
     pub(super) fn topic_and_key(&self, uri: &Uri) -> Answer<(String, Vec<u8>)> {
         let part = |index| percent_decode_str(uri.path().split('/').nth(index).unwrap_or_default());
         let topic = part(2).decode_utf8_lossy().into_owned();
@@ -114,7 +121,7 @@ impl Listing {
         )
     }
 
-    /// The cut, and the last record that the client has.
+    /// Returns the cut, and the position of the last record that the client has received.
     pub(super) fn start(&self) -> Answer<(At, Option<RecordPosition>)> {
         let at = self.when.parse()?;
         let read = |after: &str| {
@@ -129,12 +136,12 @@ impl Listing {
         match self.after.as_deref() {
             None | Some("") => Ok((at, None)),
             Some(after) => read(after)
-                .ok_or_else(|| Problem::usage("after is not what a header Ottla-Next said")),
+                .ok_or_else(|| Problem::usage("after must be the value of an Ottla-Next header")),
         }
     }
 }
 
-/// What [`Listing::start`] reads, on this broker or on any other.
+/// Formats the continuation token that [`Listing::start`] parses, on this broker or any other.
 pub(super) fn after(
     RecordPosition { partition, offset }: RecordPosition,
     moment: &ResolvedCut,
@@ -142,7 +149,8 @@ pub(super) fn after(
     format!("{partition}:{offset}@{}", cut::name(moment))
 }
 
-/// In either alphabet, padded or not, and with a space that was a `+` in a query.
+/// Decodes base64 if the flag is set. Accepts both alphabets, optional padding, and a space in
+/// place of a `+` in a query string.
 fn decoded(text: Vec<u8>, base64: Option<&str>) -> Answer<Vec<u8>> {
     if !is_on(base64) {
         return Ok(text);

@@ -1,9 +1,10 @@
-//! Whether what was fetched may be appended to a copy, and what the copy then lacks for good.
+//! Checks whether fetched records may be appended to a copy, and detects records that the copy has
+//! permanently lost.
 //!
-//! Fetch names topics, so the ids of cluster and topic are asked for after it and before anything
-//! is written. After a failure or under a new leader epoch the source must also still have the
-//! batch with which the copy ends: a log that was truncated may have grown again since.
-//! Findings go into the link's keys before the copy goes on, since retention removes the evidence.
+//! Fetch addresses topics by name, so the cluster id and topic id are verified after the fetch and
+//! before anything is written. After a failure or in a new leader epoch, the source must also still
+//! have the copy's last batch, because a truncated log may have grown again since. Findings are
+//! stored in the link's metadata before copying continues, because retention removes the evidence.
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
@@ -17,7 +18,7 @@ use crate::definition::{Link, MISSED_PREFIX, STOPPED_PREFIX, State};
 use crate::layout::{Layout, LocalTopic};
 use crate::report::{Health, Progress, sentence};
 
-/// A link that has not heard from the source for so long has had a break.
+/// A link that has had no response from the source for this long counts as interrupted.
 const BREAK_MS: i64 = 10_000;
 
 pub(super) struct Objection(pub(super) Health, pub(super) String);
@@ -41,14 +42,15 @@ impl Copier<'_> {
         }
         let leader = layout.leader(at).filter(|one| one.broker == self.broker);
         if leader.is_none() {
-            // A follower may well end before the copy.
+            // The broker is no longer the leader, and a follower's log may legitimately end before
+            // the copy.
             let cause = "the leader at the source has changed".to_owned();
             return Err(Objection(Health::Retrying, cause));
         }
         let Place { end, checked, .. } = self.places[at];
         let how = match fetched {
             Ok(stretch) if stretch.high_watermark < end => {
-                let cause = format!("the source has not committed all below offset {end} yet");
+                let cause = format!("the source has not yet committed all records below offset {end}");
                 return Err(Objection(Health::Retrying, cause));
             }
             Ok(stretch) if checked == leader || self.continues(at, end)? => {
@@ -70,7 +72,8 @@ impl Copier<'_> {
         self.stop(topic, cause)
     }
 
-    /// Also true where one side has removed the copy's last batch: nothing speaks against it then.
+    /// Returns whether the source's log continues the copy. Also true if either side has removed
+    /// the copy's last batch, since there is then no evidence against it.
     fn continues(&mut self, at: &At, end: i64) -> Outcome<bool> {
         if end == 0 {
             return Ok(true);
@@ -91,7 +94,8 @@ impl Copier<'_> {
         self.miss(at, topic, "offsets", &loss)
     }
 
-    /// Whether the source has removed a tombstone or a marker that the copy needs.
+    /// Checks whether the source has removed a tombstone or a transaction marker that the copy
+    /// needs.
     fn check_compaction(
         &mut self,
         at: &At,
@@ -100,7 +104,8 @@ impl Copier<'_> {
     ) -> Result<(), Objection> {
         let (from, now_ms) = (stretch.from, now_ms());
         let (compacted_below, purged_below) = stretch.compaction().unzip();
-        // Nothing stays of what the copy has.
+        // The source's log starts at or after the end of the copy, so none of the copy's existing
+        // records remain.
         if from <= stretch.log_start_offset {
             self.run.note(at, |one| {
                 (one.fresh_ms, one.is_watched) = (Some(now_ms), true);
@@ -125,13 +130,14 @@ impl Copier<'_> {
             _ => return Ok(()),
         };
         let why = format!("from offset {from} on: {why}");
-        // The producer's next commit would stand in for an abort.
+        // If a transaction is open and its abort marker was lost, the producer's next commit marker
+        // would commit it.
         if is_sure
             && last_before(&mut self.here, self.run.node.id(), at, from)?.last_stable_offset < from
         {
             let cause = format!(
-                "partition {} may lack a transaction's marker {why}; delete the topic here to have it \
-                 copied anew",
+                "partition {} may lack a transaction's marker {why}; delete the topic here to \
+                 have it copied again",
                 at.1
             );
             return self.stop(topic, cause);
@@ -149,9 +155,10 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Apache Kafka does not tell what compaction has taken. A tombstone or a marker stays there
-    /// for `delete.retention.ms`, which counts only while the link has seen that setting. With the
-    /// reason comes whether that time has passed for certain.
+    /// Apache Kafka does not report what compaction has removed. It keeps a tombstone or marker for
+    /// `delete.retention.ms`, which can be relied on only while the link has been observing that
+    /// setting. Returns the reason for a possible loss, and whether that time has definitely
+    /// passed.
     fn doubt_of_kafka(
         &mut self,
         at: &At,
@@ -163,7 +170,8 @@ impl Copier<'_> {
         let in_time = now_ms.saturating_sub(retention_ms)..=now_ms;
         let is_in_time = |since_ms: Option<i64>| since_ms.is_some_and(|ms| in_time.contains(&ms));
         if !is_in_time(known.as_of_ms.max(known.fresh_ms)) {
-            // After a restart only the copy's last record tells how long it has been behind.
+            // After a restart, only the timestamp of the copy's last record shows how long the copy
+            // has been behind.
             let ours = last_before(&mut self.here, self.run.node.id(), at, from)?;
             if !is_in_time(ours.headers().last().map(|one| one.max_timestamp)) {
                 return Ok(Some((
@@ -183,7 +191,8 @@ impl Copier<'_> {
         Err(Objection(Health::Stopped, cause))
     }
 
-    /// Only a topic's first loss of each kind is stored: a slow link must not flood the metadata.
+    /// Logs a loss. Only a topic's first loss of each kind is stored, so that a slow link does not
+    /// flood the metadata.
     fn miss(&mut self, at: &At, topic: &LocalTopic, kind: &str, loss: &str) -> Outcome {
         let (key, loss) = (
             format!("{}.{kind}", topic.id),

@@ -5,7 +5,7 @@ use super::{At, Case, Comparison, Reasons, bounds};
 impl<'a> Comparison<'a> {
     pub(super) fn arrays(&self, case: &Case<'a>, reader: At<'a>) -> Reasons {
         let most = bounds::most_items(case);
-        // The place after the longest tuple stands for all that follow.
+        // The position after the longest tuple represents all later positions.
         let places = case
             .longest("prefixItems")
             .max(reader.list("prefixItems").len())

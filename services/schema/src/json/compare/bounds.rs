@@ -1,4 +1,5 @@
-//! The least and the most: of a number, and of the length of a string, an array or an object.
+//! Compares lower and upper bounds: of a number, and of the length of a string, an array or an
+//! object.
 
 use serde_json::{Number, Value};
 
@@ -7,7 +8,8 @@ use super::{At, Case, Reasons, Types};
 const UPPER: f64 = 1.0;
 const LOWER: f64 = -1.0;
 
-/// Keyword, what it bounds, on which side, and the rules for a new and for a tighter one.
+/// Each row has the keyword, the types that it bounds, the side, and the rule names for an added
+/// and for a tightened bound.
 #[rustfmt::skip]
 const BOUNDS: [(&str, Types, f64, &str, &str); 10] = [
     ("maximum", Types::NUMBER, UPPER, "MAXIMUM_ADDED", "MAXIMUM_DECREASED"),
@@ -24,11 +26,12 @@ const BOUNDS: [(&str, Types, f64, &str, &str); 10] = [
     ("minProperties", Types::OBJECT, LOWER, "MIN_PROPERTIES_ADDED", "MIN_PROPERTIES_INCREASED"),
 ];
 
-/// A lower limit is kept negated, so that on either side the smaller one is the tighter.
+/// A bound. Lower bounds are stored negated, so that on either side the smaller value is the
+/// tighter bound.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 struct Limit {
     near: f64,
-    /// What an integer beyond 2^53 loses as a float.
+    /// The part of an integer beyond 2^53 that is lost in the conversion to a float.
     rest: f64,
     inclusive: bool,
 }
@@ -89,7 +92,7 @@ pub(super) fn most_items(case: &Case<'_>) -> usize {
     limit(case, Types::ARRAY, UPPER).near as usize
 }
 
-/// Whether no value of this type lies between the limits.
+/// Returns whether no value of these types lies between the bounds.
 pub(super) fn cross(case: &Case<'_>, types: Types) -> bool {
     let (upper, lower) = (limit(case, types, UPPER), limit(case, types, LOWER));
     let (most, least) = ((upper.near, upper.rest), (-lower.near, -lower.rest));
@@ -131,7 +134,7 @@ fn limit(case: &Case<'_>, types: Types, side: f64) -> Limit {
     limit
 }
 
-/// What follows from `required` and from closed content.
+/// Returns the bound that is implied by `required` or by a closed content model.
 fn implied(case: &Case<'_>, types: Types, side: f64) -> Option<usize> {
     let closed = |word| {
         case.all

@@ -1,5 +1,5 @@
-//! What is known of a value that the writer accepts. Forgetting something is always safe: the
-//! reader then has to accept more.
+//! The known facts about a value that the writer accepts. Dropping a fact is always safe, because
+//! the reader then has to accept more.
 
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{At, Comparison, Types, bounds};
 
-/// How far into properties and alternatives a contradiction is looked for.
+/// How deep into properties and alternatives to search for a contradiction.
 const CONTRADICTION_DEPTH: usize = 3;
 
 static FEW: [(&str, Value); 3] = [
@@ -19,13 +19,13 @@ static FEW: [(&str, Value); 3] = [
 
 #[derive(Clone, Default)]
 pub(super) struct Case<'a> {
-    /// The schemas that accept the value, and those that refuse it.
+    /// The schemas known to accept the value. `none` has those known to reject it.
     pub all: Vec<At<'a>>,
     pub none: Rc<Vec<At<'a>>>,
-    /// Each `anyOf`, `oneOf` and `if` of which it is not known yet which way it went.
+    /// Each `anyOf`, `oneOf` and `if` whose branch has not been decided yet.
     pub choices: Vec<(&'static str, At<'a>)>,
     pub types: Types,
-    /// With their spelling, if they can be listed.
+    /// The possible values with their spelling, if they can be enumerated.
     pub values: Option<Vec<(&'a str, &'a Value)>>,
 }
 
@@ -43,7 +43,7 @@ impl<'a> Case<'a> {
         self
     }
 
-    /// Brings types and values into line.
+    /// Makes the types and the values consistent with each other.
     fn settled(mut self) -> Case<'a> {
         if self.values.is_none()
             && self
@@ -61,7 +61,7 @@ impl<'a> Case<'a> {
         self
     }
 
-    /// One case for each value, or else for each type.
+    /// Splits the case into one case per value, or else one per type.
     pub(super) fn pieces(&self) -> Vec<Case<'a>> {
         let Some(values) = &self.values else {
             return self.types.each().map(|one| self.only(one)).collect();
@@ -183,7 +183,8 @@ impl<'a> Comparison<'a> {
         case.settled()
     }
 
-    /// Whether types and listed values leave room for `schema`: a first look, and a cheap one.
+    /// A cheap first check: returns whether the types and enumerated values allow `schema` to
+    /// accept the value.
     pub(super) fn may_fit(&self, case: &Case<'a>, schema: At<'a>) -> bool {
         self.conjuncts(schema).into_iter().all(|part| {
             case.types.meets(part.checks().types)
@@ -199,7 +200,7 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Whether `schema` surely refuses the value.
+    /// Returns whether `schema` definitely rejects the value.
     pub(super) fn refuses(&self, case: &Case<'a>, schema: At<'a>) -> bool {
         self.impossible(&self.both(case, [schema]), CONTRADICTION_DEPTH)
             || case
@@ -230,8 +231,8 @@ impl<'a> Comparison<'a> {
                 .any(|choice| depth > 0 && self.ways(case, *choice).all(inside))
     }
 
-    /// The cases that one choice leads to. Other choices are forgotten: their product would be
-    /// exponential.
+    /// Returns the cases that one choice leads to. All other choices are dropped, because their
+    /// product would be exponential.
     pub(super) fn ways(
         &self,
         case: &Case<'a>,

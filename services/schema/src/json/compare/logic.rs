@@ -1,9 +1,9 @@
-//! `anyOf`, `oneOf`, `not` and `if`: the writer's are gone through case by case, and of the
-//! reader's alternatives one has to take each case.
+//! `anyOf`, `oneOf`, `not` and `if`. The writer's are split into cases, and one of the reader's
+//! alternatives must accept each case.
 
 use super::{At, Case, Comparison, Reasons, Types, clipped};
 
-/// Keywords of the reader that are shown to hold together.
+/// A group of the reader's keywords that is proved together.
 #[derive(Clone, Copy)]
 enum Goal<'a> {
     Plain,
@@ -27,7 +27,7 @@ const UNEVALUATED: [(&str, Types, &str); 2] = [
 ];
 
 impl<'a> Comparison<'a> {
-    /// All of one node but its `allOf`.
+    /// Checks all keywords of one reader node except its `allOf`.
     pub(super) fn keywords(&self, case: &Case<'a>, reader: At<'a>) -> Reasons {
         let changed = |words: &[&str]| !self.unchanged(case, reader, words);
         let mut goals = vec![Goal::Plain];
@@ -61,7 +61,8 @@ impl<'a> Comparison<'a> {
             }
             let has_alternatives = case.choices.iter().any(|choice| choice.0 != "if");
             let mut reasons = Reasons::NONE;
-            // Alternatives on both sides are matched one by one; trying them whole only costs.
+            // If both sides have alternatives, they are matched one by one. Trying them as a whole
+            // first would only waste work.
             if !(has_alternatives && matches!(goal, Goal::Alternatives(_))) {
                 reasons = self.reach(case, reader, goal);
                 if reasons.is_empty() {
@@ -78,7 +79,8 @@ impl<'a> Comparison<'a> {
                 if left.is_empty() {
                     return left;
                 }
-                // These name what is wrong with an alternative, and not that it is one of several.
+                // Prefer these reasons: they say what is wrong with an alternative, and not just
+                // that it is one of several.
                 if choice.0 != "if" {
                     reasons = left;
                 }
@@ -166,7 +168,8 @@ impl<'a> Comparison<'a> {
             .min_by_key(|(one, reasons)| (self.refuses(case, *one), reasons.0.len()));
         match closest {
             Some((_, reasons)) if !fewer => {
-                // Said once, or optional objects inside each other would bury the cause.
+                // Report this rule only once, or nested optional objects would bury the actual
+                // cause.
                 let rule = "COMBINED_TYPE_SUBSCHEMAS_CHANGED";
                 if reasons.0.iter().any(|one| one.rule == rule) {
                     return reasons;
@@ -177,8 +180,8 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// The alternative with the writer's constant, such as `"kind": "order"`, or else the one that
-    /// has not changed. Trying it first saves the comparison with all others.
+    /// Finds the alternative that has the writer's constant, such as `"kind": "order"`, or else the
+    /// one that is unchanged. Trying it first avoids comparing with all the others.
     fn counterpart(&self, case: &Case<'a>, near: &[At<'a>]) -> Option<usize> {
         near.get(1)?;
         let properties = case
@@ -208,7 +211,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn fits_no_other(&self, case: &Case<'a>, taken: At<'a>, near: &[At<'a>]) -> bool {
-        // The kinds of event of one topic are a oneOf of open objects, which overlap on paper.
+        // The event types of one topic are typically a oneOf of open objects, which overlap only in
+        // theory.
         let let_pass = !self.strict.get()
             && case.types == Types::OBJECT
             && (case.longest("anyOf") == 0 || case.longest("oneOf") > 0);

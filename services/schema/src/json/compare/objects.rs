@@ -26,7 +26,7 @@ impl<'a> Comparison<'a> {
             .and(self.property_names(case, reader))
     }
 
-    /// The writer's schemas that surely apply to a property.
+    /// Returns the writer's schemas that definitely apply to a property.
     pub(super) fn property(&self, case: &Case<'a>, name: &str) -> Vec<At<'a>> {
         let mut found = Vec::new();
         for writer in case.all.iter().take_while(|_| self.spend(1)) {
@@ -47,7 +47,7 @@ impl<'a> Comparison<'a> {
         self.case(self.property(case, name)).types.is_empty()
     }
 
-    /// A property that one side names, or both.
+    /// Compares a property that one or both sides name.
     fn named(&self, case: &Case<'a>, reader: At<'a>, name: &str) -> Reasons {
         let (written, wanted) = (self.property(case, name), reader.named("properties", name));
         let mut reasons = wanted
@@ -60,7 +60,8 @@ impl<'a> Comparison<'a> {
             let matches = self.matches(pattern, name);
             rest = rest.filter(|_| matches != Some(true));
             if matches != Some(false) && self.spend(case.all.len()) {
-                // Whether or not it can be run: if it matches here, it did for the writer.
+                // This holds even if the pattern cannot be evaluated: if it matches for the reader,
+                // it also matched for the writer.
                 let written = [written.clone(), case.named("patternProperties", pattern)].concat();
                 reasons = reasons.and(self.compare(&written, schema));
             }
@@ -88,7 +89,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// The properties that neither side names.
+    /// Compares the properties that neither side names.
     fn unnamed(&self, case: &Case<'a>, reader: At<'a>) -> Reasons {
         let patterns = reader.map("patternProperties").map(|(text, wanted)| {
             let written = case.named("patternProperties", text);
@@ -127,8 +128,8 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Whether one of the writer's schemas holds all its unnamed properties to `wanted`, but for
-    /// those of the patterns that are `apart`.
+    /// Checks that one of the writer's schemas constrains all of its unnamed properties to
+    /// `wanted`, except for those of the patterns for which `apart` is true.
     fn others(&self, case: &Case<'a>, wanted: At<'a>, apart: &dyn Fn(&str) -> bool) -> Reasons {
         let each = case.all.iter().filter_map(|writer| {
             let rest = writer.one("additionalProperties")?;

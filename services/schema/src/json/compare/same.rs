@@ -1,5 +1,5 @@
-//! Whether two schemas say the same, annotations apart. What has not changed is compatible, however
-//! deep it is and whether or not its keywords could be compared.
+//! Checks whether two schemas are identical apart from annotations. An unchanged schema is
+//! compatible, however deep it is and whether or not its keywords could be compared.
 
 use std::collections::HashSet;
 
@@ -45,12 +45,12 @@ impl<'a> Comparison<'a> {
         self.same_checks(one, other) && labels(one).take_while(|_| self.spend(2)).eq(labels(other))
     }
 
-    /// Whether the writer has this very schema.
+    /// Returns whether the writer has exactly this schema.
     pub(super) fn says(&self, case: &Case<'a>, schema: At<'a>) -> bool {
         !self.spend(1) || case.all.iter().any(|one| self.same(*one, schema))
     }
 
-    /// Whether the writer has these keywords just as the reader does.
+    /// Returns whether the writer has these keywords exactly as the reader does.
     pub(super) fn unchanged(&self, case: &Case<'a>, reader: At<'a>, words: &[&str]) -> bool {
         case.all.iter().any(|writer| {
             words.iter().all(|word| {

@@ -124,7 +124,8 @@ fn step(case: &Case<'_>, reader: At<'_>) -> Option<Reasons> {
     ))
 }
 
-/// In decimal, as the numbers were written: in binary, 0.1 does not divide 0.3.
+/// Returns whether `step` divides `number`. Computed in decimal, as the numbers were written,
+/// because in binary 0.1 does not divide 0.3.
 fn divides(step: &Number, number: &Number) -> bool {
     let (Some((step @ 1.., low)), Some((number, high))) = (decimal(step), decimal(number)) else {
         return false;
@@ -132,7 +133,7 @@ fn divides(step: &Number, number: &Number) -> bool {
     number == 0 || (low <= high && (low..high).fold(number % step, |rest, _| rest * 10 % step) == 0)
 }
 
-/// The digits without a sign or zeros at the end, and their power of ten.
+/// Returns the digits, without sign or trailing zeros, and their power of ten.
 fn decimal(number: &Number) -> Option<(u128, i32)> {
     let text = match number.as_i128() {
         Some(whole) => format!("{:e}", whole.abs()),

@@ -1,5 +1,5 @@
-//! What the tellers know: the balances as a `read_committed` consumer sees them, and which
-//! accounts are part of a transfer.
+//! The tellers' shared state: the balances as a `read_committed` consumer sees them, and which
+//! accounts are locked by a transfer.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ const ACCOUNTS: usize = 24;
 #[derive(Clone, Copy, Default)]
 struct Account {
     balance: i64,
-    /// The attempt whose commit frees it.
+    /// The attempt that has locked this account. Its commit releases the lock.
     held_by: Option<i64>,
     free_from_ms: i64,
 }
@@ -29,7 +29,7 @@ struct Account {
 #[derive(Default)]
 struct Reader {
     next: Offset,
-    /// By producer.
+    /// The records of open transactions, by producer ID.
     uncommitted: BTreeMap<i64, Vec<Record>>,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct Transfer {
     pub(super) attempt: i64,
 }
 
-/// A tombstone is zero.
+/// Decodes a record value as a number. A tombstone is zero.
 pub(super) fn number(bytes: Option<&[u8]>) -> i64 {
     let bytes = bytes.and_then(|bytes| bytes.try_into().ok());
     bytes.map_or(0, i64::from_be_bytes)
@@ -65,8 +65,8 @@ impl Books {
         }
     }
 
-    /// Often all of an account's money, which closes it. Some accounts are seldom used, so that
-    /// their records outlive compactions.
+    /// Starts a transfer, often of an account's whole balance, which closes the account. Some
+    /// accounts are rarely used, so that their records survive compactions.
     pub(super) fn begin(&mut self, rng: &mut StdRng, now_ms: i64) -> Option<Transfer> {
         let mut any = || {
             (0..3)
@@ -90,7 +90,7 @@ impl Books {
         Some(self.attempt(balances))
     }
 
-    /// After trouble the same balances are written again, unless the commit was seen.
+    /// Retries a failed transfer with the same balances, unless its commit was seen in the log.
     pub(super) fn again(&mut self, transfer: Transfer) -> Option<Transfer> {
         let is_held =
             |(at, _): &(u8, i64)| self.accounts[usize::from(*at)].held_by == Some(transfer.attempt);
@@ -112,7 +112,7 @@ impl Books {
         }
     }
 
-    /// After every step, before compaction can remove anything.
+    /// Reads newly committed records. Call it after every step, before compaction can remove any.
     pub(super) fn read(&mut self, world: &World) -> Result<(), Violation> {
         for broker in world.seats.iter().filter_map(|seat| seat.broker()) {
             for (topic, index) in self

@@ -1,4 +1,5 @@
-//! A transactional producer that writes one transfer after the other, with its two counters.
+//! A transactional producer that writes one transfer at a time, each with the teller's two
+//! counters.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ type Place = (&'static str, usize);
 enum Step {
     Find,
     Init,
-    /// A key and its number.
+    /// Writes a key and its numeric value.
     Write(Place, [u8; 2], i64),
     End {
         commits: bool,
@@ -36,9 +37,9 @@ pub(super) struct Teller {
     coordinator: BrokerId,
     producer: (api::ProducerId, i16),
     sequences: BTreeMap<Place, i32>,
-    /// Until its commit is confirmed.
+    /// The current transfer, kept until its commit is acknowledged.
     transfer: Option<Transfer>,
-    /// The next one is the last.
+    /// A stack of the remaining steps: the last element runs next.
     steps: Vec<Step>,
     awaited: Option<Sent>,
 }
@@ -103,7 +104,8 @@ impl Teller {
                 topics[usize::from(account) % topics.len()],
             );
             let partition = at / topics.len() % world.known.get(topic).map_or(1, Vec::len);
-            // What is aborted would spoil the sum.
+            // Aborted transfers write wrong balances, so the sum is wrong if they ever become
+            // visible.
             let balance = balance + i64::from(!commits);
             self.steps
                 .push(Step::Write((topic, partition), [b'a', account], balance));

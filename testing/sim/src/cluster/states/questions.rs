@@ -1,4 +1,5 @@
-//! One question at a random cut, and what the truth says of its answer or its refusal.
+//! Runs one state query at a random cut, and checks its result or refusal against the reference
+//! model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -13,10 +14,10 @@ use rand::Rng;
 use super::{Home, KEYS, PARTITIONS, States, TIMESTAMP_ERROR_MS, TOPICS, homes, wrong};
 use crate::model::Violation;
 
-/// What decides whether a transaction counts.
+/// The rule that decides whether a transaction is visible at a cut.
 enum Rule {
     Stamps(i64),
-    /// All its markers in this topic lie below these offsets.
+    /// Visible if all its markers in this topic are below these offsets.
     Markers(usize, Cut),
 }
 
@@ -27,7 +28,8 @@ struct Answers {
     key: u8,
     found: Option<Entry>,
     checks: Vec<Check>,
-    /// Those who lead now have given them.
+    /// Whether the metadata was unchanged during the query, so that the current leaders gave the
+    /// results.
     is_steady: bool,
 }
 
@@ -41,7 +43,7 @@ fn places<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Vec<(u8, i32, i64
 }
 
 impl States {
-    /// Answers why nobody could say anything, if so.
+    /// Runs and checks one query. Returns the error if the query failed transiently.
     pub(super) fn question(&mut self) -> Result<Option<StateError>, Violation> {
         let topic = self.world.rng.random_range(0..TOPICS.len());
         self.asked_ms = self.world.clock.wall_ms();
@@ -135,8 +137,8 @@ impl States {
         })
     }
 
-    /// What was appended by then may have made compaction remove something, or lay before a
-    /// deletion.
+    /// Returns the time up to which appended records may have caused compaction to remove others,
+    /// or preceded a deletion.
     fn horizon_ms(&self, home: Home) -> i64 {
         let compacted_ms = self.compacted_ms - self.windows_ms[home.0];
         compacted_ms.max(self.truth.of(home).deleted_ms) + self.truth.skew_ms
@@ -158,7 +160,8 @@ impl States {
         }
     }
 
-    /// `committed`: where the logs were committed up to when the question was asked.
+    /// Whether the query may be refused as outside the window. `committed` has the high watermarks
+    /// at the start of the query.
     fn may_refuse(&self, topic: usize, at: &At, committed: &BTreeMap<Home, i64>) -> bool {
         let mut own = homes().filter(|home| home.0 == topic);
         let (rule, ends) = match at {
@@ -187,8 +190,8 @@ impl States {
                 )
             }
             At::Offsets(cut) => (Rule::Markers(topic, cut.clone()), cut.0.clone()),
-            // Only what is removed while the answers come can overtake the latest cut, which is as
-            // old as the first record that was not committed yet.
+            // The latest cut is as old as the first record that was still uncommitted. Only a
+            // removal during the query can invalidate it.
             At::Latest | At::Age(_) => {
                 return own.any(|home| {
                     let horizon_ms = self.horizon_ms(home);
@@ -199,7 +202,8 @@ impl States {
         };
         own.any(|home| {
             let old_end = self.truth.cuts_at(home, self.horizon_ms(home)).1;
-            // A commit has superseded records here, and the cut leaves it out.
+            // A refusal is also allowed if a transaction has superseded records here and the cut
+            // excludes that transaction.
             let mut old = self.truth.of(home).log[..old_end as usize].iter();
             self.truth.of(home).deleted_ms > self.asked_ms
                 || ends[home.1] < old_end
@@ -207,7 +211,7 @@ impl States {
         })
     }
 
-    /// Checks the cut, and answers which offsets it has outside of transactions.
+    /// Checks the cut, and returns each partition's offset range for non-transactional records.
     fn judge_cut(&self, topic: usize, at: &At, state: &State) -> Result<Vec<Range<usize>>, String> {
         let (moment, cut) = (&state.moment, state.moment.cut());
         if matches!(at, At::Offsets(asked) if *asked != cut) {
@@ -242,7 +246,7 @@ impl States {
         (0..PARTITIONS).map(start_of).collect()
     }
 
-    /// The plain replay: of each key and partition the last record that counts.
+    /// The reference replay: returns the last visible record of each key in each partition.
     fn replay(&mut self, topic: usize, plain: &[Range<usize>], rule: &Rule) -> Vec<Entry> {
         let (mut lasts, mut is_torn) = (BTreeMap::new(), false);
         for (index, plain) in plain.iter().enumerate() {
@@ -271,7 +275,8 @@ impl States {
         entries
     }
 
-    /// Of a key's last records in its partitions, where the times say it beyond doubt.
+    /// Picks the latest of a key's last records in different partitions. Returns `None` if the
+    /// append times do not decide it with certainty.
     fn latest<'a>(&self, topic: usize, rivals: &'a [Entry], is_steady: bool) -> Option<&'a Entry> {
         let [one, other] = rivals else {
             return rivals.first();
@@ -327,7 +332,7 @@ impl States {
 }
 
 impl Answers {
-    /// The single key, the digests and all replicas say what the whole state says.
+    /// Checks that the single-key lookup, the digests and all replicas agree with the full state.
     fn agree(&self) -> Result<(), String> {
         let wanted = self.entries.iter().find(|entry| key_of(entry) == self.key);
         if self.found.as_ref() != wanted {

@@ -1,6 +1,6 @@
-//! All that was ever committed, noted after every step and before anything can remove it. Records
-//! name their transactions themselves, and times are the world's: nothing here relies on windows,
-//! or on what a replica remembers later.
+//! The reference model: every record that was ever committed, captured after each step and before
+//! anything can remove it. Records carry their transaction's number, and times come from the
+//! simulation's clock, so the model relies neither on windows nor on what a replica retains.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +15,11 @@ use ottla_storage::log::ended_transaction;
 use super::{Home, PARTITIONS, World, homes, replica, wrong};
 use crate::model::Violation;
 
-/// What lies at one offset.
+/// The record or marker at one offset.
 pub(super) struct Written {
-    /// `None`: its leader ended in the same step.
+    /// The append time, or `None` if the leader's process ended in the step of the append.
     pub(super) time_ms: Option<i64>,
-    /// `None`: a marker.
+    /// `None` for a transaction marker.
     pub(super) record: Option<Record>,
     pub(super) transaction: Option<usize>,
 }
@@ -27,11 +27,11 @@ pub(super) struct Written {
 #[derive(Default)]
 pub(super) struct Story {
     pub(super) log: Vec<Written>,
-    /// Of each leadership: how long its log was at which time.
+    /// For each leader epoch, the log end offsets and the times at which they were observed.
     ends: BTreeMap<LeaderEpoch, Vec<(Offset, i64)>>,
-    /// Transactions without a marker, by producer.
+    /// The open transactions, by producer ID.
     open: BTreeMap<i64, usize>,
-    /// When a leader first began at each log start.
+    /// For each log start offset, the time at which a leader first had it.
     pub(super) starts: BTreeMap<i64, i64>,
     led_from: BTreeSet<(LeaderEpoch, Offset)>,
     /// When a leader last deleted records, or took over after a deletion.
@@ -40,19 +40,19 @@ pub(super) struct Story {
 
 #[derive(Debug)]
 pub(super) struct Transaction {
-    /// Its partitions, each with its commit marker once that is there.
+    /// The transaction's partitions, each with the offset of its commit marker once written.
     pub(super) commits: BTreeMap<Home, Option<i64>>,
     name: Option<Name>,
 }
 
-/// Producer id, epoch and stamp.
+/// Producer ID, producer epoch and commit timestamp.
 type Name = (i64, i16, i64);
 
 #[derive(Default)]
 pub(super) struct Truth {
-    /// The clocks of brokers are ahead of the world's by so much at most.
+    /// The maximum by which a broker's clock is ahead of the simulation's clock.
     pub(super) skew_ms: i64,
-    /// Before, there were no topics.
+    /// No topic existed before this time.
     pub(super) began_ms: i64,
     stories: [[Story; PARTITIONS]; 2],
     pub(super) transactions: Vec<Transaction>,
@@ -60,7 +60,7 @@ pub(super) struct Truth {
 }
 
 impl Transaction {
-    /// `None` unless it is committed.
+    /// Returns the commit timestamp, or `None` if the transaction is not committed.
     pub(super) fn stamp_ms(&self) -> Option<i64> {
         self.name.map(|(_, _, stamp_ms)| stamp_ms)
     }
@@ -98,7 +98,8 @@ impl Truth {
         self.of(home).log.len() as i64
     }
 
-    /// The least and the largest cut that a time may mean; one and the same where clocks agree.
+    /// Returns the lowest and the highest cut that a time may resolve to. They are equal without
+    /// clock skew.
     pub(super) fn cuts_at(&self, home: Home, time_ms: i64) -> (i64, i64) {
         let times = || self.of(home).log.iter().map(|one| one.time_ms);
         let last = times().rposition(|at| at.is_some_and(|at| at + self.skew_ms <= time_ms));
@@ -191,7 +192,7 @@ impl Truth {
         transaction.map_or(Ok(()), |number| self.commit(number, name, home))
     }
 
-    /// The last record of `home` is the marker of a transaction.
+    /// Records that the last entry of `home` is the commit marker of transaction `number`.
     fn commit(&mut self, number: usize, name: Name, home: Home) -> Result<(), Violation> {
         let marker = self.end(home) - 1;
         let transaction = &mut self.transactions[number];

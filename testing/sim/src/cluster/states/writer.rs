@@ -1,5 +1,6 @@
-//! A client that writes keyed records and tombstones, plainly or in transactions of either
-//! generation. After any trouble it begins anew: what counts is read from the logs.
+//! A client that writes keyed records and tombstones, without transactions or with either version
+//! of the transaction protocol. It starts over after any error, because the model reads the outcome
+//! from the logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,22 +39,23 @@ enum Step {
 #[derive(Default)]
 pub(super) struct Writer {
     id: Option<api::TransactionalId>,
-    /// Partitions join by themselves, and each transaction has an epoch of its own.
+    /// Whether it uses transaction protocol version 2: partitions are added implicitly, and each
+    /// transaction has its own producer epoch.
     is_new: bool,
-    /// What it writes with `acks=1` may vanish with its leader.
+    /// Records written with `acks=1` may be lost with their leader.
     acks: i16,
     producer: Option<(api::ProducerId, i16)>,
     sequences: BTreeMap<Home, i32>,
-    /// Of its transaction; every record carries it in a header.
+    /// The number of the current transaction, which every record carries in a header.
     number: usize,
-    /// The next one is the last.
+    /// A stack of the remaining steps: the last element runs next.
     steps: Vec<Step>,
     record_count: i32,
     awaited: Option<Sent>,
 }
 
 impl Writer {
-    /// The first two write without transactions.
+    /// Writers 0 and 1 are not transactional.
     pub(super) fn new(number: u32) -> Writer {
         let id = api::TransactionalId(StrBytes::from_string(format!("writer-{number}")));
         Writer {
@@ -117,7 +119,7 @@ impl Writer {
         };
     }
 
-    /// Of Produce and of EndTxn.
+    /// Returns the API versions of Produce and EndTxn.
     fn versions(&self) -> (i16, i16) {
         if self.is_new { (12, 5) } else { (9, 3) }
     }
@@ -189,7 +191,7 @@ impl Writer {
         }
         self.record_count = rng.random_range(1..=3);
         for _ in 0..self.record_count {
-            // Some keys are seldom written: their records outlive many compactions.
+            // Some keys are rarely written, so that their records survive many compactions.
             let mut key = (0..3).map(|_| rng.random_range(0..KEYS)).min().unwrap_or(0);
             if !scatters {
                 key = key - key % PARTITIONS as u8 + home.1 as u8;
