@@ -105,7 +105,7 @@ fn connect(bootstrap: &str) -> Result<Cluster> {
         bootstrap: vec![bootstrap.to_owned()],
         client_id: "bench".to_owned(),
         timeout: Duration::from_secs(30),
-        say: |remark| eprintln!("{remark}"),
+        log_notice: |remark| eprintln!("{remark}"),
     })?)
 }
 

@@ -18,7 +18,7 @@ use ottla_config::load::{Entry, Providers, read_properties};
 use crate::access::{self, Properties};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, Origin};
-use crate::output::{OutputFormat, OutputParser, say};
+use crate::output::{OutputFormat, OutputParser, log_notice};
 use crate::profiles::Profile;
 use crate::{profiles, tips};
 
@@ -173,8 +173,11 @@ impl ClientArgs {
         for pair in &self.property {
             let (key, value) = key_value(pair)?;
             if access::is_of_security(&key) && value != "PLAINTEXT" {
-                return Err(Fault::usage(format!("a profile does not keep -X {key}"))
-                    .hint("put the property into a file, and pass that file with --command-config"));
+                return Err(
+                    Fault::usage(format!("a profile does not keep -X {key}")).hint(
+                        "put the property into a file, and pass that file with --command-config",
+                    ),
+                );
             }
         }
         let file = self.command_config.as_ref().map(std::path::absolute);
@@ -343,7 +346,7 @@ fn gather(
         let (key, value) = key_value(pair)?;
         if !used.contains(&key.as_str()) && !access::is_of_security(&key) {
             let used = used.join(", ");
-            say(&format!(
+            log_notice(&format!(
                 "{flag} {key} has no effect here; the properties in use are: {used}"
             ));
         }
@@ -367,7 +370,7 @@ pub(crate) fn client_options(properties: &Properties, timeout: Duration) -> Outc
             .to_owned(),
         timeout,
         access: access::access(properties)?,
-        say,
+        log_notice,
     })
 }
 

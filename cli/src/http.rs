@@ -24,7 +24,7 @@ pub(crate) use address::{Address, Origin};
 /// The response size limit. It exceeds the description of the largest group.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-pub(crate) struct Site {
+pub(crate) struct HttpClient {
     pub(crate) address: Address,
     agent: Agent,
     /// An `Authorization` header configured for this server. It takes precedence over `login`.
@@ -36,12 +36,12 @@ pub(crate) struct Site {
     wants_login: Cell<bool>,
 }
 
-impl Site {
+impl HttpClient {
     pub(crate) fn new(
         address: Address,
         properties: &Properties,
         timeout: Duration,
-    ) -> Outcome<Site> {
+    ) -> Outcome<HttpClient> {
         let config = Agent::config_builder()
             .timeout_global(Some(timeout))
             .http_status_as_error(false)
@@ -55,7 +55,7 @@ impl Site {
         } else {
             config.new_agent()
         };
-        Ok(Site {
+        Ok(HttpClient {
             agent,
             own_login: address.user_info.as_ref().map(|pair| basic(pair.expose())),
             // Delegation tokens are not accepted over HTTP.

@@ -8,9 +8,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::say;
+use crate::output::log_notice;
 
-const TOLD_AFTER: Duration = Duration::from_secs(1);
+const NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// Signals within this interval count as one. The `timeout` program signals its command and then
 /// the whole process group.
 const SAME_REQUEST: Duration = Duration::from_millis(100);
@@ -46,8 +46,8 @@ pub(crate) fn stop_signal(doing: &'static str) -> Outcome<Arc<AtomicBool>> {
             next_signal().await;
             told.store(true, Ordering::Relaxed);
             let _its_echo = timeout(SAME_REQUEST, next_signal()).await;
-            if timeout(TOLD_AFTER, next_signal()).await.is_err() {
-                say(&format!("{doing}; Ctrl-C again ends at once"));
+            if timeout(NOTICE_DELAY, next_signal()).await.is_err() {
+                log_notice(&format!("{doing}; Ctrl-C again ends at once"));
                 next_signal().await;
             }
             std::process::exit(130);

@@ -27,7 +27,7 @@ use commands::{
     group, install_scripts, link, produce, profile, quota, schema, scripts, server, state, storage,
     top, topic, transact, transaction, user,
 };
-use output::{OutputFormat, all_written, say, say_as_it_is};
+use output::{OutputFormat, all_written, log_notice, log_verbatim};
 use registry::decoding::all_decoded;
 
 use fault::{Fault, Outcome};
@@ -177,9 +177,9 @@ fn end(outcome: Outcome, output: OutputFormat) -> ExitCode {
             for fault in all.filter(|fault| !fault.is_told) {
                 match output {
                     OutputFormat::Json | OutputFormat::Ndjson => {
-                        say_as_it_is(&as_json(fault).to_string());
+                        log_verbatim(&as_json(fault).to_string());
                     }
-                    OutputFormat::Table | OutputFormat::Csv => say(&fault.to_string()),
+                    OutputFormat::Table | OutputFormat::Csv => log_notice(&fault.to_string()),
                 }
             }
             ExitCode::from(fault.exit as u8)

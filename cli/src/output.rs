@@ -3,7 +3,7 @@
 //! A command builds one [`Table`], and the chosen [`OutputFormat`] determines how it is printed.
 //! Standard output carries only data; progress and hints go to standard error.
 
-use ottla_client::consumer::place::Place;
+use ottla_client::consumer::place::ReadPosition;
 use ottla_client::csv;
 use ottla_client::values::show_time;
 use std::ffi::OsStr;
@@ -216,26 +216,26 @@ pub(crate) fn lost(error: &io::Error) -> Fault {
 }
 
 /// Prints the UTC time that `text` was parsed as, unless `text` is already an explicit UTC time.
-pub(crate) fn say_instant(text: &str, time_ms: i64) {
+pub(crate) fn log_parsed_time(text: &str, time_ms: i64) {
     if !text.ends_with('Z') {
-        say(&format!("{text} is {}", show_time(time_ms)));
+        log_notice(&format!("{text} is {}", show_time(time_ms)));
     }
 }
 
-pub(crate) fn say_place(text: &str, place: Place) {
-    if let Place::TimeMs(time_ms) = place {
-        say_instant(text, time_ms);
+pub(crate) fn log_parsed_position(text: &str, place: ReadPosition) {
+    if let ReadPosition::TimeMs(time_ms) = place {
+        log_parsed_time(text, time_ms);
     }
 }
 
 /// Prints a message for the user to standard error. Suggested commands in it are rewritten so that
 /// they can be run as shown.
-pub(crate) fn say(text: &str) {
-    say_as_it_is(&runnable(text));
+pub(crate) fn log_notice(text: &str) {
+    log_verbatim(&runnable(text));
 }
 
 /// Prints a line to standard error unchanged. For JSON output, whose hints are already rewritten.
-pub(crate) fn say_as_it_is(text: &str) {
+pub(crate) fn log_verbatim(text: &str) {
     let _closed_pipe = writeln!(io::stderr(), "{text}");
 }
 

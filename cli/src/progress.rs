@@ -34,7 +34,7 @@ impl Meter {
         let line = format!("\r\x1b[K[{bar:BAR_WIDTH$}] {percent:3}% {doing}\r");
         let mut terminal = io::stderr().lock();
         IS_SHOWN.store(true, Ordering::Relaxed);
-        let _nobody_looks = terminal.write_all(line.as_bytes());
+        let _write_error = terminal.write_all(line.as_bytes());
     }
 }
 
@@ -47,6 +47,6 @@ impl Drop for Meter {
 /// Erases the progress line. Call it before writing anything else to the terminal.
 pub(crate) fn clear_progress() {
     if IS_SHOWN.swap(false, Ordering::Relaxed) {
-        let _nobody_looks = io::stderr().write_all(b"\r\x1b[K");
+        let _write_error = io::stderr().write_all(b"\r\x1b[K");
     }
 }

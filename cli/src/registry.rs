@@ -20,7 +20,7 @@ use serde_json::Value;
 use crate::access::Properties;
 use crate::arguments::{ClientArgs, client_options};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::http::{Address, Site, basic, bearer};
+use crate::http::{Address, HttpClient, basic, bearer};
 use named::{Named, Subject};
 
 /// The error ids that callers match on.
@@ -31,7 +31,7 @@ const FOREIGN: &str = "E1910";
 const REFERENCES_MAX: usize = 1_000;
 const REFERENCED_BYTES_MAX: usize = 64 << 20;
 
-pub(crate) struct Registry(Site);
+pub(crate) struct Registry(HttpClient);
 
 impl Registry {
     pub(crate) fn find(client: &ClientArgs, timeout: Duration) -> Outcome<Registry> {
@@ -80,7 +80,7 @@ impl Registry {
             properties.retain(|key, _| !key.starts_with("ssl."));
         }
         properties.extend(own);
-        let mut site = Site::new(address, &properties, timeout)?;
+        let mut site = HttpClient::new(address, &properties, timeout)?;
         let value = |key| properties.get(key).map(String::as_bytes);
         let (pair, token) = (
             value("basic.auth.user.info").map(basic),
@@ -240,7 +240,7 @@ impl Registry {
 }
 
 /// Converts a "not found" error to `None`.
-pub(crate) fn if_there<T>(answer: Outcome<T>) -> Outcome<Option<T>> {
+pub(crate) fn optional<T>(answer: Outcome<T>) -> Outcome<Option<T>> {
     match answer {
         Err(fault) if fault.id == ABSENT => Ok(None),
         answer => answer.map(Some),

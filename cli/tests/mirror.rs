@@ -10,7 +10,7 @@ use ottla_client::cluster::offsets::{At, Leaders};
 use ottla_client::cluster::{Access, ClientOptions, Cluster, str_bytes, topic_name};
 use ottla_client::configuration::{Resource, change};
 use ottla_client::error::{Outcome, Reason};
-use ottla_client::mirror::{Limits, MIRROR_OF, Stretch};
+use ottla_client::mirror::{BatchRange, Limits, MIRROR_OF};
 use ottla_protocol::messages as api;
 use ottla_protocol::{BatchBuilder, LeaderEpoch, Offset, ProducerId};
 use ottla_storage::log::{AppendTimeMetadata, Marker, Span};
@@ -65,25 +65,25 @@ fn times(from: i64, end: i64, time_ms: i64) -> Option<Bytes> {
 }
 
 /// Returns a batch range with an append time of `from` seconds into 2020.
-fn stretch(from: i64, end: i64, batches: &[Bytes]) -> Stretch {
-    Stretch {
+fn batch_range(from: i64, end: i64, batches: &[Bytes]) -> BatchRange {
+    BatchRange {
         from,
         end,
         batches: batches.concat().into(),
         heritage: times(from, end, THEN_MS + from * 1000),
-        ..Stretch::default()
+        ..BatchRange::default()
     }
 }
 
-fn start_at(from: i64, start: i64) -> Stretch {
-    Stretch {
+fn start_at(from: i64, start: i64) -> BatchRange {
+    BatchRange {
         log_start_offset: start,
-        ..Stretch::lost(from, start)
+        ..BatchRange::lost(from, start)
     }
 }
 
-fn content(stretch: &Stretch) -> Vec<(i64, u32)> {
-    stretch
+fn content(batch_range: &BatchRange) -> Vec<(i64, u32)> {
+    batch_range
         .headers()
         .map(|one| (one.base_offset.0, one.crc))
         .collect()
@@ -103,7 +103,7 @@ impl Topic {
             client_id: "test".to_owned(),
             timeout: Duration::from_secs(60),
             access: Access::default(),
-            say: |_| {},
+            log_notice: |_| {},
         };
         Topic {
             bootstrap: bootstrap.to_owned(),
@@ -153,20 +153,20 @@ impl Topic {
         })
     }
 
-    fn try_write(&mut self, stretch: Stretch) -> Outcome {
-        let (leaders, asked) = (self.leaders(), [(self.at.clone(), stretch)].into());
+    fn try_write(&mut self, batch_range: BatchRange) -> Outcome {
+        let (leaders, asked) = (self.leaders(), [(self.at.clone(), batch_range)].into());
         self.cluster
-            .write_stretches(&leaders, &asked)
+            .write_ranges(&leaders, &asked)
             .remove(&self.at)
             .unwrap()
     }
 
-    fn write(&mut self, stretch: Stretch) {
+    fn write(&mut self, batch_range: BatchRange) {
         until_some(|| {
             let from = self.end();
-            let written = self.try_write(Stretch {
+            let written = self.try_write(BatchRange {
                 from,
-                ..stretch.clone()
+                ..batch_range.clone()
             });
             written
                 .inspect_err(|fault| assert!(fault.is_retriable(), "{fault}"))
@@ -174,15 +174,15 @@ impl Topic {
         });
     }
 
-    fn fetch_from(&mut self, broker: i32, from: i64) -> Outcome<Stretch> {
+    fn fetch_from(&mut self, broker: i32, from: i64) -> Outcome<BatchRange> {
         let (broker, from) = ([(self.at.clone(), broker)], [(self.at.clone(), from)]);
         let mut all = self
             .cluster
-            .fetch_stretches(&broker.into(), &from.into(), Limits::default());
+            .fetch_ranges(&broker.into(), &from.into(), Limits::default());
         all.remove(&self.at).unwrap()
     }
 
-    fn fetch(&mut self, from: i64) -> Outcome<Stretch> {
+    fn fetch(&mut self, from: i64) -> Outcome<BatchRange> {
         let leader = self.leader();
         self.fetch_from(leader, from)
     }
@@ -255,11 +255,11 @@ fn a_mirror_keeps_offsets_and_bytes_and_its_release_frees_the_producer_ids() {
         batch(10, 3, 9),
     ];
     first.set("max.message.bytes", Some("1"));
-    first.write(stretch(0, 12, &batches));
+    first.write(batch_range(0, 12, &batches));
     first.set("max.message.bytes", None);
     assert_eq!(
         content(&first.fetch(0).unwrap()),
-        content(&stretch(0, 12, &batches))
+        content(&batch_range(0, 12, &batches))
     );
     assert!(first.produce(2).unwrap_err().contains("is a mirror"));
     assert_eq!((first.commit(3), first.end()), (0, 12));
@@ -270,7 +270,10 @@ fn a_mirror_keeps_offsets_and_bytes_and_its_release_frees_the_producer_ids() {
     assert_eq!((first.commit(1), first.commit(3)), (0, 0));
     assert_eq!(first.committed(), "0 1 5 6 7 8 0 1 0 1");
     assert_eq!(
-        first.try_write(stretch(19, 20, &[])).unwrap_err().reason,
+        first
+            .try_write(batch_range(19, 20, &[]))
+            .unwrap_err()
+            .reason,
         Reason::MirrorWriteRefused
     );
 
@@ -301,7 +304,7 @@ fn a_local_transaction_from_before_the_mirror_ends_after_the_release() {
     topic.set(MIRROR_OF, None);
     assert_eq!(topic.produce(1), Ok(0));
     topic.set(MIRROR_OF, Some("link:back"));
-    topic.write(stretch(2, 4, &[batch(2, 3, 9)]));
+    topic.write(batch_range(2, 4, &[batch(2, 3, 9)]));
     assert_eq!((topic.commit(1), topic.end()), (19, 4));
     topic.set(MIRROR_OF, None);
     assert_eq!(
@@ -316,9 +319,9 @@ fn what_is_no_stretch_of_this_log_is_refused_whole() {
     let data = tempfile::tempdir().unwrap();
     let broker = Broker::start(data.path());
     let mut topic = Topic::mirror(&broker.address, "t", "");
-    topic.write(stretch(0, 2, &[batch(0, 2, 0)]));
-    let followed_by = |bad: Bytes| stretch(2, 9, &[batch(2, 2, 0), bad]);
-    let with = |heritage| Stretch {
+    topic.write(batch_range(0, 2, &[batch(0, 2, 0)]));
+    let followed_by = |bad: Bytes| batch_range(2, 9, &[batch(2, 2, 0), bad]);
+    let with = |heritage| BatchRange {
         heritage,
         ..followed_by(Bytes::new())
     };
@@ -334,9 +337,9 @@ fn what_is_no_stretch_of_this_log_is_refused_whole() {
         (followed_by(batch(3, 2, 0)), "go back"),
         (followed_by(batch(8, 2, 0)), "beyond the end"),
         (followed_by(control.build().unwrap().freeze()), "no marker"),
-        (stretch(2, 3, &[batch(1, 2, 0)]), "logs differ"),
-        (stretch(2, i64::MAX, &[]), "impossible"),
-        (stretch(0, 9, &[]), "ends at 2"),
+        (batch_range(2, 3, &[batch(1, 2, 0)]), "logs differ"),
+        (batch_range(2, i64::MAX, &[]), "impossible"),
+        (batch_range(0, 9, &[]), "ends at 2"),
         (with(Some(Bytes::from_static(b"\xff"))), "cannot be read"),
         (with(times(2, 4, 9 * THEN_MS)), "clocks"),
     ] {
@@ -348,9 +351,9 @@ fn what_is_no_stretch_of_this_log_is_refused_whole() {
         topic.fetch(3).unwrap_err().reason,
         Reason::SourceEndsEarlier
     );
-    topic.write(stretch(2, 6, &[batch(2, 1, 0), batch(4, 3, 0)]));
+    topic.write(batch_range(2, 6, &[batch(2, 1, 0), batch(4, 3, 0)]));
     assert_eq!(
-        topic.try_write(Stretch::lost(6, 7)).unwrap_err().reason,
+        topic.try_write(BatchRange::lost(6, 7)).unwrap_err().reason,
         Reason::MirrorWriteRefused
     );
 }
@@ -365,12 +368,12 @@ fn a_thousand_partitions_that_are_added_to_a_mirror_are_asked_at_once() {
     let from = leaders.keys().map(|at| (at.clone(), 0)).collect();
     let fetched = topic
         .cluster
-        .fetch_stretches(&leaders, &from, Limits::default());
-    let stretches = fetched
+        .fetch_ranges(&leaders, &from, Limits::default());
+    let batch_ranges = fetched
         .into_iter()
         .map(|(at, one)| (at, one.unwrap()))
         .collect();
-    let written = topic.cluster.write_stretches(&leaders, &stretches);
+    let written = topic.cluster.write_ranges(&leaders, &batch_ranges);
     assert_eq!(written.into_values().flatten().count(), 1000);
 }
 
@@ -386,8 +389,8 @@ fn an_answer_gives_its_whole_sound_batches_and_then_names_what_follows() {
         let data = api::fetch_response::PartitionData::default()
             .with_high_watermark(6)
             .with_records(Some([batch(0, 2, 0), batch(2, 2, 0), last].concat().into()));
-        let stretch = Stretch::of_answer(&At::default(), from, data);
-        stretch
+        let batch_range = BatchRange::of_answer(&At::default(), from, data);
+        batch_range
             .map(|one| (one.end, one.headers().count()))
             .map_err(|fault| fault.reason)
     };
@@ -415,7 +418,7 @@ fn a_mirror_answers_for_inherited_times_and_keeps_all_while_it_is_restored() {
     );
     let [mut topic, mut linked] = ["t", "u"].map(|name| Topic::mirror(&broker.address, name, ""));
     for from in [0, 2, 4] {
-        topic.write(stretch(from, from + 2, &[batch(from, 2, 0)]));
+        topic.write(batch_range(from, from + 2, &[batch(from, 2, 0)]));
     }
     linked.set(MIRROR_OF, Some("link:x"));
     linked.write(topic.fetch(0).unwrap());
@@ -445,9 +448,9 @@ fn records_without_append_times_may_be_older_than_the_start_of_the_broker_that_c
         let mut batch = BatchBuilder::new().base_offset(Offset(from));
         batch.append(THEN_MS + 1_000 * from, Some(&[from as u8]), Some(b"v"), &[]);
         let batches = [batch.build().unwrap().freeze()];
-        topic.write(Stretch {
+        topic.write(BatchRange {
             heritage: None,
-            ..stretch(from, from + 1, &batches)
+            ..batch_range(from, from + 1, &batches)
         });
     };
     let broker = Broker::start_set(data.path(), &[]);
@@ -474,7 +477,7 @@ fn a_full_disk_refuses_stretches_and_a_log_start_survives_kill_9() {
     let start = topic.end();
     assert_eq!((start, topic.fetch(0).unwrap().end), (1 << 40, 1 << 40));
     let fault = topic
-        .try_write(Stretch::lost(start, start + 1))
+        .try_write(BatchRange::lost(start, start + 1))
         .unwrap_err();
     assert!(fault.is_retriable() && topic.end() == start, "{fault}");
 }
@@ -531,20 +534,20 @@ fn three_replicas_agree_on_gaps_starts_and_producers_while_leaders_are_killed() 
     };
     // The source's log start offset lies inside a batch, twice.
     topic.write(start_at(0, 101));
-    topic.write(stretch(101, 110, &[batch(100, 2, 0), batch(102, 1, 9)]));
+    topic.write(batch_range(101, 110, &[batch(100, 2, 0), batch(102, 1, 9)]));
     all_agree(&mut topic);
 
     let first = topic.leader() as usize;
     nodes[first] = None;
     assert_eq!(topic.end(), 110);
-    topic.write(Stretch::lost(110, 201));
+    topic.write(BatchRange::lost(110, 201));
     let batches = [
         batch(200, 4, 9),
         batch(202, 1, 9),
         commit(204, 1),
         batch(205, 3, 9),
     ];
-    topic.write(stretch(201, 300, &batches));
+    topic.write(batch_range(201, 300, &batches));
     topic.cluster.release("t").unwrap();
     assert_eq!(until_some(|| topic.produce(2).ok()), 301);
 

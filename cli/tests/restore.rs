@@ -7,16 +7,16 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use ottla_archive::as_of::Archived;
 use ottla_archive::backup::Goal;
 use ottla_archive::catalog::{Catalog, Part};
-use ottla_archive::past::Archived;
-use ottla_archive::restore::Wish;
+use ottla_archive::restore::RestoreRequest;
 use ottla_archive::restore::plan::Plan;
 use ottla_archive::restore::source::{Source, SourceTopic};
 use ottla_archive::restore::target::Target;
 use ottla_archive::settings::Configs;
 use ottla_archive::store::Store;
-use ottla_client::cluster::committed::OUTSIDER;
+use ottla_client::cluster::committed::NON_MEMBER;
 use ottla_client::cluster::transactions::Transactions;
 use ottla_client::cluster::{Access, ClientOptions, Cluster, topic_name};
 use ottla_client::mirror::Limits;
@@ -143,7 +143,7 @@ fn connect(address: &str, access: Access) -> Cluster {
         client_id,
         timeout: PATIENCE,
         access,
-        say: |_| {},
+        log_notice: |_| {},
     })
     .unwrap()
 }
@@ -615,7 +615,7 @@ fn a_group_goes_on_a_schema_keeps_its_id_and_nothing_is_overwritten() {
     for (group, offset) in [("g", 2), ("ahead", 99)] {
         source
             .cluster()
-            .commit_with_metadata(group, OUTSIDER, &position(offset))
+            .commit_with_metadata(group, NON_MEMBER, &position(offset))
             .unwrap();
     }
     source.run("backup create");
@@ -817,7 +817,7 @@ fn batches(site: &Site) -> Vec<(i32, i64, u32)> {
     let leaders = cluster.leaders(&["t".to_owned()].into()).unwrap();
     let from = leaders.keys().map(|at| (at.clone(), 0)).collect();
     let mut all = Vec::new();
-    for (at, stretch) in cluster.fetch_stretches(&leaders, &from, Limits::default()) {
+    for (at, stretch) in cluster.fetch_ranges(&leaders, &from, Limits::default()) {
         all.extend(
             stretch
                 .unwrap_or_default()
@@ -899,7 +899,7 @@ fn a_plan_for_a_smaller_cluster_that_is_in_use_leaves_both_working() {
         ..Target::default()
     };
     target.settings.cluster = configs("max.connections=7");
-    let plan = Plan::new(source, &target, &Wish::default(), 0);
+    let plan = Plan::new(source, &target, &RestoreRequest::default(), 0);
     assert_eq!(plan.topics[0].replication_factor, 1);
     assert_eq!(
         plan.topics[0].configs,

@@ -123,7 +123,11 @@ fn a_copy_keeps_its_records_and_follows_a_transaction_that_was_open_at_the_cut_o
     sh.run(
         "ottla topic config u | grep 'retention.ms *-1'; ottla topic config u | grep ' compact'",
     );
-    sh.tells(4, "ottla state copy t --into u", "choose a name that does not exist yet");
+    sh.tells(
+        4,
+        "ottla state copy t --into u",
+        "choose a name that does not exist yet",
+    );
     sh.prints("digest u", &sh.run("digest t"));
 }
 

@@ -25,9 +25,13 @@ pub fn describe(cluster: &mut Cluster) -> Outcome<Vec<Acl>> {
         .with_host_filter(None)
         .with_operation(ANY)
         .with_permission_type(ANY);
-    let told = cluster.on_controller(|_| request)?;
-    accepted("cannot list ACLs", told.error_code, told.error_message)?;
-    let acls = told.resources.iter().flat_map(|resource| {
+    let response = cluster.on_controller(|_| request)?;
+    accepted(
+        "cannot list ACLs",
+        response.error_code,
+        response.error_message,
+    )?;
+    let acls = response.resources.iter().flat_map(|resource| {
         resource.acls.iter().map(|entry| {
             Some(Acl {
                 resource_type: ResourceType::from_code(resource.resource_type)?,

@@ -30,9 +30,9 @@ pub enum CallError {
 }
 
 /// A handle that closes the connection of a client that is blocked on another thread.
-pub struct HangUp(TcpStream);
+pub struct ShutdownHandle(TcpStream);
 
-impl HangUp {
+impl ShutdownHandle {
     pub fn hang_up(&self) {
         // Ignore the error: the connection may already be closed.
         let _ = self.0.shutdown(Shutdown::Both);
@@ -137,13 +137,13 @@ impl Client {
     }
 
     /// Sets how long to wait for a response.
-    pub fn set_patience(&self, timeout: Duration) -> io::Result<()> {
+    pub fn set_response_timeout(&self, timeout: Duration) -> io::Result<()> {
         self.stream.socket().set_read_timeout(Some(timeout))
     }
 
     /// Returns a handle with which another thread can interrupt a blocked call.
-    pub fn hang_up(&self) -> io::Result<HangUp> {
-        self.stream.socket().try_clone().map(HangUp)
+    pub fn hang_up(&self) -> io::Result<ShutdownHandle> {
+        self.stream.socket().try_clone().map(ShutdownHandle)
     }
 
     /// Returns the protocol state. It has the broker's API versions after
@@ -194,7 +194,7 @@ impl Client {
     }
 
     /// Sends a request that gets no response.
-    pub fn tell<R: Request>(&mut self, version: i16, request: &R) -> Result<(), CallError> {
+    pub fn send_oneway<R: Request>(&mut self, version: i16, request: &R) -> Result<(), CallError> {
         self.keep_session()?;
         let frame = self.connection.notice(version, request)?;
         Ok(self.stream.write_all(&frame)?)

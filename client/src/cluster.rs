@@ -35,7 +35,7 @@ pub struct ClientOptions {
     pub timeout: Duration,
     pub access: Access,
     /// The callback for notices that are not errors.
-    pub say: fn(&str),
+    pub log_notice: fn(&str),
 }
 
 pub struct Cluster {
@@ -102,8 +102,8 @@ impl Cluster {
         self.seed.as_mut().ok_or_else(none)
     }
 
-    pub fn say(&self, remark: &str) {
-        (self.options.say)(remark);
+    pub fn log_notice(&self, remark: &str) {
+        (self.options.log_notice)(remark);
     }
 
     /// Closes all connections. Later requests open new ones.
@@ -367,7 +367,7 @@ pub fn str_bytes(text: &str) -> StrBytes {
 }
 
 /// Returns the error message of a response, unless it is null or empty.
-pub fn said(message: Option<&StrBytes>) -> Option<&str> {
+pub fn error_text(message: Option<&StrBytes>) -> Option<&str> {
     message
         .map(|text| text.as_str())
         .filter(|text| !text.is_empty())
@@ -377,7 +377,7 @@ pub fn said(message: Option<&StrBytes>) -> Option<&str> {
 pub fn accepted(doing: &str, code: i16, message: Option<StrBytes>) -> Outcome {
     match (code, message) {
         (0, _) => Ok(()),
-        (_, message) => Err(Error::broker(doing, code, said(message.as_ref()))),
+        (_, message) => Err(Error::broker(doing, code, error_text(message.as_ref()))),
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 
-use crate::cluster::{Cluster, said, str_bytes};
+use crate::cluster::{Cluster, error_text, str_bytes};
 use crate::error::{Error, ErrorKind, Outcome};
 
 const RESOURCE_TOPIC: i8 = 2;
@@ -105,7 +105,7 @@ pub fn change(
         None => Ok(()),
         Some(refused) => {
             let doing = format!("changing {}", resource.shown());
-            let message = said(refused.error_message.as_ref());
+            let message = error_text(refused.error_message.as_ref());
             let mut fault = Error::broker(&doing, refused.error_code, message);
             // This includes read-only keys, for which Kafka returns INVALID_REQUEST.
             if fault.kind == ErrorKind::Other {
@@ -137,7 +137,7 @@ pub fn describe(
         Some(refused) => Err(Error::broker(
             &format!("describing {}", resource.shown()),
             refused.error_code,
-            said(refused.error_message.as_ref()),
+            error_text(refused.error_message.as_ref()),
         )),
     }
 }

@@ -50,14 +50,14 @@ impl Findings {
     }
 }
 
-pub fn troubles(cluster: &mut Cluster) -> Outcome<Findings> {
+pub fn find_problems(cluster: &mut Cluster) -> Outcome<Findings> {
     let all = Survey::of(cluster)?.problems.into_iter();
     let (remarks, problems) = all.partition(Problem::is_remark);
     Ok(Findings { problems, remarks })
 }
 
 /// The problems are the reasons not to stop broker `id`. The cluster's other problems are remarks.
-pub fn harm_of_stopping(cluster: &mut Cluster, id: i32) -> Outcome<Findings> {
+pub fn impact_of_stopping(cluster: &mut Cluster, id: i32) -> Outcome<Findings> {
     let survey = Survey::of(cluster)?;
     let mut problems = Vec::new();
     // The result depends on the bootstrap broker's metadata, which must be current and complete.
@@ -69,8 +69,8 @@ pub fn harm_of_stopping(cluster: &mut Cluster, id: i32) -> Outcome<Findings> {
         if !survey.voters.contains(&id) {
             cluster.existing_broker(id)?;
         }
-        problems.extend(harm_to_partitions(cluster, &survey, id)?);
-        problems.extend(harm_to_quorum(&survey, id));
+        problems.extend(impact_on_partitions(cluster, &survey, id)?);
+        problems.extend(impact_on_quorum(&survey, id));
     }
     let all = survey.problems.iter().cloned();
     let (unknown, remarks): (Vec<_>, _) = all.partition(prevents_answer);
@@ -81,14 +81,14 @@ pub fn harm_of_stopping(cluster: &mut Cluster, id: i32) -> Outcome<Findings> {
     Ok(Findings { problems, remarks })
 }
 
-fn harm_to_partitions(cluster: &mut Cluster, survey: &Survey, id: i32) -> Outcome<Vec<Problem>> {
+fn impact_on_partitions(cluster: &mut Cluster, survey: &Survey, id: i32) -> Outcome<Vec<Problem>> {
     let shared = partitions::find(cluster, |one| {
         one.replica_nodes.iter().any(|node| node.0 == id)
     })?;
     let mut unusable = unreliable(survey, id);
     unusable.extend(survey.nodes_with(&NOT_WRITABLE));
     let others = |one: &Partition| {
-        let isr = one.told.isr_nodes.iter();
+        let isr = one.metadata.isr_nodes.iter();
         isr.filter(|node| !unusable.contains(&node.0)).count()
     };
     let leaderless = shared.iter().filter(|one| others(one) == 0);
@@ -114,7 +114,7 @@ fn harm_to_partitions(cluster: &mut Cluster, survey: &Survey, id: i32) -> Outcom
     Ok(found.into_iter().flatten().collect())
 }
 
-fn harm_to_quorum(survey: &Survey, id: i32) -> Option<Problem> {
+fn impact_on_quorum(survey: &Survey, id: i32) -> Option<Problem> {
     let mut gone = unreliable(survey, id);
     gone.extend(&survey.voters_behind);
     let (all, left) = (survey.voters.len(), survey.voters.difference(&gone).count());

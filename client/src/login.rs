@@ -21,7 +21,7 @@ pub(crate) fn log_in(client: &mut Client, login: &Login) -> Result<Option<Durati
             CallError::Login(format!("no token from {}: {error}", source.place))
         })?;
     }
-    shake_hands(client, login.mechanism.name())?;
+    handshake(client, login.mechanism.name())?;
     let unproven = |error| CallError::Login(format!("{error}"));
     let (mut attempt, mut message) = Attempt::begin(&login).map_err(unproven)?;
     loop {
@@ -44,7 +44,7 @@ pub(crate) fn log_in(client: &mut Client, login: &Login) -> Result<Option<Durati
     }
 }
 
-fn shake_hands(client: &mut Client, name: &'static str) -> Result<(), CallError> {
+fn handshake(client: &mut Client, name: &'static str) -> Result<(), CallError> {
     let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(name));
     let answer = client.call(VERSION, &request)?;
     let offered: Vec<&str> = answer.mechanisms.iter().map(|one| &**one).collect();

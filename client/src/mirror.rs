@@ -27,7 +27,7 @@ const VERSION_MAX: i16 = 12;
 /// The batches at offsets `from..end` of one partition, including transaction markers and aborted
 /// records.
 #[derive(Clone, Debug, Default)]
-pub struct Stretch {
+pub struct BatchRange {
     /// The requested offset. A mirror accepts the range only if its log ends at this offset.
     pub from: i64,
     /// The end offset. If it lies beyond the last batch, the mirror gets an empty batch that ends
@@ -48,7 +48,7 @@ pub struct Stretch {
     pub is_lost: bool,
 }
 
-impl Stretch {
+impl BatchRange {
     /// Returns the offset below which the source log was compacted, and the offset below which it
     /// may have removed tombstones and transaction markers. Apache Kafka reports neither.
     pub fn compaction(&self) -> Option<(i64, i64)> {

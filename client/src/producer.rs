@@ -20,7 +20,7 @@ use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use ottla_protocol::private_tags::EXPECTED_END_TAG;
 use ottla_protocol::types::ProducerId;
 
-pub use delivery::{BATCH_SIZE_BYTES, DeliveryListener, Fate, can_resend};
+pub use delivery::{BATCH_SIZE_BYTES, DeliveryListener, DeliveryResult, can_resend};
 
 use crate::cluster::offsets::At;
 use crate::cluster::transactions::Transactions;
@@ -159,28 +159,33 @@ impl Producer {
         id: &str,
         topic: &str,
         records: &[Record],
-    ) -> Outcome<Vec<Fate>> {
+    ) -> Outcome<Vec<DeliveryResult>> {
         let mut producer = Producer::transactional(cluster, id, TRANSACTION_MS)?;
-        let sent = producer.send(topic, records).and_then(|fates| {
-            for fate in &fates {
-                if let Fate::Refused(fault) | Fate::Unknown(fault) = fate {
+        let sent = producer.send(topic, records).and_then(|delivery_results| {
+            for delivery_result in &delivery_results {
+                if let DeliveryResult::Refused(fault) | DeliveryResult::Unknown(fault) =
+                    delivery_result
+                {
                     return Err(Error::clone(fault));
                 }
             }
-            Ok(fates)
+            Ok(delivery_results)
         });
         match (producer.end_transaction(sent.is_ok()), sent) {
             // If the abort fails, the transaction is aborted by its timeout or by the next producer
             // with this id.
             (_, Err(fault)) => Err(fault),
-            (Ok(()), fates) => fates,
+            (Ok(()), delivery_results) => delivery_results,
             (Err(fault), _) if fault.kind == ErrorKind::Conflict => Err(fault),
-            (Err(fault), _) => Ok(vec![Fate::Unknown(Arc::new(fault)); records.len()]),
+            (Err(fault), _) => Ok(vec![
+                DeliveryResult::Unknown(Arc::new(fault));
+                records.len()
+            ]),
         }
     }
 
     /// Returns what became of each record. With an error nothing was sent.
-    pub fn send(&mut self, topic: &str, records: &[Record]) -> Outcome<Vec<Fate>> {
+    pub fn send(&mut self, topic: &str, records: &[Record]) -> Outcome<Vec<DeliveryResult>> {
         self.send_to(topic, None, records, &mut ())
     }
 
@@ -191,7 +196,7 @@ impl Producer {
         partition: Option<i32>,
         records: &[Record],
         listener: &mut dyn DeliveryListener,
-    ) -> Outcome<Vec<Fate>> {
+    ) -> Outcome<Vec<DeliveryResult>> {
         let mut backoff = Backoff::within(self.config.delivery_timeout);
         if std::mem::replace(&mut self.last_send, Instant::now()).elapsed() > CONNECTIONS_KEPT {
             self.cluster.hang_up();
@@ -376,7 +381,7 @@ impl Producer {
         self.cluster.on_connection(leader, |connection| {
             let version = connection.version_of::<api::ProduceRequest>(PRODUCE_VERSION_MAX)?;
             if request.acks == 0 {
-                return connection.tell(version, request).map(|()| None);
+                return connection.send_oneway(version, request).map(|()| None);
             }
             connection.call(version, request).map(Some)
         })

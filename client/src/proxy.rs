@@ -22,7 +22,8 @@ pub(crate) fn speak_for(client: &mut Client, user: &Identity) -> Result<(), Call
     let request =
         ListOffsetsRequest::default().with_unknown_tagged_field(PROXY_USER_TAG, claim.into());
     let response = client.call(VERSION, &request)?;
-    let why = "to send requests on behalf of HTTP users, brokers need CLUSTER_ACTION on the cluster";
+    let why =
+        "to send requests on behalf of HTTP users, brokers need CLUSTER_ACTION on the cluster";
     match response.unknown_tagged_fields.contains_key(&PROXY_USER_TAG) {
         true => Ok(()),
         false => Err(io::Error::other(why).into()),

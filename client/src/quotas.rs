@@ -16,10 +16,14 @@ pub struct Quota {
 }
 
 pub fn all(cluster: &mut Cluster) -> Outcome<Vec<Quota>> {
-    let told = cluster.on_controller(|_| DescribeClientQuotasRequest::default())?;
-    accepted("cannot list quotas", told.error_code, told.error_message)?;
+    let response = cluster.on_controller(|_| DescribeClientQuotasRequest::default())?;
+    accepted(
+        "cannot list quotas",
+        response.error_code,
+        response.error_message,
+    )?;
     let mut all = Vec::new();
-    for entry in told.entries.unwrap_or_default() {
+    for entry in response.entries.unwrap_or_default() {
         // Do not validate the entity: Kafka also allows quotas for host names.
         let [user, client_id, ip] = ENTITY_TYPES.map(|wanted| {
             let part = entry

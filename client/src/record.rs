@@ -9,7 +9,7 @@ use memchr::memmem;
 use ottla_protocol::batch::BatchBuilder;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use self::decoded::{Decoded, Marks, Shown};
+use self::decoded::{Decoded, SchemaFields, Shown};
 
 /// An upper bound on the size of a record without its key, value and headers.
 pub const OVERHEAD_BYTES: usize = 36;
@@ -117,7 +117,7 @@ struct JsonRecord<'a> {
     value: Shown<'a>,
     headers: Vec<JsonHeader<'a>>,
     #[serde(flatten)]
-    marks: Marks<'a>,
+    marks: SchemaFields<'a>,
 }
 
 #[derive(serde::Serialize)]
@@ -136,7 +136,7 @@ impl Serialize for Record {
             key: self.shown_key(),
             value: self.shown_value(),
             headers: self.headers.iter().map(json_header).collect(),
-            marks: Marks::of(self.shown_key(), Some(self.shown_value())),
+            marks: SchemaFields::of(self.shown_key(), Some(self.shown_value())),
         };
         record.serialize(serializer)
     }

@@ -6,7 +6,7 @@ use ottla_state::topic::{Change, Entry};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::record::decoded::{Decoded, Marks, Shown};
+use crate::record::decoded::{Decoded, SchemaFields, Shown};
 use crate::record::{Record, Text, put_json};
 
 pub trait Headers<'a>: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> {}
@@ -129,9 +129,9 @@ fn put_decoded([key, value]: [Shown<'_>; 2], into: &mut Vec<u8>) {
     put_json(&key, into);
     into.extend_from_slice(b",\"value\":");
     put_json(&value, into);
-    // Merge the fields of `Marks` into the line's object by removing their braces.
+    // Merge the fields of `SchemaFields` into the line's object by removing their braces.
     let brace = into.len();
-    put_json(&Marks::of(key, Some(value)), into);
+    put_json(&SchemaFields::of(key, Some(value)), into);
     into[brace] = b',';
     into.pop();
 }
@@ -159,7 +159,7 @@ pub struct Changed<'a> {
     pub before: Shown<'a>,
     pub after: Shown<'a>,
     #[serde(flatten)]
-    marks: Marks<'a>,
+    marks: SchemaFields<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     before_schema_id: Option<&'a Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -184,7 +184,7 @@ impl<'a> Changed<'a> {
             change,
             before,
             after,
-            marks: Marks::of(key, None),
+            marks: SchemaFields::of(key, None),
             before_schema_id: before.schema_id(),
             after_schema_id: after.schema_id(),
         }

@@ -41,11 +41,11 @@ impl Brokers for Remote<'_> {
     fn layout(&mut self, topic: Option<&str>) -> Result<Vec<TopicLayout>, StateError> {
         let topics = match topic {
             Some(TRANSACTIONS_TOPIC) => {
-                let told = self
+                let described = self
                     .cluster
                     .metadata(Some(&[TRANSACTIONS_TOPIC.to_owned()]), false);
                 let exists = |topic: &MetadataResponseTopic| !topic.partitions.is_empty();
-                told.map(|told| told.topics.into_iter().filter(exists).collect())
+                described.map(|described| described.topics.into_iter().filter(exists).collect())
             }
             Some(name) => self.cluster.existing_topics(&[name.to_owned()]),
             None => self.cluster.metadata(None, false).map(|all| all.topics),

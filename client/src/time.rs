@@ -106,7 +106,9 @@ pub(crate) fn read(text: &str, now: SystemTime) -> Result<When, String> {
 fn once<T>(place: &mut Option<T>, value: T, word: &str) -> Result<(), String> {
     match place.replace(value) {
         None => Ok(()),
-        Some(_) => Err(format!("\"{word}\" repeats a part of the time that is already given")),
+        Some(_) => Err(format!(
+            "\"{word}\" repeats a part of the time that is already given"
+        )),
     }
 }
 

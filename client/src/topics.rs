@@ -5,7 +5,7 @@ use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
 
-use crate::cluster::{Cluster, said, str_bytes, topic_name};
+use crate::cluster::{Cluster, error_text, str_bytes, topic_name};
 use crate::error::{Error, Outcome};
 use crate::retry::Backoff;
 
@@ -54,7 +54,7 @@ pub fn create(cluster: &mut Cluster, topic: CreatableTopic, dry_run: bool) -> Ou
     if dry_run {
         Ok(())
     } else {
-        wait_until_told(cluster, &name, 1)
+        wait_for_metadata(cluster, &name, 1)
     }
 }
 
@@ -79,7 +79,7 @@ pub fn add_partitions(cluster: &mut Cluster, name: &str, total: i32, dry_run: bo
     if dry_run {
         Ok(())
     } else {
-        wait_until_told(cluster, name, total)
+        wait_for_metadata(cluster, name, total)
     }
 }
 
@@ -109,19 +109,19 @@ pub fn accepted(doing: &str, topic: &str, code: i16, message: Option<&api::StrBy
         code => Err(Error::broker(
             &format!("{doing} topic \"{topic}\""),
             code,
-            said(message),
+            error_text(message),
         )),
     }
 }
 
 /// Waits until Metadata shows the partitions, or until the timeout. Apache Kafka acknowledges a
 /// change before its brokers know of it, and the caller's next step needs them to.
-fn wait_until_told(cluster: &mut Cluster, name: &str, partitions: i32) -> Outcome {
+fn wait_for_metadata(cluster: &mut Cluster, name: &str, partitions: i32) -> Outcome {
     let mut backoff = Backoff::within(cluster.timeout());
     loop {
         let topics = cluster.metadata(Some(&[name.to_owned()]), false)?.topics;
-        let mut told = topics.iter().flat_map(|topic| &topic.partitions);
-        if told.any(|one| one.partition_index == partitions - 1) || !backoff.wait() {
+        let mut described = topics.iter().flat_map(|topic| &topic.partitions);
+        if described.any(|one| one.partition_index == partitions - 1) || !backoff.wait() {
             return Ok(());
         }
     }

@@ -30,10 +30,14 @@ fn describe(
     cluster: &mut Cluster,
     request: DescribeUserScramCredentialsRequest,
 ) -> Outcome<Vec<(String, CredentialInfo)>> {
-    let told = cluster.on_controller(|_| request.with_users(None))?;
-    accepted("cannot list users", told.error_code, told.error_message)?;
+    let described = cluster.on_controller(|_| request.with_users(None))?;
+    accepted(
+        "cannot list users",
+        described.error_code,
+        described.error_message,
+    )?;
     let mut all = Vec::new();
-    for user in told.results {
+    for user in described.results {
         all.extend(
             user.credential_infos
                 .into_iter()
@@ -58,17 +62,19 @@ pub fn alter(cluster: &mut Cluster, request: AlterUserScramCredentialsRequest) -
 pub fn export(cluster: &mut Cluster) -> Outcome<Option<Vec<User>>> {
     let request = DescribeUserScramCredentialsRequest::default()
         .with_unknown_tagged_field(KEYS_TAG, Bytes::new());
-    let users = describe(cluster, request)?.into_iter().map(|(name, told)| {
-        let mechanism = ScramMechanism::from_code(told.mechanism)?;
-        let keys = told.unknown_tagged_fields.get(&KEYS_TAG)?;
-        let credential =
-            ScramCredential::from_keys(mechanism, keys, told.iterations.cast_unsigned())?;
-        Some(User {
-            name,
-            mechanism,
-            credential,
-        })
-    });
+    let users = describe(cluster, request)?
+        .into_iter()
+        .map(|(name, described)| {
+            let mechanism = ScramMechanism::from_code(described.mechanism)?;
+            let keys = described.unknown_tagged_fields.get(&KEYS_TAG)?;
+            let credential =
+                ScramCredential::from_keys(mechanism, keys, described.iterations.cast_unsigned())?;
+            Some(User {
+                name,
+                mechanism,
+                credential,
+            })
+        });
     Ok(users.collect())
 }
 

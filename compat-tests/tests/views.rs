@@ -118,7 +118,10 @@ fn a_view_is_its_topics_state_ends_at_its_cut_and_cannot_be_changed() -> Result<
     writer.send(open).map_err(|(error, _)| error)?;
     writer.flush(TIMEOUT)?;
     let named = run(at, "ottla state view t")?;
-    ensure!(named.said.contains("continue from 0:7,1:2,2:0"), "{named:?}");
+    ensure!(
+        named.said.contains("continue from 0:7,1:2,2:0"),
+        "{named:?}"
+    );
     writer.commit_transaction(TIMEOUT)?;
     ensure!(run(at, &format!("kcat -C -e -t {} -f %k,", named.ok()?))?.ok()? == "a,");
     Ok(())

@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::start::{Running, access};
+use ottla_archive::archiver::{Archiver, Host, LocalLog, Placement, View};
 use ottla_archive::format::Topic;
-use ottla_archive::keeper::{Host, Keeper, LocalLog, Placement, View};
 use ottla_archive::store::Store;
 use ottla_broker::broker::Broker;
 use ottla_client::cluster::{ClientOptions, Cluster};
@@ -16,12 +16,12 @@ use ottla_protocol::types::{BrokerId, Offset};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn keep(store: Option<Store>, running: &Running) -> std::io::Result<Option<Keeper>> {
+pub(super) fn keep(store: Option<Store>, running: &Running) -> std::io::Result<Option<Archiver>> {
     let Some((store, address)) = store.zip(running.inter_broker_address()) else {
         return Ok(None);
     };
     let broker = Arc::downgrade(running.broker());
-    Keeper::start(store, Inside { broker, address }).map(Some)
+    Archiver::start(store, Inside { broker, address }).map(Some)
 }
 
 struct Inside {
@@ -46,7 +46,7 @@ impl Host for Inside {
             client_id: "ottla-archive".to_owned(),
             timeout: TIMEOUT,
             access: access(&broker),
-            say: |remark| tracing::debug!("{remark}"),
+            log_notice: |remark| tracing::debug!("{remark}"),
         };
         Cluster::connect_inside(broker.node_id.0, options)
     }
@@ -78,7 +78,7 @@ impl Host for Inside {
         Some(View {
             node_id: broker.node_id.0,
             cluster_id: Arc::clone(&image.cluster_id),
-            scribe: image.brokers.alive().map(|one| one.id.0).min()?,
+            manifest_writer: image.brokers.alive().map(|one| one.id.0).min()?,
             archive_id: archive.id.clone(),
             interval: archive.interval,
             keep: archive.keep,

@@ -167,7 +167,7 @@ impl Transport {
             .channel
             .client_id(BrokerId(self.connector.config.node_id));
         let mut client = reused.map_or_else(|| self.connector.connect(call.to, &client_id), Ok)?;
-        client.set_patience(timeout)?;
+        client.set_response_timeout(timeout)?;
         let response = client.exchange(&call.frame)?;
         *slot = Some(client);
         Ok(response)

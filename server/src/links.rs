@@ -87,7 +87,7 @@ impl Node for Host {
         self.id
     }
 
-    fn is_steward(&self) -> bool {
+    fn runs_metadata_sync(&self) -> bool {
         self.read(|image| {
             image
                 .brokers
@@ -126,7 +126,7 @@ impl Node for Host {
         self.read(|image| image.topics.by_name(name).is_some())
     }
 
-    fn takes(&self, key: &str, value: &str) -> bool {
+    fn accepts_config(&self, key: &str, value: &str) -> bool {
         check_new_topic([(key, Some(value))], &self.config).is_ok_and(|set| set.contains_key(key))
     }
 
@@ -139,12 +139,12 @@ impl Node for Host {
             access: broker
                 .map(|broker| start::access(&broker))
                 .unwrap_or_default(),
-            say: |remark| tracing::info!("{remark}"),
+            log_notice: |remark| tracing::info!("{remark}"),
         };
         Cluster::connect_inside(self.id, options)
     }
 
-    fn way_to_source(&self, link: &Link) -> Result<ClientOptions, Error> {
+    fn source_options(&self, link: &Link) -> Result<ClientOptions, Error> {
         (self.source_options)(link, TIMEOUT)
     }
 }

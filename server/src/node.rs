@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_archive::keeper::Keeper;
-use ottla_archive::past::Served;
+use ottla_archive::archiver::Archiver;
+use ottla_archive::as_of::ServedArchive;
 use ottla_archive::store::Store;
 use ottla_broker::logging::{self, LoggingError, Output};
 use ottla_broker::services::Services;
@@ -50,7 +50,7 @@ pub struct Node {
     pub running: Running,
     pub http: Http,
     links: Arc<LinkService>,
-    archiver: Option<Keeper>,
+    archiver: Option<Archiver>,
 }
 
 /// Sets up the logging and the panic hook of the process, and logs the notices about the
@@ -99,7 +99,7 @@ impl Node {
                 .map(|dir| Arc::new(home(dir)) as Arc<dyn StateStoreHome>);
         }
         let store = open_archive(&config)?;
-        let archive_reader = open_archive(&config)?.map(Served::new);
+        let archive_reader = open_archive(&config)?.map(ServedArchive::new);
         let starting = Starting::bind(config).map_err(NodeError::Broker)?;
         let parts = NodeParts {
             config: Arc::clone(&starting.config),

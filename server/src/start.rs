@@ -248,7 +248,11 @@ impl Starting {
         let audit = AuditWriter::open(&broker);
         let audit = audit.map_err(|(path, error)| StartError::AuditFile(path, error))?;
         booted(&broker);
-        let signing_keys = broker.logins.keys.values().map(signing_keys::JwksRefresher::load);
+        let signing_keys = broker
+            .logins
+            .keys
+            .values()
+            .map(signing_keys::JwksRefresher::load);
         let signing_keys = signing_keys.collect::<Result<_, _>>();
         let signing_keys =
             signing_keys.map_err(|(path, error)| StartError::SigningKeys(path, error))?;

@@ -17,7 +17,7 @@ use serde_json::json;
 use crate::arguments::ClientArgs;
 use crate::commands::may_delete;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
@@ -256,7 +256,7 @@ fn delete(rules: &Rules, yes: bool, client: &ClientArgs) -> Outcome {
     show(&acls, client.output);
     may_delete("these ACLs", yes)?;
     acls::delete(&mut cluster, &acls)?;
-    say("deleted");
+    log_notice("deleted");
     Ok(())
 }
 
@@ -281,7 +281,7 @@ fn check(question: &Question, client: &ClientArgs) -> Outcome {
     let named = cluster.broker_config(node, "super.users")?;
     let open = cluster.broker_config(node, "allow.everyone.if.no.acl.found")?;
     if named.is_none() && open.is_none() {
-        say(
+        log_notice(
             "the broker reports neither super.users nor allow.everyone.if.no.acl.found: assuming \
              that they are unset",
         );

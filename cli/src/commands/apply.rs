@@ -20,7 +20,7 @@ use super::produce::counted;
 use super::topic::replicas;
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 use difference::{Difference, Present};
 use file::Topic;
 
@@ -53,7 +53,7 @@ pub(crate) fn run(args: &ApplyArgs, client: &ClientArgs) -> Outcome {
     }
     let is_for_people = client.output == OutputFormat::Table;
     if differences.is_empty() && is_for_people {
-        say("nothing to change");
+        log_notice("nothing to change");
         return Ok(());
     }
     table.print(client.output);
@@ -65,13 +65,13 @@ pub(crate) fn run(args: &ApplyArgs, client: &ClientArgs) -> Outcome {
     };
     let refused = failures(true);
     if is_for_people && (args.dry_run || !refused.is_empty()) {
-        say("nothing was changed");
+        log_notice("nothing was changed");
     }
     first_of(refused, 0)?;
     if !args.dry_run {
         first_of(failures(false), differences.len())?;
         if is_for_people {
-            say(&format!(
+            log_notice(&format!(
                 "{} changed",
                 counted(differences.len() as u64, "topic")
             ));
@@ -83,7 +83,7 @@ pub(crate) fn run(args: &ApplyArgs, client: &ClientArgs) -> Outcome {
 /// Returns `None` if the topic already matches `wanted`.
 fn compare(cluster: &mut Cluster, wanted: &Topic) -> Outcome<Option<Difference>> {
     let name = &wanted.name;
-    let mut told = cluster
+    let mut described = cluster
         .metadata(Some(std::slice::from_ref(name)), false)?
         .topics;
     // Treat an invalid name as a missing topic: CreateTopics gives the better error message.
@@ -91,7 +91,7 @@ fn compare(cluster: &mut Cluster, wanted: &Topic) -> Outcome<Option<Difference>>
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         ErrorCode::INVALID_TOPIC_EXCEPTION,
     ];
-    let Some(topic) = told
+    let Some(topic) = described
         .pop()
         .filter(|topic| !missing.contains(&ErrorCode(topic.error_code)))
     else {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand, value_parser};
-use ottla_client::consumer::place::Place;
+use ottla_client::consumer::place::ReadPosition;
 use ottla_client::values::duration;
 
 use super::consume::feed::{Feed, OpenFeed, Step};
@@ -19,9 +19,9 @@ use super::scratch_name;
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::interrupt::stop_signal;
-use crate::output::{OutputFormat, say};
+use crate::output::{OutputFormat, log_notice};
 use load::{Load, LoadArgs};
-use meter::{LOOK, Meter, together};
+use meter::{Meter, POLL_INTERVAL, run_parallel};
 
 const DURATION: Duration = Duration::from_secs(10);
 /// The default rate of `e2e`. At an unlimited rate, end-to-end latency would only measure a queue
@@ -77,7 +77,7 @@ fn produce(args: &LoadArgs, client: &ClientArgs) -> Outcome {
     let stopped = stop_signal(ENDING)?;
     let (load, meter) = (Load::begin(args, args.rate, None), Meter::begin());
     meter.watch(client.output, || {
-        together(senders, &stopped, |sender| {
+        run_parallel(senders, &stopped, |sender| {
             load.send(sender, &meter, &stopped)
         })
     })
@@ -89,11 +89,11 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
         let feed = Feed {
             topics: vec![args.topic.clone()],
             start: if args.from_beginning {
-                Place::Start
+                ReadPosition::Start
             } else {
-                Place::End
+                ReadPosition::End
             },
-            until: args.exit_at_end.then_some(Place::End),
+            until: args.exit_at_end.then_some(ReadPosition::End),
             group: Some(group.clone()),
             ..Feed::default()
         };
@@ -104,7 +104,7 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
     let duration = args.duration.or_else(|| is_endless.then_some(DURATION));
     let (stopped, meter) = (stop_signal("leaving the group")?, Meter::waiting());
     if client.output == OutputFormat::Table {
-        say(&format!("joining group {group}"));
+        log_notice(&format!("joining group {group}"));
     }
     let asked_at = Instant::now();
     let take = |step| {
@@ -129,9 +129,9 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
         Ok(())
     };
     let read = |member: OpenFeed| member.run(&stopped, take);
-    let outcome = meter.watch(client.output, || together(members, &stopped, read));
+    let outcome = meter.watch(client.output, || run_parallel(members, &stopped, read));
     if meter.records() == 0 && !args.from_beginning {
-        say("no new records came; --from-beginning reads those that are there");
+        log_notice("no new records came; --from-beginning reads those that are there");
     }
     if args.group.is_some() {
         return outcome;
@@ -159,15 +159,15 @@ fn end_to_end(args: &LoadArgs, client: &ClientArgs) -> Outcome {
         }
         Ok(())
     };
-    let reading = || together(readers, &stopped, |reader| reader.run(&all_read, take));
+    let reading = || run_parallel(readers, &stopped, |reader| reader.run(&all_read, take));
     let writing = || {
-        let outcome = together(senders, &stopped, |sender| {
+        let outcome = run_parallel(senders, &stopped, |sender| {
             load.send(sender, &sent, &stopped)
         });
         // Wait for lagging readers as long as they make progress.
         let (mut seen, mut seen_at) = (0, Instant::now());
         while seen < sent.records() && seen_at.elapsed() < client.timeout {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
             if read.records() > seen {
                 (seen, seen_at) = (read.records(), Instant::now());
             }
@@ -176,7 +176,9 @@ fn end_to_end(args: &LoadArgs, client: &ClientArgs) -> Outcome {
         outcome
     };
     let both: Vec<Box<dyn FnOnce() -> Outcome + Send>> = vec![Box::new(writing), Box::new(reading)];
-    read.watch(client.output, || together(both, &stopped, |half| half()))?;
+    read.watch(client.output, || {
+        run_parallel(both, &stopped, |half| half())
+    })?;
     let (sent, read) = (sent.records(), read.records());
     if read < sent {
         return Err(Fault::new(
@@ -202,7 +204,7 @@ fn readers(topic: &str, client: &ClientArgs) -> Outcome<Vec<OpenFeed>> {
         let feed = Feed {
             topics: vec![topic.to_owned()],
             partitions,
-            start: Place::End,
+            start: ReadPosition::End,
             ..Feed::default()
         };
         feed.open(client.connect()?)

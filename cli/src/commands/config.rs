@@ -9,7 +9,7 @@ use ottla_config::check::{self, KeyStatus};
 use serde_json::json;
 
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
@@ -73,7 +73,7 @@ pub(crate) fn run(command: &ConfigCommand, output: OutputFormat) -> Outcome {
         .hint("the lines marked INVALID say what is wrong"));
     }
     if unknown > 0 && output == OutputFormat::Table {
-        say(&format!(
+        log_notice(&format!(
             "{unknown} unknown keys: they are ignored, with a warning at start"
         ));
     }

@@ -11,7 +11,7 @@ use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use serde_json::json;
 
 use crate::fault::{Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 #[derive(Debug, Args)]
 pub(crate) struct Changes {
@@ -43,7 +43,9 @@ fn more(resource: &Resource<'_>) -> &'static str {
     match resource {
         Resource::Topic(_) | Resource::Broker(_) => "--all shows the defaults",
         // Kafka reports no default values for the cluster-wide resource.
-        Resource::Cluster => "`ottla cluster config --broker ID` shows the values that one broker uses",
+        Resource::Cluster => {
+            "`ottla cluster config --broker ID` shows the values that one broker uses"
+        }
     }
 }
 
@@ -82,9 +84,9 @@ pub(crate) fn run(
     if output == OutputFormat::Table {
         if table.is_empty() {
             let (shown, more) = (resource.shown(), more(resource));
-            say(&format!("nothing is set on {shown}; {more}"));
+            log_notice(&format!("nothing is set on {shown}; {more}"));
         } else if changes.dry_run {
-            say("nothing was changed; this would be the result");
+            log_notice("nothing was changed; this would be the result");
         }
     }
     table.print(output);

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use clap::{Args, ValueEnum};
-use ottla_client::consumer::place::Place;
+use ottla_client::consumer::place::ReadPosition;
 use ottla_protocol::error::ErrorCode;
 
 use crate::arguments::ClientArgs;
 use crate::fault::Outcome;
 use crate::interrupt::stop_signal;
-use crate::output::say_place;
+use crate::output::log_parsed_position;
 use crate::registry::decoding::DecodeArgs;
 use feed::{Feed, Step};
 use filter::Filter;
@@ -99,13 +99,16 @@ pub(crate) fn run(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
 fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
     let now = SystemTime::now();
     let start = match args.from_beginning {
-        true => Place::Start,
-        false => Place::parse(&args.offset, now)?,
+        true => ReadPosition::Start,
+        false => ReadPosition::parse(&args.offset, now)?,
     };
-    say_place(&args.offset, start);
+    log_parsed_position(&args.offset, start);
     let until = match &args.until {
-        Some(text) => Some(Place::parse_until(text, now).inspect(|place| say_place(text, *place))?),
-        None => args.exit_at_end.then_some(Place::End),
+        Some(text) => Some(
+            ReadPosition::parse_until(text, now)
+                .inspect(|place| log_parsed_position(text, *place))?,
+        ),
+        None => args.exit_at_end.then_some(ReadPosition::End),
     };
     let mut printer = Printer::new(args.format.as_deref(), client.output)?;
     let feed = Feed {
@@ -131,10 +134,10 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
         None => Arc::default(),
     };
     open.run(&stopped, |step| match step {
-        Step::Joining => printer.reaches_somebody(),
+        Step::Joining => printer.check_output_open(),
         Step::Asking => Ok(()),
         Step::Idle => printer.flush().and_then(|()| printer.idle()),
-        Step::Records(records) if records.is_empty() => printer.reaches_somebody(),
+        Step::Records(records) if records.is_empty() => printer.check_output_open(),
         Step::Records(records) => {
             records
                 .iter()

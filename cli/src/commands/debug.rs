@@ -23,8 +23,8 @@ use super::topic::matching;
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::files::not_made;
-use crate::http::{Address, Site};
-use crate::output::{put, say};
+use crate::http::{Address, HttpClient};
+use crate::output::{log_notice, put};
 
 /// Bundle files that contain the `-o json` output of another command.
 const COMMANDS: [(&str, &[&str]); 6] = [
@@ -115,7 +115,7 @@ pub(crate) fn run(DebugCommand::Bundle(args): &DebugCommand, client: &ClientArgs
         };
         contents.push_str(&format!("{line}\n"));
         if part.is_err() {
-            say(&line);
+            log_notice(&line);
         }
     }
     parts.insert(0, ("contents.txt".to_owned(), Ok(contents.into_bytes())));
@@ -163,7 +163,8 @@ fn of_cluster(client: &ClientArgs, finds_http: bool) -> Outcome<Parts> {
             let address = cluster.address(id).to_owned();
             let untold = || {
                 "the broker reports no HTTP address that is reachable from here; pass one with \
-                 --http".to_owned()
+                 --http"
+                    .to_owned()
             };
             let found = Address::of_broker(cluster, (id, &address), &client.properties()?)
                 .map_err(sentence);
@@ -196,7 +197,7 @@ fn printed(words: &[&str], client: &ClientArgs) -> Part {
 }
 
 fn over_http(folder: &str, address: Result<Address, String>, client: &ClientArgs) -> Parts {
-    let open = |address| Site::new(address, &client.properties()?, client.timeout);
+    let open = |address| HttpClient::new(address, &client.properties()?, client.timeout);
     let site = address.and_then(|address| open(address).map_err(sentence));
     let get = |path| match site.as_ref()?.ask("GET", path, None)? {
         (200, body) => Ok(body),

@@ -15,7 +15,7 @@ use ottla_server::start::Storage;
 
 use super::server::{PortFlags, refused, run_until_stopped, signals, start};
 use crate::fault::Outcome;
-use crate::output::say;
+use crate::output::log_notice;
 use crate::profiles;
 use crate::tips::program;
 
@@ -126,19 +126,19 @@ pub(crate) fn run(args: &DevArgs) -> Outcome {
     let node = start(loaded, storage, Output::Stderr, &FLAGS)?;
     let signals = signals()?;
     match args.member {
-        true => cluster::tell_ready(node.http.registry_urls()),
-        false => greet(&node, storage, began.elapsed().as_millis()),
+        true => cluster::notify_ready(node.http.registry_urls()),
+        false => print_banner(&node, storage, began.elapsed().as_millis()),
     }
     run_until_stopped(node, signals)
 }
 
 /// Prints the banner: the broker's addresses and commands to try.
-fn greet(Node { running, http, .. }: &Node, storage: Storage, ready_ms: u128) {
+fn print_banner(Node { running, http, .. }: &Node, storage: Storage, ready_ms: u128) {
     let kept = match storage {
         Storage::Disk => format!("data in {} (kept)", log_dirs(&running.broker().config)),
         Storage::Memory => "data in memory (gone at the end)".to_owned(),
     };
-    say(&format!(
+    log_notice(&format!(
         "  ottla {}  single node, {kept}, {ready_ms} ms to ready",
         env!("CARGO_PKG_VERSION")
     ));
@@ -147,24 +147,24 @@ fn greet(Node { running, http, .. }: &Node, storage: Storage, ready_ms: u128) {
         .iter()
         .map(|(_, address)| address.to_string())
         .collect();
-    say(&format!("  Kafka    {}", addresses.join(", ")));
+    log_notice(&format!("  Kafka    {}", addresses.join(", ")));
     for address in http.addresses() {
-        say(&format!(
+        log_notice(&format!(
             "  HTTP     http://{address}  the console, in a browser; also /ready  /metrics"
         ));
     }
     name_registry(http.registry_urls());
     let client = client_command(&addresses);
-    say(&format!(
+    log_notice(&format!(
         "  Try:     echo hello | {client} produce greetings"
     ));
-    say(&format!("           {client} consume greetings -n 1"));
-    say("  Ctrl-C stops it cleanly");
+    log_notice(&format!("           {client} consume greetings -n 1"));
+    log_notice("  Ctrl-C stops it cleanly");
 }
 
 fn name_registry(urls: &[String]) {
     if !urls.is_empty() {
-        say(&format!(
+        log_notice(&format!(
             "  Schemas  {}  the schema registry",
             urls.join(",")
         ));

@@ -10,9 +10,9 @@ use std::time::Instant;
 use clap::Args;
 use ottla_client::blocking::Client;
 use ottla_client::cluster::{ClientOptions, Cluster, Connection};
-use ottla_client::consumer::place::Place;
+use ottla_client::consumer::place::ReadPosition;
 use ottla_client::error::{ErrorKind, Reason};
-use ottla_client::health::troubles;
+use ottla_client::health::find_problems;
 use ottla_client::record::Record;
 use ottla_client::topics::{create, delete_all, new_topic};
 use ottla_protocol::error::ErrorCode;
@@ -28,8 +28,8 @@ use super::{first_of, scratch_name};
 use crate::access::Properties;
 use crate::arguments::{BOOTSTRAP, ClientArgs};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::http::{Address, Site};
-use crate::output::{OutputFormat, Table, put, say};
+use crate::http::{Address, HttpClient};
+use crate::output::{OutputFormat, Table, log_notice, put};
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &DoctorArgs, client: &ClientArgs) -> Outcome {
     if client.output != OutputFormat::Table {
         doctor.steps.print(client.output);
     } else if doctor.failures.is_empty() && !doctor.has_warned {
-        say("nothing is wrong");
+        log_notice("nothing is wrong");
     }
     first_of(doctor.failures, 0)
 }
@@ -103,27 +103,32 @@ impl Doctor {
                 && self.step("api-versions", |options| versions(address, options))
         });
         self.options.bootstrap = bootstrap;
-        let mut told = MetadataResponse::default();
+        let mut response = MetadataResponse::default();
         let metadata = |options: &ClientOptions| {
-            told = open(options)?.metadata(Some(&[]), false)?;
-            let brokers = counted(told.brokers.len() as u64, "broker");
-            Ok(format!("cluster {} has {brokers}", cluster_id(&told)))
+            response = open(options)?.metadata(Some(&[]), false)?;
+            let brokers = counted(response.brokers.len() as u64, "broker");
+            Ok(format!("cluster {} has {brokers}", cluster_id(&response)))
         };
         if self.options.bootstrap.is_empty() || !self.step("metadata", metadata) {
             return;
         }
-        told.brokers.sort_by_key(|broker| broker.node_id);
+        response.brokers.sort_by_key(|broker| broker.node_id);
         let mut are_reached = true;
-        for index in 0..told.brokers.len() {
-            are_reached &= self.step("advertised", |options| advertised(&told, index, options));
+        for index in 0..response.brokers.len() {
+            are_reached &= self.step("advertised", |options| {
+                advertised(&response, index, options)
+            });
         }
         if !are_reached {
             return;
         }
-        told.brokers.iter().for_each(|one| self.warn(one.node_id.0));
+        response
+            .brokers
+            .iter()
+            .for_each(|one| self.warn(one.node_id.0));
         self.step("health", health);
         if !read_only {
-            self.round_trip(told.brokers.len() as i32);
+            self.round_trip(response.brokers.len() as i32);
         }
     }
 
@@ -195,8 +200,8 @@ fn open(options: &ClientOptions) -> Outcome<Cluster> {
     Ok(Cluster::connect(options.clone())?)
 }
 
-fn cluster_id(told: &MetadataResponse) -> &str {
-    told.cluster_id.as_deref().unwrap_or("-")
+fn cluster_id(response: &MetadataResponse) -> &str {
+    response.cluster_id.as_deref().unwrap_or("-")
 }
 
 fn resolve(address: &str) -> Outcome<String> {
@@ -230,7 +235,7 @@ fn connect(address: &str, options: &ClientOptions) -> Outcome<String> {
 }
 
 fn speaks_http(address: &str, options: &ClientOptions) -> bool {
-    let open = |address| Site::new(address, &Properties::new(), options.timeout);
+    let open = |address| HttpClient::new(address, &Properties::new(), options.timeout);
     let site = Address::named(address).and_then(open);
     site.is_ok_and(|site| site.ask("GET", "/live", None).is_ok())
 }
@@ -250,12 +255,16 @@ fn versions(address: &str, options: &ClientOptions) -> Outcome<String> {
 
 /// Checks a broker's advertised address. After bootstrapping, clients use only the addresses in the
 /// metadata.
-fn advertised(told: &MetadataResponse, index: usize, options: &ClientOptions) -> Outcome<String> {
-    let broker = &told.brokers[index];
+fn advertised(
+    response: &MetadataResponse,
+    index: usize,
+    options: &ClientOptions,
+) -> Outcome<String> {
+    let broker = &response.brokers[index];
     let (id, address) = (broker.node_id.0, format!("{}:{}", broker.host, broker.port));
     let wrong = |which: &str, why: Option<String>| {
         let what = format!("broker {id} advertises {address}, which {which}");
-        let reachable = match told.brokers.len() {
+        let reachable = match response.brokers.len() {
             1 => options.bootstrap[0].as_str(),
             _ => "HOST:PORT",
         };
@@ -270,7 +279,7 @@ fn advertised(told: &MetadataResponse, index: usize, options: &ClientOptions) ->
         fault.why = why;
         fault
     };
-    let mut before = told.brokers[..index].iter();
+    let mut before = response.brokers[..index].iter();
     if let Some(twin) =
         before.find(|other| (&other.host, other.port) == (&broker.host, broker.port))
     {
@@ -293,7 +302,7 @@ fn advertised(told: &MetadataResponse, index: usize, options: &ClientOptions) ->
         }
         _ => wrong("does not answer from here", fault.why),
     })?;
-    if found.cluster_id != told.cluster_id {
+    if found.cluster_id != response.cluster_id {
         let why = format!("cluster {} answers there", cluster_id(&found));
         return Err(wrong("leads to another cluster from here", Some(why)));
     }
@@ -301,7 +310,7 @@ fn advertised(told: &MetadataResponse, index: usize, options: &ClientOptions) ->
 }
 
 fn health(options: &ClientOptions) -> Outcome<String> {
-    let problems = troubles(&mut open(options)?)?.problems;
+    let problems = find_problems(&mut open(options)?)?.problems;
     match &problems[..] {
         [] => return Ok("every partition has a leader and all replicas in sync".to_owned()),
         // An application's user may lack an operator's permissions.
@@ -346,7 +355,7 @@ fn produce(topic: &str, partitions: i32, options: &ClientOptions) -> Outcome<Str
 fn consume(topic: &str, partitions: i32, options: &ClientOptions) -> Outcome<String> {
     let feed = Feed {
         topics: vec![topic.to_owned()],
-        until: Some(Place::End),
+        until: Some(ReadPosition::End),
         ..Feed::default()
     };
     let mut same = 0;
@@ -374,7 +383,10 @@ fn delete(topic: &str, options: &ClientOptions) -> Outcome<String> {
     let results =
         open(options).and_then(|mut cluster| Ok(delete_all(&mut cluster, &[topic.to_owned()])?));
     let deleted = results.and_then(|all| all.into_iter().try_for_each(|(_, outcome)| Ok(outcome?)));
-    deleted
-        .map_err(|fault| fault.hint(format!("the test topic still exists: `ottla topic delete {topic}`")))?;
+    deleted.map_err(|fault| {
+        fault.hint(format!(
+            "the test topic still exists: `ottla topic delete {topic}`"
+        ))
+    })?;
     Ok(format!("topic {topic}"))
 }

@@ -9,7 +9,7 @@ use clap::Args;
 use super::scripts;
 use crate::fault::Outcome;
 use crate::files::not_made;
-use crate::output::say;
+use crate::output::log_notice;
 
 #[derive(Debug, Args)]
 pub(crate) struct InstallScriptsArgs {
@@ -31,7 +31,7 @@ pub(crate) fn run(InstallScriptsArgs { dir }: &InstallScriptsArgs) -> Outcome {
     for link in &links {
         std::os::unix::fs::symlink(&program, link).map_err(|error| not_made(link, &error))?;
     }
-    say(&format!(
+    log_notice(&format!(
         "{count} links in {} lead to {}",
         dir.display(),
         program.display()

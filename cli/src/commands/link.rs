@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::access::{access, is_of_security};
 use crate::arguments::{CLIENT_ID, ClientArgs, addresses, properties_of_another};
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, Table, put, say};
+use crate::output::{OutputFormat, Table, log_notice, put};
 
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
@@ -87,20 +87,20 @@ pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
         LinkCommand::Status(Named { name }) => show(&admin::status(here, name)?, client.output),
         LinkCommand::Pause(Named { name }) => {
             admin::pause(here, name)?;
-            say(&format!("link \"{name}\" is paused"));
+            log_notice(&format!("link \"{name}\" is paused"));
         }
         LinkCommand::Resume(Named { name }) => {
             admin::resume(here, name)?;
-            say(&format!("link \"{name}\" is following"));
+            log_notice(&format!("link \"{name}\" is following"));
         }
         LinkCommand::Promote { link, now } => {
             let (lacking, notes) = admin::promote(here, &link.name, *now)?;
-            say(&format!(
+            log_notice(&format!(
                 "link \"{}\" is promoted: its topics are writable",
                 link.name
             ));
-            notes.iter().for_each(|note| say(note));
-            say(match lacking.is_empty() {
+            notes.iter().for_each(|note| log_notice(note));
+            log_notice(match lacking.is_empty() {
                 true if notes.is_empty() => "everything that the source had is copied",
                 true => "apart from that, the copies end where the source does",
                 false => "not copied, as last known; the source may have taken more since:",
@@ -111,9 +111,9 @@ pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
         }
         LinkCommand::Delete(Named { name }) => {
             let left = admin::delete(here, name)?;
-            say(&format!("link \"{name}\" is deleted"));
+            log_notice(&format!("link \"{name}\" is deleted"));
             if !left.is_empty() {
-                say(&format!(
+                log_notice(&format!(
                     "still read-only: {}\na new link resumes mirroring them, and `ottla link \
                      promote {name} --now` makes them writable",
                     left.join(", ")
@@ -136,13 +136,13 @@ fn create(args: &CreateArgs, here: &mut Cluster, client: &ClientArgs) -> Outcome
         client: properties,
         ..Link::default()
     };
-    let source = &mut Cluster::connect(way_to_source(&link, client.timeout)?)?;
+    let source = &mut Cluster::connect(source_options(&link, client.timeout)?)?;
     let status = admin::create(here, source, link, args.set_aside)?;
     let topics = match status.topics().join(", ") {
         none if none.is_empty() => format!("no topic matches '{}' yet", status.link.topics),
         some => some,
     };
-    say(&format!(
+    log_notice(&format!(
         "link \"{}\" follows {}: {topics}",
         args.name, args.from
     ));
@@ -153,7 +153,7 @@ fn create(args: &CreateArgs, here: &mut Cluster, client: &ClientArgs) -> Outcome
     Ok(())
 }
 
-pub(super) fn way_to_source(link: &Link, timeout: Duration) -> Result<ClientOptions, Error> {
+pub(super) fn source_options(link: &Link, timeout: Duration) -> Result<ClientOptions, Error> {
     if link
         .client
         .get(TOKEN_URL)
@@ -170,13 +170,15 @@ pub(super) fn way_to_source(link: &Link, timeout: Duration) -> Result<ClientOpti
         client_id: client_id.unwrap_or_else(|| format!("ottla-link-{}", link.name)),
         timeout,
         access: access(&link.client)?,
-        say: |remark| tracing::info!("{remark}"),
+        log_notice: |remark| tracing::info!("{remark}"),
     })
 }
 
 fn remarks(status: &Status) {
     let trouble = status.round.iter().flat_map(|round| &round.trouble);
-    trouble.chain(&status.notes).for_each(|remark| say(remark));
+    trouble
+        .chain(&status.notes)
+        .for_each(|remark| log_notice(remark));
 }
 
 fn seconds(one: &Progress) -> Option<f64> {
@@ -253,7 +255,7 @@ fn show(status: &Status, output: OutputFormat) {
         put(&format!("{whole:#}\n"));
         return;
     }
-    say(&format!(
+    log_notice(&format!(
         "link \"{}\" from {} is {}",
         link.name,
         link.from,

@@ -23,7 +23,7 @@ use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 use crate::record_format::RecordFormat;
 use crate::registry::encoding::{Encoder, KeySchemaArgs, ValueSchemaArgs};
 use input::{Ends, Line};
@@ -113,7 +113,7 @@ pub(crate) struct ProduceArgs {
 }
 
 pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
-    let shape = Shape::of(args, client)?;
+    let shape = RecordTemplate::of(args, client)?;
     if args.transactional_id.is_some() && args.acks != Acks::All {
         return Err(Fault::usage("a transaction needs --acks all"));
     }
@@ -156,13 +156,13 @@ pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
     }
     report(&sender, client.output);
     if let Some(number) = sender.first_unconfirmed() {
-        say(&format!(
+        log_notice(&format!(
             "{unit} {number} is the first that was not confirmed"
         ));
     }
     sent.map_err(|fault| partly(fault, sender.produced()))?;
     if sender.is_untouched() && client.output == OutputFormat::Table {
-        say("nothing came in, nothing was produced");
+        log_notice("nothing came in, nothing was produced");
     }
     sender.tally.outcome(sender.produced())
 }
@@ -178,7 +178,7 @@ fn end_transaction(sender: &mut Sender, sent: Outcome, output: OutputFormat) -> 
     // If this abort fails, the coordinator aborts the transaction when it times out.
     let _aborted_later = sender.end_transaction(false, None);
     fault.exit = Exit::Failed;
-    say("the transaction was aborted: nothing of it was produced");
+    log_notice("the transaction was aborted: nothing of it was produced");
     Err(fault)
 }
 
@@ -199,7 +199,7 @@ pub(super) fn from_input(
     from_lines(sender, Ends::Any, take)
 }
 
-fn from_structured(sender: &mut Sender, shape: &Shape, args: &ProduceArgs) -> Outcome {
+fn from_structured(sender: &mut Sender, shape: &RecordTemplate, args: &ProduceArgs) -> Outcome {
     let is_encoded = shape.encoders.each_ref().map(Option::is_some);
     let mut input = Structured::new(&args.input, &args.topic, is_encoded);
     input.oldest_ms = sender.oldest_kept_ms();
@@ -223,7 +223,7 @@ fn from_lines(
     mut take: impl FnMut(&mut Sender, Line) -> Outcome,
 ) -> Outcome {
     if std::io::stdin().is_terminal() {
-        say("one record per line; end with Ctrl-D");
+        log_notice("one record per line; end with Ctrl-D");
     }
     let pieces = input::lines_of_stdin(ends);
     loop {
@@ -249,20 +249,20 @@ fn from_lines(
     }
 }
 
-fn take(shape: &Shape, sender: &mut Sender, line: Line) -> Outcome {
+fn take(shape: &RecordTemplate, sender: &mut Sender, line: Line) -> Outcome {
     let number = line.number;
     let is_blank = |content: &Vec<u8>| content.trim_ascii().is_empty();
     let blank = line.content.as_ref().is_ok_and(is_blank);
     let is_quoted = line.content.as_ref().is_ok_and(|it| it.starts_with(b"\""));
     if is_quoted && shape.warns_of_quotes.take() {
-        say(&format!(
+        log_notice(&format!(
             "warning: line {number} looks like CSV with quotes, which are taken as text; \
              --input csv reads them"
         ));
     }
     match line.content.and_then(|content| shape.record(&content)) {
         Ok(record) => sender.add(number, record)?,
-        Err(_) if blank => sender.tally.pass_over(number),
+        Err(_) if blank => sender.tally.skip_blank(number),
         Err(why) => sender.tally.refuse(number, &why),
     }
     Ok(())
@@ -276,7 +276,7 @@ fn report(sender: &Sender, output: OutputFormat) {
                 None => "unconfirmed (acks=0)".to_owned(),
             };
             let records = counted(written.records, "record");
-            say(&format!("{records} to partition {partition}, {at}"));
+            log_notice(&format!("{records} to partition {partition}, {at}"));
         }
         return;
     }
@@ -299,7 +299,7 @@ pub(super) fn counted(count: u64, thing: &str) -> String {
 }
 
 /// The settings for converting an input line to a record.
-struct Shape {
+struct RecordTemplate {
     format: RecordFormat,
     key: Option<Vec<u8>>,
     partition: Option<i32>,
@@ -313,7 +313,7 @@ struct Shape {
     has_warned_of_rest: Cell<bool>,
 }
 
-impl Shape {
+impl RecordTemplate {
     fn of(args: &ProduceArgs, client: &ClientArgs) -> Outcome<Self> {
         let format = match (&args.format, &args.key_delimiter) {
             (Some(format), _) => RecordFormat::for_reading(format)?,
@@ -353,7 +353,7 @@ impl Shape {
         let (record, rest) = self.format.read_start(line)?;
         if !rest.trim_ascii().is_empty() && !self.has_warned_of_rest.replace(true) {
             let rest = String::from_utf8_lossy(rest);
-            say(&format!(
+            log_notice(&format!(
                 "warning: text after the end of the format is ignored, first \"{:.40}\"",
                 rest.escape_debug().to_string()
             ));

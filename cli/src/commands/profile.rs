@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::arguments::{BOOTSTRAP, CLIENT_ID, ClientArgs, client_options};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 use crate::profiles::{Profile, Profiles};
 
 #[derive(Debug, Subcommand)]
@@ -72,7 +72,7 @@ fn create(name: &str, client: &ClientArgs) -> Outcome {
         .hint(format!("`ottla profile delete {name}` removes it")));
     }
     own.save()?;
-    say(&format!(
+    log_notice(&format!(
         "created; `ottla profile use {name}` makes it the current one"
     ));
     Ok(())
@@ -85,17 +85,17 @@ fn choose(name: Option<&str>) -> Outcome {
         .transpose()?;
     own.current = name.map(str::to_owned);
     own.save()?;
-    say(&match chosen {
+    log_notice(&match chosen {
         Some(profile) => format!("commands now connect to {}", profile.bootstrap),
         None => "no profile is current now".to_owned(),
     });
     for variable in ["OTTLA_BOOTSTRAP", "OTTLA_PROFILE"] {
         if std::env::var_os(variable).is_some() {
-            say(&format!("but {variable} is set here, and takes precedence"));
+            log_notice(&format!("but {variable} is set here, and takes precedence"));
         }
     }
     if let Some(other) = Profiles::of_project()?.current {
-        say(&format!(
+        log_notice(&format!(
             "but .ottla.toml chooses \"{other}\" here, and takes precedence"
         ));
     }
@@ -136,7 +136,7 @@ fn list(client: &ClientArgs) -> Outcome {
     }
     table.print(client.output);
     if table.is_empty() && client.output == OutputFormat::Table {
-        say("no profiles yet; `ottla profile create NAME -b HOST:PORT` makes one");
+        log_notice("no profiles yet; `ottla profile create NAME -b HOST:PORT` makes one");
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
@@ -99,7 +99,7 @@ fn list(client: &ClientArgs) -> Outcome {
     let quotas = all(&mut client.connect()?)?;
     show(&quotas, client.output);
     if quotas.is_empty() && client.output == OutputFormat::Table {
-        say("no quotas; `ottla quota set --help` says how to set one");
+        log_notice("no quotas; `ottla quota set --help` says how to set one");
     }
     Ok(())
 }
@@ -107,7 +107,7 @@ fn list(client: &ClientArgs) -> Outcome {
 fn alter(cluster: &mut Cluster, entity: &Entity, quotas: &[Quota], remove: bool) -> Outcome {
     quotas::alter(cluster, entity, quotas, remove)?;
     let keys = Vec::from_iter(quotas.iter().map(|one| &*one.key)).join(", ");
-    say(&format!(
+    log_notice(&format!(
         "{} {keys}",
         if remove { "deleted" } else { "set" }
     ));

@@ -30,12 +30,12 @@ use super::server;
 use crate::access::Properties;
 use crate::arguments::{BOOTSTRAP, client_options, properties};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::say;
+use crate::output::log_notice;
 use crate::tips;
 
 /// Kafka's defaults of `request.timeout.ms` and `default.api.timeout.ms`.
 const REQUEST_MS: u32 = 30_000;
-const PATIENCE_MS: u32 = 60_000;
+const API_TIMEOUT_MS: u32 = 60_000;
 
 #[derive(Debug, Parser)]
 #[command(
@@ -157,7 +157,7 @@ fn parse(words: &[OsString]) -> Outcome<Script> {
                 // For `-daemon`, clap reports only `-d`, so look up the whole word.
                 let flag = flag.to_string();
                 let mut typed = words.iter().filter_map(|word| word.to_str());
-                not_served(
+                unsupported(
                     typed
                         .find(|word| flag.len() == 2 && word.starts_with(&flag))
                         .unwrap_or(&flag),
@@ -171,7 +171,7 @@ fn parse(words: &[OsString]) -> Outcome<Script> {
     })
 }
 
-fn not_served(what: &str) -> Fault {
+fn unsupported(what: &str) -> Fault {
     Fault::new("E1009", Exit::Usage, format!("{what} is not served"))
         .why("this is Ottla's stand-in for Kafka's script")
 }
@@ -191,24 +191,24 @@ impl Connect {
     }
 
     fn open(&self) -> Outcome<Cluster> {
-        open(&self.properties(&[], &[])?, PATIENCE_MS)
+        open(&self.properties(&[], &[])?, API_TIMEOUT_MS)
     }
 }
 
 /// Connects, retrying until the timeout. Start scripts rely on Kafka's tools waiting for a broker
 /// that is not up yet.
-fn open(properties: &Properties, patience_ms: u32) -> Outcome<Cluster> {
+fn open(properties: &Properties, api_timeout_ms: u32) -> Outcome<Cluster> {
     let time = |key, default: u32| {
         value(properties, key, default).map(|ms| Duration::from_millis(ms.max(1).into()))
     };
     let options = client_options(properties, time("request.timeout.ms", REQUEST_MS)?)?;
-    let mut backoff = Backoff::within(time("default.api.timeout.ms", patience_ms)?);
+    let mut backoff = Backoff::within(time("default.api.timeout.ms", api_timeout_ms)?);
     let mut is_told = false;
     loop {
         match Cluster::connect(options.clone()) {
             Err(fault) if fault.is_unavailable() && !backoff.is_expired() => {
                 if !std::mem::replace(&mut is_told, true) {
-                    say(&format!("{}; trying again", fault.what));
+                    log_notice(&format!("{}; trying again", fault.what));
                 }
                 backoff.wait();
             }
@@ -222,7 +222,7 @@ fn value<T: FromStr>(properties: &Properties, key: &str, default: T) -> Outcome<
         text.trim()
             .to_lowercase()
             .parse()
-            .map_err(|_| not_served(&format!("{key}={text}")))
+            .map_err(|_| unsupported(&format!("{key}={text}")))
     };
     properties.get(key).map_or(Ok(default), parse)
 }
@@ -243,7 +243,7 @@ fn line_properties(pairs: &[String], defaults: &[(&str, &str)]) -> Outcome<Prope
             )
         };
         *all.get_mut(&key)
-            .ok_or_else(|| not_served(&key).hint(known()))? = value;
+            .ok_or_else(|| unsupported(&key).hint(known()))? = value;
     }
     Ok(all)
 }

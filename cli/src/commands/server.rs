@@ -19,7 +19,7 @@ use ottla_storage::layout::{LayoutError, OpenError};
 
 use super::apply::at_start::TopicsFile;
 use super::error::add_next_step;
-use super::link::way_to_source;
+use super::link::source_options;
 use crate::fault::{Exit, Fault, Outcome};
 
 #[derive(Debug, Args)]
@@ -121,23 +121,31 @@ pub(super) fn start(
     })?;
     let topics = TopicsFile::of(&config)?;
     let hints = Hints::new(&config, flags);
-    let node = Node::start(config, storage, way_to_source).map_err(|error| match error {
+    let node = Node::start(config, storage, source_options).map_err(|error| match error {
         NodeError::MisreadLogDir { configured, actual } => {
-            let what = format!("{} has no data, but {} has", configured.display(), actual.display());
+            let what = format!(
+                "{} has no data, but {} has",
+                configured.display(),
+                actual.display()
+            );
             Fault::new("E1408", Exit::Conflict, what)
                 .why("log.dirs refers to both: the second is how Kafka reads non-ASCII characters")
                 .hint("rename the folder with the data to the first name")
         }
-        NodeError::ArchiveOptions => Fault::new("E1401", Exit::Usage, "the configuration is refused")
-            .why("ottla.archive.options: must be NAME=VALUE, separated by commas"),
+        NodeError::ArchiveOptions => {
+            Fault::new("E1401", Exit::Usage, "the configuration is refused")
+                .why("ottla.archive.options: must be NAME=VALUE, separated by commas")
+        }
         NodeError::Archive(error) => error.into(),
-        NodeError::ArchiveThread(error) => Fault::new("E1407", Exit::Failed, "the broker did not start")
-            .why(format!("could not start the archiver thread: {error}")),
+        NodeError::ArchiveThread(error) => {
+            Fault::new("E1407", Exit::Failed, "the broker did not start")
+                .why(format!("could not start the archiver thread: {error}"))
+        }
         NodeError::Http(error) => no_http(&error, &hints),
         NodeError::Broker(error) => not_started(&error, &hints),
     })?;
     if let Some((topics, address)) = topics.zip(node.running.inter_broker_address()) {
-        topics.make_true(address, access(node.running.broker()));
+        topics.apply_at_start(address, access(node.running.broker()));
     }
     Ok(node)
 }

@@ -4,12 +4,12 @@
 
 mod cells;
 mod cluster;
+mod concurrent_writes;
 mod copy;
 mod diff;
 mod digest;
 mod fields;
 mod file;
-mod meanwhile;
 mod printer;
 mod read;
 mod revert;

@@ -1,7 +1,7 @@
 //! `ottla top`: a one-screen overview of a cluster, redrawn periodically. It reads no keyboard
 //! input, so it never leaves the terminal in raw mode.
 
-mod look;
+mod sample;
 
 use std::cmp::Reverse;
 use std::io::IsTerminal;
@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Fault, Outcome};
-use crate::output::{CLEAR_SCREEN, OutputFormat, Table, put, say};
-use look::{Ends, Load, Look};
+use crate::output::{CLEAR_SCREEN, OutputFormat, Table, log_notice, put};
+use sample::{Ends, Load, Sample};
 
 /// Rates need two samples. The first screen waits at most this long for the second one.
 const FIRST_INTERVAL_MAX: Duration = Duration::from_millis(500);
@@ -48,7 +48,7 @@ pub(crate) fn run(args: &TopArgs, client: &ClientArgs) -> Outcome {
         } else {
             args.interval
         });
-        let look = Look::at(&mut cluster, &mut ends);
+        let look = Sample::at(&mut cluster, &mut ends);
         if is_screen {
             put(CLEAR_SCREEN);
         }
@@ -58,7 +58,7 @@ pub(crate) fn run(args: &TopArgs, client: &ClientArgs) -> Outcome {
             Err(fault) if number == looks => return Err(fault),
             // Keep running during an outage, so that the user sees the cluster recover.
             Err(fault) => {
-                say(&format!("{}; trying again", fault.what));
+                log_notice(&format!("{}; trying again", fault.what));
                 continue;
             }
         };
@@ -69,7 +69,7 @@ pub(crate) fn run(args: &TopArgs, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-fn screen(look: &Look) -> String {
+fn screen(look: &Sample) -> String {
     let height = terminal_size::terminal_size_of(std::io::stdout());
     let height = height.map_or(usize::MAX, |(_, height)| height.0.into());
     let room = height
@@ -105,7 +105,7 @@ fn screen(look: &Look) -> String {
     text
 }
 
-fn document(look: &Look) -> Value {
+fn document(look: &Sample) -> Value {
     let rows = |table: Table| Vec::from_iter(table.objects());
     json!({
         "cluster_id": look.cluster_id,
@@ -136,7 +136,7 @@ fn cells(load: &Load, size: fn(i64) -> Value) -> Vec<Value> {
     ]
 }
 
-fn brokers(look: &Look, size: fn(i64) -> Value) -> Table {
+fn brokers(look: &Sample, size: fn(i64) -> Value) -> Table {
     let mut table = Table::new(&["broker", "address", "leads", "records_per_s", "size"]);
     for (id, (address, load)) in &look.brokers {
         table.row([vec![json!(id), json!(address)], cells(load, size)].concat());
@@ -144,7 +144,7 @@ fn brokers(look: &Look, size: fn(i64) -> Value) -> Table {
     table
 }
 
-fn topics(look: &Look, rows: usize, size: fn(i64) -> Value) -> Table {
+fn topics(look: &Sample, rows: usize, size: fn(i64) -> Value) -> Table {
     let mut topics = Vec::from_iter(&look.topics);
     topics
         .sort_by_key(|(_, load)| Reverse((load.records_per_second.ceil() as u64, load.size_bytes)));
@@ -155,7 +155,7 @@ fn topics(look: &Look, rows: usize, size: fn(i64) -> Value) -> Table {
     table
 }
 
-fn groups(look: &Look, rows: usize) -> Table {
+fn groups(look: &Sample, rows: usize) -> Table {
     let mut groups = Vec::from_iter(&look.groups);
     groups.sort_by_key(|group| Reverse(group.lag));
     let mut table = Table::new(&["group", "state", "members", "lag", "lag_seconds"]);

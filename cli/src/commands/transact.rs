@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use ottla_client::cluster::name_of;
 use ottla_client::cluster::offsets::{At, EARLIEST, LATEST};
-use ottla_client::consumer::reader::{Reader, Reading, spans};
+use ottla_client::consumer::reader::{Reader, ReaderOptions, spans};
 use ottla_client::record::Record;
 
 use crate::arguments::ClientArgs;
@@ -18,7 +18,7 @@ use crate::commands::produce::sender::{Sender, SenderOptions};
 use crate::commands::produce::tally::Tally;
 use crate::commands::produce::{Acks, Codec};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::say;
+use crate::output::log_notice;
 use crate::record_format::RecordFormat;
 
 /// How long to wait for more records to fill a batch.
@@ -109,7 +109,7 @@ pub(crate) fn run(args: &TransactArgs, client: &ClientArgs) -> Outcome {
     }
     sender.tally.clear();
     let produced = sender.produced();
-    say(&format!(
+    log_notice(&format!(
         "{read} records read, {produced} produced, in {transactions} transactions"
     ));
     Ok(())
@@ -117,7 +117,7 @@ pub(crate) fn run(args: &TransactArgs, client: &ClientArgs) -> Outcome {
 
 /// Creates a reader that starts at the group's committed offsets.
 fn begin(args: &TransactArgs, client: &ClientArgs) -> Outcome<Reader> {
-    let reading = Reading {
+    let reading = ReaderOptions {
         read_committed: true,
         has_end: !args.follow,
         endless: args.follow,

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::arguments::ClientArgs;
 use crate::commands::{scope, spelled};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, confirmed, say};
+use crate::output::{OutputFormat, Table, confirmed, log_notice};
 
 /// The transaction states in the brokers' spelling. Brokers compare them case-sensitively.
 const STATES: [&str; 6] = [
@@ -96,7 +96,7 @@ fn list(args: &ListArgs, client: &ClientArgs) -> Outcome {
     }
     table.print(client.output);
     if listed.is_empty() && client.output == OutputFormat::Table {
-        say("no transactional ids");
+        log_notice("no transactional ids");
     }
     Ok(())
 }
@@ -150,7 +150,7 @@ fn abort(args: &AbortArgs, client: &ClientArgs) -> Outcome {
         // Check that the id exists first, because InitProducerId would create it.
         describe_transaction(&mut cluster, id)?;
         Transactions::start(&mut cluster, id, 60_000)?;
-        say(&format!("\"{id}\" has no open transaction now"));
+        log_notice(&format!("\"{id}\" has no open transaction now"));
         return Ok(());
     }
     let (Some(partition), Some(producer_id)) = (&args.partition, args.producer_id) else {
@@ -163,7 +163,7 @@ fn abort(args: &AbortArgs, client: &ClientArgs) -> Outcome {
     };
     for index in partitions {
         abort_in_partition(&mut cluster, &(topic.clone(), index), producer_id)?;
-        say(&format!("the transaction in {topic}:{index} was aborted"));
+        log_notice(&format!("the transaction in {topic}:{index} was aborted"));
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ use crate::arguments::ClientArgs;
 use crate::commands::may_delete;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::files::read_text;
-use crate::output::{OutputFormat, Table, put, say};
+use crate::output::{OutputFormat, Table, log_notice, put};
 
 const PASSWORD_LETTERS: usize = 24;
 
@@ -74,7 +74,7 @@ fn list(client: &ClientArgs) -> Outcome {
     }
     table.print(client.output);
     if table.is_empty() && client.output == OutputFormat::Table {
-        say("no users yet; `ottla user create NAME` makes one");
+        log_notice("no users yet; `ottla user create NAME` makes one");
     }
     Ok(())
 }
@@ -95,14 +95,14 @@ fn read_password(path: &Path) -> Outcome<String> {
 }
 
 fn create(args: &CreateArgs, client: &ClientArgs) -> Outcome {
-    let (name, mut chance) = (&args.name, StdRng::from_os_rng());
+    let (name, mut rng) = (&args.name, StdRng::from_os_rng());
     if !ITERATIONS.contains(&args.iterations) {
         let (min, max) = ITERATIONS.into_inner();
         return Err(Fault::usage(format!("--iterations is from {min} to {max}")));
     }
     let password = match &args.password_from {
         Some(path) => read_password(path)?,
-        None => Alphanumeric.sample_string(&mut chance, PASSWORD_LETTERS),
+        None => Alphanumeric.sample_string(&mut rng, PASSWORD_LETTERS),
     };
     let mut cluster = client.connect()?;
     if !args.replace && credentials(&mut cluster)?.iter().any(|one| one.0 == *name) {
@@ -110,7 +110,7 @@ fn create(args: &CreateArgs, client: &ClientArgs) -> Outcome {
         return Err(Fault::new("E1820", Exit::Conflict, what).hint("--replace sets a new password"));
     }
     for mechanism in ScramMechanism::ALL {
-        let salt: [u8; 24] = chance.random();
+        let salt: [u8; 24] = rng.random();
         let salted = mechanism.salted(&Secret::new(&*password), &salt, args.iterations);
         let given = ScramCredentialUpsertion::default()
             .with_name(str_bytes(name))
@@ -124,9 +124,9 @@ fn create(args: &CreateArgs, client: &ClientArgs) -> Outcome {
         )?;
     }
     if args.password_from.is_some() {
-        say(&format!("stored user \"{name}\""));
+        log_notice(&format!("stored user \"{name}\""));
     } else if client.output == OutputFormat::Table {
-        say(&format!(
+        log_notice(&format!(
             "stored user \"{name}\"; its password is shown only this once"
         ));
         put(&format!("{password}\n"));
@@ -156,6 +156,6 @@ fn delete(name: &str, yes: bool, client: &ClientArgs) -> Outcome {
             AlterUserScramCredentialsRequest::default().with_deletions(vec![gone]),
         )?;
     }
-    say(&format!("deleted user \"{name}\""));
+    log_notice(&format!("deleted user \"{name}\""));
     Ok(())
 }

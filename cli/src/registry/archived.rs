@@ -107,7 +107,7 @@ impl ArchivedSchemas {
 impl Source for ArchivedSchemas {
     fn schema(&mut self, id: SchemaId, subject: &str) -> Result<Arc<Schema>, Missing> {
         let view = self.view();
-        view.schema_beside(id, &view.subject_for(id, subject))
+        view.schema_in_context(id, &view.subject_for(id, subject))
             .map_err(|_| Missing::Schema)
     }
 

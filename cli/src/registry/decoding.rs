@@ -15,10 +15,10 @@ use super::{ABSENT, FORBIDDEN, FOREIGN, INVALID, Registry};
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::http::path_segment;
-use crate::output::{OutputFormat, say};
+use crate::output::{OutputFormat, log_notice};
 
 /// The registry timeout when decoding is on by default and was not requested.
-const PATIENCE: Duration = Duration::from_secs(2);
+const IMPLICIT_DECODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The first error that prevented `--decode` from fetching a schema that may exist.
 static NOT_DECODED: OnceLock<Fault> = OnceLock::new();
@@ -86,7 +86,7 @@ impl Remote {
     fn fetch(&mut self, id: SchemaId, subject: &str) -> Outcome<Schema> {
         let timeout = match self.is_demanded {
             true => self.client.timeout,
-            false => self.client.timeout.min(PATIENCE),
+            false => self.client.timeout.min(IMPLICIT_DECODE_TIMEOUT),
         };
         let registry = match &self.registry {
             Some(registry) => registry,
@@ -111,7 +111,7 @@ impl Remote {
             } else {
                 ""
             };
-            say(&format!(
+            log_notice(&format!(
                 "bytes that seem to have schema {id} are not decoded: {what} ({why}){step}"
             ));
         }

@@ -124,7 +124,7 @@ impl Encoder {
 
     /// Returns the variants of `json` that omit fields with default values, because an earlier
     /// schema version may not have those fields.
-    pub(crate) fn shortenings(&self, json: &[u8]) -> Vec<Vec<u8>> {
+    pub(crate) fn without_defaults(&self, json: &[u8]) -> Vec<Vec<u8>> {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(json).unwrap_or_default();
         let (whole, mut all) = (self.payload(json), vec![fields.clone()]);
         let text =

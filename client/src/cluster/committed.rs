@@ -20,7 +20,7 @@ pub struct Committer<'a> {
 }
 
 /// Commits as a non-member, which is allowed only while the group is empty.
-pub const OUTSIDER: Committer<'static> = Committer {
+pub const NON_MEMBER: Committer<'static> = Committer {
     member_id: "",
     generation: -1,
 };

@@ -32,11 +32,11 @@ impl Cluster {
         let results = response
             .map(|response| response.results)
             .unwrap_or_default();
-        let told = results.into_iter().filter_map(|result| {
+        let reported = results.into_iter().filter_map(|result| {
             let value = result.configs.into_iter().next()?.value?;
             Some((result.resource_name.to_string(), value.to_string()))
         });
-        told.collect()
+        reported.collect()
     }
 
     /// Returns the value of a broker's key, or `None` if the broker does not know or report it.
@@ -50,8 +50,8 @@ impl Cluster {
 
     /// Whether the cluster auto-creates topics. Assumes that it does if the setting cannot be read.
     pub fn makes_missing_topics(&mut self) -> bool {
-        let told = self.broker_config(self.controller_id, "auto.create.topics.enable");
-        !matches!(told, Ok(Some(value)) if value == "false")
+        let reported = self.broker_config(self.controller_id, "auto.create.topics.enable");
+        !matches!(reported, Ok(Some(value)) if value == "false")
     }
 }
 

@@ -70,8 +70,8 @@ impl Connection {
     }
 
     /// Sets how long to wait for a response.
-    pub fn set_patience(&mut self, timeout: Duration) -> Outcome {
-        let set = self.client.set_patience(timeout);
+    pub fn set_response_timeout(&mut self, timeout: Duration) -> Outcome {
+        let set = self.client.set_response_timeout(timeout);
         set.map_err(|error| self.to.lost(&error))?;
         self.to.timeout = timeout;
         Ok(())
@@ -103,8 +103,8 @@ impl Connection {
     }
 
     /// Sends a request that gets no response (Produce with acks=0).
-    pub fn tell<R: Request>(&mut self, version: i16, request: &R) -> Outcome {
-        let told = self.client.tell(version, request);
+    pub fn send_oneway<R: Request>(&mut self, version: i16, request: &R) -> Outcome {
+        let told = self.client.send_oneway(version, request);
         told.map_err(|error| self.to.fault(name_of::<R>(), error))
     }
 }

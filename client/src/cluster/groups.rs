@@ -120,10 +120,14 @@ impl Cluster {
 
     /// Sets the response timeout of the connection to the coordinator of `group`. `None` restores
     /// the default.
-    pub fn wait_for_coordinator(&mut self, group: &str, patience: Option<Duration>) -> Outcome {
+    pub fn wait_for_coordinator(
+        &mut self,
+        group: &str,
+        custom_timeout: Option<Duration>,
+    ) -> Outcome {
         let id = self.coordinator(group)?;
-        let timeout = patience.unwrap_or(self.options.timeout);
-        self.connection(id)?.set_patience(timeout)
+        let timeout = custom_timeout.unwrap_or(self.options.timeout);
+        self.connection(id)?.set_response_timeout(timeout)
     }
 
     /// Whether the coordinator of `group` serves `api_key`.

@@ -21,7 +21,7 @@ const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 const END_VERSION_MAX: i16 = 4;
 const COMMIT_OFFSETS_VERSION_MAX: i16 = 4;
 /// INVALID_PRODUCER_EPOCH and PRODUCER_FENCED: another producer has taken over the id.
-const LOCKED_OUT: [i16; 2] = [47, 90];
+const FENCED_ERRORS: [i16; 2] = [47, 90];
 
 /// A producer with a transactional id.
 pub struct Transactions {
@@ -36,7 +36,7 @@ pub struct Transactions {
 fn check(id: &str, doing: &str, code: i16) -> Outcome {
     match code {
         0 => Ok(()),
-        code if LOCKED_OUT.contains(&code) => {
+        code if FENCED_ERRORS.contains(&code) => {
             let what = format!("another producer has taken over the transactional id \"{id}\"");
             Err(Error::new(Reason::ProducerFenced, ErrorKind::Conflict, what)
                 .code(ErrorCode(code))

@@ -14,7 +14,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 
 use super::assignor::{self, COOPERATIVE, NAMES};
-use super::place::Place;
+use super::place::ReadPosition;
 use super::reader::{Reader, spans};
 use crate::cluster::committed::Committer;
 use crate::cluster::name_of;
@@ -31,15 +31,15 @@ const HEARTBEATS_PER_SESSION: u32 = 15;
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long this member waits for a JoinGroup response. By default, other consumers may take five
 /// minutes between two polls.
-const JOIN_PATIENCE: Duration = Duration::from_secs(310);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(310);
 const VERSION_MAX: i16 = 5;
 
 pub struct Member {
     group: String,
     topics: BTreeSet<String>,
     /// The start position of partitions without a committed offset.
-    start: Place,
-    until: Option<Place>,
+    start: ReadPosition,
+    until: Option<ReadPosition>,
     session: Duration,
     member_id: String,
     /// `None` if the member is not in the group, or must rejoin.
@@ -55,7 +55,12 @@ pub struct Member {
 }
 
 impl Member {
-    pub fn new(group: &str, topics: &[String], start: Place, until: Option<Place>) -> Self {
+    pub fn new(
+        group: &str,
+        topics: &[String],
+        start: ReadPosition,
+        until: Option<ReadPosition>,
+    ) -> Self {
         Member {
             group: group.to_owned(),
             topics: topics.iter().cloned().collect(),
@@ -106,7 +111,7 @@ impl Member {
 
     /// Sends a heartbeat when one is due. If necessary, joins the group and assigns the partitions
     /// to `reader`. Returns false if the member is not in the group, and the caller must try again.
-    pub fn attend(&mut self, reader: &mut Reader) -> Outcome<bool> {
+    pub fn maintain_membership(&mut self, reader: &mut Reader) -> Outcome<bool> {
         let attended = match self.generation {
             Some(_) if self.beat.elapsed() < self.session / HEARTBEATS_PER_SESSION => {
                 return Ok(true);
@@ -119,7 +124,7 @@ impl Member {
         match attended {
             Ok(()) => Ok(self.generation.is_some()),
             Err(fault) if fault.is_unavailable() => {
-                reader.wait_out(fault)?;
+                reader.back_off(fault)?;
                 Ok(false)
             }
             Err(fault) => Err(fault),
@@ -174,7 +179,7 @@ impl Member {
     /// Drops the pending offsets, which only a member of the previous generation could commit.
     fn give_up_due(&mut self, cluster: &Cluster) {
         if !std::mem::take(&mut self.due).is_empty() {
-            cluster.say(
+            cluster.log_notice(
                 "the group rebalanced before the last records were committed; they may be \
                  delivered again",
             );
@@ -205,7 +210,9 @@ impl Member {
             |_response| 0,
         );
         if left.is_err() {
-            cluster.say("could not leave the group; it removes this member when the session times out");
+            cluster.log_notice(
+                "could not leave the group; it removes this member when the session times out",
+            );
         }
     }
 
@@ -262,7 +269,7 @@ impl Member {
     /// try again.
     fn join(&mut self, reader: &mut Reader) -> Outcome {
         let cluster = &mut reader.cluster;
-        cluster.wait_for_coordinator(&self.group, Some(JOIN_PATIENCE))?;
+        cluster.wait_for_coordinator(&self.group, Some(JOIN_TIMEOUT))?;
         let joined = self.ask_to_join(cluster)?;
         cluster.wait_for_coordinator(&self.group, None)?;
         if joined.error_code == ErrorCode::MEMBER_ID_REQUIRED.0 {
@@ -296,7 +303,7 @@ impl Member {
                 self.read(reader, &assigned, true)?;
                 reader
                     .cluster
-                    .say("some partitions cannot be read now; reading the others");
+                    .log_notice("some partitions cannot be read now; reading the others");
                 self.incomplete = Some(assigned);
                 break;
             }

@@ -9,7 +9,7 @@ use crate::error::{Error, Outcome};
 use crate::values::{epoch_ms, time_ms_or};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum ReadPosition {
     Start,
     End,
     Offset(i64),
@@ -18,7 +18,7 @@ pub enum Place {
     TimeMs(i64),
 }
 
-impl Place {
+impl ReadPosition {
     pub fn parse(text: &str, now: SystemTime) -> Outcome<Self> {
         match text {
             "start" | "beginning" | "earliest" => return Ok(Self::Start),
@@ -85,19 +85,22 @@ mod tests {
 
     #[test]
     fn a_place_is_a_word_an_offset_a_distance_or_a_time() {
-        let parse = |text| Place::parse(text, SystemTime::UNIX_EPOCH).unwrap();
-        assert_eq!(parse("start"), Place::Start);
-        assert_eq!(parse("end"), Place::End);
-        assert_eq!(parse("42"), Place::Offset(42));
-        assert_eq!(parse("-5"), Place::Last(5));
-        assert_eq!(parse("@1700000000"), Place::TimeMs(1_700_000_000_000));
-        assert!(Place::parse("middle", SystemTime::UNIX_EPOCH).is_err());
+        let parse = |text| ReadPosition::parse(text, SystemTime::UNIX_EPOCH).unwrap();
+        assert_eq!(parse("start"), ReadPosition::Start);
+        assert_eq!(parse("end"), ReadPosition::End);
+        assert_eq!(parse("42"), ReadPosition::Offset(42));
+        assert_eq!(parse("-5"), ReadPosition::Last(5));
+        assert_eq!(
+            parse("@1700000000"),
+            ReadPosition::TimeMs(1_700_000_000_000)
+        );
+        assert!(ReadPosition::parse("middle", SystemTime::UNIX_EPOCH).is_err());
     }
 
     #[test]
     fn reading_stops_at_a_time_that_has_passed() {
         let now = SystemTime::now();
-        assert!(Place::parse_until("@-1h", now).is_ok());
-        assert!(Place::parse_until("@2999-01-01", now).is_err());
+        assert!(ReadPosition::parse_until("@-1h", now).is_ok());
+        assert!(ReadPosition::parse_until("@2999-01-01", now).is_err());
     }
 }

@@ -9,7 +9,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::record::{RecordLimits, Records};
 
-use super::place::Place;
+use super::place::ReadPosition;
 use crate::cluster::offsets::{At, EARLIEST, Leaders};
 use crate::cluster::{Cluster, topic_name};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
@@ -22,7 +22,7 @@ const FETCH_SIZE_BYTES: usize = 8 * 1024 * 1024;
 const PARTITION_SIZE_BYTES: i32 = 1024 * 1024;
 const WAIT: Duration = Duration::from_millis(500);
 /// Consecutive failures are retried for this many times the client's timeout.
-const PATIENCE_TIMEOUTS: u32 = 3;
+const RETRY_TIMEOUT_FACTOR: u32 = 3;
 
 /// The offsets still to read in one partition. `stop_offset` is exclusive.
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +57,7 @@ pub fn spans(
 }
 
 /// The reader options, which apply to all partitions.
-pub struct Reading {
+pub struct ReaderOptions {
     pub read_committed: bool,
     /// Each partition has a stop offset.
     pub has_end: bool,
@@ -65,12 +65,12 @@ pub struct Reading {
     pub endless: bool,
     /// Where to continue if a partition ends before the fetch offset, for example because its topic
     /// was recreated. With `None`, that is an error.
-    pub lost: Option<Place>,
+    pub lost: Option<ReadPosition>,
 }
 
 /// The limits of one poll. The remaining records are returned by the next poll.
 #[derive(Clone, Copy)]
-pub struct Portion<'a> {
+pub struct PollLimits<'a> {
     /// How long to wait for the first record.
     pub wait: Duration,
     pub records: usize,
@@ -80,7 +80,7 @@ pub struct Portion<'a> {
     pub topic: Option<&'a str>,
 }
 
-impl Portion<'_> {
+impl PollLimits<'_> {
     fn is_used_up(&self) -> bool {
         self.records == 0 || self.size_bytes == 0
     }
@@ -90,32 +90,32 @@ pub struct Reader {
     pub cluster: Cluster,
     spans: BTreeMap<At, Span>,
     leaders: Leaders,
-    reading: Reading,
+    reading: ReaderOptions,
     /// The number of polls that reached their limit. It rotates the fetch order, so that a busy
     /// partition does not starve the others.
     turn: usize,
     /// The last poll returned records.
-    is_flowing: bool,
-    trouble_since: Option<Instant>,
+    had_records: bool,
+    failing_since: Option<Instant>,
     backoff: Backoff,
-    last_trouble: Instant,
+    last_failure: Instant,
     /// An error that is deferred to the next poll, so that the records fetched before it are
     /// returned first.
     failure: Option<Error>,
 }
 
 impl Reader {
-    pub fn new(cluster: Cluster, reading: Reading) -> Self {
+    pub fn new(cluster: Cluster, reading: ReaderOptions) -> Self {
         Self {
             cluster,
             spans: BTreeMap::new(),
             leaders: Leaders::new(),
             reading,
             turn: 0,
-            is_flowing: false,
-            trouble_since: None,
+            had_records: false,
+            failing_since: None,
             backoff: Backoff::endless(),
-            last_trouble: Instant::now(),
+            last_failure: Instant::now(),
             failure: None,
         }
     }
@@ -162,7 +162,7 @@ impl Reader {
     /// Returns the next records, in offset order within each partition. Returns none if no record
     /// arrives within half a second.
     pub fn poll(&mut self) -> Outcome<Vec<Record>> {
-        self.poll_for(Portion {
+        self.poll_for(PollLimits {
             wait: WAIT,
             records: usize::MAX,
             size_bytes: usize::MAX,
@@ -171,7 +171,7 @@ impl Reader {
     }
 
     /// Like `poll`, with the given limits.
-    pub fn poll_for(&mut self, mut left: Portion<'_>) -> Outcome<Vec<Record>> {
+    pub fn poll_for(&mut self, mut left: PollLimits<'_>) -> Outcome<Vec<Record>> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
@@ -182,10 +182,10 @@ impl Reader {
         }
         // Divide the wait, so that a broker without records does not delay the others.
         left.wait = match brokers.len() {
-            2.. if self.is_flowing => Duration::ZERO,
+            2.. if self.had_records => Duration::ZERO,
             count => left.wait / count as u32,
         };
-        let (mut records, mut trouble) = (Vec::new(), None);
+        let (mut records, mut retriable_error) = (Vec::new(), None);
         for (broker, partitions) in brokers {
             if left.is_used_up() {
                 break;
@@ -196,17 +196,17 @@ impl Reader {
             let answered = self.fetch(broker, &partitions, &left);
             match answered.and_then(|response| self.take(&response, &mut left, &mut records)) {
                 Ok(None) => {}
-                Ok(Some(fault)) => trouble = Some(fault),
-                Err(fault) if fault.is_unavailable() => trouble = Some(fault),
+                Ok(Some(fault)) => retriable_error = Some(fault),
+                Err(fault) if fault.is_unavailable() => retriable_error = Some(fault),
                 Err(fault) if records.is_empty() => return Err(fault),
                 Err(fault) => self.failure = Some(fault),
             }
         }
-        self.is_flowing = !records.is_empty();
+        self.had_records = !records.is_empty();
         self.turn += usize::from(left.is_used_up());
-        match trouble {
-            None => self.trouble_since = None,
-            Some(fault) if records.is_empty() => self.wait_out(fault)?,
+        match retriable_error {
+            None => self.failing_since = None,
+            Some(fault) if records.is_empty() => self.back_off(fault)?,
             // Refresh the leaders even though other partitions returned records.
             Some(_) => self.find_leaders(),
         }
@@ -234,25 +234,26 @@ impl Reader {
 
     /// Backs off after a retriable error and refreshes the leaders. Returns the error if failures
     /// have lasted too long.
-    pub fn wait_out(&mut self, fault: Error) -> Outcome {
+    pub fn back_off(&mut self, fault: Error) -> Outcome {
         let unreachable = fault.is_unavailable();
         // A successful poll normally resets the failure timer. Without polls, reset it once the
         // last failure is old enough.
-        if self.last_trouble.elapsed() > self.cluster.timeout() * PATIENCE_TIMEOUTS {
-            self.trouble_since = None;
+        if self.last_failure.elapsed() > self.cluster.timeout() * RETRY_TIMEOUT_FACTOR {
+            self.failing_since = None;
         }
-        let since = *self.trouble_since.get_or_insert_with(|| {
+        let since = *self.failing_since.get_or_insert_with(|| {
             self.backoff = Backoff::endless();
             if unreachable {
-                self.cluster.say(&format!("{}; trying again", fault.what));
+                self.cluster
+                    .log_notice(&format!("{}; trying again", fault.what));
             }
             Instant::now()
         });
         self.backoff.wait();
         self.find_leaders();
-        self.last_trouble = Instant::now();
+        self.last_failure = Instant::now();
         let timeout = self.cluster.timeout();
-        if since.elapsed() <= timeout * PATIENCE_TIMEOUTS {
+        if since.elapsed() <= timeout * RETRY_TIMEOUT_FACTOR {
             return Ok(());
         }
         if !(self.reading.endless && unreachable) {
@@ -280,7 +281,7 @@ impl Reader {
         &mut self,
         leader: i32,
         partitions: &[At],
-        left: &Portion<'_>,
+        left: &PollLimits<'_>,
     ) -> Outcome<api::FetchResponse> {
         if leader < 0 {
             return Err(Error::broker(
@@ -324,13 +325,13 @@ impl Reader {
     fn take(
         &mut self,
         response: &api::FetchResponse,
-        left: &mut Portion<'_>,
+        left: &mut PollLimits<'_>,
         into: &mut Vec<Record>,
     ) -> Outcome<Option<Error>> {
         if response.error_code != 0 {
             return Err(Error::broker("fetching", response.error_code, None));
         }
-        let mut trouble = None;
+        let mut retriable_error = None;
         for topic in &response.responses {
             let name = topic.topic.0.as_str();
             for partition in &topic.partitions {
@@ -342,7 +343,7 @@ impl Reader {
                 match ErrorCode(partition.error_code) {
                     ErrorCode::NONE => {}
                     ErrorCode::OFFSET_OUT_OF_RANGE => {
-                        self.go_on(&at)?;
+                        self.reset_offset(&at)?;
                         continue;
                     }
                     error => {
@@ -351,7 +352,7 @@ impl Reader {
                         if !error.retriable() {
                             return Err(self.cluster.explained(name, fault));
                         }
-                        trouble = Some(fault);
+                        retriable_error = Some(fault);
                         continue;
                     }
                 }
@@ -361,11 +362,11 @@ impl Reader {
                 }
             }
         }
-        Ok(trouble)
+        Ok(retriable_error)
     }
 
     /// Handles OFFSET_OUT_OF_RANGE by moving the partition to a valid offset.
-    fn go_on(&mut self, at: &At) -> Outcome {
+    fn reset_offset(&mut self, at: &At) -> Outcome {
         let this = BTreeSet::from([at.clone()]);
         // The error response does not include the log start offset.
         let starts = self
@@ -377,7 +378,7 @@ impl Reader {
         let (asked, (topic, index)) = (span.next_offset, at);
         if start > asked {
             let last = start - 1;
-            self.cluster.say(&format!(
+            self.cluster.log_notice(&format!(
                 "records {asked} to {last} of \"{topic}\" partition {index} are gone (retention); \
                  going on at {start}"
             ));
@@ -389,7 +390,7 @@ impl Reader {
         let found = place.offsets(&mut self.cluster, &self.leaders, &this)?;
         let next = found.get(at).copied().filter(|next| *next != asked);
         let next = next.ok_or_else(|| out_of_range(topic, *index, asked))?;
-        self.cluster.say(&format!(
+        self.cluster.log_notice(&format!(
             "\"{topic}\" partition {index} ends before offset {asked}; going on at {next}"
         ));
         span.next_offset = next;
@@ -439,7 +440,7 @@ fn unpack(
     mut data: &[u8],
     span: &mut Span,
     mut aborted: Aborted,
-    left: &mut Portion<'_>,
+    left: &mut PollLimits<'_>,
     into: &mut Vec<Record>,
 ) -> Outcome {
     while !data.is_empty() && !left.is_used_up() {

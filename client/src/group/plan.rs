@@ -24,7 +24,7 @@ pub enum Target {
 
 /// The current offsets of one partition.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Marks {
+pub struct PartitionOffsets {
     pub committed: Option<i64>,
     pub start: i64,
     pub end: i64,
@@ -41,7 +41,7 @@ pub struct Move {
 }
 
 impl Target {
-    pub fn of(&self, at: &At, marks: &Marks) -> Outcome<Move> {
+    pub fn of(&self, at: &At, marks: &PartitionOffsets) -> Outcome<Move> {
         let (topic, partition) = at;
         let wanted = match self {
             Target::Start => marks.start,
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn every_target_ends_inside_the_partition() {
-        let marks = Marks {
+        let marks = PartitionOffsets {
             committed: Some(5),
             start: 2,
             end: 9,
@@ -188,9 +188,9 @@ mod tests {
 
     #[test]
     fn without_a_commit_there_is_nothing_to_shift_and_current_is_the_end() {
-        let marks = Marks {
+        let marks = PartitionOffsets {
             end: 9,
-            ..Marks::default()
+            ..PartitionOffsets::default()
         };
         assert_eq!(Target::Current.of(&at(0), &marks).unwrap().to, 9);
         assert_eq!(Target::TimeMs(1).of(&at(0), &marks).unwrap().to, 9);

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use super::plan::{Marks, Move, Target};
+use super::plan::{Move, PartitionOffsets, Target};
 use super::refused;
 use crate::cluster::Cluster;
-use crate::cluster::committed::OUTSIDER;
+use crate::cluster::committed::NON_MEMBER;
 use crate::cluster::offsets::{At, EARLIEST, LATEST};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::values::time_ms_or;
@@ -56,7 +56,7 @@ pub fn plan(
                     .hint("leave it out with --topic"),
             );
         };
-        let marks = Marks {
+        let marks = PartitionOffsets {
             committed: current.get(at).copied(),
             start: *start,
             end: *end,
@@ -64,7 +64,7 @@ pub fn plan(
         };
         let planned = target.of(at, &marks)?;
         if planned.to != planned.wanted {
-            cluster.say(&format!(
+            cluster.log_notice(&format!(
                 "{} partition {}: {} is outside of {start} to {end}, so {} is taken",
                 at.0, at.1, planned.wanted, planned.to
             ));
@@ -76,7 +76,7 @@ pub fn plan(
 
 pub fn commit(cluster: &mut Cluster, group: &str, moves: &BTreeMap<At, Move>) -> Outcome {
     let offsets = moves.iter().map(|(at, planned)| (at.clone(), planned.to));
-    match cluster.commit(group, OUTSIDER, &offsets.collect())? {
+    match cluster.commit(group, NON_MEMBER, &offsets.collect())? {
         0 => Ok(()),
         code => Err(refused(cluster, group, "moving offsets", code)),
     }

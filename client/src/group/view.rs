@@ -6,7 +6,7 @@
 use ottla_protocol::consumer_protocol::{self, Assignment};
 use ottla_protocol::messages as api;
 
-use crate::cluster::said;
+use crate::cluster::error_text;
 use crate::cluster::{Cluster, str_bytes};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 
@@ -118,7 +118,13 @@ fn consumer(cluster: &mut Cluster, group: &str) -> Outcome<Option<GroupView>> {
     match found.error_code {
         0 => {}
         GROUP_ID_NOT_FOUND | UNSUPPORTED_VERSION => return Ok(None),
-        code => return Err(described(group, code, said(found.error_message.as_ref()))),
+        code => {
+            return Err(described(
+                group,
+                code,
+                error_text(found.error_message.as_ref()),
+            ));
+        }
     }
     let coordinator = cluster.coordinator(group)?;
     Ok(Some(GroupView {
@@ -187,7 +193,13 @@ fn classic(cluster: &mut Cluster, group: &str) -> Outcome<Option<GroupView>> {
         0 if found.group_state.as_str() == "Dead" => return Ok(None),
         0 => {}
         GROUP_ID_NOT_FOUND => return Ok(None),
-        code => return Err(described(group, code, said(found.error_message.as_ref()))),
+        code => {
+            return Err(described(
+                group,
+                code,
+                error_text(found.error_message.as_ref()),
+            ));
+        }
     }
     let coordinator = cluster.coordinator(group)?;
     let is_consumer = found.protocol_type.as_str() == CONSUMER;

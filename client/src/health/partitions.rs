@@ -10,7 +10,7 @@ use crate::error::Outcome;
 
 pub(super) struct Partition {
     pub(super) topic: String,
-    pub(super) told: MetadataResponsePartition,
+    pub(super) metadata: MetadataResponsePartition,
     min_isr: Option<usize>,
 }
 
@@ -18,7 +18,7 @@ impl Partition {
     /// Returns the number of in-sync replicas that acks=all requires, or `None` if the topic's
     /// configuration could not be read.
     pub(super) fn needed(&self) -> Option<usize> {
-        Some(self.min_isr?.min(self.told.replica_nodes.len()))
+        Some(self.min_isr?.min(self.metadata.replica_nodes.len()))
     }
 }
 
@@ -33,10 +33,10 @@ pub(super) fn find(
     all.topics.sort_by_key(|topic| topic.is_internal);
     let mut found = Vec::new();
     for topic in &all.topics {
-        for told in topic.partitions.iter().filter(|one| concerned(one)) {
+        for metadata in topic.partitions.iter().filter(|one| concerned(one)) {
             found.push(Partition {
                 topic: name_of(topic).to_owned(),
-                told: told.clone(),
+                metadata: metadata.clone(),
                 min_isr: None,
             });
         }
@@ -55,7 +55,7 @@ pub(super) fn find(
 }
 
 pub(super) fn names<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Vec<String> {
-    let name = |one: &Partition| format!("{}-{}", one.topic, one.told.partition_index);
+    let name = |one: &Partition| format!("{}-{}", one.topic, one.metadata.partition_index);
     partitions.map(name).collect()
 }
 
@@ -64,8 +64,8 @@ pub(super) fn problems(cluster: &mut Cluster) -> Outcome<Vec<Problem>> {
     let incomplete = find(cluster, |one| {
         one.leader_id.0 < 0 || one.isr_nodes.len() < one.replica_nodes.len()
     })?;
-    let is_led = |one: &&Partition| one.told.leader_id.0 >= 0;
-    let is_enough = |one: &&Partition| one.told.isr_nodes.len() >= one.needed().unwrap_or(1);
+    let is_led = |one: &&Partition| one.metadata.leader_id.0 >= 0;
+    let is_enough = |one: &&Partition| one.metadata.isr_nodes.len() >= one.needed().unwrap_or(1);
     let led = || incomplete.iter().filter(is_led);
     let found = [
         health::PARTITIONS_OFFLINE.of(names(incomplete.iter().filter(|one| !is_led(one)))),

@@ -11,22 +11,22 @@ use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::private_tags::{APPEND_TIMES_TAG, REMOVALS_TAG, VERBATIM_TAG};
 
-use super::{Limits, Stretch, VERSION_MAX, by_broker, named, no_leader};
+use super::{BatchRange, Limits, VERSION_MAX, by_broker, named, no_leader};
 use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
 use crate::cluster::{Cluster, topic_name};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 /// How long to wait while throttled: several of Apache Kafka's quota windows, which are 11 s by
 /// default.
-const QUOTA_PATIENCE: Duration = Duration::from_secs(60);
+const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(60);
 
-type Fetched = BTreeMap<At, Outcome<Stretch>>;
+type Fetched = BTreeMap<At, Outcome<BatchRange>>;
 
 impl Cluster {
     /// Fetches the committed batches starting at the offsets in `from`. `brokers` may name leaders
     /// or other replicas. If a log starts after the requested offset, its range [is
     /// lost](Stretch::is_lost) and ends at the log start offset.
-    pub fn fetch_stretches(
+    pub fn fetch_ranges(
         &mut self,
         brokers: &Leaders,
         from: &BTreeMap<At, i64>,
@@ -56,11 +56,11 @@ impl Cluster {
         for at in outside {
             let from = from[&at];
             let outcome = match starts.get(&at).zip(ends.get(&at)) {
-                Some((&start, &end)) if start > from => Ok(Stretch {
+                Some((&start, &end)) if start > from => Ok(BatchRange {
                     log_start_offset: start,
                     high_watermark: end,
                     last_stable_offset: start,
-                    ..Stretch::lost(from, start)
+                    ..BatchRange::lost(from, start)
                 }),
                 Some((_, &end)) if end < from => {
                     let what = format!("{} ends at {end}, and its copy at {from}", named(&at));
@@ -87,16 +87,19 @@ impl Cluster {
         limits.wait = limits.wait.min(self.timeout() / 2) / brokers.len().max(1) as u32;
         let mut fetched = Fetched::new();
         for (broker, mut asked) in brokers {
-            take_turns(&mut asked);
+            rotate_fetch_order(&mut asked);
             let mut answers = self.fetch_from(broker, &asked, limits);
             for (at, from) in asked {
                 let answers = answers.as_mut().map_err(|fault| fault.clone());
                 let data = answers.and_then(|all| all.remove(at).ok_or_else(|| no_leader(at)));
-                let stretch = data.and_then(|data| Stretch::of_answer(at, from, data));
-                if stretch.as_ref().is_ok_and(|stretch| !stretch.is_empty()) {
+                let batch_range = data.and_then(|data| BatchRange::of_answer(at, from, data));
+                if batch_range
+                    .as_ref()
+                    .is_ok_and(|batch_range| !batch_range.is_empty())
+                {
                     limits.wait = Duration::ZERO;
                 }
-                fetched.insert(at.clone(), stretch);
+                fetched.insert(at.clone(), batch_range);
             }
         }
         fetched
@@ -133,7 +136,7 @@ impl Cluster {
         asked: &[(&At, i64)],
         mut limits: Limits,
     ) -> Outcome<FetchResponse> {
-        let mut patience = QUOTA_PATIENCE;
+        let mut wait_left = THROTTLE_WAIT_MAX;
         loop {
             let build = |version| request(version, asked, limits);
             let response = self.on_broker(broker, VERSION_MAX, build)?;
@@ -141,7 +144,7 @@ impl Cluster {
                 return Ok(response);
             }
             let pause = Duration::from_millis(response.throttle_time_ms.max(100) as u64);
-            patience = patience.checked_sub(pause).ok_or_else(|| {
+            wait_left = wait_left.checked_sub(pause).ok_or_else(|| {
                 let why = "the quota lets no batch through: raise this client's consumer_byte_rate";
                 Error::broker(
                     "fetching",
@@ -159,7 +162,7 @@ impl Cluster {
 
 /// Rotates the partitions by a hash of their offsets. Only the first partition with records is
 /// guaranteed a batch, so the order changes whenever any partition makes progress.
-fn take_turns(asked: &mut [(&At, i64)]) {
+fn rotate_fetch_order(asked: &mut [(&At, i64)]) {
     const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
     let offsets = asked.iter().map(|(_, from)| from.cast_unsigned());
     let turn = offsets.fold(0, u64::wrapping_add).wrapping_mul(SCATTER) >> 32;
@@ -198,13 +201,15 @@ fn request(version: i16, asked: &[(&At, i64)], limits: Limits) -> FetchRequest {
     }
 }
 
-impl Stretch {
+impl BatchRange {
     /// Returns the valid batches at the start of a partition's Fetch response. An invalid batch is
     /// an error only if no valid batch precedes it.
-    pub fn of_answer(at: &At, from: i64, mut data: PartitionData) -> Outcome<Stretch> {
+    pub fn of_answer(at: &At, from: i64, mut data: PartitionData) -> Outcome<BatchRange> {
         match ErrorCode(data.error_code) {
             ErrorCode::NONE => {}
-            ErrorCode::CORRUPT_MESSAGE => return Err(damaged(at, from, "the broker reports it as corrupt")),
+            ErrorCode::CORRUPT_MESSAGE => {
+                return Err(damaged(at, from, "the broker reports it as corrupt"));
+            }
             error => {
                 return Err(Error::broker(
                     &format!("fetching {}", named(at)),
@@ -242,7 +247,7 @@ impl Stretch {
         if let Some(fault) = fault.filter(|_| kept.is_empty()) {
             return Err(fault);
         }
-        Ok(Stretch {
+        Ok(BatchRange {
             from,
             end,
             batches: records.slice(kept),

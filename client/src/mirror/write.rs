@@ -11,9 +11,9 @@ use ottla_protocol::mirror::{MIRROR_ACKS, Order, Placement};
 use ottla_protocol::private_tags::ORDERS_TAG;
 use ottla_protocol::types::Offset;
 
-use super::{MIRROR_OF, Stretch, VERSION_MAX, by_broker, named, no_leader};
+use super::{BatchRange, MIRROR_OF, VERSION_MAX, by_broker, named, no_leader};
 use crate::cluster::offsets::{At, Leaders};
-use crate::cluster::{Cluster, said, topic_name};
+use crate::cluster::{Cluster, error_text, topic_name};
 use crate::configuration::{self, Resource};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::retry::Backoff;
@@ -28,17 +28,20 @@ type Ordered<'a> = (&'a At, (Order, Bytes));
 impl Cluster {
     /// Appends each range if its mirror ends where the range begins. Returns when the appends are
     /// committed.
-    pub fn write_stretches(
+    pub fn write_ranges(
         &mut self,
         leaders: &Leaders,
-        stretches: &BTreeMap<At, Stretch>,
+        batch_ranges: &BTreeMap<At, BatchRange>,
     ) -> BTreeMap<At, Outcome> {
-        let mut answers = self.order(leaders, stretches.iter().map(|(at, one)| (at, append(one))));
+        let mut answers = self.order(
+            leaders,
+            batch_ranges.iter().map(|(at, one)| (at, append(one))),
+        );
         // The log start offset advances only over committed records, so a second request may be
         // needed.
-        let starts = stretches.iter().filter_map(|(at, one)| {
+        let starts = batch_ranges.iter().filter_map(|(at, one)| {
             let start = answers.get(at)?.as_ref().ok()?.log_start_offset;
-            let rest = Stretch {
+            let rest = BatchRange {
                 from: one.end,
                 batches: Bytes::new(),
                 ..one.clone()
@@ -56,9 +59,14 @@ impl Cluster {
     /// Appends consecutive ranges to one partition. The requests are pipelined, so that one is in
     /// flight while the previous one is synced. The log start offset advances only over previously
     /// committed records.
-    pub fn write_in_order(&mut self, leaders: &Leaders, at: &At, stretches: &[Stretch]) -> Outcome {
+    pub fn write_in_order(
+        &mut self,
+        leaders: &Leaders,
+        at: &At,
+        batch_ranges: &[BatchRange],
+    ) -> Outcome {
         let leader = leaders.get(at).copied().unwrap_or(-1);
-        for some in stretches.chunks(IN_FLIGHT_MAX) {
+        for some in batch_ranges.chunks(IN_FLIGHT_MAX) {
             let orders = Vec::from_iter(some.iter().map(|one| (at, append(one))));
             let mut answers = self.order_of(leader, orders.chunks(1))?.into_iter();
             for _ in some {
@@ -167,16 +175,16 @@ impl Cluster {
     }
 }
 
-fn append(stretch: &Stretch) -> (Order, Bytes) {
+fn append(batch_range: &BatchRange) -> (Order, Bytes) {
     let placement = Placement {
-        from: Offset(stretch.from),
-        end: Offset(stretch.end),
-        log_start_offset: Offset(stretch.log_start_offset),
-        high_watermark: Offset(stretch.high_watermark),
-        is_lost: stretch.is_lost,
-        heritage: stretch.heritage.clone(),
+        from: Offset(batch_range.from),
+        end: Offset(batch_range.end),
+        log_start_offset: Offset(batch_range.log_start_offset),
+        high_watermark: Offset(batch_range.high_watermark),
+        is_lost: batch_range.is_lost,
+        heritage: batch_range.heritage.clone(),
     };
-    (Order::Append(placement), stretch.batches.clone())
+    (Order::Append(placement), batch_range.batches.clone())
 }
 
 fn request(orders: &[Ordered<'_>]) -> ProduceRequest {
@@ -209,7 +217,7 @@ fn verdict(at: &At, answer: Option<Answer>) -> Outcome<Answer> {
     let fault = Error::broker(
         &doing,
         answer.error_code,
-        said(answer.error_message.as_ref()),
+        error_text(answer.error_message.as_ref()),
     );
     let refused = |fault| Error {
         reason: Reason::MirrorWriteRefused,

@@ -23,7 +23,7 @@ const BEFORE_APPEND: [ErrorCode; 3] = [
 
 /// The delivery result of a record.
 #[derive(Debug, Clone)]
-pub enum Fate {
+pub enum DeliveryResult {
     /// With `acks=0` the record was only sent, and the offset is -1.
     Stored { partition: i32, offset: i64 },
     /// The record is not in the log.
@@ -66,7 +66,7 @@ pub(super) struct Delivery<'a> {
     pub(super) now_ms: i64,
     pub(super) queues: BTreeMap<i32, Queue>,
     pub(super) listener: &'a mut dyn DeliveryListener,
-    fates: Vec<Option<Fate>>,
+    delivery_results: Vec<Option<DeliveryResult>>,
 }
 
 impl<'a> Delivery<'a> {
@@ -88,7 +88,7 @@ impl<'a> Delivery<'a> {
         let any = from_drawn
             .find(|one| leaders[*one as usize] >= 0)
             .unwrap_or(drawn);
-        let mut fates = vec![None; records.len()];
+        let mut delivery_results = vec![None; records.len()];
         let mut queues: BTreeMap<i32, Queue> = BTreeMap::new();
         for (index, record) in records.iter().enumerate() {
             let partition = match (target.unwrap_or(record.partition), &record.key) {
@@ -99,7 +99,7 @@ impl<'a> Delivery<'a> {
             if partition >= count {
                 let error = Error::no_partition(topic, partition, leaders.len());
                 listener.on_rejected(index, &error.what);
-                fates[index] = Some(Fate::Refused(Arc::new(error)));
+                delivery_results[index] = Some(DeliveryResult::Refused(Arc::new(error)));
                 continue;
             }
             let queue = queues.entry(partition).or_default();
@@ -118,7 +118,7 @@ impl<'a> Delivery<'a> {
             now_ms,
             queues,
             listener,
-            fates,
+            delivery_results,
         }
     }
 
@@ -128,7 +128,7 @@ impl<'a> Delivery<'a> {
         self.queue(partition).first_may_be_stored = false;
         for (offset, index) in (base_offset..).zip(&batch) {
             let offset = if base_offset < 0 { -1 } else { offset };
-            self.fates[*index] = Some(Fate::Stored { partition, offset });
+            self.delivery_results[*index] = Some(DeliveryResult::Stored { partition, offset });
         }
         batch.len()
     }
@@ -149,7 +149,9 @@ impl<'a> Delivery<'a> {
             if is_alone || rejection.records.contains_key(&position) {
                 let why = rejection.message_of(position).unwrap_or(&rejection.why);
                 self.listener.on_rejected(index, why);
-                self.fates[index] = Some(Fate::Refused(Arc::new(rejection.error_of(position))));
+                self.delivery_results[index] = Some(DeliveryResult::Refused(Arc::new(
+                    rejection.error_of(position),
+                )));
             } else {
                 good.push(index);
             }
@@ -171,21 +173,23 @@ impl<'a> Delivery<'a> {
         let error = Arc::new(error);
         for (number, batch) in queue.batches.into_iter().enumerate() {
             let is_unknown = number == 0 && queue.first_may_be_stored;
-            let fate = if is_unknown {
-                Fate::Unknown
+            let delivery_result = if is_unknown {
+                DeliveryResult::Unknown
             } else {
-                Fate::Refused
+                DeliveryResult::Refused
             };
             for index in batch {
-                self.fates[index] = Some(fate(Arc::clone(&error)));
+                self.delivery_results[index] = Some(delivery_result(Arc::clone(&error)));
             }
         }
         false
     }
 
-    pub(super) fn into_fates(self) -> Vec<Fate> {
-        let known = |fate: Option<Fate>| fate.expect("every record has a delivery result when it leaves its queue");
-        self.fates.into_iter().map(known).collect()
+    pub(super) fn into_fates(self) -> Vec<DeliveryResult> {
+        let known = |delivery_result: Option<DeliveryResult>| {
+            delivery_result.expect("every record has a delivery result when it leaves its queue")
+        };
+        self.delivery_results.into_iter().map(known).collect()
     }
 
     fn queue(&mut self, partition: i32) -> &mut Queue {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ProduceResponse;
 
-use crate::cluster::said;
+use crate::cluster::error_text;
 use crate::error::Error;
 
 /// Errors that are caused by records and not by the partition. The other records may be written.
@@ -66,9 +66,9 @@ impl Verdict {
         if code == ErrorCode::NONE {
             return Self::Stored(answer.base_offset);
         }
-        let message = said(answer.error_message.as_ref());
+        let message = error_text(answer.error_message.as_ref());
         let records = answer.record_errors.iter().filter_map(|record| {
-            let message = said(record.batch_index_error_message.as_ref());
+            let message = error_text(record.batch_index_error_message.as_ref());
             Some((
                 usize::try_from(record.batch_index).ok()?,
                 message.map(str::to_owned),

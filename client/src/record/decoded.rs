@@ -74,7 +74,7 @@ impl Serialize for Shown<'_> {
 
 /// The JSON fields that indicate which parts of a record are decoded.
 #[derive(Serialize)]
-pub(crate) struct Marks<'a> {
+pub(crate) struct SchemaFields<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     key_schema_id: Option<&'a Value>,
     /// The raw bytes of a decoded key, which state queries need to look the key up.
@@ -84,9 +84,9 @@ pub(crate) struct Marks<'a> {
     value_schema_id: Option<&'a Value>,
 }
 
-impl<'a> Marks<'a> {
+impl<'a> SchemaFields<'a> {
     pub(crate) fn of(key: Shown<'a>, value: Option<Shown<'a>>) -> Self {
-        Marks {
+        SchemaFields {
             key_schema_id: key.schema_id(),
             key_bytes: key.json.map(|_| Text(key.bytes)),
             value_schema_id: value.and_then(Shown::schema_id),

@@ -12,7 +12,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_client::blocking::{CallError, Client, HangUp};
+use ottla_client::blocking::{CallError, Client, ShutdownHandle};
 use ottla_protocol::messages::FetchRequest;
 use ottla_protocol::types::BrokerId;
 use ottla_replica::fetcher::{FETCH_VERSION, Fetcher, LIST_OFFSETS_VERSION};
@@ -50,7 +50,7 @@ struct FetcherThread {
 
 /// The connection in use, shared so that other threads can interrupt it.
 #[derive(Default)]
-struct Connection(Mutex<Option<HangUp>>);
+struct Connection(Mutex<Option<ShutdownHandle>>);
 
 impl Connection {
     fn hang_up(&self) {
@@ -245,7 +245,7 @@ impl Follower {
         let timeout = Duration::from_millis(wait_max) + ANSWER_MAX;
         let client_id = format!("broker-{}-follower", self.replicas.node_id);
         let client = self.connector.connect(self.leader, &client_id)?;
-        client.set_patience(timeout)?;
+        client.set_response_timeout(timeout)?;
         *self.connection.0.lock() = Some(client.hang_up()?);
         Ok(client)
     }

@@ -15,7 +15,7 @@ use crate::format::Manifest;
 
 mod copier;
 mod goal;
-mod lane;
+mod partition_copier;
 mod plan;
 
 pub use copier::Copier;
@@ -135,7 +135,10 @@ pub fn create(
         for task in goal.unreached(catalog)? {
             goal.fail(
                 task.topic_id,
-                unfinished(&task, "the store does not list objects that it acknowledged"),
+                unfinished(
+                    &task,
+                    "the store does not list objects that it acknowledged",
+                ),
             );
         }
         (created.manifest, created.faults) = (goal.manifest, goal.faults);

@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 /// Retains as many buffers as were in use at the same time, until the last clone of the pool and
 /// the last pooled buffer are dropped.
 #[derive(Clone, Default)]
-pub(crate) struct Buffers(Arc<Mutex<Vec<Vec<u8>>>>);
+pub(crate) struct BufferPool(Arc<Mutex<Vec<Vec<u8>>>>);
 
-impl Buffers {
+impl BufferPool {
     /// Returns an empty buffer. Pass it to [`BufferPool::freeze`] after filling it.
     pub(crate) fn take(&self, room_bytes: usize) -> Vec<u8> {
         let mut buffer = self.0.lock().pop().unwrap_or_default();
@@ -22,22 +22,22 @@ impl Buffers {
 
     /// Converts the buffer to `Bytes`. The buffer returns to the pool when the last slice of it is
     /// dropped.
-    pub(crate) fn lend(&self, buffer: Vec<u8>) -> Bytes {
-        Bytes::from_owner(Loan(buffer, self.clone()))
+    pub(crate) fn freeze(&self, buffer: Vec<u8>) -> Bytes {
+        Bytes::from_owner(PooledBuffer(buffer, self.clone()))
     }
 }
 
-struct Loan(Vec<u8>, Buffers);
+struct PooledBuffer(Vec<u8>, BufferPool);
 
-impl AsRef<[u8]> for Loan {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.0
     }
 }
 
-impl Drop for Loan {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
-        let Loan(buffer, home) = self;
+        let PooledBuffer(buffer, home) = self;
         home.0.lock().push(std::mem::take(buffer));
     }
 }

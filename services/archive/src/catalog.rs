@@ -65,9 +65,10 @@ impl Catalog {
                 store,
                 cluster_id: id.into(),
             }),
-            _ => Err(foreign(format!("its {IDENTITY} is damaged"))
-                .hint("the file must be JSON with `format` and `cluster_id`; every manifest \
-                     contains both values")),
+            _ => Err(foreign(format!("its {IDENTITY} is damaged")).hint(
+                "the file must be JSON with `format` and `cluster_id`; every manifest \
+                     contains both values",
+            )),
         }
     }
 

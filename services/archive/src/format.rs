@@ -7,7 +7,7 @@ mod manifest;
 mod name;
 mod object;
 
-pub use manifest::{Manifest, Marks, Topic};
+pub use manifest::{Manifest, PartitionOffsets, Topic};
 pub use name::{Kind, Name, Seal};
 pub(crate) use object::last_batch;
 pub use object::{Draft, Piece, batches, decode, decode_head};

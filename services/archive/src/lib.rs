@@ -5,13 +5,13 @@
 //! [`catalog`] combines the two for the other modules. The whole crate is a client of the cluster:
 //! it never opens a log directory.
 
+pub mod archiver;
+pub mod as_of;
 pub mod backup;
 mod buffers;
 pub mod catalog;
 pub mod format;
-pub mod keeper;
 mod parallel;
-pub mod past;
 pub mod prune;
 pub mod restore;
 pub mod settings;

@@ -12,7 +12,7 @@ use ottla_client::error::{Outcome, Reason};
 use ottla_protocol::types::TopicId;
 
 use crate::catalog::{Catalog, Pruned, folder};
-use crate::format::{Kind, Manifest, Marks, Name, Topic};
+use crate::format::{Kind, Manifest, Name, PartitionOffsets, Topic};
 use crate::parallel::in_parallel;
 use crate::settings::Settings;
 
@@ -31,18 +31,18 @@ pub struct Report {
 /// The offsets of one partition that the kept backups need.
 struct Needs {
     /// The offsets in the last backup up to the oldest kept time. All later offsets are needed too.
-    last: Marks,
+    last: PartitionOffsets,
     /// False once the topic has been deleted. The records in `last` are then not needed.
     exists: bool,
     /// The offsets in the earlier backups that are kept.
-    earlier: Vec<Marks>,
+    earlier: Vec<PartitionOffsets>,
 }
 
 /// Keeps every time from `from_ms` on restorable, which requires keeping the last backup before it.
 pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> {
     catalog.newest()?;
     let before = catalog.pruned()?;
-    let oldest = catalog.last_sound(from_ms.max(before.before_ms))?;
+    let oldest = catalog.last_intact(from_ms.max(before.before_ms))?;
     if oldest.time_ms == 0 {
         return Ok(Report::default());
     }
@@ -73,7 +73,7 @@ pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> 
 fn choose(catalog: &Catalog, oldest: &Manifest) -> Outcome<(Pruned, Vec<Manifest>)> {
     let mut whole = None;
     for time_ms in catalog.times(0..=oldest.time_ms)?.rev().take(BACKUPS_MAX) {
-        whole = if_sound(catalog, time_ms?)?.filter(|one| one.settings.is_whole);
+        whole = if_intact(catalog, time_ms?)?.filter(|one| one.settings.is_whole);
         if whole.is_some() {
             break;
         }
@@ -85,7 +85,7 @@ fn choose(catalog: &Catalog, oldest: &Manifest) -> Outcome<(Pruned, Vec<Manifest
     except_ms.remove(&oldest.time_ms);
     let mut earlier = Vec::new();
     for time_ms in &except_ms {
-        earlier.extend(if_sound(catalog, *time_ms)?);
+        earlier.extend(if_intact(catalog, *time_ms)?);
     }
     let pruned = Pruned {
         before_ms: oldest.time_ms,
@@ -103,7 +103,7 @@ fn shows_gone(whole: &Manifest, topic: &Topic) -> bool {
         && !whole.settings.lacks.iter().any(may_be_hidden)
 }
 
-fn if_sound(catalog: &Catalog, time_ms: i64) -> Outcome<Option<Manifest>> {
+fn if_intact(catalog: &Catalog, time_ms: i64) -> Outcome<Option<Manifest>> {
     match catalog.manifest(time_ms) {
         Err(fault) if fault.reason == Reason::ArchiveDamaged => Ok(None),
         read => read.map(Some),
@@ -118,7 +118,7 @@ fn needs(
 ) -> Outcome<BTreeMap<(TopicId, i32), Needs>> {
     // This manifest lists the topics that the previous prune dropped, and may not have finished
     // deleting.
-    let mut known = if_sound(catalog, before.before_ms)?.unwrap_or_default();
+    let mut known = if_intact(catalog, before.before_ms)?.unwrap_or_default();
     known.carry(oldest);
     let newest = catalog.newest()?;
     let later = newest
@@ -165,7 +165,8 @@ impl Needs {
         } = name;
         let last = &self.last;
         let from = if self.exists { last.start } else { last.end };
-        let overlaps = |marks: &Marks| marks.generation == *generation && marks.needs(offsets);
+        let overlaps =
+            |marks: &PartitionOffsets| marks.generation == *generation && marks.needs(offsets);
         (*generation, offsets.end) > (last.generation, from) || self.earlier.iter().any(overlaps)
     }
 

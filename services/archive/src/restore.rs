@@ -20,14 +20,14 @@ use ottla_client::error::Outcome;
 use crate::catalog::Catalog;
 use plan::Plan;
 use source::Source;
-pub use steps::{Event, carry_out};
+pub use steps::{Event, execute};
 use target::Target;
 
 pub type Matcher = Box<dyn Fn(&str) -> bool + Sync>;
 
 /// The options of a restore, as given by the user.
 #[derive(Default)]
-pub struct Wish {
+pub struct RestoreRequest {
     /// The time to restore. `None` means the time of an interrupted restore, or else that of the
     /// last backup of these topics.
     pub time_ms: Option<i64>,
@@ -48,7 +48,7 @@ pub struct Wish {
     pub parallel: usize,
 }
 
-impl Wish {
+impl RestoreRequest {
     /// Returns whether the cluster-wide settings are restored too.
     fn is_whole(&self) -> bool {
         self.topics.is_empty() && self.renames.is_empty() && self.suffix.is_empty()
@@ -64,14 +64,14 @@ impl Wish {
 pub fn prepare(
     catalog: &Catalog,
     cluster: &mut Cluster,
-    wish: &Wish,
+    request: &RestoreRequest,
     now_ms: i64,
 ) -> Outcome<Plan> {
     let newest = catalog.newest()?;
-    let target = Target::of(cluster, wish.is_whole())?;
-    let choice = choice::choose(&newest.topics, &target, wish)?;
-    let source = Source::read(catalog, choice, wish)?;
-    let mut plan = Plan::new(source, &target, wish, now_ms);
+    let target = Target::of(cluster, request.is_whole())?;
+    let choice = choice::choose(&newest.topics, &target, request)?;
+    let source = Source::read(catalog, choice, request)?;
+    let mut plan = Plan::new(source, &target, request, now_ms);
     if cluster.metadata(Some(&[]), false)?.cluster_id.as_deref() != Some(catalog.cluster_id()) {
         plan.notes.extend(schemas::warning(catalog, &plan.topics)?);
     }

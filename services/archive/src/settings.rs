@@ -95,10 +95,10 @@ impl Settings {
             ..Settings::default()
         };
         all.cluster = all.configs(cluster, &Resource::Cluster)?.0;
-        all.acls = all.told("ACLs", acls::describe(cluster))?;
-        all.quotas = all.told("quotas", quotas::all(cluster))?;
+        all.acls = all.readable("ACLs", acls::describe(cluster))?;
+        all.quotas = all.readable("quotas", quotas::all(cluster))?;
         match users::export(cluster).transpose() {
-            Some(users) => all.users = all.told("users", users)?,
+            Some(users) => all.users = all.readable("users", users)?,
             None => all.lack("users", KEYS_HIDDEN),
         }
         Ok(all)
@@ -134,17 +134,18 @@ impl Settings {
     fn read_groups(&mut self, cluster: &mut Cluster) -> Outcome {
         for listed in cluster.list_groups(&[], &[])? {
             let what = format!("positions of group \"{}\"", listed.group);
-            let mut told = self.told(&what, cluster.committed_with_metadata(&listed.group))?;
-            told.retain(|(topic, _), _| self.topics.contains_key(topic));
+            let mut readable =
+                self.readable(&what, cluster.committed_with_metadata(&listed.group))?;
+            readable.retain(|(topic, _), _| self.topics.contains_key(topic));
             let position = |((topic, partition), (offset, metadata))| Position {
                 topic,
                 partition,
                 offset,
                 metadata,
             };
-            if !told.is_empty() {
+            if !readable.is_empty() {
                 self.groups
-                    .insert(listed.group, told.into_iter().map(position).collect());
+                    .insert(listed.group, readable.into_iter().map(position).collect());
             }
         }
         Ok(())
@@ -153,9 +154,9 @@ impl Settings {
     /// Returns the resource's own settings, and the inherited settings that delete records.
     fn configs(&mut self, cluster: &mut Cluster, of: &Resource<'_>) -> Outcome<(Configs, Configs)> {
         let what = format!("settings of {}", of.shown());
-        let told = self.told(&what, configuration::describe(of, cluster))?;
+        let readable = self.readable(&what, configuration::describe(of, cluster))?;
         let (mut own, mut inherited) = (Configs::new(), Configs::new());
-        for config in told.into_iter().flat_map(|result| result.configs) {
+        for config in readable.into_iter().flat_map(|result| result.configs) {
             let (key, is_own) = (
                 config.name.to_string(),
                 config.config_source == of.own_source(),
@@ -170,7 +171,7 @@ impl Settings {
         Ok((own, inherited))
     }
 
-    fn told<T: Default>(&mut self, what: &str, answer: Outcome<T>) -> Outcome<T> {
+    fn readable<T: Default>(&mut self, what: &str, answer: Outcome<T>) -> Outcome<T> {
         let Err(fault) = answer else { return answer };
         match fault.code {
             // A cluster without an authorizer has no ACLs.

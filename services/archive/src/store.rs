@@ -12,18 +12,18 @@ mod directory;
 mod options;
 mod roles;
 
-use crate::buffers::Buffers;
+use crate::buffers::BufferPool;
 use bucket::Bucket;
 use directory::Directory;
 
 #[derive(Clone)]
 pub struct Store {
     url: Arc<str>,
-    place: Arc<Place>,
-    buffers: Option<Buffers>,
+    backend: Arc<Backend>,
+    buffers: Option<BufferPool>,
 }
 
-enum Place {
+enum Backend {
     Directory(Directory),
     Bucket(Bucket),
 }
@@ -32,21 +32,21 @@ impl Store {
     /// Opens a store without accessing it. `options` take precedence over options in the URL, which
     /// take precedence over the `AWS_*` variables.
     pub fn open(url: &str, options: &[(String, String)]) -> Outcome<Store> {
-        let (url, place) = match url.split_once("://") {
+        let (url, backend) = match url.split_once("://") {
             Some(("s3", rest)) => {
                 let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
                 let bucket = Bucket::open(path, query, options)?;
-                (format!("s3://{path}"), Place::Bucket(bucket))
+                (format!("s3://{path}"), Backend::Bucket(bucket))
             }
             Some(("file", path)) if path.starts_with('/') => return Store::open(path, options),
             None if !url.is_empty() && !url.starts_with("s3:") => {
-                (url.to_owned(), Place::Directory(Directory::new(url)))
+                (url.to_owned(), Backend::Directory(Directory::new(url)))
             }
             _ => return Err(unusable("it is neither a directory nor s3://BUCKET/PREFIX")),
         };
         Ok(Store {
             url: url.into(),
-            place: Arc::new(place),
+            backend: Arc::new(backend),
             buffers: None,
         })
     }
@@ -54,7 +54,7 @@ impl Store {
     /// Returns a clone with a buffer pool, for a job that reads many objects and retains none.
     pub(crate) fn reusing_memory(&self) -> Store {
         Store {
-            buffers: Some(Buffers::default()),
+            buffers: Some(BufferPool::default()),
             ..self.clone()
         }
     }
@@ -66,7 +66,7 @@ impl Store {
 
     /// Permanently cancels all pending and future bucket requests, in all clones.
     pub fn cancel(&self) {
-        if let Place::Bucket(bucket) = &*self.place {
+        if let Backend::Bucket(bucket) = &*self.backend {
             bucket.cancel();
         }
     }
@@ -123,11 +123,11 @@ impl Store {
         in_directory: impl FnOnce(&Directory) -> std::io::Result<T>,
         in_bucket: impl FnOnce(&Bucket) -> Outcome<T>,
     ) -> Outcome<T> {
-        let outcome = match &*self.place {
-            Place::Directory(directory) => in_directory(directory).map_err(|error| {
+        let outcome = match &*self.backend {
+            Backend::Directory(directory) => in_directory(directory).map_err(|error| {
                 Error::new(Reason::StoreFailed, ErrorKind::Other, "").why(error.to_string())
             }),
-            Place::Bucket(bucket) => in_bucket(bucket),
+            Backend::Bucket(bucket) => in_bucket(bucket),
         };
         outcome.map_err(|fault| Error {
             what: format!("cannot {verb} {}/{path}", self.url.trim_end_matches('/')),

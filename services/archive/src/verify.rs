@@ -35,13 +35,13 @@ pub struct Report {
 }
 
 /// The required offsets, keyed by topic, partition and generation.
-type Promises = BTreeMap<(String, TopicId, i32), BTreeMap<u32, Promised>>;
+type RequiredOffsets = BTreeMap<(String, TopicId, i32), BTreeMap<u32, OffsetRanges>>;
 
 /// The offsets that the log contained at the time of any backup, as non-adjacent ranges.
 #[derive(Default)]
-struct Promised(Vec<Range<i64>>);
+struct OffsetRanges(Vec<Range<i64>>);
 
-impl Promised {
+impl OffsetRanges {
     fn add(&mut self, mut new: Range<i64>) {
         self.0.retain(|old| {
             let is_apart = old.end < new.start || new.end < old.start;
@@ -72,9 +72,9 @@ pub fn verify(
 ) -> Outcome<Report> {
     let mut report = Report::default();
     let pruned = catalog.pruned()?;
-    let mut promises = Vec::from_iter(read_manifests(catalog, &pruned, &mut report)?);
-    promises.retain(|((topic, ..), _)| wanted(topic));
-    let listings = in_parallel(&promises, |((_, id, at), _)| {
+    let mut required = Vec::from_iter(read_manifests(catalog, &pruned, &mut report)?);
+    required.retain(|((topic, ..), _)| wanted(topic));
+    let listings = in_parallel(&required, |((_, id, at), _)| {
         catalog.names((*id, *at), None)
     })?;
     let sizes = listings.iter().flatten().map(|name| match name.kind {
@@ -84,15 +84,15 @@ pub fn verify(
     let (total, done) = (sizes.sum(), AtomicU64::new(0));
     report.size_bytes = total;
     let count = |bytes| watcher(done.fetch_add(bytes, Ordering::Relaxed) + bytes, total);
-    for (((topic, id, partition), ends), mut names) in promises.into_iter().zip(listings) {
+    for (((topic, id, partition), ends), mut names) in required.into_iter().zip(listings) {
         let of = (id, partition);
         let flaws = read_objects(catalog, of, &mut names, &count, &mut report)?;
-        for (generation, promised) in ends {
-            let end = promised.end();
+        for (generation, ranges) in ends {
+            let end = ranges.end();
             // Damage leaves no hole if other objects cover the same offsets.
             for part in arrange(of, &names, generation, 0..end) {
                 let Part::Hole(hole) = part else { continue };
-                let is_failure = hole.cause != Cause::Removed || promised.has(&hole.offsets);
+                let is_failure = hole.cause != Cause::Removed || ranges.has(&hole.offsets);
                 let is_unfinished = hole.offsets.start >= end && hole.cause == Cause::Missing;
                 if is_unfinished || (!is_failure && pruned.before_ms > 0) {
                     continue;
@@ -112,25 +112,29 @@ pub fn verify(
     Ok(report)
 }
 
-fn read_manifests(catalog: &Catalog, pruned: &Pruned, report: &mut Report) -> Outcome<Promises> {
+fn read_manifests(
+    catalog: &Catalog,
+    pruned: &Pruned,
+    report: &mut Report,
+) -> Outcome<RequiredOffsets> {
     let times: Vec<i64> = catalog.times(0..=i64::MAX)?.collect::<Outcome<_>>()?;
     if times.is_empty() {
         return Err(catalog.no_backup());
     }
-    let promises = Mutex::new(Promises::new());
+    let required = Mutex::new(RequiredOffsets::new());
     let flaws = in_parallel(&times, |time_ms| {
         let manifest = match catalog.manifest(*time_ms) {
             Err(fault) if fault.reason == Reason::ArchiveDamaged => return Ok(Some(fault.what)),
             other => other?,
         };
-        let mut promises = promises.lock();
+        let mut required = required.lock();
         for topic in manifest
             .topics
             .into_iter()
             .filter(|topic| pruned.keeps(topic.until_ms))
         {
             for (partition, marks) in (0..).zip(topic.partitions) {
-                let ends = promises
+                let ends = required
                     .entry((topic.name.clone(), topic.id, partition))
                     .or_default();
                 ends.entry(marks.generation)
@@ -150,7 +154,7 @@ fn read_manifests(catalog: &Catalog, pruned: &Pruned, report: &mut Report) -> Ou
     report
         .findings
         .extend(flaws.into_iter().flatten().map(finding));
-    Ok(promises.into_inner())
+    Ok(required.into_inner())
 }
 
 /// Verifies the objects and updates the damage notes, both in the store and in `names`. Returns

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use ottla_archive::catalog::{Catalog, Cause, Part, arrange};
 use ottla_archive::format::{
-    Draft, Kind, Manifest, Marks, Name, Piece, Seal, Topic, decode, decode_head,
+    Draft, Kind, Manifest, Name, PartitionOffsets, Piece, Seal, Topic, decode, decode_head,
 };
 use ottla_archive::store::Store;
 use ottla_protocol::batch::BatchBuilder;
@@ -77,7 +77,7 @@ fn manifest(time_ms: i64, topic: u128) -> Manifest {
         name: format!("t{topic}"),
         since_ms: time_ms,
         until_ms: time_ms,
-        partitions: vec![Marks::default()],
+        partitions: vec![PartitionOffsets::default()],
     };
     Manifest {
         time_ms,

@@ -7,9 +7,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use ottla_archive::as_of::Archived;
 use ottla_archive::catalog::Catalog;
-use ottla_archive::format::{Draft, Kind, Manifest, Marks, Name, Piece, Topic};
-use ottla_archive::past::Archived;
+use ottla_archive::format::{Draft, Kind, Manifest, Name, PartitionOffsets, Piece, Topic};
 use ottla_archive::store::Store;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
@@ -46,7 +46,7 @@ struct Log {
     deletions: Vec<Edge>,
     compaction: Edge,
     /// The offsets as of the last backup.
-    marks: Marks,
+    marks: PartitionOffsets,
 }
 
 struct World {
@@ -289,7 +289,7 @@ impl World {
         }
         log.marks.deletion = log.deletions.last().copied().unwrap_or_default();
         log.marks.start = log.marks.deletion.below.0;
-        let Marks {
+        let PartitionOffsets {
             start,
             end,
             generation,

@@ -46,8 +46,8 @@ impl Listener for Bounded {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
-        let place = Arc::clone(&self.state.connections).acquire_owned().await;
-        let place = place.expect("the semaphore is never closed");
+        let permit = Arc::clone(&self.state.connections).acquire_owned().await;
+        let permit = permit.expect("the semaphore is never closed");
         loop {
             match self.listener.accept().await {
                 Ok((stream, address)) => {
@@ -60,8 +60,8 @@ impl Listener for Bounded {
                             stream: Transport::new(stream, self.tls.as_ref()),
                             idle,
                             unanswered: Arc::default(),
-                            greeting: Some((Arc::clone(&self.state), address)),
-                            _place: place,
+                            protocol_check: Some((Arc::clone(&self.state), address)),
+                            _permit: permit,
                         },
                         address,
                     );
@@ -103,8 +103,8 @@ pub(super) struct Connection {
     idle: Pin<Box<Sleep>>,
     unanswered: Arc<()>,
     /// Set until the first bytes arrive, which show whether the client speaks HTTP at all.
-    greeting: Option<(Arc<Node>, SocketAddr)>,
-    _place: OwnedSemaphorePermit,
+    protocol_check: Option<(Arc<Node>, SocketAddr)>,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Connection {
@@ -149,7 +149,7 @@ impl AsyncRead for Connection {
             .stream
             .poll(context, |stream, context| stream.poll_read(context, buffer));
         let came = &buffer.filled()[before..];
-        if let Some((state, peer)) = self.greeting.take_if(|_| !came.is_empty())
+        if let Some((state, peer)) = self.protocol_check.take_if(|_| !came.is_empty())
             && let Some(mismatch) = ProtocolMismatch::at_http(came)
         {
             let now = Instant::now().into_std();

@@ -10,7 +10,7 @@ use ottla_schema::Schema;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::visit::Visit;
+use crate::session::UserSession;
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -24,16 +24,16 @@ pub(crate) enum Decode {
 }
 
 /// Creates a decoder. Using it blocks, so do not use it on the listener thread.
-pub(crate) fn decoder(node: &Visit, asked: Option<Decode>) -> Decoder {
+pub(crate) fn decoder(node: &UserSession, asked: Option<Decode>) -> Decoder {
     match asked {
         None | Some(Decode::No) => Decoder::default(),
         Some(form) => Decoder::new(node.clone()).quoted(form == Decode::Text),
     }
 }
 
-impl Source for Visit {
+impl Source for UserSession {
     fn schema(&mut self, id: SchemaId, subject: &str) -> Result<Arc<Schema>, Missing> {
-        Visit::schema(self, id, subject).map_err(|error| match error.error_code.status() {
+        UserSession::schema(self, id, subject).map_err(|error| match error.error_code.status() {
             500.. => Missing::Registry,
             _ => Missing::Schema,
         })

@@ -13,7 +13,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::problem::{Answer, Problem};
 
-const KEPT_BYTES_MAX: usize = 64 << 20;
+const CACHE_BYTES_MAX: usize = 64 << 20;
 /// The approximate overhead of an entry, in addition to its key and its response.
 const ENTRY_BYTES: usize = 256;
 
@@ -21,17 +21,17 @@ const ENTRY_BYTES: usize = 256;
 pub(crate) type Receipt = (StatusCode, Bytes);
 
 /// The cached response, with the fingerprint of the request that it answered.
-type Slot = Option<(u64, Receipt)>;
+type CachedResponse = Option<(u64, Receipt)>;
 
 #[derive(Default)]
 pub(crate) struct Keys {
-    kept: Mutex<Kept>,
+    cache: Mutex<Cache>,
     hasher: RandomState,
 }
 
 #[derive(Default)]
-struct Kept {
-    slots: BTreeMap<Arc<str>, Arc<tokio::sync::Mutex<Slot>>>,
+struct Cache {
+    slots: BTreeMap<Arc<str>, Arc<tokio::sync::Mutex<CachedResponse>>>,
     /// The keys that have a response, oldest first, each with its size in bytes.
     answered: VecDeque<(Arc<str>, usize)>,
     size_bytes: usize,
@@ -52,7 +52,7 @@ impl Keys {
         fingerprint: u64,
         produce: impl Future<Output = Answer<Receipt>>,
     ) -> Answer<(Receipt, bool)> {
-        let slot = Arc::clone(self.kept.lock().slots.entry(Arc::clone(&key)).or_default());
+        let slot = Arc::clone(self.cache.lock().slots.entry(Arc::clone(&key)).or_default());
         let mut slot = slot.lock_owned().await;
         match &*slot {
             Some((earlier, receipt)) if *earlier == fingerprint => {
@@ -71,15 +71,15 @@ impl Keys {
             None => {}
         }
         let produced = produce.await;
-        let mut kept = self.kept.lock();
+        let mut cache = self.cache.lock();
         match &produced {
             Ok(receipt) => {
                 *slot = Some((fingerprint, receipt.clone()));
-                kept.note(key, receipt.1.len());
+                cache.note(key, receipt.1.len());
             }
             // Only the map and this request hold the entry, so no other request is waiting for it.
             Err(_) if Arc::strong_count(OwnedMutexGuard::mutex(&slot)) == 2 => {
-                kept.slots.remove(&key);
+                cache.slots.remove(&key);
             }
             Err(_) => {}
         }
@@ -87,14 +87,14 @@ impl Keys {
     }
 }
 
-impl Kept {
+impl Cache {
     fn note(&mut self, key: Arc<str>, answer_bytes: usize) {
         let size_bytes = key.len() + answer_bytes + ENTRY_BYTES;
         self.size_bytes += size_bytes;
         self.answered.push_back((key, size_bytes));
         while let Some((oldest, size_bytes)) = self
             .answered
-            .pop_front_if(|_| self.size_bytes > KEPT_BYTES_MAX)
+            .pop_front_if(|_| self.size_bytes > CACHE_BYTES_MAX)
         {
             self.slots.remove(&oldest);
             self.size_bytes -= size_bytes;
@@ -109,7 +109,7 @@ mod tests {
     #[tokio::test]
     async fn the_oldest_answers_make_room_and_refusals_take_none() {
         let keys = Keys::default();
-        let large = Bytes::from(vec![0; KEPT_BYTES_MAX / 3]);
+        let large = Bytes::from(vec![0; CACHE_BYTES_MAX / 3]);
         let is_replayed = async |key: &str| {
             let produce = async { Ok((StatusCode::OK, large.clone())) };
             keys.once(key.into(), 0, produce).await.unwrap().1
@@ -120,6 +120,6 @@ mod tests {
         assert!(is_replayed("b").await && !is_replayed("a").await);
         let refused = keys.once("d".into(), 0, async { Err(Problem::usage("no")) });
         assert!(refused.await.is_err());
-        assert_eq!(keys.kept.lock().slots.len(), 2);
+        assert_eq!(keys.cache.lock().slots.len(), 2);
     }
 }

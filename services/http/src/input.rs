@@ -20,7 +20,7 @@ use crate::limits::BODY_BYTES_MAX;
 use crate::problem::{Answer, Problem};
 use crate::state::Node;
 
-const BODY_PATIENCE: Duration = Duration::from_secs(30);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const NAME_BYTES_MAX: usize = 1024;
 
 /// The validated path parameters.
@@ -146,17 +146,18 @@ impl Text {
             };
             (room, to_bytes(body, bytes_max).await)
         };
-        let (room, bytes) = tokio::time::timeout(BODY_PATIENCE, read)
+        let (room, bytes) = tokio::time::timeout(BODY_TIMEOUT, read)
             .await
             .map_err(|_| {
-                let detail = format!("the body was not read within {BODY_PATIENCE:?}");
-                Problem::usage(detail).told_as(StatusCode::REQUEST_TIMEOUT, "send it again")
+                let detail = format!("the body was not read within {BODY_TIMEOUT:?}");
+                Problem::usage(detail).with_status(StatusCode::REQUEST_TIMEOUT, "send it again")
             })?;
         // The only other possible cause is a broken connection, and then the response is never
         // read.
         let bytes: Bytes = bytes.map_err(|_| too_large(bytes_max))?;
         let utf8 = as_utf8(bytes.into());
-        let utf8 = utf8.map_err(|why| Problem::usage(format!("the body is not valid text: {why}")))?;
+        let utf8 =
+            utf8.map_err(|why| Problem::usage(format!("the body is not valid text: {why}")))?;
         Ok(Text { utf8, room })
     }
 }
@@ -176,8 +177,7 @@ pub(crate) fn object<'a, T: Deserialize<'a>>(json: &'a [u8], what: &str) -> Answ
     if !json.trim_ascii_start().starts_with(b"{") {
         return Err(Problem::usage(format!("{what} is not a JSON object")));
     }
-    serde_json::from_slice(json)
-        .map_err(|why| Problem::usage(format!("{what} is invalid: {why}")))
+    serde_json::from_slice(json).map_err(|why| Problem::usage(format!("{what} is invalid: {why}")))
 }
 
 /// Returns the `Accept` header: the media types that the client accepts.

@@ -32,12 +32,12 @@ mod routes;
 mod scan;
 mod scrape;
 mod server;
+mod session;
 mod state;
 mod table;
 #[cfg(test)]
 mod tests;
 mod transport;
-mod visit;
 
 pub use server::{Http, HttpError, REGISTRY_KEY};
 pub use state::NodeParts;

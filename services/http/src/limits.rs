@@ -3,7 +3,7 @@
 pub(crate) const CONNECTIONS_MAX: usize = 256;
 /// The last free connections serve only one request each, so that clients with keep-alive
 /// connections cannot lock out health probes.
-pub(crate) const PASSING_PLACES: usize = 32;
+pub(crate) const RESERVED_CONNECTIONS: usize = 32;
 
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 10;
 /// The body limit for produce requests. It fits the largest record that a topic accepts by default,

@@ -17,19 +17,19 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::problem::{Answer, Problem};
-use crate::state::{Node, in_turn};
+use crate::state::{Node, run_blocking};
 
 /// How long a successful login is cached, since checking a password takes milliseconds. A changed
 /// password or an expired token remains valid for this long.
-const KEPT_FOR: Duration = Duration::from_secs(2);
-const KEPT_MAX: usize = 1024;
+const CACHE_TTL: Duration = Duration::from_secs(2);
+const CACHE_ENTRIES_MAX: usize = 1024;
 const HEADER_BYTES_MAX: usize = 16 << 10;
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct Logins {
     /// Recent logins, keyed by a hash of the header and the host. Each has the header itself and
     /// the time of the check.
-    kept: Mutex<BTreeMap<u64, (Secret, Identity, Instant)>>,
+    cache: Mutex<BTreeMap<u64, (Secret, Identity, Instant)>>,
     hasher: RandomState,
     /// Allows one check at a time, so that wrong passwords use at most one core.
     checks: Arc<Semaphore>,
@@ -38,7 +38,7 @@ pub(crate) struct Logins {
 impl Default for Logins {
     fn default() -> Logins {
         Logins {
-            kept: Mutex::default(),
+            cache: Mutex::default(),
             hasher: RandomState::new(),
             checks: Arc::new(Semaphore::new(1)),
         }
@@ -47,16 +47,16 @@ impl Default for Logins {
 
 impl Logins {
     fn recall(&self, key: u64, header: &Secret) -> Option<Identity> {
-        let kept = self.kept.lock();
-        let (known, user, at) = kept.get(&key)?;
-        (known == header && at.elapsed() < KEPT_FOR).then(|| user.clone())
+        let cache = self.cache.lock();
+        let (known, user, at) = cache.get(&key)?;
+        (known == header && at.elapsed() < CACHE_TTL).then(|| user.clone())
     }
 
     fn keep(&self, key: u64, header: Secret, user: &Identity) {
-        let mut kept = self.kept.lock();
-        kept.retain(|_, (.., at)| at.elapsed() < KEPT_FOR);
-        if kept.len() < KEPT_MAX {
-            kept.insert(key, (header, user.clone(), Instant::now()));
+        let mut cache = self.cache.lock();
+        cache.retain(|_, (.., at)| at.elapsed() < CACHE_TTL);
+        if cache.len() < CACHE_ENTRIES_MAX {
+            cache.insert(key, (header, user.clone(), Instant::now()));
         }
     }
 }
@@ -86,7 +86,7 @@ pub(crate) async fn identify(
     let (broker, shared, began) = (node.broker()?, Arc::clone(logins), Instant::now());
     // All connections of a busy user get here at the same time. Look in the cache again, so that
     // one check serves them all.
-    let checked = in_turn(&logins.checks, move || {
+    let checked = run_blocking(&logins.checks, move || {
         Ok(shared.recall(key, &header).or_else(|| {
             check(&broker, &header, host).inspect(|user| shared.keep(key, header, user))
         }))

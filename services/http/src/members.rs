@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 use axum::http::StatusCode;
 use ottla_broker::panics;
 use ottla_client::consumer::member::Member;
-use ottla_client::consumer::place::Place;
-use ottla_client::consumer::reader::{Reader, Reading};
+use ottla_client::consumer::place::ReadPosition;
+use ottla_client::consumer::reader::{Reader, ReaderOptions};
 use ottla_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::problem::{Answer, Problem};
+use crate::session::UserSession;
 use crate::state::TIMEOUT;
-use crate::visit::Visit;
 
 pub(crate) const MEMBERS_MAX: usize = 128;
 /// The session timeout: how long a group waits for the members of a broker that crashed.
@@ -29,19 +29,19 @@ const WAITING_MAX: usize = 64;
 /// The topics that a consumer reads, and its options.
 pub(crate) struct Subscription {
     pub(crate) topics: BTreeSet<String>,
-    pub(crate) start: Place,
+    pub(crate) start: ReadPosition,
     pub(crate) read_committed: bool,
     /// The consumer leaves its group after this long without a request.
     pub(crate) idle_max: Duration,
 }
 
 /// The state of a consumer while it is a member of its group.
-pub(crate) struct Seat {
+pub(crate) struct ConsumerState {
     pub(crate) member: Member,
     pub(crate) reader: Reader,
 }
 
-type Job = Box<dyn FnOnce(&mut Seat) + Send>;
+type Job = Box<dyn FnOnce(&mut ConsumerState) + Send>;
 
 /// A handle to a consumer's thread.
 pub(crate) struct Consumer {
@@ -61,64 +61,69 @@ type Name = (String, String, Option<Identity>);
 pub(crate) struct Members {
     /// A consumer that is removed from this map leaves its group.
     consumers: Mutex<BTreeMap<Name, Arc<Consumer>>>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Default for Members {
     fn default() -> Members {
         Members {
             consumers: Mutex::default(),
-            places: Arc::new(Semaphore::new(MEMBERS_MAX)),
+            permits: Arc::new(Semaphore::new(MEMBERS_MAX)),
         }
     }
 }
 
 impl Members {
     pub(crate) fn are_gone(&self) -> bool {
-        self.places.available_permits() == MEMBERS_MAX
+        self.permits.available_permits() == MEMBERS_MAX
     }
 
-    pub(crate) fn of_group(&self, visit: &Visit, group: &str) -> Vec<Arc<Consumer>> {
+    pub(crate) fn of_group(&self, session: &UserSession, group: &str) -> Vec<Arc<Consumer>> {
         let consumers = self.consumers.lock();
         consumers
             .values()
-            .filter(|one| one.group == group && one.owner == visit.user)
+            .filter(|one| one.group == group && one.owner == session.user)
             .cloned()
             .collect()
     }
 
-    pub(crate) fn get(&self, visit: &Visit, group: &str, id: &str) -> Answer<Arc<Consumer>> {
+    pub(crate) fn get(
+        &self,
+        session: &UserSession,
+        group: &str,
+        id: &str,
+    ) -> Answer<Arc<Consumer>> {
         let found = self
             .consumers
             .lock()
-            .get(&(group.to_owned(), id.to_owned(), visit.user.clone()))
+            .get(&(group.to_owned(), id.to_owned(), session.user.clone()))
             .cloned();
         found.ok_or_else(|| absent(group, id))
     }
 
     /// Makes the consumer leave its group, unless it has already been replaced.
-    pub(crate) fn dismiss(&self, consumer: &Arc<Consumer>) {
+    pub(crate) fn remove(&self, consumer: &Arc<Consumer>) {
         self.consumers
             .lock()
             .retain(|_, one| !Arc::ptr_eq(one, consumer));
     }
 
-    fn holds(&self, visit: &Visit, consumer: &Arc<Consumer>) -> bool {
-        let now = self.get(visit, &consumer.group, &consumer.id);
+    fn holds(&self, session: &UserSession, consumer: &Arc<Consumer>) -> bool {
+        let now = self.get(session, &consumer.group, &consumer.id);
         now.is_ok_and(|now| Arc::ptr_eq(&now, consumer))
     }
 }
 
 /// Starts a consumer, replacing any consumer of the same name.
-pub(crate) fn enrol(
+pub(crate) fn start_consumer(
     members: &Arc<Members>,
-    node: &Visit,
+    node: &UserSession,
     group: &str,
     id: &str,
     subscription: Subscription,
 ) -> Answer<Arc<Consumer>> {
-    let place = Arc::clone(&members.places).try_acquire_owned();
-    let place = place
+    let permit = Arc::clone(&members.permits).try_acquire_owned();
+    let permit = permit
         .map_err(|_| Problem::busy(format!("this broker has {MEMBERS_MAX} HTTP consumers")))?;
     let (jobs, waiting) = mpsc::sync_channel(WAITING_MAX);
     let consumer = Arc::new(Consumer {
@@ -133,14 +138,14 @@ pub(crate) fn enrol(
     members.consumers.lock().insert(name, Arc::clone(&consumer));
     let members = Arc::clone(members);
     let node = node.clone();
-    let living = Arc::clone(&consumer);
+    let running = Arc::clone(&consumer);
     tokio::task::spawn_blocking(move || {
-        let ended = panics::catch(|| living.live(&members, &node, &waiting).err());
-        let failure = ended.unwrap_or_else(|| Some(Problem::defect()));
-        members.dismiss(&living);
-        drop(place);
-        let why = failure.unwrap_or_else(|| absent(&living.group, &living.id));
-        living.ended.send_replace(Some(why));
+        let ended = panics::catch(|| running.run_thread(&members, &node, &waiting).err());
+        let failure = ended.unwrap_or_else(|| Some(Problem::internal()));
+        members.remove(&running);
+        drop(permit);
+        let why = failure.unwrap_or_else(|| absent(&running.group, &running.id));
+        running.ended.send_replace(Some(why));
     });
     Ok(consumer)
 }
@@ -151,17 +156,17 @@ impl Consumer {
     /// receives the result.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
-        patience: Duration,
-        work: impl FnOnce(&mut Seat) -> T + Send + 'static,
-        undo: impl FnOnce(&mut Seat, T) + Send + 'static,
+        timeout: Duration,
+        work: impl FnOnce(&mut ConsumerState) -> T + Send + 'static,
+        undo: impl FnOnce(&mut ConsumerState, T) + Send + 'static,
     ) -> Answer<Option<T>> {
         let (begin, mut begun) = oneshot::channel();
         let (answer, answered) = oneshot::channel();
-        let job = move |seat: &mut Seat| {
+        let job = move |state: &mut ConsumerState| {
             if begin.send(()).is_ok()
-                && let Err(done) = answer.send(work(seat))
+                && let Err(done) = answer.send(work(state))
             {
-                undo(seat, done);
+                undo(state, done);
             }
         };
         if let Err(TrySendError::Full(_)) = self.jobs.try_send(Box::new(job)) {
@@ -169,7 +174,7 @@ impl Consumer {
                 "{WAITING_MAX} requests wait for this consumer"
             )));
         }
-        if tokio::time::timeout(patience, &mut begun).await.is_err() {
+        if tokio::time::timeout(timeout, &mut begun).await.is_err() {
             // After this the work can no longer start. If it has just started, its result must not
             // be lost.
             begun.close();
@@ -177,7 +182,12 @@ impl Consumer {
                 return Ok(None);
             }
         }
-        let why = |_| self.ended.borrow().clone().unwrap_or_else(Problem::defect);
+        let why = |_| {
+            self.ended
+                .borrow()
+                .clone()
+                .unwrap_or_else(Problem::internal)
+        };
         answered.await.map(Some).map_err(why)
     }
 
@@ -186,10 +196,10 @@ impl Consumer {
         let _ = self.ended.subscribe().wait_for(Option::is_some).await;
     }
 
-    fn live(
+    fn run_thread(
         self: &Arc<Self>,
         members: &Members,
-        node: &Visit,
+        node: &UserSession,
         waiting: &Receiver<Job>,
     ) -> Answer<()> {
         let Subscription {
@@ -198,7 +208,7 @@ impl Consumer {
             ..
         } = self.subscription;
         let topics = Vec::from_iter(self.subscription.topics.iter().cloned());
-        let reading = Reading {
+        let reading = ReaderOptions {
             read_committed,
             has_end: false,
             endless: false,
@@ -209,31 +219,31 @@ impl Consumer {
             .max(limits.min_session_timeout_ms)
             .min(limits.max_session_timeout_ms);
         let session = Duration::from_millis(session_ms.unsigned_abs().into());
-        let mut seat = Seat {
+        let mut state = ConsumerState {
             member: Member::new(&self.group, &topics, start, None).with_session(session),
             reader: Reader::new(node.connect(&self.id, TIMEOUT)?, reading),
         };
-        let served = self.serve(members, node, &mut seat, waiting);
-        seat.member.leave(&mut seat.reader.cluster);
+        let served = self.serve(members, node, &mut state, waiting);
+        state.member.leave(&mut state.reader.cluster);
         served
     }
 
     fn serve(
         self: &Arc<Self>,
         members: &Members,
-        node: &Visit,
-        seat: &mut Seat,
+        node: &UserSession,
+        state: &mut ConsumerState,
         waiting: &Receiver<Job>,
     ) -> Answer<()> {
         let mut asked = Instant::now();
         while members.holds(node, self) {
             node.must_be_ready()?;
-            if !seat.member.attend(&mut seat.reader)? {
+            if !state.member.maintain_membership(&mut state.reader)? {
                 continue;
             }
             match waiting.recv_timeout(STEP) {
                 Ok(job) => {
-                    job(seat);
+                    job(state);
                     asked = Instant::now();
                 }
                 Err(RecvTimeoutError::Timeout) if asked.elapsed() < self.subscription.idle_max => {}

@@ -61,21 +61,24 @@ fn also_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>
 
 /// The parsed body of a produce request.
 #[derive(Default)]
-pub(crate) struct Order {
+pub(crate) struct ProduceBody {
     pub(crate) records: Vec<Record>,
     pub(crate) transaction_id: Option<String>,
 }
 
-impl Order {
-    pub(crate) fn parse(body: &[u8]) -> Answer<Order> {
-        let mut order = Order::default();
+impl ProduceBody {
+    pub(crate) fn parse(body: &[u8]) -> Answer<ProduceBody> {
+        let mut order = ProduceBody::default();
         for json in serde_json::Deserializer::from_slice(body).into_iter::<&RawValue>() {
-            let json = json.map_err(|why| Problem::usage(format!("the body is not valid JSON: {why}")))?;
+            let json =
+                json.map_err(|why| Problem::usage(format!("the body is not valid JSON: {why}")))?;
             let mut message: Message<'_> = object(json.get().as_bytes(), "the body")?;
             if let Some(id) = message.transaction_id.take()
                 && *order.transaction_id.get_or_insert_with(|| id.clone()) != id
             {
-                return Err(Problem::usage("all messages of a request must have the same transaction_id"));
+                return Err(Problem::usage(
+                    "all messages of a request must have the same transaction_id",
+                ));
             }
             let Some(messages) = message.messages.take() else {
                 order.add(&message)?;
@@ -83,7 +86,9 @@ impl Order {
             };
             let raw = message.key.or(message.value).or(message.headers);
             if raw.is_some() || message.partition.is_some() || message.timestamp.is_some() {
-                return Err(Problem::usage("only transaction_id is allowed next to messages"));
+                return Err(Problem::usage(
+                    "only transaction_id is allowed next to messages",
+                ));
             }
             for one in messages {
                 order.add(&object(one.get().as_bytes(), "one of the messages")?)?;
@@ -189,7 +194,7 @@ mod tests {
     use super::*;
 
     fn values(body: &str) -> Vec<Option<Vec<u8>>> {
-        let records = Order::parse(body.as_bytes()).unwrap().records;
+        let records = ProduceBody::parse(body.as_bytes()).unwrap().records;
         records.into_iter().map(|record| record.value).collect()
     }
 
@@ -222,7 +227,7 @@ mod tests {
             r#"{"messages": [{"value": 1, "transaction_id": "t"}]}"#,
             r#"{"value": 1} {"value""#,
         ] {
-            assert!(Order::parse(body.as_bytes()).is_err(), "{body}");
+            assert!(ProduceBody::parse(body.as_bytes()).is_err(), "{body}");
         }
     }
 
@@ -245,8 +250,8 @@ mod tests {
         ) {
             let record = Record { key, value, headers, ..Record::default() };
             let json = serde_json::to_vec(&record).unwrap();
-            prop_assert_eq!(Order::parse(&json).unwrap().records, [record]);
-            prop_assert!(Order::parse(&json[..cut.index(json.len())]).is_err());
+            prop_assert_eq!(ProduceBody::parse(&json).unwrap().records, [record]);
+            prop_assert!(ProduceBody::parse(&json[..cut.index(json.len())]).is_err());
         }
     }
 }

@@ -16,12 +16,12 @@ use crate::app::App;
 use crate::connections::Peer;
 use crate::guard::{self, Access};
 use crate::input::too_large;
-use crate::limits::PASSING_PLACES;
+use crate::limits::RESERVED_CONNECTIONS;
 use crate::login::{Logins, identify};
 use crate::problem::{Answer, Problem};
 use crate::route::{Api, Right, Route};
+use crate::session::{Unauthenticated, UserSession};
 use crate::state::Node;
-use crate::visit::{Stranger, Visit};
 
 /// Request headers that are copied to the response, so that clients can correlate the two.
 const ECHOED: [HeaderName; 2] = [
@@ -63,11 +63,11 @@ async fn handle(
     let echoed = ECHOED.map(|name| Some((name.clone(), request.headers().get(name)?.clone())));
     let answered = panics::catch_async(async {
         admit(node, route, &peer, &request)?;
-        receive(node, logins, route, &peer, &mut request).await?;
+        authenticate(node, logins, route, &peer, &mut request).await?;
         let _held_until_answered = peer.unanswered.upgrade();
         Ok(next.run(request).await)
     });
-    let answer = answered.await.unwrap_or_else(|| Err(Problem::defect()));
+    let answer = answered.await.unwrap_or_else(|| Err(Problem::internal()));
     let mut response = answer.unwrap_or_else(api.refuse);
     let headers = response.headers_mut();
     headers.extend(echoed.into_iter().flatten());
@@ -77,7 +77,7 @@ async fn handle(
         HeaderValue::from_static("nosniff"),
     );
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    if node.connections.available_permits() < PASSING_PLACES {
+    if node.connections.available_permits() < RESERVED_CONNECTIONS {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -104,7 +104,7 @@ fn admit(node: &Node, route: &Route, peer: &Peer, request: &Request) -> Answer<(
 }
 
 /// Authenticates and authorizes the request, and attaches the [`UserSession`] for the handler.
-async fn receive(
+async fn authenticate(
     node: &Arc<Node>,
     logins: &Arc<Logins>,
     route: &Route,
@@ -116,18 +116,18 @@ async fn receive(
         Right::Open => return Ok(()),
         Right::InPart(_) if !node.config.http_needs_login() => return Ok(()),
         Right::InPart(_) if given.is_none() || node.must_be_ready().is_err() => {
-            request.extensions_mut().insert(Stranger);
+            request.extensions_mut().insert(Unauthenticated);
             return Ok(());
         }
         _ => {}
     }
-    let visit = Visit {
+    let session = UserSession {
         user: identify(node, logins, given, peer.address.ip()).await?,
         node: Arc::clone(node),
     };
     if let Right::OnCluster(operation) | Right::InPart(operation) = route.right {
-        visit.must_be_allowed(operation, ResourceType::Cluster, CLUSTER)?;
+        session.must_be_allowed(operation, ResourceType::Cluster, CLUSTER)?;
     }
-    request.extensions_mut().insert(visit);
+    request.extensions_mut().insert(session);
     Ok(())
 }

@@ -98,7 +98,7 @@ impl Problem {
     }
 
     /// The error for a request whose handler panicked or ended without a response.
-    pub(crate) fn defect() -> Problem {
+    pub(crate) fn internal() -> Problem {
         let detail = "the request failed with an internal error; it may have been carried out";
         Problem::new(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -109,7 +109,7 @@ impl Problem {
     }
 
     /// Returns the same error with a different status and hint.
-    pub(crate) fn told_as(self, status: StatusCode, hint: &str) -> Problem {
+    pub(crate) fn with_status(self, status: StatusCode, hint: &str) -> Problem {
         Problem {
             kafka_error: self.kafka_error,
             kafka_code: self.kafka_code,
@@ -119,7 +119,8 @@ impl Problem {
 }
 
 const SEE_DOCS: &str = "GET /docs shows the parameters of each route";
-const SEE_ROUTES: &str = "GET /docs shows the routes; probes and scrapers should use /ready and /metrics";
+const SEE_ROUTES: &str =
+    "GET /docs shows the routes; probes and scrapers should use /ready and /metrics";
 
 impl From<Error> for Problem {
     fn from(fault: Error) -> Problem {
@@ -192,7 +193,10 @@ fn status_and_hint(fault: &Error) -> (StatusCode, &'static str) {
             "try again; GET /api/v1/cluster shows what is wrong",
         ),
         (E::NONE | E::UNKNOWN_SERVER_ERROR | E::OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorKind::Other) => {
-            (S::BAD_GATEWAY, "try again; see the brokers' logs for details")
+            (
+                S::BAD_GATEWAY,
+                "try again; see the brokers' logs for details",
+            )
         }
         _ => (S::BAD_REQUEST, SEE_DOCS),
     }

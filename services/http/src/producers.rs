@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_client::producer::{Fate, Producer};
+use ottla_client::producer::{DeliveryResult, Producer};
 use ottla_client::record::Record;
 use ottla_security::Identity;
 use parking_lot::Mutex;
@@ -14,8 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::limits::LARGE_BODY_BYTES_MAX;
 use crate::problem::{Answer, Problem};
-use crate::state::{CLIENT_ID, in_turn};
-use crate::visit::Visit;
+use crate::session::UserSession;
+use crate::state::{CLIENT_ID, run_blocking};
 
 /// The timeout of one attempt. A leader that does not respond for this long has usually been
 /// replaced.
@@ -28,28 +28,28 @@ const REQUESTS_MAX: usize = 1024;
 
 struct Waiting {
     records: Vec<Record>,
-    answer: oneshot::Sender<Answer<Vec<Fate>>>,
+    answer: oneshot::Sender<Answer<Vec<DeliveryResult>>>,
 }
 
 /// The key of a queue: a topic and a user. Users do not share batches.
-type Line = (String, Option<Identity>);
+type QueueKey = (String, Option<Identity>);
 
 pub(crate) struct Producers {
     /// A queue is in this map for as long as a task serves it.
-    lines: Mutex<BTreeMap<Line, VecDeque<Waiting>>>,
+    queues: Mutex<BTreeMap<QueueKey, VecDeque<Waiting>>>,
     /// The idle producers, most recently used first, each with the user on whose behalf its
     /// connections act.
     idle: Mutex<VecDeque<(Option<Identity>, Producer)>>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     requests: Arc<Semaphore>,
 }
 
 impl Default for Producers {
     fn default() -> Producers {
         Producers {
-            lines: Mutex::default(),
+            queues: Mutex::default(),
             idle: Mutex::default(),
-            places: Arc::new(Semaphore::new(PRODUCERS_MAX)),
+            permits: Arc::new(Semaphore::new(PRODUCERS_MAX)),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
         }
     }
@@ -57,25 +57,27 @@ impl Default for Producers {
 
 impl Producers {
     pub(crate) fn admit(&self) -> Answer<OwnedSemaphorePermit> {
-        let place = Arc::clone(&self.requests).try_acquire_owned();
-        place.map_err(|_| Problem::busy(format!("{REQUESTS_MAX} requests wait to be stored")))
+        let permit = Arc::clone(&self.requests).try_acquire_owned();
+        permit.map_err(|_| Problem::busy(format!("{REQUESTS_MAX} requests wait to be stored")))
     }
 
     pub(crate) fn are_idle(&self) -> bool {
-        self.lines.lock().is_empty()
+        self.queues.lock().is_empty()
     }
 
     /// Takes the requests to send together next. If there are none, removes the queue.
-    fn next_of(&self, key: &Line) -> Vec<Waiting> {
-        let mut lines = self.lines.lock();
-        let line = lines.get_mut(key).expect("a queue is removed only by its own task");
+    fn next_of(&self, key: &QueueKey) -> Vec<Waiting> {
+        let mut queues = self.queues.lock();
+        let queue = queues
+            .get_mut(key)
+            .expect("a queue is removed only by its own task");
         let (mut taken, mut size_bytes) = (Vec::new(), 0);
-        while let Some(next) = line.pop_front_if(|_| size_bytes < LARGE_BODY_BYTES_MAX) {
+        while let Some(next) = queue.pop_front_if(|_| size_bytes < LARGE_BODY_BYTES_MAX) {
             size_bytes += next.records.iter().map(Record::size_bytes).sum::<usize>();
             taken.push(next);
         }
         if taken.is_empty() {
-            lines.remove(key);
+            queues.remove(key);
         }
         taken
     }
@@ -84,32 +86,32 @@ impl Producers {
 /// Produces the records and returns the delivery result of each. An error means that none was sent.
 pub(crate) async fn send(
     producers: &Arc<Producers>,
-    node: &Visit,
+    node: &UserSession,
     topic: &str,
     records: Vec<Record>,
-) -> Answer<Vec<Fate>> {
+) -> Answer<Vec<DeliveryResult>> {
     node.must_be_ready()?;
     let (answer, answered) = oneshot::channel();
     let waiting = Waiting { records, answer };
-    let open_line = || {
+    let open_queue = || {
         tokio::spawn(serve(Arc::clone(producers), node.clone(), topic.into()));
         VecDeque::new()
     };
     producers
-        .lines
+        .queues
         .lock()
         .entry((topic.to_owned(), node.user.clone()))
-        .or_insert_with(open_line)
+        .or_insert_with(open_queue)
         .push_back(waiting);
-    answered.await.unwrap_or_else(|_| Err(Problem::defect()))
+    answered.await.unwrap_or_else(|_| Err(Problem::internal()))
 }
 
-async fn serve(producers: Arc<Producers>, node: Visit, topic: Arc<str>) {
-    let line = (topic.to_string(), node.user.clone());
+async fn serve(producers: Arc<Producers>, node: UserSession, topic: Arc<str>) {
+    let queue = (topic.to_string(), node.user.clone());
     loop {
         // Yield first, so that requests which have already arrived are read and join this batch.
         tokio::task::yield_now().await;
-        let mut taken = producers.next_of(&line);
+        let mut taken = producers.next_of(&queue);
         if taken.is_empty() {
             return;
         }
@@ -121,12 +123,14 @@ async fn serve(producers: Arc<Producers>, node: Visit, topic: Arc<str>) {
         let pool = Arc::clone(&producers);
         let shared = node.clone();
         let topic = Arc::clone(&topic);
-        let sent = in_turn(&producers.places, move || {
+        let sent = run_blocking(&producers.permits, move || {
             deliver(&pool, &shared, &topic, &records)
         });
-        let mut fates = sent.await.map(Vec::into_iter);
+        let mut results = sent.await.map(Vec::into_iter);
         for (waiting, count) in taken.into_iter().zip(counts) {
-            let own = fates.as_mut().map(|fates| fates.take(count).collect());
+            let own = results
+                .as_mut()
+                .map(|results| results.take(count).collect());
             let _gone = waiting.answer.send(own.map_err(|problem| problem.clone()));
         }
     }
@@ -134,10 +138,10 @@ async fn serve(producers: Arc<Producers>, node: Visit, topic: Arc<str>) {
 
 fn deliver(
     producers: &Producers,
-    node: &Visit,
+    node: &UserSession,
     topic: &str,
     records: &[Record],
-) -> Answer<Vec<Fate>> {
+) -> Answer<Vec<DeliveryResult>> {
     let mut idle = producers.idle.lock();
     let own = idle.iter().position(|(user, _)| *user == node.user);
     let own = own.and_then(|at| idle.remove(at));
@@ -146,9 +150,9 @@ fn deliver(
         Some((_, producer)) => producer,
         None => Producer::new(node.connect(CLIENT_ID, ATTEMPT)?),
     };
-    let fates = producer.send(topic, records);
+    let results = producer.send(topic, records);
     let mut idle = producers.idle.lock();
     idle.truncate(PRODUCERS_MAX - 1);
     idle.push_front((node.user.clone(), producer));
-    Ok(fates?)
+    Ok(results?)
 }

@@ -17,8 +17,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::limits::CONNECTIONS_MAX;
 use crate::problem::{Answer, Problem};
-use crate::state::{CLIENT_ID, TIMEOUT, in_turn};
-use crate::visit::Visit;
+use crate::session::UserSession;
+use crate::state::{CLIENT_ID, TIMEOUT, run_blocking};
 
 /// The limit on running and waiting requests. Each holds a connection, and half of the connections
 /// are left for other routes.
@@ -41,7 +41,7 @@ type Listing = (Option<Principal>, Vec<u8>);
 pub(crate) struct Rebuilds {
     requests: Arc<Semaphore>,
     /// One semaphore per kind of [`Step`].
-    turns: [Arc<Semaphore>; 3],
+    step_permits: [Arc<Semaphore>; 3],
     /// Limits concurrent diffs. A diff holds the positions of all changed keys until the client has
     /// read it.
     pub(crate) differences: Arc<Semaphore>,
@@ -51,11 +51,11 @@ pub(crate) struct Rebuilds {
 
 impl Default for Rebuilds {
     fn default() -> Rebuilds {
-        let places = |count| Arc::new(Semaphore::new(count));
+        let permits = |count| Arc::new(Semaphore::new(count));
         Rebuilds {
-            requests: places(REQUESTS_MAX),
-            turns: [4, 8, 2].map(places),
-            differences: places(4),
+            requests: permits(REQUESTS_MAX),
+            step_permits: [4, 8, 2].map(permits),
+            differences: permits(4),
             kept: Mutex::default(),
         }
     }
@@ -86,22 +86,22 @@ impl Rebuilds {
 /// The execution of one `/state` request.
 pub(crate) struct Rebuild {
     rebuilds: Arc<Rebuilds>,
-    node: Visit,
+    node: UserSession,
     cluster: Option<Cluster>,
     /// A running step holds a weak reference to this permit, to detect that the request has been
     /// dropped.
-    place: Arc<OwnedSemaphorePermit>,
+    permit: Arc<OwnedSemaphorePermit>,
 }
 
 impl Rebuild {
-    pub(crate) fn begin(rebuilds: &Arc<Rebuilds>, node: &Visit) -> Answer<Rebuild> {
-        let place = Arc::clone(&rebuilds.requests).try_acquire_owned();
+    pub(crate) fn begin(rebuilds: &Arc<Rebuilds>, node: &UserSession) -> Answer<Rebuild> {
+        let permit = Arc::clone(&rebuilds.requests).try_acquire_owned();
         let busy = |_| Problem::busy(format!("{REQUESTS_MAX} state requests are in progress"));
         Ok(Rebuild {
             rebuilds: Arc::clone(rebuilds),
             node: node.clone(),
             cluster: None,
-            place: Arc::new(place.map_err(busy)?),
+            permit: Arc::new(permit.map_err(busy)?),
         })
     }
 
@@ -111,8 +111,8 @@ impl Rebuild {
         work: impl FnOnce(&mut dyn Brokers) -> Result<T, StateError> + Send + 'static,
     ) -> Answer<T> {
         let (node, cluster) = (self.node.clone(), self.cluster.take());
-        let request = Arc::downgrade(&self.place);
-        let done = in_turn(&self.rebuilds.turns[step as usize], move || {
+        let request = Arc::downgrade(&self.permit);
+        let done = run_blocking(&self.rebuilds.step_permits[step as usize], move || {
             let mut cluster = cluster.map_or_else(|| node.connect(CLIENT_ID, TIMEOUT), Ok)?;
             let is_wanted = |_, _| request.strong_count() > 0 && node.readiness.is_ready();
             let outcome = work(&mut Remote::new(&mut cluster).watched_by(is_wanted));
@@ -167,14 +167,14 @@ impl Rebuild {
             let (piece, fill) = step.await?;
             Ok((!piece.is_empty()).then_some((piece, (rebuild, fill))))
         });
-        let told = pieces.flat_map(|piece: Answer<Vec<u8>>| {
-            let breach = piece
+        let chunks = pieces.flat_map(|piece: Answer<Vec<u8>>| {
+            let abort = piece
                 .is_err()
                 .then(|| Err(io::Error::other("the state stream was aborted")));
             let line = |problem| format!("{}\n", serde_json::json!({"error": problem})).into();
-            stream::iter([Ok(piece.unwrap_or_else(line))].into_iter().chain(breach))
+            stream::iter([Ok(piece.unwrap_or_else(line))].into_iter().chain(abort))
         });
-        Body::from_stream(told.then(async |piece| {
+        Body::from_stream(chunks.then(async |piece| {
             if piece.is_err() {
                 // Wait before aborting, because hyper drops any data that it has not sent yet.
                 tokio::time::sleep(std::time::Duration::from_secs(1)).await;

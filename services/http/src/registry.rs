@@ -2,9 +2,9 @@
 //! [`table::PREFIX`] of the others. What a schema is and may become is decided in `ottla_registry`;
 //! here are the routes, the rights, and on which thread the work is done.
 
-mod asked;
 mod caller;
 mod ids;
+mod params;
 mod refusal;
 mod rights;
 mod settings;

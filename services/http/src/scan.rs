@@ -7,8 +7,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
-use ottla_client::consumer::place::Place;
-use ottla_client::consumer::reader::{Portion, Reader, Reading, spans};
+use ottla_client::consumer::place::ReadPosition;
+use ottla_client::consumer::reader::{PollLimits, Reader, ReaderOptions, spans};
 use ottla_client::error::Error;
 use ottla_client::record::Record;
 use ottla_protocol::error::ErrorCode;
@@ -20,14 +20,14 @@ use crate::decode::Decode;
 use crate::problem::{Answer, Problem};
 
 /// The limits of one read. They also determine how quickly a disconnected client is noticed.
-pub(crate) const PORTION: Portion<'static> = Portion {
+pub(crate) const PORTION: PollLimits<'static> = PollLimits {
     wait: Duration::from_millis(150),
     records: 10_000,
     size_bytes: 1 << 20,
     topic: None,
 };
 /// How often a scan without an end checks for new partitions.
-const LOOK_AROUND: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -97,8 +97,8 @@ pub(crate) struct Scan {
     decoder: Decoder,
     topic: String,
     selection: Selection,
-    until: Option<Place>,
-    looked_around: Instant,
+    until: Option<ReadPosition>,
+    refreshed_at: Instant,
     /// The number of records examined, whether they matched or not.
     pub(crate) scanned: usize,
 }
@@ -110,23 +110,26 @@ impl Scan {
         decoder: Decoder,
         topic: String,
         selection: Selection,
-        (from, until): (Place, Option<Place>),
+        (from, until): (ReadPosition, Option<ReadPosition>),
     ) -> Answer<Scan> {
         let now = SystemTime::now();
-        let named = selection.from.as_ref().map(|text| Place::parse(text, now));
+        let named = selection
+            .from
+            .as_ref()
+            .map(|text| ReadPosition::parse(text, now));
         let from = named.transpose()?.unwrap_or(from);
         let named = selection
             .until
             .as_ref()
-            .map(|text| Place::parse_until(text, now));
+            .map(|text| ReadPosition::parse_until(text, now));
         let until = named.transpose()?.or(until);
         let (from, cursor) = match &selection.cursor {
-            Some(text) => (Place::Start, Cursor::parse(text)?),
+            Some(text) => (ReadPosition::Start, Cursor::parse(text)?),
             None => (from, Cursor::default()),
         };
         let read_committed = selection.isolation != Some(Isolation::ReadUncommitted);
         cluster.end_at_open_transactions(read_committed);
-        let reading = Reading {
+        let reading = ReaderOptions {
             read_committed,
             has_end: until.is_some(),
             endless: false,
@@ -138,7 +141,7 @@ impl Scan {
             topic,
             selection,
             until,
-            looked_around: Instant::now(),
+            refreshed_at: Instant::now(),
             scanned: 0,
         };
         scan.assign(from, &cursor)?;
@@ -147,10 +150,12 @@ impl Scan {
 
     /// Assigns the topic's partitions to the reader. Those that `cursor` does not list start at
     /// `from`.
-    fn assign(&mut self, from: Place, cursor: &Cursor) -> Answer<()> {
+    fn assign(&mut self, from: ReadPosition, cursor: &Cursor) -> Answer<()> {
         let (cluster, topic) = (&mut self.reader.cluster, &self.topic);
-        let told = cluster.existing_topics(std::slice::from_ref(topic))?;
-        let count = told.first().map_or(0, |told| told.partitions.len());
+        let metadata = cluster.existing_topics(std::slice::from_ref(topic))?;
+        let count = metadata
+            .first()
+            .map_or(0, |metadata| metadata.partitions.len());
         let wanted = match self.selection.partition {
             None => 0..count as i32,
             Some(one) if (0..count as i32).contains(&one) => one..one + 1,
@@ -165,12 +170,11 @@ impl Scan {
                 .iter()
                 .map(|(index, offset)| ((topic.clone(), *index), *offset)),
         );
-        let ends = Place::End.offsets(cluster, &leaders, &partitions)?;
-        let mut stop = self.until.unwrap_or(Place::Offset(i64::MAX)).offsets(
-            cluster,
-            &leaders,
-            &partitions,
-        )?;
+        let ends = ReadPosition::End.offsets(cluster, &leaders, &partitions)?;
+        let mut stop = self
+            .until
+            .unwrap_or(ReadPosition::Offset(i64::MAX))
+            .offsets(cluster, &leaders, &partitions)?;
         if self.until.is_some() {
             for (at, stop) in &mut stop {
                 *stop = ends.get(at).map_or(*stop, |end| *end.min(stop));
@@ -203,11 +207,11 @@ impl Scan {
 
     /// Reads the next portion and returns up to `at_most` matching records.
     pub(crate) fn next(&mut self, at_most: usize) -> Answer<Vec<Record>> {
-        if self.until.is_none() && self.looked_around.elapsed() > LOOK_AROUND {
-            self.looked_around = Instant::now();
+        if self.until.is_none() && self.refreshed_at.elapsed() > REFRESH_INTERVAL {
+            self.refreshed_at = Instant::now();
             // Only a deleted topic ends the scan. The reader itself waits for an unavailable
             // leader.
-            let assigned = self.assign(Place::Start, &self.cursor());
+            let assigned = self.assign(ReadPosition::Start, &self.cursor());
             assigned.or_else(|problem| {
                 if problem.status == 404 {
                     Err(problem)
@@ -228,7 +232,7 @@ impl Scan {
         };
         let mut read = self
             .reader
-            .poll_for(Portion { records, ..PORTION })?
+            .poll_for(PollLimits { records, ..PORTION })?
             .into_iter();
         let looked_at = self
             .decoder

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 use crate::problem::Answer;
 use crate::process;
-use crate::state::{Node, in_turn};
+use crate::state::{Node, run_blocking};
 
 /// How long a rendered response is reused if there are more partitions than are reported
 /// individually. Rendering then occupies a core for many milliseconds, which can delay producers.
@@ -46,7 +46,7 @@ impl Scraper {
         format: TextFormat,
     ) -> Answer<Bytes> {
         let last = Arc::clone(&self.last);
-        in_turn(&self.permit, move || {
+        run_blocking(&self.permit, move || {
             Ok(render(&node, &mut last.lock(), detail, format))
         })
         .await
@@ -77,8 +77,9 @@ fn render(node: &Node, last: &mut Option<LastScrape>, detail: Detail, format: Te
         TextFormat::Plain => metrics::plain(&text),
         _ => text,
     });
-    let is_dear = observation.partitions.len() > node.config.monitoring.metrics_partition_limit;
-    *last = is_dear.then(|| LastScrape {
+    let is_expensive =
+        observation.partitions.len() > node.config.monitoring.metrics_partition_limit;
+    *last = is_expensive.then(|| LastScrape {
         at,
         asked,
         text: text.clone(),

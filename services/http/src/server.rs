@@ -22,7 +22,7 @@ use crate::{registry, router};
 
 /// How long shutdown waits for responses in flight. In tests it is long enough to distinguish a
 /// shutdown that waited from a slow machine.
-pub(crate) const STOP_PATIENCE: Duration = Duration::from_secs(if cfg!(test) { 120 } else { 5 });
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 120 } else { 5 });
 
 const HTTP_KEY: &str = "ottla.http.listeners";
 pub const REGISTRY_KEY: &str = "ottla.schema.registry.listeners";
@@ -227,5 +227,5 @@ async fn serve(sockets: Vec<(Bounded, Router)>, stopped: watch::Receiver<()>) {
         listeners.spawn(server.with_graceful_shutdown(until_stop()).into_future());
     }
     until_stop().await;
-    let _cut_off = tokio::time::timeout(STOP_PATIENCE, listeners.join_all()).await;
+    let _cut_off = tokio::time::timeout(STOP_TIMEOUT, listeners.join_all()).await;
 }

@@ -40,10 +40,10 @@ const REQUESTS_MAX: usize = 16;
 pub(crate) const STREAMS_MAX: usize = 64;
 /// The limit on concurrent schema registry reads, and separately on writes. Each occupies a thread,
 /// and further ones wait.
-const SCHEMA_TURNS_MAX: usize = 8;
+const SCHEMA_REQUESTS_MAX: usize = 8;
 
 /// The extractor that gives an unauthenticated route access to the node.
-pub(crate) type This = State<Arc<Node>>;
+pub(crate) type NodeExtractor = State<Arc<Node>>;
 
 /// The parts of a node that exist before its broker does.
 pub struct NodeParts {
@@ -84,8 +84,8 @@ impl Node {
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_BYTES)),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             registry: Arc::new(registry_of(node)),
-            schema_reads: Arc::new(Semaphore::new(SCHEMA_TURNS_MAX)),
-            schema_writes: Arc::new(Semaphore::new(SCHEMA_TURNS_MAX)),
+            schema_reads: Arc::new(Semaphore::new(SCHEMA_REQUESTS_MAX)),
+            schema_writes: Arc::new(Semaphore::new(SCHEMA_REQUESTS_MAX)),
             broker: OnceLock::new(),
             kafka: parts.kafka,
         })
@@ -139,7 +139,7 @@ impl Node {
     /// Whether no request to the cluster and no write to the registry is in progress.
     pub(crate) fn is_idle(&self) -> bool {
         self.requests.available_permits() == REQUESTS_MAX
-            && self.schema_writes.available_permits() == SCHEMA_TURNS_MAX
+            && self.schema_writes.available_permits() == SCHEMA_REQUESTS_MAX
     }
 
     /// Connects a client to this broker that acts as `user`, or with the broker's own rights if
@@ -163,23 +163,23 @@ impl Node {
                 login: self.config.sasl.between_brokers.clone(),
                 speaks_for: user,
             },
-            say: |remark| tracing::debug!(target: LOGGER, "{remark}"),
+            log_notice: |remark| tracing::debug!(target: LOGGER, "{remark}"),
         };
         Ok(Cluster::connect_inside(self.config.node_id, options)?)
     }
 }
 
 /// Acquires one of the `permits`, then runs `work` on a blocking thread.
-pub(crate) async fn in_turn<T: Send + 'static>(
-    places: &Arc<Semaphore>,
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    permits: &Arc<Semaphore>,
     work: impl FnOnce() -> Answer<T> + Send + 'static,
 ) -> Answer<T> {
-    let place = Arc::clone(places).acquire_owned().await;
+    let permit = Arc::clone(permits).acquire_owned().await;
     let done = tokio::task::spawn_blocking(move || {
-        let _held_until_done = place;
+        let _held_until_done = permit;
         panics::catch(work)
     });
-    done.await.ok().flatten().ok_or_else(Problem::defect)?
+    done.await.ok().flatten().ok_or_else(Problem::internal)?
 }
 
 fn not_ready() -> Problem {

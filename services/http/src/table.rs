@@ -30,10 +30,7 @@ pub(crate) static API: Api = Api {
 };
 
 pub(crate) const ANSWERS_OF_ALL: [(u16, &str); 9] = [
-    (
-        400,
-        "the request is malformed or invalid",
-    ),
+    (400, "the request is malformed or invalid"),
     (401, "credentials are missing or wrong"),
     (
         403,
@@ -127,14 +124,14 @@ pub(crate) const ROUTES: &[Route] = &[
             "The last record of each key at a cut, one per line, ordered by partition and offset. \
              The header `Ottla-Next` is present if more records follow.",
         )
-        .query::<state::asked::Listing>("prefix=order&limit=100")
+        .query::<state::params::Listing>("prefix=order&limit=100")
         .answers(ANSWERS_AT_A_CUT)
         .media(&[records::NDJSON])
         .prints(RECORD_OF_STATE),
     route("GET", "/state/{topic}/keys/{key}", || get(state::key))
         .help("The record of one key at a cut, or 404 if the key is absent at that cut. The key \
              may be empty.")
-        .query::<state::asked::OfKey>("offsets=0:1,1:0,2:0")
+        .query::<state::params::OfKey>("offsets=0:1,1:0,2:0")
         .answers(ANSWERS_AT_A_CUT)
         .prints(RECORD_OF_STATE),
     route("GET", "/state/{topic}/keys/{key}/history", || get(state::history))
@@ -142,19 +139,19 @@ pub(crate) const ROUTES: &[Route] = &[
             "The records of one key up to a cut, oldest first. A tombstone has the value `null`. \
              `since` is the earliest time at which the state contains the record.",
         )
-        .query::<state::asked::OfKey>("")
+        .query::<state::params::OfKey>("")
         .answers(ANSWERS_AT_A_CUT)
         .media(&[records::NDJSON])
         .prints(r#"{"partition":0,"offset":0,..."value":"paid","headers":[],"since":...}"#),
     route("GET", "/state/{topic}/diff", || get(state::diff))
         .help("The keys that were `added`, `changed` or `removed` between two cuts, with values.")
-        .query::<state::asked::Between>("from=0:0,1:0,2:0&to=latest")
+        .query::<state::params::Between>("from=0:0,1:0,2:0&to=latest")
         .answers(ANSWERS_AT_A_CUT)
         .media(&[records::NDJSON])
         .prints(r#"{"key":"order123","change":"added","before":null,"after":"paid"}"#),
     route("GET", "/state/{topic}/digest", || get(state::digest))
         .help("The digest of each partition's state at a cut, and their sum.")
-        .query::<state::asked::When>("")
+        .query::<state::params::When>("")
         .answers(ANSWERS_AT_A_CUT)
         .result::<state::Digests>(
             r#"{..."cut":"0:1,1:0,2:0","partitions":[{..."offset":1,"keys":1,"digest":"..."}],...}"#,

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::guard::{Access, admit_address};
 use crate::limits::CONNECTIONS_MAX;
-use crate::server::STOP_PATIENCE;
+use crate::server::STOP_TIMEOUT;
 use crate::table::{ANSWERS_OF_ALL, ROUTES};
 use crate::{Http, NodeParts, document};
 
@@ -280,7 +280,7 @@ fn a_stop_ends_idle_connections_and_frees_the_port() {
     idle.read_exact(&mut first).unwrap();
     let started = std::time::Instant::now();
     drop(server);
-    assert!(started.elapsed() < STOP_PATIENCE);
+    assert!(started.elapsed() < STOP_TIMEOUT);
     assert!(TcpStream::connect(address).is_err());
 }
 
@@ -304,7 +304,7 @@ fn clients_that_keep_their_connections_lock_no_probe_out() {
     let (server, _) = start();
     let keep = |_| {
         let mut stream = TcpStream::connect(server.addresses()[0]).unwrap();
-        stream.set_read_timeout(Some(STOP_PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(STOP_TIMEOUT)).unwrap();
         stream
             .write_all(b"GET /live HTTP/1.1\r\nhost: x\r\n\r\n")
             .unwrap();

@@ -2,10 +2,10 @@
 //! be repeated.
 
 mod create;
+mod failback;
 mod promote;
 mod status;
 pub(crate) mod stored;
-mod way_back;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
@@ -43,7 +43,7 @@ pub fn delete(here: &mut Cluster, name: &str) -> Outcome<Vec<String>> {
     stored::replace(here, name, &Keys::new(), false)?;
     link.missed_of(&copies)
         .iter()
-        .for_each(|note| here.say(note));
+        .for_each(|note| here.log_notice(note));
     Ok(copies.into_keys().collect())
 }
 

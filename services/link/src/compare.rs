@@ -79,7 +79,7 @@ impl Batch {
 /// Returns the first offset from which the records of `ours` cannot be shown to have been in
 /// `theirs`, or `None` if `ours` is a prefix. A batch that `theirs` lacks counts as removed there
 /// only if a later batch is in both logs.
-pub fn parting<E>(
+pub fn divergence<E>(
     ours: impl Iterator<Item = Result<Batch, E>>,
     mut theirs: impl Iterator<Item = Result<Batch, E>>,
 ) -> Result<Option<i64>, E> {

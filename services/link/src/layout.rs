@@ -109,7 +109,7 @@ impl Layout {
     }
 
     /// Returns an error message if this cluster is not the link's source.
-    pub(crate) fn stranger(&self, link: &Link) -> Option<String> {
+    pub(crate) fn wrong_cluster(&self, link: &Link) -> Option<String> {
         let (from, is, was) = (&link.from, &self.cluster_id, &link.source_cluster_id);
         (is != was).then(|| format!("another cluster answers at {from}: {is}, not {was}"))
     }
@@ -117,7 +117,7 @@ impl Layout {
     /// Returns the reason, if any, why no records from this source may be written to `copy`.
     pub fn stops(&self, link: &Link, copy: &LocalTopic) -> Option<String> {
         let known = link.stopped.get(&copy.id.to_string()).cloned();
-        known.or_else(|| self.stranger(link)).or_else(|| {
+        known.or_else(|| self.wrong_cluster(link)).or_else(|| {
             // A user who can set the mark must not be able to read other topics with the link's
             // credentials.
             if !link.matches(&copy.name) {

@@ -118,14 +118,14 @@ impl Progress {
     /// Records a failure. Returns whether it differs from the previous one.
     pub fn fail(&mut self, health: Health, cause: &str, now_ms: i64) -> bool {
         let is_known = self.trouble.as_ref().is_some_and(|(_, last)| last == cause);
-        let is_news = self.health != health || !is_known;
-        if is_news {
+        let is_new = self.health != health || !is_known;
+        if is_new {
             (self.health, self.trouble) = (health, Some((now_ms, cause.to_owned())));
         }
-        is_news
+        is_new
     }
 
-    pub fn told(&self, now_ms: i64) -> Progress {
+    pub fn reported(&self, now_ms: i64) -> Progress {
         let age_ms = (now_ms - self.as_of_ms.unwrap_or(self.led_since_ms)).max(0);
         let lag_ms = if self.is_whole() { 0 } else { age_ms };
         Progress {

@@ -6,8 +6,8 @@
 //! its log. The threads are never joined, so a hung source does not delay shutdown.
 
 mod copier;
+mod metadata_sync;
 mod planner;
-mod steward;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,17 +32,17 @@ const SOURCE_LAG_MS: i64 = 250;
 pub trait Node: Send + Sync {
     fn id(&self) -> i32;
     /// Returns true on exactly one live broker of the cluster.
-    fn is_steward(&self) -> bool;
+    fn runs_metadata_sync(&self) -> bool;
     fn link_names(&self) -> Vec<String>;
     fn link(&self, name: &str) -> Option<Link>;
     /// Returns the topics that carry the mark of this link.
     fn copies(&self, link: &str) -> Vec<LocalTopic>;
     fn has_topic(&self, name: &str) -> bool;
     /// Returns whether this is a valid topic setting in this cluster.
-    fn takes(&self, key: &str, value: &str) -> bool;
+    fn accepts_config(&self, key: &str, value: &str) -> bool;
     /// Connects to this cluster with the broker's own permissions.
     fn connect(&self) -> Outcome<Cluster>;
-    fn way_to_source(&self, link: &Link) -> Outcome<ClientOptions>;
+    fn source_options(&self, link: &Link) -> Outcome<ClientOptions>;
 }
 
 pub struct Links {
@@ -62,7 +62,7 @@ impl Links {
         let Some(runs) = &mut *self.runs.lock() else {
             return;
         };
-        runs.values().for_each(|run| run.ring());
+        runs.values().for_each(|run| run.wake());
         runs.retain(|_, run| run.stored().is_some());
         for name in self.node.link_names() {
             if let Some(link) = self.node.link(&name) {
@@ -75,7 +75,7 @@ impl Links {
     pub fn stop(&self) {
         for (_, run) in self.runs.lock().take().into_iter().flatten() {
             run.is_stopped.store(true, Ordering::SeqCst);
-            run.ring();
+            run.wake();
         }
     }
 
@@ -92,8 +92,8 @@ impl Links {
         let mut lines = vec![Line::Ready];
         if let Some(run) = self.all().into_iter().find(|run| run.name == name) {
             lines.extend((run.writers.load(Ordering::SeqCst) > 0).then_some(Line::Writing));
-            lines.extend(run.of_steward.lock().clone());
-            lines.extend(run.told().into_iter().map(Line::Partition));
+            lines.extend(run.sync_report.lock().clone());
+            lines.extend(run.reported().into_iter().map(Line::Partition));
         }
         lines.extend(self.node.copies(name).into_iter().map(|copy| Line::Copy {
             id: copy.id.to_string(),
@@ -124,7 +124,9 @@ impl Links {
     /// is not promoted.
     pub fn progress(&self) -> Vec<(String, Vec<Progress>)> {
         let running = self.all().into_iter().filter(|run| run.link().is_some());
-        running.map(|run| (run.name.clone(), run.told())).collect()
+        running
+            .map(|run| (run.name.clone(), run.reported()))
+            .collect()
     }
 }
 
@@ -136,11 +138,11 @@ struct Run {
     is_stopped: AtomicBool,
     writers: AtomicUsize,
     progress: Mutex<BTreeMap<At, Progress>>,
-    of_steward: Mutex<Vec<Line>>,
+    sync_report: Mutex<Vec<Line>>,
     /// The last known addresses of the source's brokers.
     addresses: Mutex<BTreeSet<String>>,
-    rings: Mutex<u64>,
-    bell: Condvar,
+    wake_count: Mutex<u64>,
+    wakeup: Condvar,
 }
 
 impl Run {
@@ -152,13 +154,13 @@ impl Run {
             is_stopped: AtomicBool::new(false),
             writers: AtomicUsize::new(0),
             progress: Mutex::default(),
-            of_steward: Mutex::default(),
+            sync_report: Mutex::default(),
             addresses: Mutex::default(),
-            rings: Mutex::new(0),
-            bell: Condvar::new(),
+            wake_count: Mutex::new(0),
+            wakeup: Condvar::new(),
         });
         run.spawn("link-planner", planner::run);
-        run.spawn("link-steward", |run| steward::run(run));
+        run.spawn("link-steward", |run| metadata_sync::run(run));
         run
     }
 
@@ -200,22 +202,25 @@ impl Run {
         outcome
     }
 
-    fn ring(&self) {
-        *self.rings.lock() += 1;
-        self.bell.notify_all();
+    fn wake(&self) {
+        *self.wake_count.lock() += 1;
+        self.wakeup.notify_all();
     }
 
     /// Calls `step` repeatedly until the link ends or `step` returns `None`. Between calls, waits
     /// for the pause that `step` returned, or until a configuration changes.
     fn repeat(&self, mut step: impl FnMut(&Link) -> Option<Duration>) {
         loop {
-            let heard = *self.rings.lock();
+            let seen_count = *self.wake_count.lock();
             let Some(pause) = self.link().and_then(|link| step(&link)) else {
                 return;
             };
             if !pause.is_zero() {
-                self.bell
-                    .wait_while_for(&mut self.rings.lock(), |rings| *rings == heard, pause);
+                self.wakeup.wait_while_for(
+                    &mut self.wake_count.lock(),
+                    |wake_count| *wake_count == seen_count,
+                    pause,
+                );
             }
         }
     }
@@ -225,8 +230,8 @@ impl Run {
     }
 
     fn fail(&self, at: &At, health: Health, cause: &str) {
-        let is_news = self.note(at, |progress| progress.fail(health, cause, now_ms()));
-        if is_news == Some(true) && health == Health::Stopped {
+        let is_new = self.note(at, |progress| progress.fail(health, cause, now_ms()));
+        if is_new == Some(true) && health == Health::Stopped {
             let (link, (topic, partition)) = (&self.name, at);
             tracing::warn!(
                 link,
@@ -238,19 +243,19 @@ impl Run {
         }
     }
 
-    fn told(&self) -> Vec<Progress> {
+    fn reported(&self) -> Vec<Progress> {
         let (all, now_ms) = (self.progress.lock(), now_ms());
-        all.values().map(|one| one.told(now_ms)).collect()
+        all.values().map(|one| one.reported(now_ms)).collect()
     }
 
     /// Fetches the metadata of all source topics. If the cached connection fails, tries all known
     /// brokers: a dead connection does not mean that the source is down.
-    fn look(&self, link: &Link, kept: Option<Cluster>) -> Outcome<(Cluster, Layout)> {
+    fn source_metadata(&self, link: &Link, kept: Option<Cluster>) -> Outcome<(Cluster, Layout)> {
         let (source, layout) = match kept.map(with_layout) {
-            Some(Ok(seen)) if seen.1.stranger(link).is_none() => seen,
+            Some(Ok(seen)) if seen.1.wrong_cluster(link).is_none() => seen,
             _ => self.search(link)?,
         };
-        if layout.stranger(link).is_none() {
+        if layout.wrong_cluster(link).is_none() {
             self.addresses.lock().clone_from(&layout.addresses);
         }
         Ok((source, layout))
@@ -259,35 +264,35 @@ impl Run {
     /// Contacts all known source brokers in parallel, so that an unreachable site costs one timeout
     /// instead of one per broker.
     fn search(&self, link: &Link) -> Outcome<(Cluster, Layout)> {
-        let options = self.node.way_to_source(link)?;
+        let options = self.node.source_options(link)?;
         let mut addresses = self.addresses.lock().clone();
         addresses.extend(options.bootstrap.iter().cloned());
-        let (tell, answers) = std::sync::mpsc::channel();
+        let (sender, answers) = std::sync::mpsc::channel();
         for address in addresses {
-            let (tell, bootstrap) = (tell.clone(), vec![address]);
+            let (sender, bootstrap) = (sender.clone(), vec![address]);
             let options = ClientOptions {
                 bootstrap,
                 ..options.clone()
             };
-            let ask = move || drop(tell.send(Cluster::connect(options).and_then(with_layout)));
+            let ask = move || drop(sender.send(Cluster::connect(options).and_then(with_layout)));
             // If the thread cannot be started, that address simply produces no result.
             let _ = std::thread::Builder::new().spawn(ask);
         }
-        drop(tell);
+        drop(sender);
         let mut others = Vec::new();
         for answer in answers {
             match answer {
-                Ok(seen) if seen.1.stranger(link).is_none() => return Ok(seen),
+                Ok(seen) if seen.1.wrong_cluster(link).is_none() => return Ok(seen),
                 other => others.push(other),
             }
         }
         // Prefer a rejection to a timeout because it is more informative, and choose
         // deterministically so that the same cause is not logged again.
-        let most_telling = others.into_iter().min_by_key(|answer| {
+        let most_informative = others.into_iter().min_by_key(|answer| {
             let fault = answer.as_ref().err()?;
             Some((fault.is_unavailable(), fault.what.clone()))
         });
-        most_telling.unwrap_or_else(|| {
+        most_informative.unwrap_or_else(|| {
             Err(Error::new(
                 Reason::LinkSourceUnreachable,
                 ErrorKind::Other,

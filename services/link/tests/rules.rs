@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_link::compare::{batches, parting};
+use ottla_link::compare::{batches, divergence};
 use ottla_link::definition::{Keys, Link, mark};
 use ottla_link::follow::{changes, is_followed, moves_position};
 use ottla_link::layout::{Layout, LocalTopic, Topic};
@@ -15,7 +15,7 @@ use proptest::prelude::*;
 
 /// Returns where two logs diverge. Each log has one letter per offset and two per batch. `_` is a
 /// removed record.
-fn parted(ours: &str, theirs: &str) -> Option<i64> {
+fn diverged_at(ours: &str, theirs: &str) -> Option<i64> {
     let log = |letters: &str, epoch| {
         let mut bytes = Vec::new();
         for (base, pair) in (0..).step_by(2).zip(letters.as_bytes().chunks(2)) {
@@ -32,18 +32,18 @@ fn parted(ours: &str, theirs: &str) -> Option<i64> {
         }
         batches(bytes.into()).map(Ok::<_, ()>)
     };
-    parting(log(ours, 1), log(theirs, 2)).unwrap()
+    divergence(log(ours, 1), log(theirs, 2)).unwrap()
 }
 
 #[test]
 fn a_log_is_a_prefix_only_if_its_last_batch_is_in_both() {
-    assert_eq!(parted("abcd", "abcdef"), None);
-    assert_eq!(parted("abcd", "___def"), None);
-    assert_eq!(parted("a__d", "abcd"), None);
-    assert_eq!(parted("abcd", "ab"), Some(2));
-    assert_eq!(parted("abc", "abcd"), Some(2));
-    assert_eq!(parted("abcd", "ab__ef"), Some(2));
-    assert_eq!(parted("abcdef", "abcXef"), Some(2));
+    assert_eq!(diverged_at("abcd", "abcdef"), None);
+    assert_eq!(diverged_at("abcd", "___def"), None);
+    assert_eq!(diverged_at("a__d", "abcd"), None);
+    assert_eq!(diverged_at("abcd", "ab"), Some(2));
+    assert_eq!(diverged_at("abc", "abcd"), Some(2));
+    assert_eq!(diverged_at("abcd", "ab__ef"), Some(2));
+    assert_eq!(diverged_at("abcdef", "abcXef"), Some(2));
 }
 
 #[test]
@@ -79,7 +79,7 @@ proptest! {
         (ours, theirs) in ("[a_]{8}", "[a_]{8}"),
         (our_own, their_own) in ("b[b_]{0,5}", "[c_]{0,8}"),
     ) {
-        let from = parted(&(ours + &our_own), &(theirs + &their_own));
+        let from = diverged_at(&(ours + &our_own), &(theirs + &their_own));
         prop_assert!(from.is_some_and(|from| from <= 8));
     }
 }
@@ -107,11 +107,11 @@ fn a_position_goes_back_only_from_where_the_link_has_put_it() {
 fn the_lag_is_the_time_since_the_source_had_no_more_than_the_copy_has() {
     let mut progress = Progress::default();
     progress.advance(10, 30, Some(1_000), 9_000);
-    assert_eq!(progress.told(9_000).lag_ms, 8_000);
+    assert_eq!(progress.reported(9_000).lag_ms, 8_000);
     progress.advance(30, 40, Some(2_000), 9_500);
-    assert_eq!(progress.told(9_500).lag_ms, 500);
+    assert_eq!(progress.reported(9_500).lag_ms, 500);
     progress.advance(40, 40, None, 10_000);
-    assert_eq!(progress.told(10_400).lag_ms, 0);
+    assert_eq!(progress.reported(10_400).lag_ms, 0);
     progress.fail(Health::Retrying, "gone", 11_000);
-    assert_eq!(progress.told(15_000).lag_ms, 5_000);
+    assert_eq!(progress.reported(15_000).lag_ms, 5_000);
 }

@@ -92,7 +92,8 @@ impl FromStr for Version {
             Ok(-1) => Ok(Version::Latest),
             _ if text.trim().eq_ignore_ascii_case("latest") => Ok(Version::Latest),
             _ => {
-                let message = format!("'{text}' is not a valid version; give a number from 1, or latest");
+                let message =
+                    format!("'{text}' is not a valid version; give a number from 1, or latest");
                 Err(Error::new(Code::INVALID_VERSION, message))
             }
         }

@@ -10,8 +10,8 @@ use crate::MAX_SCHEMA_BYTES;
 use crate::bodies::{Content, Deleted, Level, NewSchema, Reference, Registered, Settings, Version};
 use crate::contract::VERSION_PROPERTY;
 use crate::error::{Code, Error, Result};
-use crate::index::{Found, Place};
-use crate::lookups::question;
+use crate::index::{VersionKey, VersionRef};
+use crate::lookups::lookup_key;
 use crate::parsed::{Form, Parsed, Source, target};
 use crate::stored::Stored;
 use crate::subject::Subject;
@@ -39,7 +39,7 @@ impl View<'_> {
         normalize: bool,
         deleted: Deleted,
     ) -> Result<Registered> {
-        let question = question(subject, schema, normalize, deleted);
+        let lookup_key = lookup_key(subject, schema, normalize, deleted);
         let subject = self.named(subject);
         let versions = self.existing(&subject, deleted)?;
         let new = Candidate::new(self, subject, schema, normalize)?;
@@ -48,7 +48,7 @@ impl View<'_> {
         self.index
             .lookups
             .0
-            .keep(question, found.place(), size_of::<Place>());
+            .keep(lookup_key, found.place(), size_of::<VersionKey>());
         Ok(found.registered())
     }
 
@@ -60,10 +60,10 @@ impl View<'_> {
         normalize: bool,
         deleted: Deleted,
     ) -> Option<Registered> {
-        let question = question(subject, schema, normalize, deleted);
-        let (subject, version) = self.index.lookups.0.get(&question)?;
+        let lookup_key = lookup_key(subject, schema, normalize, deleted);
+        let (subject, version) = self.index.lookups.0.get(&lookup_key)?;
         let found = self.index.get(&subject, Version::Number(version), deleted);
-        found.map(Found::registered)
+        found.map(VersionRef::registered)
     }
 
     /// Returns the reasons why the schema is incompatible with `version`, or by default with the
@@ -83,7 +83,7 @@ impl View<'_> {
                 found => Vec::from_iter(found),
             },
         };
-        Candidate::new(self, subject, schema, normalize)?.objections(&versions)
+        Candidate::new(self, subject, schema, normalize)?.incompatibilities(&versions)
     }
 }
 
@@ -130,10 +130,10 @@ impl<'a> Candidate<'a> {
     /// `contracts`.
     pub(crate) fn version_among<'b>(
         &self,
-        versions: &[Found<'b>],
+        versions: &[VersionRef<'b>],
         contracts: &[&Content],
-    ) -> Result<Option<Found<'b>>> {
-        let with = |contract: &Content| -> Vec<Found<'b>> {
+    ) -> Result<Option<VersionRef<'b>>> {
+        let with = |contract: &Content| -> Vec<VersionRef<'b>> {
             let all = versions.iter().copied();
             all.filter(|one| contract.has_contract_of(&one.entry.stored.content))
                 .collect()
@@ -151,7 +151,10 @@ impl<'a> Candidate<'a> {
     }
 
     /// Returns the first version whose id can be reused for the completed schema.
-    pub(crate) fn id_among<'b>(&self, mut all: Vec<Found<'b>>) -> Result<Option<Found<'b>>> {
+    pub(crate) fn id_among<'b>(
+        &self,
+        mut all: Vec<VersionRef<'b>>,
+    ) -> Result<Option<VersionRef<'b>>> {
         all.retain(|one| {
             let (new, old) = (&self.completed, &one.entry.stored.content);
             new.has_contract_of(old)
@@ -160,7 +163,7 @@ impl<'a> Candidate<'a> {
         self.same_among(all)
     }
 
-    fn same_among<'b>(&self, mut all: Vec<Found<'b>>) -> Result<Option<Found<'b>>> {
+    fn same_among<'b>(&self, mut all: Vec<VersionRef<'b>>) -> Result<Option<VersionRef<'b>>> {
         let references = sorted(&self.sent.content.references);
         all.retain(|one| {
             let old = &one.entry.stored.content;
@@ -189,9 +192,9 @@ impl<'a> Candidate<'a> {
             .copied())
     }
 
-    fn same_in<'b>(&self, form: Form, all: &[Found<'b>]) -> Result<Vec<Found<'b>>> {
+    fn same_in<'b>(&self, form: Form, all: &[VersionRef<'b>]) -> Result<Vec<VersionRef<'b>>> {
         let parsed = self.parsed()?;
-        let is_same = |one: &Found<'_>| {
+        let is_same = |one: &VersionRef<'_>| {
             let stored = || self.view.cache.digest(self.view.index, *one, form);
             parsed
                 .digest(form)
@@ -202,7 +205,7 @@ impl<'a> Candidate<'a> {
 
     /// With `validateFields`, checks that reserved names stay reserved and that no top-level field
     /// uses one.
-    fn reservations(&self, previous: Option<&Found<'_>>) -> Result<Vec<String>> {
+    fn reservations(&self, previous: Option<&VersionRef<'_>>) -> Result<Vec<String>> {
         if self.settings.validate_fields != Some(true) {
             return Ok(Vec::new());
         }
@@ -211,7 +214,9 @@ impl<'a> Candidate<'a> {
             .map(|one| one.entry.stored.content.reserved())
             .unwrap_or_default();
         let dropped = before.difference(&reserved).map(|name| {
-            format!("RESERVED_FIELD_REMOVED at /{name}: confluent:reserved must continue to list it")
+            format!(
+                "RESERVED_FIELD_REMOVED at /{name}: confluent:reserved must continue to list it"
+            )
         });
         let fields = self.parsed()?.schema.top_level_fields();
         let taken = fields
@@ -226,7 +231,7 @@ impl<'a> Candidate<'a> {
     }
 
     /// Returns all reasons for the first of `versions` with which the schema is incompatible.
-    pub(crate) fn objections(&self, versions: &[Found<'_>]) -> Result<Vec<String>> {
+    pub(crate) fn incompatibilities(&self, versions: &[VersionRef<'_>]) -> Result<Vec<String>> {
         let new = self.source()?;
         self.view.cache.parse(&new)?;
         let count = match self.level {
@@ -235,7 +240,7 @@ impl<'a> Candidate<'a> {
             _ => usize::MAX,
         };
         let group = self.settings.compatibility_group.as_deref();
-        let is_in_group = |old: &&Found<'_>| {
+        let is_in_group = |old: &&VersionRef<'_>| {
             let old = &old.entry.stored.content;
             group.is_none_or(|name| old.property(name) == self.completed.property(name))
         };
@@ -256,7 +261,7 @@ impl<'a> Candidate<'a> {
         .concat())
     }
 
-    fn compare(&self, new: &Source<'_>, old: Found<'_>) -> Result<Vec<String>> {
+    fn compare(&self, new: &Source<'_>, old: VersionRef<'_>) -> Result<Vec<String>> {
         let (source, name) = (
             Source::of(self.view.index, old)?,
             format!("version {}", old.version),

@@ -38,16 +38,16 @@ pub trait Source: Send {
     fn subjects(&mut self, id: i32, subject: &str) -> Vec<String>;
 }
 
-struct Known {
+struct CachedSchema {
     schema: Arc<Schema>,
     /// The schema's subjects, fetched only when needed.
     subjects: Option<Vec<String>>,
 }
 
 #[derive(Default)]
-struct InVain {
+struct FailedLookups {
     last: Option<Instant>,
-    is_away: bool,
+    is_unavailable: bool,
     /// The unknown ids, separately for each [`Part`]: keys that only look like ids must not prevent
     /// values from being decoded.
     ids: [HashSet<SchemaId>; 2],
@@ -59,8 +59,8 @@ pub struct Decoder {
     source: Option<Box<dyn Source>>,
     is_quoted: bool,
     /// The schema cache, keyed by topic and [`Part`].
-    known: HashMap<String, [HashMap<SchemaId, Known>; 2]>,
-    in_vain: InVain,
+    known: HashMap<String, [HashMap<SchemaId, CachedSchema>; 2]>,
+    failed: FailedLookups,
     /// The start time of the current portion, and the bytes of JSON decoded since.
     portion: Option<(Instant, usize)>,
 }
@@ -206,14 +206,14 @@ impl Decoder {
             return None;
         }
         if self
-            .in_vain
+            .failed
             .last
             .is_some_and(|last| last.elapsed() > FORGET_AFTER)
         {
-            self.in_vain = InVain::default();
+            self.failed = FailedLookups::default();
         }
-        let unknown = &mut self.in_vain.ids[part as usize];
-        if self.in_vain.is_away || unknown.len() >= UNKNOWN_MAX || unknown.contains(&id) {
+        let unknown = &mut self.failed.ids[part as usize];
+        if self.failed.is_unavailable || unknown.len() >= UNKNOWN_MAX || unknown.contains(&id) {
             return None;
         }
         match self.source.as_mut()?.schema(id, &subject_of(topic, part)) {
@@ -222,7 +222,7 @@ impl Decoder {
                 if counts.sum::<usize>() >= SCHEMAS_MAX {
                     self.known.clear();
                 }
-                let known = Known {
+                let known = CachedSchema {
                     schema: Arc::clone(&schema),
                     subjects: None,
                 };
@@ -231,8 +231,8 @@ impl Decoder {
             }
             Err(missing) => {
                 unknown.insert(id);
-                self.in_vain.is_away = matches!(missing, Missing::Registry);
-                self.in_vain.last = Some(Instant::now());
+                self.failed.is_unavailable = matches!(missing, Missing::Registry);
+                self.failed.last = Some(Instant::now());
                 None
             }
         }

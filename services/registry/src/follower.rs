@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::LATEST;
-use ottla_client::consumer::reader::{Reader, Reading, Span};
+use ottla_client::consumer::reader::{Reader, ReaderOptions, Span};
 use ottla_client::error::Outcome;
 use ottla_client::retry::Backoff;
 use ottla_protocol::error::ErrorCode;
@@ -19,7 +19,7 @@ use uuid::Uuid;
 use crate::error::{Code, Error, Result};
 use crate::index::Index;
 use crate::records::Record;
-use crate::topic::told;
+use crate::topic::error_text;
 use crate::{Options, TOPIC};
 
 /// The index of all records before `end`. While a snapshot is held, new records are applied to a
@@ -47,10 +47,10 @@ struct State {
     wanted: u64,
     sent: u64,
     answered: u64,
-    told_end: i64,
+    leader_end: i64,
     /// The first end offset received. The index is not served until it has reached this offset.
     loaded_at: Option<i64>,
-    trouble: Option<String>,
+    last_error: Option<String>,
     is_retired: bool,
 }
 
@@ -83,7 +83,7 @@ impl Follower {
                     if let Err(fault) =
                         (this.options.connect)().and_then(|cluster| work(&this, cluster))
                     {
-                        let earlier = this.state.lock().trouble.replace(told(&fault));
+                        let earlier = this.state.lock().last_error.replace(error_text(&fault));
                         if earlier.is_none() {
                             backoff = Backoff::endless();
                         }
@@ -119,12 +119,12 @@ impl Follower {
     /// was retired in the meantime.
     pub(crate) fn catch_up(&self, deadline: Instant) -> Result<Option<Snapshot>> {
         let mut state = self.state.lock();
-        let (question, mut end) = (state.sent + 1, None);
-        state.wanted = question;
+        let (request, mut end) = (state.sent + 1, None);
+        state.wanted = request;
         self.changed.notify_all();
         while !state.is_retired {
-            if state.answered >= question
-                && state.snapshot.end >= *end.get_or_insert(state.told_end)
+            if state.answered >= request
+                && state.snapshot.end >= *end.get_or_insert(state.leader_end)
             {
                 return Ok(Some(state.snapshot.clone()));
             }
@@ -134,7 +134,7 @@ impl Follower {
                 } else {
                     "its leader does not answer"
                 };
-                let why = state.trouble.as_deref().unwrap_or(slow);
+                let why = state.last_error.as_deref().unwrap_or(slow);
                 let message =
                     format!("Topic {TOPIC} was not read to its end in time ({why}); try again");
                 return Err(Error::new(Code::TIMEOUT, message));
@@ -145,7 +145,7 @@ impl Follower {
     }
 
     fn fetch(&self, cluster: Cluster) -> Outcome {
-        let reading = Reading {
+        let reading = ReaderOptions {
             read_committed: true,
             has_end: false,
             endless: false,
@@ -166,7 +166,7 @@ impl Follower {
             if !self.follows((self.options.topic_id)()) {
                 return Ok(());
             }
-            let records: Vec<Record> = fetched.iter().filter_map(understood).collect();
+            let records: Vec<Record> = fetched.iter().filter_map(decode_or_skip).collect();
             let mut state = self.state.lock();
             for record in records {
                 Arc::make_mut(&mut state.snapshot.index).apply(record);
@@ -177,7 +177,7 @@ impl Follower {
                 .into_values()
                 .find(|end| *end > state.snapshot.end)
             {
-                (state.snapshot.end, state.trouble) = (end, None);
+                (state.snapshot.end, state.last_error) = (end, None);
                 self.changed.notify_all();
             }
         }
@@ -207,13 +207,13 @@ impl Follower {
                 .into_values()
                 .next();
             let Some(end) = end else {
-                self.state.lock().trouble = Some("it has no leader".to_owned());
+                self.state.lock().last_error = Some("it has no leader".to_owned());
                 backoff.wait();
                 continue;
             };
             backoff = Backoff::endless();
             let mut state = self.state.lock();
-            (state.answered, state.told_end) = (state.sent, end);
+            (state.answered, state.leader_end) = (state.sent, end);
             state.loaded_at.get_or_insert(end);
             // An unclean leader election has truncated records that the index contains.
             state.is_retired |= end < read_before;
@@ -222,7 +222,7 @@ impl Follower {
     }
 }
 
-fn understood(record: &ottla_client::record::Record) -> Option<Record> {
+fn decode_or_skip(record: &ottla_client::record::Record) -> Option<Record> {
     let key = record.key.as_deref().unwrap_or_default();
     Record::decode(key, record.value.as_deref()).unwrap_or_else(|error| {
         let why = format!("{:.200}", error.to_string());

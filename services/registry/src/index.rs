@@ -13,10 +13,10 @@ use crate::records::{Change, Configured, Encoded, Entry, Record};
 use crate::subject::{DEFAULT_CONTEXT, Subject};
 
 /// A subject and one of its versions.
-pub(crate) type Place = (Subject, i32);
+pub(crate) type VersionKey = (Subject, i32);
 
 #[derive(Clone, Copy)]
-pub(crate) struct Found<'a> {
+pub(crate) struct VersionRef<'a> {
     pub subject: &'a Subject,
     pub version: i32,
     pub entry: &'a Entry,
@@ -24,11 +24,11 @@ pub(crate) struct Found<'a> {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Index {
-    versions: BTreeMap<Place, Entry>,
+    versions: BTreeMap<VersionKey, Entry>,
     /// The versions that use each id, keyed by context and id. They are in log order, and the first
     /// one defines the id's schema.
-    ids: BTreeMap<(Arc<str>, i32), Vec<Place>>,
-    guids: BTreeMap<Uuid, BTreeSet<Place>>,
+    ids: BTreeMap<(Arc<str>, i32), Vec<VersionKey>>,
+    guids: BTreeMap<Uuid, BTreeSet<VersionKey>>,
     max_ids: BTreeMap<Arc<str>, MaxId>,
     pub(crate) configs: BTreeMap<Subject, Arc<Configured>>,
     pub(crate) modes: BTreeMap<Subject, Mode>,
@@ -49,21 +49,21 @@ struct MaxId {
 }
 
 impl Deleted {
-    pub(crate) fn admits(self, found: &Found<'_>) -> bool {
+    pub(crate) fn admits(self, found: &VersionRef<'_>) -> bool {
         self == Deleted::With || found.entry.deleted == (self == Deleted::Only)
     }
 }
 
-fn found<'a>(((subject, version), entry): (&'a Place, &'a Entry)) -> Found<'a> {
-    Found {
+fn found<'a>(((subject, version), entry): (&'a VersionKey, &'a Entry)) -> VersionRef<'a> {
+    VersionRef {
         subject,
         version: *version,
         entry,
     }
 }
 
-impl Found<'_> {
-    pub(crate) fn place(&self) -> Place {
+impl VersionRef<'_> {
+    pub(crate) fn place(&self) -> VersionKey {
         (self.subject.clone(), self.version)
     }
 
@@ -107,7 +107,7 @@ impl Index {
                 let gone = self
                     .all(Deleted::Only)
                     .filter(|one| scope.covers(one.subject));
-                let gone: Vec<Place> = gone.map(|one| one.place()).collect();
+                let gone: Vec<VersionKey> = gone.map(|one| one.place()).collect();
                 gone.iter().for_each(|place| self.remove(place));
             }
             Change::Context { name, exists: true } if &*name != DEFAULT_CONTEXT => {
@@ -121,7 +121,7 @@ impl Index {
         }
     }
 
-    fn put(&mut self, place: Place, mut entry: Entry) {
+    fn put(&mut self, place: VersionKey, mut entry: Entry) {
         if let Some(old) = self.versions.get_mut(&place)
             && (old.id, &old.stored) == (entry.id, &entry.stored)
         {
@@ -153,7 +153,7 @@ impl Index {
         self.versions.insert(place, entry);
     }
 
-    fn remove(&mut self, place: &Place) {
+    fn remove(&mut self, place: &VersionKey) {
         let Some(entry) = self.versions.remove(place) else {
             return;
         };
@@ -212,7 +212,7 @@ impl Index {
     }
 
     /// Iterates over all versions, ordered by subject and version.
-    pub(crate) fn all(&self, deleted: Deleted) -> impl Iterator<Item = Found<'_>> {
+    pub(crate) fn all(&self, deleted: Deleted) -> impl Iterator<Item = VersionRef<'_>> {
         self.versions
             .iter()
             .map(found)
@@ -224,7 +224,7 @@ impl Index {
         &'a self,
         subject: &Subject,
         deleted: Deleted,
-    ) -> impl Iterator<Item = Found<'a>> + use<'a> {
+    ) -> impl Iterator<Item = VersionRef<'a>> + use<'a> {
         let versions = self
             .versions
             .range((subject.clone(), i32::MIN)..=(subject.clone(), i32::MAX));
@@ -239,7 +239,7 @@ impl Index {
         subject: &Subject,
         version: Version,
         deleted: Deleted,
-    ) -> Option<Found<'_>> {
+    ) -> Option<VersionRef<'_>> {
         match version {
             Version::Latest => self.history(subject, deleted).next(),
             Version::Number(number) => self
@@ -248,7 +248,7 @@ impl Index {
         }
     }
 
-    fn at(&self, place: &Place) -> Option<Found<'_>> {
+    fn at(&self, place: &VersionKey) -> Option<VersionRef<'_>> {
         self.versions.get_key_value(place).map(found)
     }
 
@@ -256,12 +256,12 @@ impl Index {
         &'a self,
         context: &Arc<str>,
         id: i32,
-    ) -> impl Iterator<Item = Found<'a>> + use<'a> {
+    ) -> impl Iterator<Item = VersionRef<'a>> + use<'a> {
         let places = self.ids.get(&(context.clone(), id)).into_iter().flatten();
         places.filter_map(|place| self.at(place))
     }
 
-    pub(crate) fn with_guid(&self, guid: Uuid) -> impl Iterator<Item = Found<'_>> {
+    pub(crate) fn with_guid(&self, guid: Uuid) -> impl Iterator<Item = VersionRef<'_>> {
         self.guids
             .get(&guid)
             .into_iter()
@@ -270,7 +270,7 @@ impl Index {
     }
 
     /// Returns one version for each id of a context.
-    pub(crate) fn distinct(&self, context: &Arc<str>) -> Vec<Found<'_>> {
+    pub(crate) fn distinct(&self, context: &Arc<str>) -> Vec<VersionRef<'_>> {
         let ids = self
             .ids
             .range((context.clone(), i32::MIN)..=(context.clone(), i32::MAX));
@@ -279,10 +279,18 @@ impl Index {
     }
 
     /// Iterates over all references, as pairs of the referring version and its target.
-    pub(crate) fn references(&self, deleted: Deleted) -> impl Iterator<Item = (Found<'_>, Place)> {
+    pub(crate) fn references(
+        &self,
+        deleted: Deleted,
+    ) -> impl Iterator<Item = (VersionRef<'_>, VersionKey)> {
         self.all(deleted).flat_map(|from| {
             let references = from.entry.stored.content.references.iter();
-            references.map(move |to| (from, (from.subject.neighbour(&to.subject), to.version)))
+            references.map(move |to| {
+                (
+                    from,
+                    (from.subject.in_same_context(&to.subject), to.version),
+                )
+            })
         })
     }
 }

@@ -2,14 +2,14 @@
 //! lookup at startup, and only the first one searches the versions.
 
 use crate::bodies::{Deleted, NewSchema};
-use crate::index::Place;
+use crate::index::VersionKey;
 use crate::parsed::Recent;
 use crate::stored::{Digest, digest};
 
 #[derive(Default)]
-pub(crate) struct Lookups(pub(crate) Recent<Place>);
+pub(crate) struct Lookups(pub(crate) Recent<VersionKey>);
 
-pub(crate) fn question(
+pub(crate) fn lookup_key(
     subject: &str,
     schema: &NewSchema,
     normalize: bool,

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::MAX_SCHEMA_BYTES;
 use crate::bodies::{Deleted, Policy, Reference, Version};
 use crate::error::{Code, Error, Result};
-use crate::index::{Found, Index};
+use crate::index::{Index, VersionRef};
 use crate::stored::{Digest, Stored, digest};
 use crate::subject::Subject;
 
@@ -65,7 +65,7 @@ pub(crate) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    pub(crate) fn of(index: &'a Index, found: Found<'a>) -> Result<Source<'a>> {
+    pub(crate) fn of(index: &'a Index, found: VersionRef<'a>) -> Result<Source<'a>> {
         Source::gather(index, found.subject, &found.entry.stored)
     }
 
@@ -104,8 +104,8 @@ pub(crate) fn target<'a>(
     subject: &Subject,
     to: &Reference,
     deleted: Deleted,
-) -> Result<Found<'a>> {
-    let subject = subject.neighbour(&to.subject);
+) -> Result<VersionRef<'a>> {
+    let subject = subject.in_same_context(&to.subject);
     let found = match to.version {
         -1 => index.get(&subject, Version::Latest, Deleted::Without),
         number => index.get(&subject, Version::Number(number), deleted),
@@ -128,7 +128,7 @@ fn needed<'a>(
 ) -> Result<Vec<(&'a str, &'a Stored)>> {
     let (mut done, mut names) = (Vec::new(), HashSet::new());
     let mut top = references.iter();
-    let mut path: Vec<(&str, Found<'_>, std::slice::Iter<'_, Reference>)> = Vec::new();
+    let mut path: Vec<(&str, VersionRef<'_>, std::slice::Iter<'_, Reference>)> = Vec::new();
     let mut on_path = std::collections::BTreeSet::new();
     loop {
         let (from, next) = match path.last_mut() {
@@ -217,7 +217,12 @@ impl Cache {
 
     /// Returns the digest of a stored schema in `form`, or `None` for a schema that another
     /// registry accepted and we cannot parse.
-    pub(crate) fn digest(&self, index: &Index, found: Found<'_>, form: Form) -> Option<Digest> {
+    pub(crate) fn digest(
+        &self,
+        index: &Index,
+        found: VersionRef<'_>,
+        form: Form,
+    ) -> Option<Digest> {
         let known = &found.entry.stored.forms[form as usize];
         if let Some(digest) = known.get() {
             return *digest;

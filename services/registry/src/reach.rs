@@ -43,7 +43,7 @@ impl<'a> View<'a> {
         let mut left: Vec<_> = references.into_iter().map(|to| (subject, to)).collect();
         let mut seen = BTreeSet::new();
         while let Some((from, to)) = left.pop() {
-            if seen.insert((from.neighbour(&to.subject), to.version))
+            if seen.insert((from.in_same_context(&to.subject), to.version))
                 && let Ok(found) = target(self.index, from, to, Deleted::With)
             {
                 let next = found.entry.stored.content.references.iter();

@@ -30,7 +30,7 @@ const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 
 /// How long the registration of an existing schema waits for the leader, which may know that the
 /// schema was deleted.
-const LOOKUP_PATIENCE: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Options {
     pub connect: Box<dyn Fn() -> Outcome<Cluster> + Send + Sync>,
@@ -118,7 +118,7 @@ impl Registry {
         // Decide once before taking the writer lock, so that the slow parsing and comparing does
         // not block other writers.
         let decide = |snapshot: Snapshot| command.decide(&self.view(&snapshot));
-        let decision = match self.caught_up(deadline.min(Instant::now() + LOOKUP_PATIENCE)) {
+        let decision = match self.caught_up(deadline.min(Instant::now() + LOOKUP_TIMEOUT)) {
             Ok(snapshot) => decide(snapshot)?,
             Err(_) => match self.loaded().filter(|_| C::MAY_BE_A_LOOKUP).map(decide) {
                 Some(Ok(known)) if known.records.is_empty() => known,
@@ -129,7 +129,7 @@ impl Registry {
             return Ok(decision.reply);
         }
         let mut unsure = None;
-        self.write_in_turn(command, &mut unsure)
+        self.write_locked(command, &mut unsure)
             .map_err(|mut error| {
                 if unsure.is_some() && error.status() == 500 {
                     error.message += ". The change may have been stored";
@@ -140,7 +140,7 @@ impl Registry {
 
     /// Executes a command under the writer lock. `unsure` is the last decision that was sent
     /// without getting a response.
-    fn write_in_turn<C: Command>(
+    fn write_locked<C: Command>(
         &self,
         command: &C,
         unsure: &mut Option<Decision<C::Reply>>,
@@ -180,7 +180,7 @@ impl Registry {
                 }
                 Ok(false) => "other writes or an open transaction came first".to_owned(),
                 Err(Failure::Refused(error)) => return Err(error),
-                Err(Failure::Passing(why)) => why,
+                Err(Failure::Retriable(why)) => why,
                 Err(Failure::Unknown(why)) => {
                     *unsure = Some(decision);
                     why

@@ -36,7 +36,7 @@ impl Subject {
     /// Parses `staging`, `.staging` or `:.staging:` as a whole context.
     pub fn of_context(name: &str) -> Subject {
         let bare = name.trim_matches(':');
-        Subject::parse(&format!(":.{}", bare.strip_prefix('.').unwrap_or(bare))).neighbour("")
+        Subject::parse(&format!(":.{}", bare.strip_prefix('.').unwrap_or(bare))).in_same_context("")
     }
 
     /// Qualifies a name or prefix with this subject's context, unless it already has a context.
@@ -49,7 +49,7 @@ impl Subject {
 
     /// Resolves `text` as it would be in a reference or alias of this subject: in the same context,
     /// unless it has its own.
-    pub fn neighbour(&self, text: &str) -> Subject {
+    pub fn in_same_context(&self, text: &str) -> Subject {
         match text.starts_with(":.") {
             true => Subject::parse(text),
             false => Subject {
@@ -79,7 +79,7 @@ impl Subject {
             context: GLOBAL_CONTEXT.into(),
             name: "".into(),
         };
-        [self.clone(), self.neighbour(""), global]
+        [self.clone(), self.in_same_context(""), global]
     }
 
     pub(crate) fn covers(&self, other: &Subject) -> bool {

@@ -18,12 +18,12 @@ pub(crate) enum Failure {
     /// Nothing was stored, and a retry would fail in the same way.
     Refused(Error),
     /// Nothing was stored, and a retry may succeed.
-    Passing(String),
+    Retriable(String),
     /// The batch may or may not be in the log.
     Unknown(String),
 }
 
-pub(crate) fn told(fault: &ClientError) -> String {
+pub(crate) fn error_text(fault: &ClientError) -> String {
     match &fault.why {
         Some(why) => format!("{}: {why}", fault.what),
         None => fault.what.clone(),
@@ -40,11 +40,11 @@ impl From<ClientError> for Failure {
             }
             // The topic is a read-only mirror. Do not use status 500, which clients would retry.
             Some(ErrorCode::POLICY_VIOLATION) => {
-                let message = format!("The registry is in read-only mode: {}", told(&fault));
+                let message = format!("The registry is in read-only mode: {}", error_text(&fault));
                 Failure::Refused(Error::new(Code::NOT_PERMITTED, message))
             }
-            Some(code) if !code.retriable() => refused(&told(&fault)),
-            _ => Failure::Passing(told(&fault)),
+            Some(code) if !code.retriable() => refused(&error_text(&fault)),
+            _ => Failure::Retriable(error_text(&fault)),
         }
     }
 }
@@ -84,8 +84,8 @@ pub(crate) fn append(cluster: &mut Cluster, end: i64, batch: &[Encoded]) -> Resu
         )));
     }
     let policy = cluster.topic_config(TOPIC, "cleanup.policy");
-    let policy =
-        policy.ok_or_else(|| Failure::Passing("its cleanup.policy could not be read".to_owned()))?;
+    let policy = policy
+        .ok_or_else(|| Failure::Retriable("its cleanup.policy could not be read".to_owned()))?;
     if policy.trim() != "compact" {
         let why =
             format!("cleanup.policy={policy} lets schemas expire; set cleanup.policy=compact");
@@ -94,7 +94,7 @@ pub(crate) fn append(cluster: &mut Cluster, end: i64, batch: &[Encoded]) -> Resu
     cluster
         .append_at(TOPIC, 0, end, batch)
         .map_err(|fault| match fault.into() {
-            Failure::Passing(why) => Failure::Unknown(why),
+            Failure::Retriable(why) => Failure::Unknown(why),
             failure => failure,
         })
 }

@@ -16,7 +16,7 @@ use crate::bodies::{
     SubjectVersion, Version,
 };
 use crate::error::{Code, Error, Result};
-use crate::index::{Found, Index};
+use crate::index::{Index, VersionRef};
 use crate::parsed::{Cache, Source};
 use crate::stored::Stored;
 use crate::subject::{DEFAULT_CONTEXT, Subject};
@@ -28,7 +28,7 @@ pub struct View<'a> {
     pub default_level: Level,
 }
 
-impl Found<'_> {
+impl VersionRef<'_> {
     pub(crate) fn registered(self) -> Registered {
         Registered {
             subject: self.subject.to_string(),
@@ -69,13 +69,13 @@ impl<'a> View<'a> {
             .filter(|_| !subject.is_context());
         match config.and_then(|config| config.settings.alias.as_deref()) {
             None | Some("") => subject,
-            Some(alias) => subject.neighbour(alias),
+            Some(alias) => subject.in_same_context(alias),
         }
     }
 
     /// Returns a version that has this id: one of `subject` if there is any, otherwise another in
     /// the same context.
-    fn holder(&self, id: SchemaId, subject: &Subject) -> Result<Found<'a>> {
+    fn holder(&self, id: SchemaId, subject: &Subject) -> Result<VersionRef<'a>> {
         let own = self.index.history(subject, Deleted::With);
         let found = match id {
             SchemaId::Number(id) => {
@@ -144,7 +144,7 @@ impl<'a> View<'a> {
 
     /// Returns the parsed schema. A numeric id is looked up in the default context.
     pub fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
-        self.schema_beside(id, "")
+        self.schema_in_context(id, "")
     }
 
     /// Returns the subject in whose context `id` is looked up, for a record of `subject`.
@@ -156,7 +156,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns the parsed schema. A numeric id is looked up in the context of `subject`.
-    pub fn schema_beside(&self, id: SchemaId, subject: &str) -> Result<Arc<Schema>> {
+    pub fn schema_in_context(&self, id: SchemaId, subject: &str) -> Result<Arc<Schema>> {
         let source = Source::of(self.index, self.holder(id, &Subject::parse(subject))?)?;
         Ok(self.cache.parse(&source)?.schema.clone())
     }
@@ -183,13 +183,14 @@ impl<'a> View<'a> {
     /// Returns the schema with this id. `subject` determines the context.
     pub fn by_id(&self, id: i32, subject: Option<&str>) -> Result<SchemaText> {
         let subject = self.named(subject.unwrap_or_default());
-        self.holder(SchemaId::Number(id), &subject).map(Found::text)
+        self.holder(SchemaId::Number(id), &subject)
+            .map(VersionRef::text)
     }
 
     pub fn by_guid(&self, guid: &str) -> Result<SchemaText> {
         self.with_guid(guid)
             .next()
-            .map(Found::text)
+            .map(VersionRef::text)
             .ok_or_else(|| Error::no_schema(guid))
     }
 
@@ -205,7 +206,7 @@ impl<'a> View<'a> {
             .collect())
     }
 
-    fn with_guid(&self, guid: &str) -> impl Iterator<Item = Found<'a>> {
+    fn with_guid(&self, guid: &str) -> impl Iterator<Item = VersionRef<'a>> {
         Uuid::parse_str(guid)
             .into_iter()
             .flat_map(|guid| self.index.with_guid(guid))
@@ -229,14 +230,14 @@ impl<'a> View<'a> {
         }
         all.retain(|one| deleted.admits(one));
         all.sort_by_key(|one| (one.subject, one.version));
-        let told = |one: &Found<'_>| SubjectVersion {
+        let to_body = |one: &VersionRef<'_>| SubjectVersion {
             subject: one.subject.to_string(),
             version: one.version,
         };
-        Ok(all.iter().map(told).collect())
+        Ok(all.iter().map(to_body).collect())
     }
 
-    fn with_prefix(&self, prefix: &str, deleted: Deleted) -> Vec<Found<'a>> {
+    fn with_prefix(&self, prefix: &str, deleted: Deleted) -> Vec<VersionRef<'a>> {
         let fits = begins_with(prefix);
         self.index
             .all(deleted)
@@ -290,7 +291,7 @@ impl<'a> View<'a> {
             all.filter(|one| fits(one.subject) || aliases.contains_key(one.subject)),
         );
         let runs = all.chunk_by(|one, next| latest_only && one.subject == next.subject);
-        let listed = |one: &Found<'_>| Registered {
+        let listed = |one: &VersionRef<'_>| Registered {
             aliases: aliases
                 .get(one.subject)
                 .into_iter()
@@ -303,7 +304,11 @@ impl<'a> View<'a> {
     }
 
     /// Returns the subject's versions, latest first. Fails if there are none.
-    pub(crate) fn existing(&self, subject: &Subject, deleted: Deleted) -> Result<Vec<Found<'a>>> {
+    pub(crate) fn existing(
+        &self,
+        subject: &Subject,
+        deleted: Deleted,
+    ) -> Result<Vec<VersionRef<'a>>> {
         let all: Vec<_> = self.index.history(subject, deleted).collect();
         if all.is_empty() {
             Err(Error::no_subject(subject))
@@ -317,7 +322,7 @@ impl<'a> View<'a> {
         subject: &Subject,
         version: Version,
         deleted: Deleted,
-    ) -> Result<Found<'a>> {
+    ) -> Result<VersionRef<'a>> {
         let missing = || {
             self.existing(subject, deleted)
                 .err()
@@ -345,7 +350,7 @@ impl<'a> View<'a> {
 
     pub fn version(&self, subject: &str, version: Version, deleted: Deleted) -> Result<Registered> {
         self.find(&self.named(subject), version, deleted)
-            .map(Found::registered)
+            .map(VersionRef::registered)
     }
 
     /// Returns the ids of the schemas that refer to this version.
@@ -381,7 +386,7 @@ impl<'a> View<'a> {
                     .all(|(name, value)| content.property(name) == Some(value))
             });
         found
-            .map(Found::registered)
+            .map(VersionRef::registered)
             .ok_or_else(|| Error::no_schema("with this metadata"))
     }
 

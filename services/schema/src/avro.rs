@@ -143,7 +143,7 @@ struct Union {
 }
 
 impl Union {
-    fn place_of(&self, full_name: &str) -> Option<usize> {
+    fn index_of(&self, full_name: &str) -> Option<usize> {
         self.places
             .get(&Name::new(full_name, &Arc::default()))
             .copied()

@@ -35,7 +35,7 @@ pub(crate) struct Protobuf {
 
 impl Protobuf {
     pub(crate) fn parse(text: &str, referenced: &[Referenced<'_>]) -> Result<Protobuf, Invalid> {
-        contained(|| {
+        catching_panics(|| {
             let imports = Imports::of(referenced)?;
             let mut file = imports.clone().compile(text)?;
             let canonical = print::file(&file, Order::Declared)?;
@@ -62,7 +62,8 @@ impl Protobuf {
     }
 
     pub(crate) fn comparable(&self) -> String {
-        contained(|| print::file(&self.file, Order::Grouped)).unwrap_or_else(|_| self.canonical())
+        catching_panics(|| print::file(&self.file, Order::Grouped))
+            .unwrap_or_else(|_| self.canonical())
     }
 
     pub(crate) fn record_names(&self) -> Vec<String> {
@@ -79,7 +80,7 @@ impl Protobuf {
     }
 
     pub(crate) fn retag(&self, visit: &mut Visit<'_>) -> Result<String, Invalid> {
-        contained(|| {
+        catching_panics(|| {
             print::with_tags(
                 &self.file,
                 Order::Declared,
@@ -99,11 +100,11 @@ impl Protobuf {
     }
 
     pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
-        contained(|| record::decode(&self.file, payload))
+        catching_panics(|| record::decode(&self.file, payload))
     }
 
     pub(crate) fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid> {
-        contained(|| record::encode(&self.file, json, message))
+        catching_panics(|| record::encode(&self.file, json, message))
     }
 }
 
@@ -116,7 +117,7 @@ fn messages(file: &FileDescriptor) -> impl Iterator<Item = MessageDescriptor> {
 /// Runs `work` and converts a panic to an error. prost-reflect assumes that descriptors come from
 /// protoc. Input that `guard` cannot anticipate, such as a file that defines its own
 /// `google.protobuf.FileOptions`, must not terminate the caller's thread.
-fn contained<T>(work: impl FnOnce() -> Result<T, Invalid>) -> Result<T, Invalid> {
+fn catching_panics<T>(work: impl FnOnce() -> Result<T, Invalid>) -> Result<T, Invalid> {
     let was_catching = IS_CATCHING.replace(true);
     let result = catch_unwind(AssertUnwindSafe(work));
     IS_CATCHING.set(was_catching);
@@ -143,8 +144,8 @@ mod tests {
 
     #[test]
     fn a_panic_hook_is_told_when_a_panic_will_be_caught() {
-        assert_eq!(contained(|| Ok(is_catching_panics())), Ok(true));
-        assert!(contained::<()>(|| panic!("injected")).is_err());
+        assert_eq!(catching_panics(|| Ok(is_catching_panics())), Ok(true));
+        assert!(catching_panics::<()>(|| panic!("injected")).is_err());
         assert!(!is_catching_panics());
     }
 }

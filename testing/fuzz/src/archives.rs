@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ottla_archive::format::{
-    Draft, Kind, Manifest, Marks, Name, Piece, Topic, decode, decode_head,
+    Draft, Kind, Manifest, Name, PartitionOffsets, Piece, Topic, decode, decode_head,
 };
 use ottla_protocol::types::TopicId;
 
@@ -72,7 +72,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let batch = crate::records::seeds().remove(0);
     let (name, chunks) = object(&batch);
     let topic = Topic {
-        partitions: vec![Marks::default()],
+        partitions: vec![PartitionOffsets::default()],
         ..Topic::default()
     };
     let manifest = Manifest {

@@ -56,10 +56,10 @@ use crate::transactor::{self, Ledger, Transactor};
 use clients::{Client, Role};
 pub use defects::Defect;
 use faults::Plan;
-use greetings::Underway;
-use operator::Habits;
-use puller::{Leader, Puller};
-use seat::{Process, Seat};
+use greetings::InFlightHeartbeat;
+use operator::OperatorPlan;
+use puller::{Leader, SimFetcher};
+use seat::{Machine, Process};
 use wires::Wires;
 
 /// How long faults are injected.
@@ -114,7 +114,7 @@ struct World {
     markers_wait: (BrokerId, Duration),
     clock: Arc<SimClock>,
     wires: Arc<Wires>,
-    seats: Vec<Seat>,
+    seats: Vec<Machine>,
     clients: Vec<Client>,
     topics: Vec<String>,
     model: Model,
@@ -123,7 +123,7 @@ struct World {
     /// Connections that clients have abandoned, with requests that the broker has yet to read.
     ghosts: Vec<(Link, usize, u64)>,
     next_greeting: Duration,
-    greetings: Vec<Underway>,
+    greetings: Vec<InFlightHeartbeat>,
     /// Whether a disk was lost and the replicas have not all been in sync since.
     is_copy_missing: bool,
     /// Whether an operator has requested to finalise the feature level.
@@ -188,7 +188,7 @@ impl World {
         let settings = defect.map(Defect::settings).unwrap_or_default();
         let seat = |n: i32| {
             let config = config(n, plan.brokers, journal_bytes(seed), settings);
-            Seat::new(BrokerId(n), config, &clock, seed ^ n.unsigned_abs() as u64)
+            Machine::new(BrokerId(n), config, &clock, seed ^ n.unsigned_abs() as u64)
         };
         let mut model = Model::default();
         model.leaders_change = true;
@@ -224,7 +224,7 @@ impl World {
     }
 
     fn live(&mut self) -> Result<(), Violation> {
-        self.plan.habits = Habits::of(&mut self.rng);
+        self.plan.habits = OperatorPlan::of(&mut self.rng);
         if self.plan.is_class_memory {
             self.plan.habits.losses = 0;
         }
@@ -442,8 +442,8 @@ impl World {
 
     fn deliver_letters(&mut self) {
         while let Some(mut letter) = self.wires.next() {
-            let seat = seat_of(&self.seats, letter.to);
-            let ends = [seat, seat_of(&self.seats, letter.from)];
+            let seat = machine_of(&self.seats, letter.to);
+            let ends = [seat, machine_of(&self.seats, letter.from)];
             if ends.into_iter().flatten().any(|seat| seat.is_old) {
                 upgrades::downgrade_letter(&mut letter.what);
             }
@@ -458,7 +458,7 @@ impl World {
         }
     }
 
-    fn are_connected(&self, one: &Seat, other: &Seat) -> bool {
+    fn are_connected(&self, one: &Machine, other: &Machine) -> bool {
         self.wires.is_open(one.id, other.id) && self.wires.is_open(other.id, one.id)
     }
 
@@ -520,7 +520,7 @@ impl World {
             let leader = self.reached(id, seat);
             let puller = pullers
                 .entry(seat.id)
-                .or_insert_with(|| Puller::new(seat.id));
+                .or_insert_with(|| SimFetcher::new(seat.id));
             puller.turn(me, leader, defect)?;
         }
         if let Some(up) = self.seats[at].up_mut() {
@@ -557,7 +557,7 @@ impl World {
     }
 
     /// Returns the broker on `seat`, with its current reachability from broker `id`.
-    fn reached<'a>(&self, id: BrokerId, seat: &'a Seat) -> Option<Leader<'a>> {
+    fn reached<'a>(&self, id: BrokerId, seat: &'a Machine) -> Option<Leader<'a>> {
         seat.broker().map(|broker| Leader {
             broker,
             process: seat.number,
@@ -569,7 +569,7 @@ impl World {
 
     /// Describes the state of the cluster for a failure report.
     fn state(&self) -> String {
-        let seat = |seat: &Seat| {
+        let seat = |seat: &Machine| {
             let process = match &seat.process {
                 Process::Down => &*format!("down ({})", seat.ended_by),
                 Process::Empty => "empty",
@@ -607,7 +607,7 @@ impl World {
     }
 }
 
-fn seat_of(seats: &[Seat], id: BrokerId) -> Option<&Seat> {
+fn machine_of(seats: &[Machine], id: BrokerId) -> Option<&Machine> {
     seats.iter().find(|seat| seat.id == id)
 }
 

@@ -16,7 +16,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use uuid::Uuid;
 
-use crate::group_model::{GroupModel, Heard, Key};
+use crate::group_model::{GroupModel, Key, ModelSnapshot};
 use crate::link::Link;
 use crate::member::{self, PARTITIONS, answer, text, tolerate, topic_name};
 use crate::model::Violation;
@@ -31,12 +31,12 @@ const LEAVE: i32 = -1;
 
 enum Asked {
     /// Carries a snapshot of the model from when the request was sent.
-    Heartbeat(Heard),
+    Heartbeat(ModelSnapshot),
     Leave,
     Commit {
         key: Key,
         offset: i64,
-        heard: Heard,
+        heard: ModelSnapshot,
     },
     Fetch {
         key: Key,
@@ -185,7 +185,7 @@ impl ConsumerMember {
     fn heard(
         &mut self,
         frame: Bytes,
-        heard: &Heard,
+        heard: &ModelSnapshot,
         model: &mut GroupModel,
     ) -> Result<i32, Violation> {
         let (id, reply) = decode::<api::ConsumerGroupHeartbeatResponse>(frame, HEARTBEAT_VERSION)?;
@@ -223,7 +223,7 @@ impl ConsumerMember {
         &mut self,
         frame: Bytes,
         (key, offset): (&Key, i64),
-        heard: &Heard,
+        heard: &ModelSnapshot,
         model: &mut GroupModel,
     ) -> Result<i32, Violation> {
         let (id, reply) = decode::<api::OffsetCommitResponse>(frame, COMMIT_VERSION)?;

@@ -52,7 +52,7 @@ struct Given {
 
 /// A snapshot of the model, taken when a request is sent.
 #[derive(Debug)]
-pub(crate) struct Heard {
+pub(crate) struct ModelSnapshot {
     thrown_out: bool,
     answers: u64,
     crew_epoch: i32,
@@ -202,13 +202,13 @@ impl GroupModel {
         member: &str,
         member_epoch: i32,
         owned: &BTreeSet<i32>,
-    ) -> Heard {
+    ) -> ModelSnapshot {
         let known = self.crew.entry(member.to_owned()).or_default();
         known.holds.retain(|partition| owned.contains(partition));
         if member_epoch <= 0 {
             known.thrown_out = false;
         }
-        Heard {
+        ModelSnapshot {
             thrown_out: known.thrown_out,
             answers: self.answers,
             crew_epoch: self.crew_epoch,
@@ -216,8 +216,8 @@ impl GroupModel {
         }
     }
 
-    pub(crate) fn heard_by_now(&self, member: &str) -> Heard {
-        Heard {
+    pub(crate) fn heard_by_now(&self, member: &str) -> ModelSnapshot {
+        ModelSnapshot {
             thrown_out: self.crew.get(member).is_some_and(|known| known.thrown_out),
             answers: self.answers,
             crew_epoch: self.crew_epoch,
@@ -226,7 +226,7 @@ impl GroupModel {
     }
 
     /// Checks that a member whose request the coordinator accepted should not have been removed.
-    pub(crate) fn is_a_member(&self, member: &str, heard: &Heard) -> Result<(), Violation> {
+    pub(crate) fn is_a_member(&self, member: &str, heard: &ModelSnapshot) -> Result<(), Violation> {
         if !heard.thrown_out {
             return Ok(());
         }
@@ -239,7 +239,7 @@ impl GroupModel {
         &mut self,
         member: &str,
         epoch: i32,
-        heard: &Heard,
+        heard: &ModelSnapshot,
     ) -> Result<(), Violation> {
         self.is_a_member(member, heard)?;
         let least = match heard.member_epoch {
@@ -265,7 +265,7 @@ impl GroupModel {
         member: &str,
         epoch: i32,
         given: &BTreeSet<i32>,
-        heard: &Heard,
+        heard: &ModelSnapshot,
     ) -> Result<(), Violation> {
         if self.overtaken(member, epoch, given, heard)? {
             // Another member got one of these partitions later, before this response arrived, so
@@ -303,7 +303,7 @@ impl GroupModel {
         member: &str,
         epoch: i32,
         given: &BTreeSet<i32>,
-        heard: &Heard,
+        heard: &ModelSnapshot,
     ) -> Result<bool, Violation> {
         let mut overtaken = false;
         for (partition, newest) in given.iter().filter_map(|at| self.newest.get_key_value(at)) {

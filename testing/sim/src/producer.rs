@@ -32,7 +32,7 @@ struct Batch {
 }
 
 #[derive(Default)]
-struct Lane {
+struct PartitionQueue {
     next_sequence: i32,
     unconfirmed: VecDeque<Batch>,
     /// Set after a batch has failed: wait for the responses in flight before resending.
@@ -56,7 +56,7 @@ struct Sent {
 pub(crate) struct Producer {
     number: u32,
     id: Option<(ProducerId, i16)>,
-    lanes: BTreeMap<(String, i32), Lane>,
+    lanes: BTreeMap<(String, i32), PartitionQueue>,
     awaited: VecDeque<(i32, Awaited)>,
     next_correlation_id: i32,
     next_value: u32,
@@ -98,7 +98,9 @@ impl Producer {
     /// will be resent.
     pub(crate) fn disconnected(&mut self) {
         self.awaited.clear();
-        self.lanes.values_mut().for_each(Lane::send_all_again);
+        self.lanes
+            .values_mut()
+            .for_each(PartitionQueue::send_all_again);
     }
 
     /// Drops a deleted topic and its unacknowledged batches.
@@ -293,7 +295,7 @@ impl Producer {
     }
 }
 
-impl Lane {
+impl PartitionQueue {
     fn send_all_again(&mut self) {
         self.unconfirmed
             .iter_mut()

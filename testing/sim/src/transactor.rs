@@ -38,7 +38,7 @@ const COORDINATOR_ERRORS: [ErrorCode; 5] = [
 
 /// The outcome of a transaction as reported to its producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Told {
+pub(crate) enum TxnOutcome {
     Committed,
     Aborted,
     /// The outcome is unknown: committed or aborted, but atomically.
@@ -49,12 +49,15 @@ pub(crate) enum Told {
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     next: i64,
-    pub(crate) told: BTreeMap<i64, Told>,
+    pub(crate) told: BTreeMap<i64, TxnOutcome>,
 }
 
 impl Ledger {
     pub(crate) fn committed(&self) -> u64 {
-        let committed = self.told.values().filter(|told| **told == Told::Committed);
+        let committed = self
+            .told
+            .values()
+            .filter(|told| **told == TxnOutcome::Committed);
         committed.count() as u64
     }
 
@@ -75,7 +78,9 @@ impl Ledger {
         }
         for (number, told) in &self.told {
             let is_there = contents[0].contains(number);
-            if (*told == Told::Committed && !is_there) || (*told == Told::Aborted && is_there) {
+            if (*told == TxnOutcome::Committed && !is_there)
+                || (*told == TxnOutcome::Aborted && is_there)
+            {
                 return wrong(format!(
                     "transaction {number} was told {told:?}: {is_there}"
                 ));
@@ -448,9 +453,9 @@ impl Transactor {
             Step::Offset => Step::End,
             Step::End => {
                 let told = if self.commits {
-                    Told::Committed
+                    TxnOutcome::Committed
                 } else {
-                    Told::Aborted
+                    TxnOutcome::Aborted
                 };
                 ledger.told.insert(self.number, told);
                 self.number = 0;
@@ -470,8 +475,8 @@ impl Transactor {
     fn give_up(&mut self, ledger: &mut Ledger) {
         if self.number > 0 {
             let told = match self.may_have_ended && self.commits {
-                true => Told::Nothing,
-                false => Told::Aborted,
+                true => TxnOutcome::Nothing,
+                false => TxnOutcome::Aborted,
             };
             ledger.told.insert(self.number, told);
         }

@@ -17,8 +17,8 @@ use crate::fault::{Exit, Fault, Outcome};
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// How long to wait for the other voters, so that they get their share of the new partitions.
-const COMPANY_PATIENCE: Duration = Duration::from_secs(10);
-const COMPANY_LOOK: Duration = Duration::from_millis(50);
+const VOTERS_WAIT_MAX: Duration = Duration::from_secs(10);
+const VOTERS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Another broker may make the same change concurrently, so a rejected change is tried this many
 /// times before it counts as failed.
 const ATTEMPTS: u32 = 3;
@@ -53,7 +53,7 @@ impl TopicsFile {
 
     /// Applies the file through the listener at `address`. On a single broker, every topic has been
     /// tried once when this function returns.
-    pub(crate) fn make_true(mut self, address: SocketAddr, access: Access) {
+    pub(crate) fn apply_at_start(mut self, address: SocketAddr, access: Access) {
         let connected = Cluster::connect_inside(
             self.node_id,
             ClientOptions {
@@ -61,19 +61,19 @@ impl TopicsFile {
                 client_id: "ottla-topics-file".to_owned(),
                 timeout: TIMEOUT,
                 access,
-                say: |remark| tracing::info!("{remark}"),
+                log_notice: |remark| tracing::info!("{remark}"),
             },
         );
         let mut cluster = match connected {
             Ok(cluster) => cluster,
-            Err(fault) => return given_up(&fault.into()),
+            Err(fault) => return log_failure(&fault.into()),
         };
         if self.voters <= 1 {
             self.attempt(&mut cluster, true);
         }
         std::thread::spawn(move || {
             if self.voters > 1 {
-                self.wait_for_company(&mut cluster);
+                self.wait_for_voters(&mut cluster);
                 self.attempt(&mut cluster, true);
             }
             while !self.left.is_empty() {
@@ -83,12 +83,12 @@ impl TopicsFile {
         });
     }
 
-    fn wait_for_company(&self, cluster: &mut Cluster) {
-        let give_up_at = Instant::now() + COMPANY_PATIENCE;
+    fn wait_for_voters(&self, cluster: &mut Cluster) {
+        let give_up_at = Instant::now() + VOTERS_WAIT_MAX;
         while cluster.broker_ids().map_or(0, |ids| ids.len()) < self.voters
             && Instant::now() < give_up_at
         {
-            std::thread::sleep(COMPANY_LOOK);
+            std::thread::sleep(VOTERS_POLL_INTERVAL);
         }
     }
 
@@ -107,7 +107,7 @@ impl TopicsFile {
             }
             *refusals += 1;
             if *refusals == ATTEMPTS {
-                given_up(&fault);
+                log_failure(&fault);
             }
             *refusals < ATTEMPTS
         });
@@ -131,7 +131,7 @@ fn apply(cluster: &mut Cluster, topic: &Topic) -> Outcome {
     Ok(())
 }
 
-fn given_up(
+fn log_failure(
     Fault {
         id,
         what,

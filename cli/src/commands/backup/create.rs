@@ -13,7 +13,7 @@ use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::commands::produce::counted;
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, Table, put, say};
+use crate::output::{OutputFormat, Table, log_notice, put};
 use crate::progress::Meter;
 
 #[derive(Debug, Args)]
@@ -91,7 +91,7 @@ fn report(created: &Created, url: &str, format: OutputFormat) {
     let lacks = Vec::from_iter(holes.chain(lacks));
     let (time, topics) = (time_text(manifest.time_ms), manifest.topics.len());
     if format == OutputFormat::Table {
-        lacks.iter().for_each(|line| say(line));
+        lacks.iter().for_each(|line| log_notice(line));
         put(&format!(
             "backup {time} of {} is in {url}: {}, {}\n",
             counted(topics as u64, "topic"),

@@ -11,7 +11,7 @@ use super::{Location, chosen};
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::fault::Outcome;
-use crate::output::{Table, say};
+use crate::output::{Table, log_notice};
 
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
@@ -51,7 +51,7 @@ pub(super) fn run(args: &ListArgs, client: &ClientArgs) -> Outcome {
     }
     table.print(client.output);
     if let Some(oldest) = all.next() {
-        say(&format!(
+        log_notice(&format!(
             "older backups go back to {}; --last shows more",
             time_text(oldest?)
         ));

@@ -9,7 +9,7 @@ use clap::Args;
 use ottla_archive::catalog::Catalog;
 use ottla_archive::restore::plan::{Plan, Stage};
 use ottla_archive::restore::source::Log;
-use ottla_archive::restore::{self, Event, Matcher, Wish};
+use ottla_archive::restore::{self, Event, Matcher, RestoreRequest};
 use ottla_client::cut;
 use ottla_client::values::{epoch_ms, key_value};
 use ottla_state::{At, time_text};
@@ -20,7 +20,7 @@ use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::commands::{first_of, whole_names};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 use crate::progress::{Meter, clear_progress};
 
 #[derive(Debug, Args)]
@@ -84,10 +84,10 @@ fn suffix(text: &str) -> Result<String, &'static str> {
 }
 
 impl RestoreArgs {
-    fn wish(&self, now_ms: i64) -> Outcome<Wish> {
+    fn request(&self, now_ms: i64) -> Outcome<RestoreRequest> {
         let matcher = |all: &[String]| whole_names(all).map(|one| Box::new(one) as Matcher);
         let named = |text: &String| Ok((text.clone(), matcher(std::slice::from_ref(text))?));
-        Ok(Wish {
+        Ok(RestoreRequest {
             time_ms: match cut::parse(&self.at)? {
                 At::Latest => None,
                 At::Time(time_ms) => Some(time_ms),
@@ -115,29 +115,29 @@ impl RestoreArgs {
 
 pub(super) fn run(args: &RestoreArgs, client: &ClientArgs) -> Outcome {
     let (began, now_ms) = (Instant::now(), epoch_ms(SystemTime::now()));
-    let wish = args.wish(now_ms)?;
+    let request = args.request(now_ms)?;
     let catalog = Catalog::open(args.location.store(client)?)?;
-    let plan = restore::prepare(&catalog, &mut client.connect()?, &wish, now_ms)?;
+    let plan = restore::prepare(&catalog, &mut client.connect()?, &request, now_ms)?;
     show(&plan, client.output);
     first_of(plan.obstacles.clone(), 0)?;
     if args.dry_run {
-        say(&format!("would restore {}", summary(&plan)));
+        log_notice(&format!("would restore {}", summary(&plan)));
         return Ok(());
     }
     let (options, (sender, events)) = (client.options()?, mpsc::channel());
     let mut missing = BTreeSet::from_iter(plan.missing.iter().cloned());
     let outcome = std::thread::scope(|scope| {
         scope.spawn(|| follow(&plan, events, &mut missing));
-        let tell = move |event| drop(sender.send(event));
-        restore::carry_out(&plan, &catalog, &options, &wish, &tell)
+        let on_event = move |event| drop(sender.send(event));
+        restore::execute(&plan, &catalog, &options, &request, &on_event)
     });
     let time = time_text(plan.time_ms);
     outcome.inspect_err(|_| {
-        say(&format!(
+        log_notice(&format!(
             "not finished: the same command with --at {time} resumes the restore"
         ))
     })?;
-    say(&format!(
+    log_notice(&format!(
         "restored {} in {:.1} s",
         summary(&plan),
         began.elapsed().as_secs_f64()
@@ -165,7 +165,7 @@ fn follow(plan: &Plan, events: mpsc::Receiver<Event>, missing: &mut BTreeSet<Str
             Event::Copied(size_bytes) => done += size_bytes,
             Event::Missing(what) if missing.insert(what.clone()) => {
                 clear_progress();
-                say(&format!("missing: {what}"));
+                log_notice(&format!("missing: {what}"));
             }
             Event::Missing(_) => {}
         }
@@ -211,15 +211,15 @@ fn show(plan: &Plan, output: OutputFormat) {
     }
     table.print(output);
     for (group, positions) in &plan.groups {
-        say(&format!(
+        log_notice(&format!(
             "group \"{group}\" gets {}",
             counted(positions.len() as u64, "position")
         ));
     }
-    plan.notes.iter().for_each(|note| say(note));
+    plan.notes.iter().for_each(|note| log_notice(note));
     plan.missing
         .iter()
-        .for_each(|what| say(&format!("missing: {what}")));
+        .for_each(|what| log_notice(&format!("missing: {what}")));
 }
 
 fn summary(plan: &Plan) -> String {

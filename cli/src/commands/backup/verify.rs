@@ -10,7 +10,7 @@ use super::{Location, chosen, size_text};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 use crate::progress::Meter;
 
 #[derive(Debug, Args)]
@@ -42,7 +42,7 @@ pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
     }
     if let Some(Error { what, why, .. }) = report.unnoted {
         let why = why.unwrap_or_default();
-        say(&format!(
+        log_notice(&format!(
             "the next backup will not know of this result: {what}: {why}"
         ));
     }
@@ -64,7 +64,7 @@ pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
                 .why(format!("all was read: {read}")),
         );
     }
-    say(&format!("{} is sound: {read}", catalog.url()));
+    log_notice(&format!("{} is sound: {read}", catalog.url()));
     Ok(())
 }
 

@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::DURATION;
-use super::meter::{LOOK, Meter};
+use super::meter::{Meter, POLL_INTERVAL};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::sender::{Sender, SenderOptions};
 use crate::commands::produce::tally::Tally;
@@ -138,7 +138,7 @@ impl<'a> Load<'a> {
             };
             let numbers = self.take(now, batch_records, records);
             if numbers.is_empty() {
-                std::thread::sleep(due(numbers.start).saturating_sub(now).min(LOOK));
+                std::thread::sleep(due(numbers.start).saturating_sub(now).min(POLL_INTERVAL));
                 continue;
             }
             for number in numbers.clone() {

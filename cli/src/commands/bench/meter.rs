@@ -10,10 +10,10 @@ use hdrhistogram::Histogram;
 use serde_json::json;
 
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 /// The interval at which waiting threads check whether the run has ended.
-pub(super) const LOOK: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const LATENCY_MAX_US: u64 = 86_400_000_000;
 
@@ -127,10 +127,10 @@ impl Meter {
             let work = scope.spawn(work);
             let (mut shown, mut next) = (Duration::ZERO, PROGRESS_INTERVAL);
             while !work.is_finished() {
-                std::thread::sleep(LOOK);
+                std::thread::sleep(POLL_INTERVAL);
                 let now = self.elapsed();
                 if now >= next && output == OutputFormat::Table {
-                    say(&self.progress(now, now - shown));
+                    log_notice(&self.progress(now, now - shown));
                     (shown, next) = (now, Duration::from_secs(now.as_secs()) + PROGRESS_INTERVAL);
                 }
             }
@@ -182,7 +182,7 @@ impl Meter {
 }
 
 /// Runs `work` in one thread per worker. A failing worker sets `stopped` to stop the others.
-pub(super) fn together<W: Send>(
+pub(super) fn run_parallel<W: Send>(
     workers: Vec<W>,
     stopped: &AtomicBool,
     work: impl Fn(W) -> Outcome + Sync,

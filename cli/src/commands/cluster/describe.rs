@@ -4,7 +4,7 @@
 //! with DescribeQuorum if the cluster supports that request.
 
 use clap::Args;
-use ottla_client::cluster::{Cluster, said};
+use ottla_client::cluster::{Cluster, error_text};
 use ottla_client::health::quorum;
 use ottla_protocol::messages as api;
 use serde_json::{Value, json};
@@ -96,7 +96,7 @@ fn by_description(cluster: &mut Cluster) -> Outcome<Description> {
         request
     })?;
     if response.error_code != 0 {
-        let message = said(response.error_message.as_ref());
+        let message = error_text(response.error_message.as_ref());
         return Err(Fault::broker(
             "describing the cluster",
             response.error_code,

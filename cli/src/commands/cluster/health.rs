@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 /// The maximum number of partitions listed for each kind of problem.
 const NAMED_MAX: usize = 5;
@@ -26,11 +26,11 @@ pub(crate) struct CanStopArgs {
 }
 
 pub(super) fn run(_args: &HealthArgs, client: &ClientArgs) -> Outcome {
-    let findings = health::troubles(&mut client.connect()?)?;
+    let findings = health::find_problems(&mut client.connect()?)?;
     print(&findings, client);
     let what = match findings.worst() {
         None => {
-            say("healthy: every partition has a leader and all replicas in sync");
+            log_notice("healthy: every partition has a leader and all replicas in sync");
             return Ok(());
         }
         Some(Severity::Unknown) => "cannot tell whether the cluster is healthy",
@@ -41,11 +41,11 @@ pub(super) fn run(_args: &HealthArgs, client: &ClientArgs) -> Outcome {
 
 pub(super) fn can_stop(args: &CanStopArgs, client: &ClientArgs) -> Outcome {
     let id = args.broker;
-    let findings = health::harm_of_stopping(&mut client.connect()?, id)?;
+    let findings = health::impact_of_stopping(&mut client.connect()?, id)?;
     print(&findings, client);
     let what = match findings.worst() {
         None => {
-            say(&format!("broker {id} can be stopped"));
+            log_notice(&format!("broker {id} can be stopped"));
             return Ok(());
         }
         Some(Severity::Unknown) => format!("cannot tell whether broker {id} can be stopped"),
@@ -74,15 +74,15 @@ fn print(findings: &Findings, client: &ClientArgs) {
     if !(is_for_people && table.is_empty()) {
         table.print(client.output);
     }
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for problem in findings.problems.iter().filter(|_| is_for_people) {
-        if !told.contains(&&problem.id) {
-            told.push(&problem.id);
-            say(&format!("next ({}): {}", problem.id, problem.next));
+        if !reported.contains(&&problem.id) {
+            reported.push(&problem.id);
+            log_notice(&format!("next ({}): {}", problem.id, problem.next));
         }
     }
     for remark in &findings.remarks {
         let summary = remark.summary(NAMED_MAX);
-        say(&format!("remark: {summary}\n  next: {}", remark.next));
+        log_notice(&format!("remark: {summary}\n  next: {}", remark.next));
     }
 }

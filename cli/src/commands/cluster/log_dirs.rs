@@ -98,8 +98,12 @@ fn state(dir: &DescribeLogDirsResult) -> String {
 }
 
 /// Converts a size to a cell. -1 means that the broker did not report the size.
-fn bytes(told: i64) -> Value {
-    if told < 0 { Value::Null } else { json!(told) }
+fn bytes(reported: i64) -> Value {
+    if reported < 0 {
+        Value::Null
+    } else {
+        json!(reported)
+    }
 }
 
 fn directories(described: &[(i32, DescribeLogDirsResult)]) -> Table {

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::commands::first_of;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, confirmed, put, say};
+use crate::output::{OutputFormat, Table, confirmed, log_notice, put};
 
 /// The stray folders of each broker that has any.
 type Found = Vec<(i32, Vec<StrayFolder>)>;
@@ -62,7 +62,7 @@ pub(super) fn mention(cluster: &mut Cluster, brokers: &[i32], format: OutputForm
         if format == OutputFormat::Table {
             put(&format!("\n{}", table(&found).text(format)));
         }
-        say(&format!(
+        log_notice(&format!(
             "{} stray folder(s): `ottla cluster logdirs --strays` lists them, and `ottla cluster \
              logdirs --remove-strays` removes them",
             count(&found)
@@ -105,7 +105,7 @@ pub(super) fn remove(
     }
     for (broker, folders) in &found {
         match strays::remove(cluster, *broker, folders) {
-            Ok(()) => say(&format!(
+            Ok(()) => log_notice(&format!(
                 "broker {broker} removed {} folder(s)",
                 folders.len()
             )),

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, put, say};
+use crate::output::{OutputFormat, Table, log_notice, put};
 
 #[derive(Debug, Args)]
 pub(crate) struct UpgradeArgs {
@@ -44,16 +44,16 @@ pub(super) fn run(args: &UpgradeArgs, client: &ClientArgs) -> Outcome {
     }
     status.print(client.output);
     if status.finalized == target {
-        say(&format!("{OTTLA_VERSION} {target} is finalised"));
+        log_notice(&format!("{OTTLA_VERSION} {target} is finalised"));
     } else if waiting.is_empty() {
-        say("all nodes are ready: `ottla cluster upgrade --finalize` raises the level");
+        log_notice("all nodes are ready: `ottla cluster upgrade --finalize` raises the level");
     } else if args.finalize {
         let what = format!("{OTTLA_VERSION} {target} cannot be finalised yet");
         return Err(Fault::new("E1230", Exit::Conflict, what)
             .why(format!("it waits for node {waiting}"))
             .hint("start every node with the new release, then try again"));
     } else {
-        say(&format!("level {target} waits for node {waiting}"));
+        log_notice(&format!("level {target} waits for node {waiting}"));
     }
     Ok(())
 }
@@ -121,7 +121,7 @@ impl Status {
         if let Some(fault) = failure.filter(|_| !status.nodes.values().any(|n| n.is_running)) {
             return Err(fault);
         }
-        say("no broker announces a version: they run Ottla 46b5426, or are not Ottla");
+        log_notice("no broker announces a version: they run Ottla 46b5426, or are not Ottla");
         let voters = quorum(cluster).into_iter().flat_map(|q| q.current_voters);
         let voters = voters.map(|voter| voter.replica_id.0);
         for node in voters.chain(fenced(cluster)?) {

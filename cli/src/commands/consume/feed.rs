@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ottla_client::cluster::offsets::{At, Leaders};
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::consumer::member::Member;
-use ottla_client::consumer::place::Place;
-use ottla_client::consumer::reader::{Reader, Reading, spans};
+use ottla_client::consumer::place::ReadPosition;
+use ottla_client::consumer::reader::{Reader, ReaderOptions, spans};
 use ottla_client::error::Error;
 use ottla_client::record::Record;
 use ottla_client::retry::Backoff;
@@ -17,14 +17,14 @@ use ottla_registry::codec::Decoder;
 
 use super::filter::Filter;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::say;
+use crate::output::log_notice;
 
 pub(crate) struct Feed {
     pub(crate) topics: Vec<String>,
     /// Empty means all partitions.
     pub(crate) partitions: Vec<i32>,
-    pub(crate) start: Place,
-    pub(crate) until: Option<Place>,
+    pub(crate) start: ReadPosition,
+    pub(crate) until: Option<ReadPosition>,
     /// If `until` is past the end of a partition, stop at the end instead of waiting.
     pub(crate) only_existing: bool,
     pub(crate) group: Option<String>,
@@ -41,7 +41,7 @@ impl Default for Feed {
         Self {
             topics: Vec::new(),
             partitions: Vec::new(),
-            start: Place::Start,
+            start: ReadPosition::Start,
             until: None,
             only_existing: false,
             group: None,
@@ -76,7 +76,7 @@ pub(crate) struct OpenFeed {
 
 impl Feed {
     pub(crate) fn open(self, cluster: Cluster) -> Outcome<OpenFeed> {
-        let reading = Reading {
+        let reading = ReaderOptions {
             read_committed: self.read_committed,
             has_end: self.until.is_some(),
             endless: self.until.is_none() && self.count.is_none(),
@@ -109,8 +109,8 @@ impl Feed {
     ) -> Outcome<BTreeMap<At, i64>> {
         match self.until {
             None => Ok(partitions.iter().map(|at| (at.clone(), i64::MAX)).collect()),
-            Some(Place::Offset(offset)) if self.only_existing => {
-                let ends = Place::End
+            Some(ReadPosition::Offset(offset)) if self.only_existing => {
+                let ends = ReadPosition::End
                     .offsets(cluster, leaders, partitions)?
                     .into_iter();
                 Ok(ends.map(|(at, end)| (at, end.min(offset))).collect())
@@ -142,7 +142,7 @@ impl OpenFeed {
         let mut left = self.feed.count.unwrap_or(u64::MAX);
         while left > 0 && !stopped.load(Ordering::Relaxed) {
             if let Some(member) = &mut self.member
-                && !member.attend(reader)?
+                && !member.maintain_membership(reader)?
             {
                 take(Step::Joining)?;
                 continue;
@@ -209,7 +209,7 @@ fn choose(feed: &Feed, reader: &mut Reader) -> Outcome<Outcome> {
     };
     partitions.retain(|at| !spans.contains_key(at));
     for (topic, index) in &partitions {
-        say(&format!(
+        log_notice(&format!(
             "partition {index} of \"{topic}\" cannot be read now; left out"
         ));
     }

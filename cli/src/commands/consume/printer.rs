@@ -8,7 +8,7 @@ use ottla_client::row::put_headers;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, lost, say};
+use crate::output::{OutputFormat, log_notice, lost};
 use crate::record_format::RecordFormat;
 
 enum Form {
@@ -23,7 +23,7 @@ pub(super) struct Printer {
     output: BufWriter<StdoutLock<'static>>,
     text: Vec<u8>,
     /// Standard output is a terminal, and the "waiting" notice has not been printed yet.
-    is_watched: bool,
+    shows_idle_notice: bool,
 }
 
 impl Printer {
@@ -43,7 +43,7 @@ impl Printer {
             form,
             output,
             text,
-            is_watched: io::stdout().is_terminal(),
+            shows_idle_notice: io::stdout().is_terminal(),
         })
     }
 
@@ -71,15 +71,15 @@ impl Printer {
 
     /// Called when a fetch returned no records.
     pub(super) fn idle(&mut self) -> Outcome {
-        if std::mem::take(&mut self.is_watched) {
-            say("waiting for more records; Ctrl-C ends");
+        if std::mem::take(&mut self.shows_idle_notice) {
+            log_notice("waiting for more records; Ctrl-C ends");
         }
-        self.reaches_somebody()
+        self.check_output_open()
     }
 
     /// Fails if standard output is a closed pipe. Without this check, a closed pipe would be
     /// noticed only when the next record is written.
-    pub(super) fn reaches_somebody(&self) -> Outcome {
+    pub(super) fn check_output_open(&self) -> Outcome {
         let stdout = io::stdout();
         let mut asked = [PollFd::new(&stdout, PollFlags::empty())];
         let at_once = Timespec::default();

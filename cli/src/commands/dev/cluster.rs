@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal
 use super::{DevArgs, name_registry};
 use crate::commands::server::signals;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::say;
+use crate::output::log_notice;
 use crate::tips::program;
 
 const KAFKA_PORT: u16 = 9092;
@@ -24,20 +24,20 @@ const HTTP_PORT: u16 = 8080;
 const STEP: u16 = 100;
 /// Long enough for the user to observe the cluster while a killed broker is down.
 const RESTART_AFTER: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const READY_MAX: Duration = Duration::from_secs(60);
 
 /// Requests SIGTERM when the parent process dies, so that no orphaned broker keeps running.
 pub(super) fn end_with_parent() {
     if let Err(error) = set_parent_process_death_signal(Some(Signal::TERM)) {
-        say(&format!(
+        log_notice(&format!(
             "this broker will keep running if its parent process is killed: {error}"
         ));
     }
 }
 
 /// Signals readiness to the parent process by writing a line to standard output.
-pub(super) fn tell_ready(registry_urls: &[String]) {
+pub(super) fn notify_ready(registry_urls: &[String]) {
     let _ = writeln!(std::io::stdout(), "{}", registry_urls.join(","));
 }
 
@@ -151,7 +151,7 @@ impl Plan<'_> {
     }
 
     /// Detects that a broker has exited, and restarts it after `RESTART_AFTER`.
-    fn revive(&self, member: &mut Member) {
+    fn restart_if_exited(&self, member: &mut Member) {
         #[allow(clippy::disallowed_methods)] // process supervision, not broker logic
         let (now, number) = (Instant::now(), member.number);
         let Some(died_at) = member.died_at else {
@@ -161,7 +161,7 @@ impl Plan<'_> {
                     None => format!("has ended: {status}"),
                 };
                 let seconds = RESTART_AFTER.as_secs();
-                say(&format!(
+                log_notice(&format!(
                     "  Broker {number} {how}; it is started again in {seconds} s"
                 ));
                 member.died_at = Some(now);
@@ -174,7 +174,7 @@ impl Plan<'_> {
         match self.start(number) {
             Ok(again) => {
                 let process = again.child.id();
-                say(&format!(
+                log_notice(&format!(
                     "  Broker {number} is started again: process {process}"
                 ));
                 *member = again;
@@ -187,7 +187,7 @@ impl Plan<'_> {
 pub(super) fn run(args: &DevArgs, brokers: u16) -> Outcome {
     #[allow(clippy::disallowed_methods)] // measures the startup time for the banner
     let began = Instant::now();
-    let (ready, told) = mpsc::channel();
+    let (ready, ready_events) = mpsc::channel();
     let plan = Plan {
         args,
         brokers,
@@ -201,11 +201,13 @@ pub(super) fn run(args: &DevArgs, brokers: u16) -> Outcome {
         members.push(plan.start(number)?);
         Ok(())
     });
-    let outcome = started.and_then(|()| wait_ready(&told, brokers, &mut stop));
+    let outcome = started.and_then(|()| wait_ready(&ready_events, brokers, &mut stop));
     if let Ok(registries) = &outcome {
-        greet(&plan, &members, registries, began.elapsed().as_millis());
-        while !stop.wait_for(LOOK) {
-            members.iter_mut().for_each(|member| plan.revive(member));
+        print_banner(&plan, &members, registries, began.elapsed().as_millis());
+        while !stop.wait_for(POLL_INTERVAL) {
+            members
+                .iter_mut()
+                .for_each(|member| plan.restart_if_exited(member));
         }
     }
     end(members);
@@ -213,7 +215,7 @@ pub(super) fn run(args: &DevArgs, brokers: u16) -> Outcome {
 }
 
 fn wait_ready(
-    told: &Receiver<(u16, Option<String>)>,
+    ready_events: &Receiver<(u16, Option<String>)>,
     brokers: u16,
     stop: &mut Signals,
 ) -> Outcome<Vec<String>> {
@@ -221,7 +223,7 @@ fn wait_ready(
     let give_up_at = Instant::now() + READY_MAX;
     let mut registries = Vec::new();
     while registries.len() < brokers.into() {
-        match told.recv_timeout(LOOK) {
+        match ready_events.recv_timeout(POLL_INTERVAL) {
             Ok((_, Some(url))) => registries.push(url),
             Ok((number, None)) => {
                 let what = format!("broker {number} did not start");
@@ -240,9 +242,10 @@ fn wait_ready(
             }
             Err(_) => {
                 let what = "the brokers did not form a cluster in time";
-                return Err(Fault::new("E1410", Exit::Failed, what)
-                    .hint("`ottla dev --brokers 3 --data DIR` with a new DIR starts an empty \
-                         cluster"));
+                return Err(Fault::new("E1410", Exit::Failed, what).hint(
+                    "`ottla dev --brokers 3 --data DIR` with a new DIR starts an empty \
+                         cluster",
+                ));
             }
         }
     }
@@ -262,33 +265,33 @@ fn end(mut members: Vec<Member>) {
 }
 
 /// Prints the banner: the brokers' addresses and commands to try.
-fn greet(plan: &Plan<'_>, members: &[Member], registries: &[String], ready_ms: u128) {
+fn print_banner(plan: &Plan<'_>, members: &[Member], registries: &[String], ready_ms: u128) {
     let kept = match plan.args.memory {
         true => "data in memory (gone at the end)".to_owned(),
         false => format!("data in {} (kept)", data(plan.args, 1)),
     };
     let (version, brokers) = (env!("CARGO_PKG_VERSION"), members.len());
-    say(&format!(
+    log_notice(&format!(
         "  ottla {version}  {brokers} brokers, {kept}, {ready_ms} ms to ready"
     ));
     let mut addresses = Vec::new();
     for member in members {
         let (number, process) = (member.number, member.child.id());
         let (kafka, http) = (plan.kafka(number), plan.http(number));
-        say(&format!(
+        log_notice(&format!(
             "  Broker {number}  localhost:{kafka}  http://127.0.0.1:{http}  process {process}"
         ));
         addresses.push(format!("localhost:{kafka}"));
     }
-    say("  Console  at each of these HTTP addresses, in a browser");
+    log_notice("  Console  at each of these HTTP addresses, in a browser");
     name_registry(registries);
     let client = format!("{} -b {}", program(), addresses.join(","));
-    say(&format!(
+    log_notice(&format!(
         "  Try:     echo hello | {client} produce greetings"
     ));
     if let Some(member) = members.last() {
-        say(&format!("           kill -9 {}", member.child.id()));
+        log_notice(&format!("           kill -9 {}", member.child.id()));
     }
-    say(&format!("           {client} topic describe greetings"));
-    say("  Ctrl-C stops them cleanly");
+    log_notice(&format!("           {client} topic describe greetings"));
+    log_notice("  Ctrl-C stops them cleanly");
 }

@@ -81,7 +81,7 @@ pub(crate) struct MembersArgs {
 }
 
 /// A snapshot of one group and its lag.
-struct Seen {
+struct GroupSample {
     view: GroupView,
     rows: Vec<LagRow>,
     /// How fast the lag has fallen since the previous refresh, in records per second.
@@ -96,7 +96,7 @@ pub(super) fn describe(args: &DescribeArgs, client: &ClientArgs) -> Outcome {
         return past::describe(&mut cluster, &groups, at, client.output);
     }
     let http = args.http.as_deref();
-    look(
+    watch_groups(
         &args.names,
         &args.watch,
         client,
@@ -121,7 +121,7 @@ pub(super) fn lag(args: &LagArgs, client: &ClientArgs) -> Outcome {
         groups: args.groups.clone(),
         regex: args.regex,
     };
-    look(&names, &args.watch, client, None, |seen, output| {
+    watch_groups(&names, &args.watch, client, None, |seen, output| {
         let mut text = String::new();
         if output == OutputFormat::Table {
             for one in seen {
@@ -136,12 +136,12 @@ pub(super) fn lag(args: &LagArgs, client: &ClientArgs) -> Outcome {
 /// Fetches the groups once, or repeatedly as set by `watch`, and prints the text that `show`
 /// returns. If `rebalances` is `Some`, also fetches the last rebalance, from the given HTTP address
 /// if there is one.
-fn look(
+fn watch_groups(
     names: &GroupNames,
     watch: &Watch,
     client: &ClientArgs,
     rebalances: Option<Option<&str>>,
-    show: impl Fn(&[Seen], OutputFormat) -> String,
+    show: impl Fn(&[GroupSample], OutputFormat) -> String,
 ) -> Outcome {
     let mut cluster = client.connect()?;
     let mut before: Vec<(String, i64, Instant)> = Vec::new();
@@ -159,7 +159,7 @@ fn look(
         let mut seen = Vec::new();
         let mut failures = Vec::new();
         for group in &groups {
-            match see(&mut cluster, group, rebalances, client) {
+            match sample_group(&mut cluster, group, rebalances, client) {
                 Ok(one) => seen.push(one),
                 Err(fault) => failures.push(fault),
             }
@@ -172,7 +172,7 @@ fn look(
                 (lag - lag::total(&one.rows)) as f64 / seconds
             });
         }
-        let total = |one: &Seen| (one.view.group.clone(), lag::total(&one.rows), now);
+        let total = |one: &GroupSample| (one.view.group.clone(), lag::total(&one.rows), now);
         before = seen.iter().map(total).collect();
         if !seen.is_empty() || groups.is_empty() {
             let text = show(&seen, client.output);
@@ -203,19 +203,19 @@ fn screen(watch: &Watch, looks: u64, output: OutputFormat, text: String) -> Stri
     }
 }
 
-fn see(
+fn sample_group(
     cluster: &mut Cluster,
     group: &str,
     rebalances: Option<Option<&str>>,
     client: &ClientArgs,
-) -> Outcome<Seen> {
+) -> Outcome<GroupSample> {
     let view = GroupView::of(cluster, group)?;
     let rows = lag::rows(cluster, &view)?;
     let last_rebalance = match rebalances {
         Some(http) => rebalance::last(cluster, &view, http, client)?,
         None => None,
     };
-    Ok(Seen {
+    Ok(GroupSample {
         view,
         rows,
         drained_per_second: None,
@@ -224,7 +224,7 @@ fn see(
 }
 
 /// `GROUP billing  STATE Stable  MEMBERS 3  TOTAL LAG 12480 (41.2 s behind, draining 310/s)`
-fn headline(seen: &Seen) -> String {
+fn headline(seen: &GroupSample) -> String {
     let view = &seen.view;
     let (group, state, members) = (&view.group, &view.state, view.members.len());
     format!(
@@ -233,7 +233,7 @@ fn headline(seen: &Seen) -> String {
     )
 }
 
-fn total_text(seen: &Seen) -> String {
+fn total_text(seen: &GroupSample) -> String {
     let mut notes = Vec::new();
     if let Some(seconds) = lag::max_seconds(&seen.rows).filter(|seconds| *seconds > 0.0) {
         notes.push(format!("{seconds:.1} s behind"));
@@ -251,7 +251,7 @@ fn total_text(seen: &Seen) -> String {
     }
 }
 
-fn described(seen: &Seen) -> String {
+fn described(seen: &GroupSample) -> String {
     let view = &seen.view;
     let coordinator = format!("{} ({})", view.coordinator, view.coordinator_address);
     let dash = |text: &str| {
@@ -299,7 +299,7 @@ fn described(seen: &Seen) -> String {
     text
 }
 
-fn lag_table(seen: &[Seen]) -> Table {
+fn lag_table(seen: &[GroupSample]) -> Table {
     let mut table = Table::new(&[
         "group",
         "topic",
@@ -418,7 +418,7 @@ fn member_json(member: &MemberView) -> Value {
     })
 }
 
-fn document(seen: &Seen) -> Value {
+fn document(seen: &GroupSample) -> Value {
     let view = &seen.view;
     let offsets = seen.rows.iter().map(|row| {
         let owner = view.owner(&row.topic, row.partition);

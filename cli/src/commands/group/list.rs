@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::arguments::ClientArgs;
 use crate::commands::spelled;
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 /// The group states in the brokers' spelling. Brokers compare them case-sensitively.
 pub(crate) const STATES: [&str; 8] = [
@@ -53,7 +53,7 @@ pub(super) fn run(args: &ListArgs, client: &ClientArgs) -> Outcome {
     }
     table.print(client.output);
     if groups.is_empty() && client.output == OutputFormat::Table {
-        say(match states.is_empty() && types.is_empty() {
+        log_notice(match states.is_empty() && types.is_empty() {
             true => "no groups yet; `ottla consume TOPIC --group NAME` makes one",
             false => "no group matches",
         });

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::cluster::offsets::At as Place;
+use ottla_client::cluster::offsets::At as PartitionKey;
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::cut;
 use ottla_client::state::Remote;
@@ -18,9 +18,9 @@ use serde_json::json;
 
 use crate::commands::first_of;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
-type Committed = BTreeMap<Place, OffsetValue>;
+type Committed = BTreeMap<PartitionKey, OffsetValue>;
 
 pub(super) fn describe(
     cluster: &mut Cluster,
@@ -68,7 +68,7 @@ pub(super) fn offsets(
     cluster: &mut Cluster,
     group: &str,
     at: &str,
-) -> Outcome<BTreeMap<Place, i64>> {
+) -> Outcome<BTreeMap<PartitionKey, i64>> {
     let moment = moment(cluster, at)?;
     let mut then = committed(cluster, &moment, group)?;
     if then.is_empty() {
@@ -76,7 +76,7 @@ pub(super) fn offsets(
     }
     let now = cluster.committed(group)?;
     for (topic, partition) in now.keys().filter(|place| !then.contains_key(place)) {
-        say(&format!(
+        log_notice(&format!(
             "{topic} partition {partition} is not moved: nothing was committed for it then"
         ));
     }
@@ -89,7 +89,7 @@ pub(super) fn offsets(
             |value: &OffsetValue| topic.error_code == 0 && value.is_of(TopicId(topic.topic_id));
         then.retain(|place, value| place.0 != name || counts(value));
         if then.len() < before {
-            say(&format!(
+            log_notice(&format!(
                 "{name} is not moved: the topic of that time is gone"
             ));
         }
@@ -104,10 +104,12 @@ fn moment(cluster: &mut Cluster, at: &str) -> Outcome<ResolvedCut> {
     let at = cut::parse(at)?;
     let moment = ResolvedCut::at(&mut Remote::new(cluster), OFFSETS_TOPIC, &at).map_err(fault)?;
     if moment.is_archived {
-        say("the commits of that time are read from the archive");
+        log_notice("the commits of that time are read from the archive");
     }
     if moment.by_timestamps {
-        say("append times are not known that far back: using the timestamps of the commits instead");
+        log_notice(
+            "append times are not known that far back: using the timestamps of the commits instead",
+        );
     }
     Ok(moment)
 }

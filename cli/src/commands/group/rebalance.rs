@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::http::{Address, Site, path_segment};
+use crate::http::{Address, HttpClient, path_segment};
 
 /// A short timeout, because this information is optional. It does not apply if `--http` is given.
-const PATIENCE: Duration = Duration::from_millis(500);
+const HTTP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The time and reason of a group's last rebalance.
 pub(super) struct LastRebalance {
@@ -42,7 +42,7 @@ pub(super) fn last(
 ) -> Outcome<Option<LastRebalance>> {
     let properties = client.properties()?;
     if let Some(address) = http {
-        let site = Site::new(Address::named(address)?, &properties, client.timeout)?;
+        let site = HttpClient::new(Address::named(address)?, &properties, client.timeout)?;
         let address = &site.address.url;
         return ask(cluster, view, &site).map_err(|why| {
             let what = format!("{address} does not report on group \"{}\"", view.group);
@@ -55,14 +55,14 @@ pub(super) fn last(
     let Some(address) = Address::of_broker(cluster, coordinator, &properties)? else {
         return Ok(None);
     };
-    let site = Site::new(address, &properties, PATIENCE).ok();
+    let site = HttpClient::new(address, &properties, HTTP_TIMEOUT).ok();
     Ok(site.and_then(|site| ask(cluster, view, &site).ok()?))
 }
 
 fn ask(
     cluster: &mut Cluster,
     view: &GroupView,
-    site: &Site,
+    site: &HttpClient,
 ) -> Result<Option<LastRebalance>, String> {
     let path = format!("/admin/consumer-groups/{}", path_segment(&view.group));
     let (status, body) = site.json("GET", &path)?;

@@ -20,7 +20,7 @@ use crate::arguments::ClientArgs;
 use crate::commands::scope;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::files::read_text;
-use crate::output::{OutputFormat, Table, say, say_instant};
+use crate::output::{OutputFormat, Table, log_notice, log_parsed_time};
 
 /// Kafka's error for a group that has members.
 const NON_EMPTY_GROUP: i16 = 68;
@@ -136,7 +136,7 @@ fn target(args: &SeekArgs, client: &ClientArgs) -> Outcome<Target> {
     let text = args.to.as_deref().unwrap_or_default();
     let target = parse_to(text, now)?;
     if let Target::TimeMs(time_ms) = target {
-        say_instant(text, time_ms);
+        log_parsed_time(text, time_ms);
     }
     Ok(target)
 }
@@ -160,6 +160,6 @@ fn show(args: &SeekArgs, output: OutputFormat, moves: &BTreeMap<At, Move>) {
     }
     table.print(output);
     if args.dry_run && output == OutputFormat::Table {
-        say("nothing was moved; with -o csv this plan can be kept and given to --from-file");
+        log_notice("nothing was moved; with -o csv this plan can be kept and given to --from-file");
     }
 }

@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use ottla_config::text::{Encoding, Unreadable};
 
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::say;
+use crate::output::log_notice;
 
 /// Longer lines are rejected. They could not be produced with the default limits anyway.
 pub(super) const LINE_SIZE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -137,7 +137,7 @@ impl<R: Read> Lines<R> {
             (true, _) => Err("it is longer than 64 MiB".to_owned()),
             (false, Ok(line)) if self.read == 0 && !ended && has_cr_ends(&line) => {
                 if self.ends == Ends::Lf {
-                    say(
+                    log_notice(
                         "warning: the input has CR and no LF as line ends, and is one record; \
                          tr '\\r' '\\n' splits it",
                     );

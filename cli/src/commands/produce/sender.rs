@@ -8,7 +8,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
 use ottla_client::error::{Error, Reason};
 use ottla_client::producer::{
-    BATCH_SIZE_BYTES, DeliveryListener, Fate, Producer, ProducerConfig, can_resend,
+    BATCH_SIZE_BYTES, DeliveryListener, DeliveryResult, Producer, ProducerConfig, can_resend,
 };
 use ottla_client::record::{OVERHEAD_BYTES, Record};
 use ottla_client::values::epoch_ms;
@@ -20,7 +20,7 @@ use rand::{Rng, SeedableRng};
 use super::tally::Tally;
 use super::{Acks, Codec};
 use crate::fault::Outcome;
-use crate::output::say;
+use crate::output::log_notice;
 
 const BATCH_HEADER_BYTES: usize = 61;
 const INIT_PRODUCER_ID: i16 = 22;
@@ -28,7 +28,7 @@ const INIT_PRODUCER_ID: i16 = 22;
 pub(in crate::commands) const TRANSACTION_MS: i32 = 900_000;
 /// Errors that mean that the partition is currently unavailable, because its leader or its disk is
 /// offline, and that the batch was not written.
-const AWAY: [ErrorCode; 4] = [
+const UNAVAILABLE_ERRORS: [ErrorCode; 4] = [
     ErrorCode::LEADER_NOT_AVAILABLE,
     ErrorCode::NOT_LEADER_OR_FOLLOWER,
     ErrorCode::NOT_ENOUGH_REPLICAS,
@@ -265,17 +265,22 @@ impl Sender {
             last_error,
             ..
         } = attempts;
-        let fates = match sent {
-            Ok(fates) => fates,
+        let delivery_results = match sent {
+            Ok(delivery_results) => delivery_results,
             Err(error) => {
                 self.pending.insert(partition, pending);
                 return Err(error.into());
             }
         };
         let mut unsent = Pending::default();
-        for (index, (record, fate)) in pending.records.into_iter().zip(fates).enumerate() {
-            match fate {
-                Fate::Stored { offset, .. } => self.count(partition, offset),
+        for (index, (record, delivery_result)) in pending
+            .records
+            .into_iter()
+            .zip(delivery_results)
+            .enumerate()
+        {
+            match delivery_result {
+                DeliveryResult::Stored { offset, .. } => self.count(partition, offset),
                 _ if rejected.contains(&index) => {}
                 _ => unsent.push(pending.lines[index], record),
             }
@@ -367,14 +372,16 @@ impl DeliveryListener for Attempts<'_> {
     }
 
     fn on_failure(&mut self, error: &Error) -> bool {
-        let is_away =
-            error.reason == Reason::NoLeader || error.code.is_some_and(|code| AWAY.contains(&code));
+        let is_away = error.reason == Reason::NoLeader
+            || error
+                .code
+                .is_some_and(|code| UNAVAILABLE_ERRORS.contains(&code));
         self.may_be_written |= !is_away;
         self.last_error = Some(error.clone());
         let retries = can_resend(error) && (self.may_be_written || !self.was_away);
         if retries && error.is_unavailable() && !self.is_announced {
             self.tally.clear();
-            say(&format!("{}; trying again", error.what));
+            log_notice(&format!("{}; trying again", error.what));
             self.is_announced = true;
         }
         retries
@@ -406,7 +413,7 @@ fn find_topic(producer: &mut Producer, name: &str) -> Outcome<i32> {
     })?;
     if let Some(error) = missing {
         let meant = suggestion(&error).map_or_else(String::new, |hint| format!("; {hint}"));
-        say(&format!("topic \"{name}\" is new{meant}"));
+        log_notice(&format!("topic \"{name}\" is new{meant}"));
     }
     Ok(partition_count)
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::counted;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, say, say_as_it_is};
+use crate::output::{OutputFormat, log_notice, log_verbatim};
 
 /// The minimum time between two progress updates.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -58,10 +58,10 @@ impl Tally {
         self.clear();
         match self.output {
             OutputFormat::Json | OutputFormat::Ndjson => {
-                say_as_it_is(&json!({ self.unit: number, "refused": why }).to_string());
+                log_verbatim(&json!({ self.unit: number, "refused": why }).to_string());
             }
             OutputFormat::Table | OutputFormat::Csv => {
-                say(&format!("{} {number} was not produced: {why}", self.unit));
+                log_notice(&format!("{} {number} was not produced: {why}", self.unit));
             }
         }
     }
@@ -71,7 +71,7 @@ impl Tally {
     pub(in crate::commands) fn lost(&mut self, partition: i32, next: i64, last: i64) {
         self.has_lost = true;
         self.clear();
-        say(&format!(
+        log_notice(&format!(
             "partition {partition} had reached offset {last} and continues at {next}: the records \
              acknowledged in between are lost"
         ));
@@ -79,7 +79,7 @@ impl Tally {
 
     /// Counts line `number` as skipped: it is blank, and the format needs more than a value, so no
     /// data is lost.
-    pub(in crate::commands) fn pass_over(&mut self, number: u64) {
+    pub(in crate::commands) fn skip_blank(&mut self, number: u64) {
         self.blank += 1;
         if self.blank == 1 {
             self.first_blank = number;
@@ -93,14 +93,14 @@ impl Tally {
             *shown = Instant::now();
             let (refused, mib) = (self.refused, payload_bytes >> 20);
             let line = format!("\r{produced} records, {mib} MiB, {refused} not produced ");
-            let _nobody_looks = io::stderr().write_all(line.as_bytes());
+            let _write_error = io::stderr().write_all(line.as_bytes());
         }
     }
 
     /// Erases the progress line before other output is written.
     pub(in crate::commands) fn clear(&self) {
         if self.shown.is_some() {
-            let _nobody_looks = io::stderr().write_all(b"\r\x1b[K");
+            let _write_error = io::stderr().write_all(b"\r\x1b[K");
         }
     }
 
@@ -109,7 +109,7 @@ impl Tally {
         let unit = self.unit;
         if self.blank > 0 && self.output == OutputFormat::Table {
             let (blank, first) = (self.blank, self.first_blank);
-            say(&format!(
+            log_notice(&format!(
                 "{blank} blank lines skipped, the first is line {first}"
             ));
         }

@@ -11,9 +11,9 @@ use super::file::FileArgs;
 use super::show::{level, put_document};
 use crate::commands::may_delete;
 use crate::fault::{Fault, Outcome};
-use crate::output::{OutputFormat, Table, put, say};
+use crate::output::{OutputFormat, Table, log_notice, put};
 use crate::registry::named::Subject;
-use crate::registry::{Registry, if_there, incompatible};
+use crate::registry::{Registry, incompatible, optional};
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
@@ -114,7 +114,7 @@ fn register(
         ""
     };
     let post = |path: String| registry.ask::<Registered>("POST", &(path + query), Some(schema));
-    if let Some(known) = if_there(post(args.subject.path()))? {
+    if let Some(known) = optional(post(args.subject.path()))? {
         return Ok((known, "EXISTS"));
     }
     match post(args.subject.versions_path())? {
@@ -134,7 +134,7 @@ fn with_level<T>(
 ) -> Outcome<T> {
     let path = subject.config_path();
     let set = |level| registry.ask::<Value>("PUT", &path, Some(&json!({ "compatibility": level })));
-    let before = if_there(registry.get::<Config>(&path))?;
+    let before = optional(registry.get::<Config>(&path))?;
     set(level)?;
     work().inspect_err(|_| {
         let is_undone = match before {
@@ -144,7 +144,9 @@ fn with_level<T>(
             None => registry.ask::<Value>("DELETE", &path, None).is_ok(),
         };
         if !is_undone {
-            say(&format!("the subject's level could not be restored and is still {level}"));
+            log_notice(&format!(
+                "the subject's level could not be restored and is still {level}"
+            ));
         }
     })
 }
@@ -157,7 +159,7 @@ pub(super) fn check(args: &CheckArgs, registry: &Registry, output: OutputFormat)
     let schema = registry.parsed(&content, name)?;
     let (path, old) = match (version, registry.version(&args.subject)) {
         (Some(_), found) => (args.subject.version_path(), Some(found?)),
-        (None, found) => (args.subject.versions_path(), if_there(found)?),
+        (None, found) => (args.subject.versions_path(), optional(found)?),
     };
     let is_first = old.is_none();
     let Verdict {
@@ -190,7 +192,7 @@ pub(super) fn check(args: &CheckArgs, registry: &Registry, output: OutputFormat)
         put("compatible\n");
     }
     for warning in &warnings {
-        say(&format!("warning: values may be misread: {warning}"));
+        log_notice(&format!("warning: values may be misread: {warning}"));
     }
     match is_compatible {
         true => Ok(()),
@@ -241,7 +243,7 @@ pub(super) fn delete(args: &DeleteArgs, registry: &Registry, output: OutputForma
     may_delete(&format!("{what} of \"{name}\"{how}"), args.yes)?;
     let mut deleted = registry.ask::<Value>("DELETE", &path, None);
     if args.permanent {
-        if_there(deleted)?;
+        optional(deleted)?;
         deleted = registry.ask("DELETE", &(path + "?permanent=true"), None);
     }
     let deleted = deleted?;

@@ -62,7 +62,7 @@ impl Side {
     }
 }
 
-fn put_verdict(way: &str, reader: &Side, writer: &Side) {
+fn put_compatibility(way: &str, reader: &Side, writer: &Side) {
     let reasons = reader.cannot_read(writer);
     let can = if reasons.is_empty() { "can" } else { "cannot" };
     put(&format!(
@@ -119,7 +119,7 @@ pub(super) fn run(args: &DiffArgs, registry: &Registry, output: OutputFormat) ->
             lines.join("\n")
         ));
         for (way, reader, writer) in [("backward", &new, &old), ("forward", &old, &new)] {
-            put_verdict(way, reader, writer);
+            put_compatibility(way, reader, writer);
         }
     }
     match args.exit_code && !lines.is_empty() {

@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use super::lines::laid_out;
 use crate::fault::{Fault, Outcome};
-use crate::output::{OutputFormat, Table, put, say};
+use crate::output::{OutputFormat, Table, log_notice, put};
 use crate::registry::named::{Named, Subject};
-use crate::registry::{FORBIDDEN, Registry, if_there};
+use crate::registry::{FORBIDDEN, Registry, optional};
 
 pub(super) fn list(subject: Option<&str>, registry: &Registry, output: OutputFormat) -> Outcome {
     let all: Vec<Subject> = match subject {
@@ -29,7 +29,7 @@ pub(super) fn list(subject: Option<&str>, registry: &Registry, output: OutputFor
     for subject in all {
         // The subject may have been deleted in the meantime, or the user may be allowed to list it
         // but not to read it.
-        let one = match if_there(registry.version(&subject)) {
+        let one = match optional(registry.version(&subject)) {
             Err(fault) if fault.id == FORBIDDEN => None,
             one => one?,
         };
@@ -43,7 +43,7 @@ pub(super) fn list(subject: Option<&str>, registry: &Registry, output: OutputFor
     }
     table.print(output);
     if table.is_empty() && output == OutputFormat::Table {
-        say("no subjects yet; `ottla schema create TOPIC-value FILE` makes one");
+        log_notice("no subjects yet; `ottla schema create TOPIC-value FILE` makes one");
     }
     Ok(())
 }
@@ -61,7 +61,7 @@ pub(super) fn get(named: &Named, registry: &Registry, output: OutputFormat) -> O
     if output == OutputFormat::Table {
         put(&laid_out(content.schema_type, &content.schema));
         for used in &content.references {
-            say(&format!(
+            log_notice(&format!(
                 "with --reference {}={}:{}",
                 used.name, used.subject, used.version
             ));
@@ -81,7 +81,9 @@ pub(super) fn get(named: &Named, registry: &Registry, output: OutputFormat) -> O
 
 pub(super) fn put_document(document: &Value, output: OutputFormat) -> Outcome {
     match output {
-        OutputFormat::Csv => return Err(Fault::usage("this output is not a table").hint("use -o json")),
+        OutputFormat::Csv => {
+            return Err(Fault::usage("this output is not a table").hint("use -o json"));
+        }
         OutputFormat::Ndjson => put(&format!("{document}\n")),
         OutputFormat::Json | OutputFormat::Table => put(&format!("{document:#}\n")),
     };

@@ -20,11 +20,11 @@ pub(super) fn run(connect: &Connect) -> Outcome {
         // As in Kafka, another broker being offline does not fail the check of the bootstrap
         // broker.
         let served = match cluster.on_broker(id, 2, |_version| ApiVersionsRequest::default()) {
-            Ok(mut told) => {
-                told.api_keys.sort_by_key(|api| api.api_key);
+            Ok(mut response) => {
+                response.api_keys.sort_by_key(|api| api.api_key);
                 format!(
                     "(\n{}\n)",
-                    Vec::from_iter(told.api_keys.iter().filter_map(line)).join(",\n")
+                    Vec::from_iter(response.api_keys.iter().filter_map(line)).join(",\n")
                 )
             }
             Err(fault) => format!("ERROR: {}", fault.what),

@@ -7,7 +7,7 @@ use ottla_client::cluster::Cluster;
 use ottla_client::configuration::{Changed, Resource, change};
 use ottla_client::values::key_value;
 
-use super::{Connect, not_served, topics_like};
+use super::{Connect, topics_like, unsupported};
 use crate::arguments::properties;
 use crate::commands::configure::entries;
 use crate::fault::{Exit, Fault, Outcome};
@@ -73,11 +73,11 @@ pub(super) fn run(args: &ConfigsArgs) -> Outcome {
     let of_topics = match args.entity_type.as_deref() {
         None => args.topic.is_some(),
         Some("topics") if args.entity_default => {
-            return Err(not_served("--entity-default of topics"));
+            return Err(unsupported("--entity-default of topics"));
         }
         Some("topics") => true,
         Some("brokers") => false,
-        Some(other) => return Err(not_served(&format!("--entity-type {other}"))),
+        Some(other) => return Err(unsupported(&format!("--entity-type {other}"))),
     };
     let name = [&args.entity_name, &args.topic, &args.broker]
         .into_iter()

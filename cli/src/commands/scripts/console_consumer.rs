@@ -7,18 +7,18 @@ use std::time::{Duration, Instant, SystemTime};
 
 use clap::{ArgGroup, Args, ValueEnum};
 use ottla_client::cluster::Cluster;
-use ottla_client::consumer::place::Place;
+use ottla_client::consumer::place::ReadPosition;
 use ottla_client::record::Record;
 use ottla_client::retry::Backoff;
 use ottla_protocol::error::ErrorCode;
 
-use super::{Connect, PATIENCE_MS, line_properties, not_served, open, topics_like, value};
+use super::{API_TIMEOUT_MS, Connect, line_properties, open, topics_like, unsupported, value};
 use crate::access::Properties;
 use crate::commands::consume::Isolation;
 use crate::commands::consume::feed::{Feed, Step};
 use crate::fault::Outcome;
 use crate::interrupt::stop_signal;
-use crate::output::{not_written, put_bytes, say};
+use crate::output::{log_notice, not_written, put_bytes};
 
 const AS_TEXT: &str = "org.apache.kafka.common.serialization.StringDeserializer";
 const FORMATTER: [(&str, &str); 12] = [
@@ -87,19 +87,19 @@ pub(super) fn run(args: &ConsumerArgs) -> Outcome {
     let mut form = Form::of(&args.formatter_property)?;
     let client = args.connect.properties(&args.command_property, &CLIENT)?;
     let mut feed = feed(args, &client)?;
-    let mut cluster = open(&client, PATIENCE_MS)?;
-    let patience = args.timeout_ms.map_or(Duration::MAX, Duration::from_millis);
+    let mut cluster = open(&client, API_TIMEOUT_MS)?;
+    let idle_timeout = args.timeout_ms.map_or(Duration::MAX, Duration::from_millis);
     let (mut last_at, mut count) = (Instant::now(), 0);
     feed.topics = topics(args, &mut cluster)?;
     if feed.topics.is_empty() {
-        say("there is no such topic yet; waiting for it");
+        log_notice("there is no such topic yet; waiting for it");
     }
-    let mut backoff = Backoff::within(patience.saturating_sub(last_at.elapsed()));
+    let mut backoff = Backoff::within(idle_timeout.saturating_sub(last_at.elapsed()));
     while feed.topics.is_empty() && backoff.wait() {
         feed.topics = topics(args, &mut cluster)?;
         // The topic was created after this command started, so all of its records are new.
-        if feed.start == Place::End {
-            feed.start = Place::Start;
+        if feed.start == ReadPosition::End {
+            feed.start = ReadPosition::Start;
         }
     }
     let mut outcome = Ok(());
@@ -114,13 +114,13 @@ pub(super) fn run(args: &ConsumerArgs) -> Outcome {
                     return Err(not_written("it is closed or full"));
                 }
                 (last_at, count) = (Instant::now(), count + records.len());
-            } else if !matches!(step, Step::Asking) && last_at.elapsed() >= patience {
+            } else if !matches!(step, Step::Asking) && last_at.elapsed() >= idle_timeout {
                 stopped.store(true, Ordering::Relaxed);
             }
             Ok(())
         });
     }
-    say(&format!("Processed a total of {count} messages"));
+    log_notice(&format!("Processed a total of {count} messages"));
     outcome
 }
 
@@ -131,20 +131,20 @@ fn feed(args: &ConsumerArgs, client: &Properties) -> Outcome<Feed> {
     let group = either(&args.group, "group.id");
     if group.is_some() && (args.partition.is_some() || !value(client, "enable.auto.commit", true)?)
     {
-        return Err(not_served(
+        return Err(unsupported(
             "a group with --partition or enable.auto.commit=false",
         ));
     }
     let isolation = either(&args.isolation_level, "isolation.level").map(|level| {
         Isolation::from_str(&level, true)
-            .map_err(|_| not_served(&format!("isolation level {level}")))
+            .map_err(|_| unsupported(&format!("isolation level {level}")))
     });
     Ok(Feed {
         partitions: Vec::from_iter(args.partition),
         start: match either(&args.offset, "auto.offset.reset") {
-            _ if args.from_beginning => Place::Start,
-            Some(place) => Place::parse(&place, SystemTime::now())?,
-            None => Place::End,
+            _ if args.from_beginning => ReadPosition::Start,
+            Some(place) => ReadPosition::parse(&place, SystemTime::now())?,
+            None => ReadPosition::End,
         },
         group,
         read_committed: isolation.transpose()? == Some(Isolation::ReadCommitted),
@@ -162,8 +162,8 @@ fn topics(args: &ConsumerArgs, cluster: &mut Cluster) -> Outcome<Vec<String>> {
             .map(|(name, _)| name)
             .collect());
     }
-    let told = cluster.metadata(Some(args.topic.as_slice()), true)?.topics;
-    let may_come = told
+    let described = cluster.metadata(Some(args.topic.as_slice()), true)?.topics;
+    let may_come = described
         .iter()
         .any(|topic| ErrorCode(topic.error_code).retriable());
     Ok(Vec::from_iter(args.topic.clone().filter(|_| !may_come)))
@@ -182,7 +182,7 @@ impl Form {
         let (marks, mut fields) = (line_properties(pairs, &FORMATTER)?, Vec::new());
         for (key, default) in FORMATTER {
             if default == AS_TEXT && marks[key] != AS_TEXT {
-                return Err(not_served(&format!("{key}={}", marks[key])));
+                return Err(unsupported(&format!("{key}={}", marks[key])));
             }
             if key.starts_with("print.") && value(&marks, key, false)? {
                 fields.push(key);

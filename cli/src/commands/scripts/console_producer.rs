@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 use memchr::memmem;
 use ottla_client::record::Record;
 
-use super::{Connect, PATIENCE_MS, line_properties, not_served, open, value};
+use super::{API_TIMEOUT_MS, Connect, line_properties, open, unsupported, value};
 use crate::access::Properties;
 use crate::commands::produce::sender::{Sender, SenderOptions};
 use crate::commands::produce::tally::Tally;
@@ -67,13 +67,13 @@ pub(super) fn run(args: &ProducerArgs) -> Outcome {
         .or_else(|| client.get("compression.type"));
     let codec = codec.map_or("none", String::as_str);
     let options = SenderOptions {
-        acks: Acks::from_str(acks, true).map_err(|_| not_served(&format!("acks={acks}")))?,
-        codec: Codec::from_str(codec, true).map_err(|_| not_served(&format!("codec {codec}")))?,
+        acks: Acks::from_str(acks, true).map_err(|_| unsupported(&format!("acks={acks}")))?,
+        codec: Codec::from_str(codec, true).map_err(|_| unsupported(&format!("codec {codec}")))?,
         create_missing: true,
         ..SenderOptions::to(&args.topic)
     };
     let tally = Tally::new(OutputFormat::Table, "line").with_progress(false);
-    let mut sender = Sender::start(open(&client, PATIENCE_MS)?, options, tally)?;
+    let mut sender = Sender::start(open(&client, API_TIMEOUT_MS)?, options, tally)?;
     from_input(&mut sender, |sender, line| {
         match line.content.and_then(|content| lines.record(&content)) {
             Ok(record) => sender.add(line.number, record)?,
@@ -103,7 +103,7 @@ impl Lines {
     fn of(pairs: &[String]) -> Outcome<Self> {
         let marks = line_properties(pairs, &READER)?;
         if marks["headers.separator"].is_empty() {
-            return Err(not_served("an empty headers.separator"));
+            return Err(unsupported("an empty headers.separator"));
         }
         Ok(Self {
             has_headers: value(&marks, "parse.headers", false)?,

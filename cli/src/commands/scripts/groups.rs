@@ -9,12 +9,12 @@ use ottla_client::group::view::GroupView;
 use ottla_client::group::{lag, refused};
 use ottla_protocol::error::ErrorCode;
 
-use super::{Connect, PATIENCE_MS, not_served, open};
+use super::{API_TIMEOUT_MS, Connect, open, unsupported};
 use crate::commands::group::delete::{ask_to_delete, delete_one};
 use crate::commands::group::list::STATES;
 use crate::commands::{first_of, scope, spelled};
 use crate::fault::Outcome;
-use crate::output::{put, say};
+use crate::output::{log_notice, put};
 use tables::Columns;
 
 const TYPES: [&str; 2] = ["Classic", "Consumer"];
@@ -77,14 +77,14 @@ pub(super) struct GroupsArgs {
 
 pub(super) fn run(args: &GroupsArgs) -> Outcome {
     if args.verbose && !args.members && args.state.is_none() {
-        return Err(not_served("--verbose without --members or --state"));
+        return Err(unsupported("--verbose without --members or --state"));
     }
     let timeouts =
         ["request", "default.api"].map(|key| Some(format!("{key}.timeout.ms={}", args.timeout?)));
     let properties = args
         .connect
         .properties(&Vec::from_iter(timeouts.into_iter().flatten()), &[])?;
-    let cluster = &mut open(&properties, PATIENCE_MS)?;
+    let cluster = &mut open(&properties, API_TIMEOUT_MS)?;
     if args.list {
         return list(args, cluster);
     }
@@ -158,10 +158,10 @@ fn describe(args: &GroupsArgs, cluster: &mut Cluster, group: &str) -> Outcome {
     let view = GroupView::of(cluster, group)?;
     match view.state.as_str() {
         "Stable" => {}
-        "Empty" => say(&format!(
+        "Empty" => log_notice(&format!(
             "\nConsumer group '{group}' has no active members."
         )),
-        _ => say(&format!(
+        _ => log_notice(&format!(
             "\nWarning: Consumer group '{group}' is rebalancing."
         )),
     }

@@ -7,7 +7,7 @@ use clap::Args;
 use ottla_client::cluster::name_of;
 use ottla_client::cluster::offsets::{EARLIEST, LATEST};
 
-use super::{Connect, not_served};
+use super::{Connect, unsupported};
 use crate::commands::{first_of, whole_names};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::put;
@@ -98,7 +98,7 @@ fn time(text: &str) -> Outcome<i64> {
         ("earliest", _) => EARLIEST,
         ("max-timestamp", _) => MAX_TIMESTAMP,
         (_, Ok(time @ MAX_TIMESTAMP..)) => time,
-        (other, _) => return Err(not_served(&format!("--time {other}"))),
+        (other, _) => return Err(unsupported(&format!("--time {other}"))),
     })
 }
 

@@ -18,7 +18,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::commands::server::refused;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{put, say};
+use crate::output::{log_notice, put};
 
 #[derive(Debug, Args)]
 pub(super) struct StorageArgs {
@@ -120,7 +120,7 @@ fn format(
                 .hint(format!("empty {shown} and format it again"))
         })?;
     } else if !users.is_empty() {
-        say("--add-scram changes nothing in a directory that is formatted");
+        log_notice("--add-scram changes nothing in a directory that is formatted");
     }
     put(&match opened.fresh {
         true => format!("Formatting metadata directory {shown}.\n"),

@@ -10,7 +10,7 @@ use ottla_client::values::key_value;
 
 use super::{Connect, topics_like};
 use crate::commands::first_of;
-use crate::commands::topic::change::spare_internal;
+use crate::commands::topic::change::without_internal;
 use crate::fault::Outcome;
 use crate::output::put;
 
@@ -91,7 +91,7 @@ fn act(args: &TopicsArgs, cluster: &mut Cluster) -> Outcome {
             .iter()
             .try_for_each(|(name, _)| describe::print(cluster, name, &args.only));
     }
-    let names = spare_internal(&[pattern.to_owned()], found);
+    let names = without_internal(&[pattern.to_owned()], found);
     match args.partitions {
         Some(total) => names
             .iter()

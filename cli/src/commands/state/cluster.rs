@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
@@ -29,7 +29,8 @@ pub(super) fn run(args: &ClusterArgs, client: &ClientArgs) -> Outcome {
         At::Time(time_ms) => When::TimeMs(time_ms),
         At::Offsets(_) => {
             return Err(
-                Fault::usage("offsets define a cut of a topic, not of the cluster").hint("write a time or an age")
+                Fault::usage("offsets define a cut of a topic, not of the cluster")
+                    .hint("write a time or an age"),
             );
         }
     };
@@ -47,7 +48,7 @@ pub(super) fn run(args: &ClusterArgs, client: &ClientArgs) -> Outcome {
     }
     table.print(client.output);
     if client.output == OutputFormat::Table {
-        say(&format!("the cluster at {}", time_text(then.time_ms)));
+        log_notice(&format!("the cluster at {}", time_text(then.time_ms)));
     }
     Ok(())
 }

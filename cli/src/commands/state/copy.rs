@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use ottla_client::cluster::Cluster;
 use ottla_client::configuration::{Resource, SOURCE_TOPIC, describe};
-use ottla_client::consumer::reader::{Reader, Reading, Span};
+use ottla_client::consumer::reader::{Reader, ReaderOptions, Span};
 use ottla_client::error::ErrorKind;
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::producer::Producer;
@@ -19,7 +19,7 @@ use ottla_client::values::{config_value, key_value};
 use ottla_state::Cut;
 use ottla_state::topic::{ResolvedCut, State};
 
-use super::session::{Session, needs_logs, shown, tell, tell_left_out};
+use super::session::{Session, needs_logs, print_notice, print_skipped, shown};
 use super::writer::{WriteArgs, Writer};
 use super::{PrefixArgs, StateArgs};
 use crate::arguments::ClientArgs;
@@ -77,21 +77,23 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
     let state = copied.inspect_err(|_| {
         let delete = |cluster| Ok(delete_all(cluster, slice::from_ref(into))?);
         match session.cluster(client).and_then(delete).as_deref() {
-            Ok([(_, Ok(()))]) => tell(&format!("the unfinished topic \"{into}\" is deleted again")),
-            _ => tell(&format!(
+            Ok([(_, Ok(()))]) => {
+                print_notice(&format!("the unfinished topic \"{into}\" is deleted again"))
+            }
+            _ => print_notice(&format!(
                 "\"{into}\" is unfinished: `ottla topic delete {into}` removes it"
             )),
         }
     })?;
-    tell(&format!(
+    print_notice(&format!(
         "{} at {} copied into {into}",
         counted(state.keys(), "key"),
         shown(&moment)
     ));
-    tell_left_out(&state);
+    print_skipped(&state);
     writer.stored.clear();
     if args.follow && state.shadowed > 0 {
-        tell(
+        print_notice(
             "if a key is again written to several partitions, the copy may keep a different \
              record of it",
         );
@@ -119,7 +121,9 @@ fn create_like(cluster: &mut Cluster, source: &ResolvedCut, args: &CopyArgs) -> 
     let (count, configs) = (source.cut().0.len() as i32, Vec::from_iter(configs));
     let topic = new_topic(&args.into, count, replicas.unwrap_or(-1), &configs);
     create(cluster, topic, false).map_err(|fault| match fault.kind {
-        ErrorKind::Conflict => fault.hint("a copy creates its topic: choose a name that does not exist yet").into(),
+        ErrorKind::Conflict => fault
+            .hint("a copy creates its topic: choose a name that does not exist yet")
+            .into(),
         _ => fault.into(),
     })
 }
@@ -132,7 +136,7 @@ fn follow<'a>(
     mut writer: Writer<'a>,
 ) -> Outcome {
     let (topic, prefix) = (&args.state.topic, args.prefix.bytes()?);
-    let reading = Reading {
+    let reading = ReaderOptions {
         read_committed: true,
         has_end: false,
         endless: true,
@@ -145,7 +149,7 @@ fn follow<'a>(
     };
     let (cut, mut next) = (state.moment.cut().0, state.resume().0);
     reader.assign_topic(topic, next.iter().copied().map(onwards))?;
-    tell(&format!("following {topic}; Ctrl-C ends"));
+    print_notice(&format!("following {topic}; Ctrl-C ends"));
     let (mut late, mut looked, mut count) = (BTreeMap::<i32, Late>::new(), Instant::now(), 0);
     while !session.is_stopped() {
         let mut records = reader.poll()?;
@@ -177,7 +181,7 @@ fn follow<'a>(
             }
         }
     }
-    tell(&format!(
+    print_notice(&format!(
         "{} followed, up to offsets {}",
         counted(count, "record"),
         Cut(next)

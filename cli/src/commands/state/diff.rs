@@ -9,7 +9,7 @@ use ottla_state::topic::{Change, Diff, State};
 use serde_json::json;
 
 use super::printer::Printer;
-use super::session::{Session, shown, tell, tell_left_out};
+use super::session::{Session, print_notice, print_skipped, shown};
 use super::{ArchiveArgs, PrefixArgs};
 use crate::arguments::ClientArgs;
 use crate::fault::Outcome;
@@ -110,10 +110,10 @@ pub(super) fn between(session: &mut Session, from: &State, to: &State) -> Outcom
         ..
     } = diff;
     let cuts = format!("from {} to {}", shown(&from.moment), shown(&to.moment));
-    tell(&format!(
+    print_notice(&format!(
         "{added} added, {changed} changed, {removed} removed {cuts}"
     ));
-    tell_left_out(to);
+    print_skipped(to);
     Ok(diff)
 }
 

@@ -10,7 +10,7 @@ use ottla_state::topic::ResolvedCut;
 use serde_json::{Value, json};
 
 use super::file::StateFile;
-use super::session::{Session, clear_progress, shown, tell};
+use super::session::{Session, clear_progress, print_notice, shown};
 use super::{ArchiveArgs, AtArgs};
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
@@ -87,7 +87,7 @@ pub(super) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
     if (all.keys, sum(&all)) != (file.digest.keys, sum(&file.digest)) {
         return fail_at_first_difference(&mut session, &moment, file, with_headers);
     }
-    tell(if with_headers {
+    print_notice(if with_headers {
         "equal in keys, values and headers"
     } else {
         "equal in keys and values"

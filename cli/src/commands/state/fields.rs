@@ -74,5 +74,6 @@ fn compare(path: String, both: [Option<&RawValue>; 2], depth: usize, into: &mut 
 
 fn on_one_line(json: &RawValue) -> Box<RawValue> {
     let lines = json.get().split(['\r', '\n']).map(str::trim_ascii);
-    RawValue::from_string(lines.collect()).expect("a line break in JSON is never inside a string or a number")
+    RawValue::from_string(lines.collect())
+        .expect("a line break in JSON is never inside a string or a number")
 }

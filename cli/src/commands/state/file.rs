@@ -29,7 +29,7 @@ struct Written<'a> {
     headers: Option<&'a RawValue>,
 }
 
-struct Seen {
+struct KeyHashes {
     line: u64,
     /// The hash of the value. `None` if the line marks the key as absent.
     value: Option<u64>,
@@ -41,7 +41,7 @@ pub(super) struct StateFile {
     pub(super) digest: Digest,
     /// At least one line has a `headers` field, so headers are included in the comparison.
     pub(super) has_headers: bool,
-    keys: HashMap<u128, Seen>,
+    keys: HashMap<u128, KeyHashes>,
 }
 
 impl StateFile {
@@ -81,12 +81,12 @@ impl StateFile {
             .iter()
             .flatten()
             .map(|(key, value)| (&key[..], value.as_deref()));
-        let seen = Seen {
+        let seen = KeyHashes {
             line: number,
             value: value.as_deref().map(XxHash3_64::oneshot),
             headers: hash(headers.clone()),
         };
-        if let Some(Seen { line, .. }) = self.keys.insert(XxHash3_128::oneshot(&key), seen) {
+        if let Some(KeyHashes { line, .. }) = self.keys.insert(XxHash3_128::oneshot(&key), seen) {
             return Err(format!("key {} is on line {line} already", quoted(&key)));
         }
         if let Some(value) = value {

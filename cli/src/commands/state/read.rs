@@ -12,7 +12,7 @@ use ottla_state::topic::{RecordPosition, ResolvedCut};
 
 use super::cells::quoted;
 use super::printer::Printer;
-use super::session::{Session, clear_progress, shown, tell, tell_left_out};
+use super::session::{Session, clear_progress, print_notice, print_skipped, shown};
 use super::{ArchiveArgs, PrefixArgs, StateArgs, sqlite};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
@@ -47,11 +47,11 @@ impl KeyArgs {
         if encoders.is_empty() {
             return Ok((session, moment, vec![typed]));
         }
-        let mut keys = spellings(&encoders, &typed, Encoder::encode)?;
+        let mut keys = key_encodings(&encoders, &typed, Encoder::encode)?;
         let first =
             session.ask(|brokers| moment.history(brokers, &slices(&keys))?.next(brokers))?;
         if first.is_none() {
-            keys = spellings(&encoders, &typed, Encoder::encode_bare)?;
+            keys = key_encodings(&encoders, &typed, Encoder::encode_bare)?;
         }
         Ok((session, moment, keys))
     }
@@ -59,13 +59,13 @@ impl KeyArgs {
 
 /// Returns the distinct encodings of the key. If the key fits none of the schemas, fails with the
 /// error from the first schema.
-fn spellings(
+fn key_encodings(
     encoders: &[Encoder],
     json: &[u8],
     encode: fn(&Encoder, &[u8]) -> Result<Vec<u8>, String>,
 ) -> Outcome<Vec<Vec<u8>>> {
     let mut forms = vec![json.to_vec()];
-    forms.extend(encoders.iter().flat_map(|one| one.shortenings(json)));
+    forms.extend(encoders.iter().flat_map(|one| one.without_defaults(json)));
     let first_that_fits = |one| forms.iter().find_map(|json| encode(one, json).ok());
     let keys = BTreeSet::from_iter(encoders.iter().filter_map(first_that_fits));
     match encoders
@@ -162,7 +162,7 @@ impl Destination {
         let filled = sqlite::write(path, (table, has_since), moment, |rows| {
             fill(session, Sink::Table(rows))
         })?;
-        tell(&format!(
+        print_notice(&format!(
             "wrote the table \"{table}\" to {}",
             path.display()
         ));
@@ -187,7 +187,7 @@ pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
             true => "a record of the same millisecond, which may be the later one,",
             false => "an earlier record",
         };
-        tell(&format!(
+        print_notice(&format!(
             "the key also has {which} in partition {partition}, offset {offset}"
         ));
     }
@@ -235,12 +235,12 @@ pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
         .write((&mut session, client), ("state", &moment), fill)?;
     let some = args.limit.filter(|limit| (1..state.keys()).contains(limit));
     let some = some.map(|limit| format!("{limit} of ")).unwrap_or_default();
-    tell(&format!(
+    print_notice(&format!(
         "{some}{} at {}",
         counted(state.keys(), "key"),
         shown(&moment)
     ));
-    tell_left_out(&state);
+    print_skipped(&state);
     Ok(())
 }
 
@@ -261,7 +261,7 @@ pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
     let count = args
         .destination
         .write((&mut session, client), ("history", &moment), fill)?;
-    tell(&format!(
+    print_notice(&format!(
         "{} up to {}",
         counted(count, "record"),
         shown(&moment)
@@ -272,7 +272,7 @@ pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
         false => session.window(&moment.topic)?.from,
     };
     if from.0.iter().any(|offset| *offset > 0) {
-        tell(&format!(
+        print_notice(&format!(
             "before offsets {from}, records may have been removed"
         ));
     }

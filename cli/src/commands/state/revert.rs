@@ -13,10 +13,10 @@ use ottla_client::row;
 use ottla_state::At;
 use ottla_state::topic::{Change, Diff, ResolvedCut, State};
 
+use super::concurrent_writes;
 use super::diff::Decoders;
-use super::meanwhile;
 use super::printer::Printer;
-use super::session::{Session, shown, tell};
+use super::session::{Session, print_notice, shown};
 use super::writer::{WriteArgs, Writer};
 use super::{ArchiveArgs, PrefixArgs, diff};
 use crate::arguments::ClientArgs;
@@ -75,7 +75,7 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
     let diff = diff::between(&mut session, &latest, &wanted)?;
     let keys = diff.added + diff.changed + diff.removed;
     if keys == 0 {
-        tell("nothing to put back: the latest state is that state");
+        print_notice("nothing to put back: the latest state is that state");
         return Ok(());
     }
     warn(&mut session, topic, client)?;
@@ -84,7 +84,7 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
     let decoder = Decoders([decode.decoder(client), of_then]);
     let Some(producer) = producer else {
         diff::print(&mut session, diff, (topic, decoder), client.output)?;
-        tell(&format!(
+        print_notice(&format!(
             "nothing was written; --at {} --yes makes these changes",
             cut::name(&then)
         ));
@@ -100,15 +100,15 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
         (Printer::of_changes(client.output), decoder),
     );
     let ended = writer.producer.end_transaction(sent.is_ok());
-    sent.inspect_err(|_| tell("the transaction is aborted: the state is as it was"))?;
+    sent.inspect_err(|_| print_notice("the transaction is aborted: the state is as it was"))?;
     ended.inspect_err(|_| {
-        tell("the commit was not confirmed; a second revert shows what is left")
+        print_notice("the commit was not confirmed; a second revert shows what is left")
     })?;
-    tell_done(args, keys, &then, &now);
+    print_summary(args, keys, &then, &now);
     // InitProducerId succeeds only after all transaction markers are written, so this call ensures
     // that the next command sees the reverted state.
     Transactions::start(session.cluster(client)?, &id, TRANSACTION_MS)?;
-    meanwhile::report(client, &latest, &prefix, writer.stored)
+    concurrent_writes::report(client, &latest, &prefix, writer.stored)
 }
 
 fn warn(session: &mut Session, topic: &str, client: &ClientArgs) -> Outcome {
@@ -116,20 +116,22 @@ fn warn(session: &mut Session, topic: &str, client: &ClientArgs) -> Outcome {
         .cluster(client)?
         .topic_config(topic, "cleanup.policy");
     if policy.is_some_and(|policy| !policy.contains("compact")) {
-        tell(&format!(
+        print_notice(&format!(
             "warning: \"{topic}\" is not compacted. If its records are events, consumers will take \
              the old records and the tombstones of a revert for new events"
         ));
     }
     if session.is_of_other_cluster(client)? {
-        tell("warning: the archive is of another cluster, where the same ids may refer to other \
-             schemas");
+        print_notice(
+            "warning: the archive is of another cluster, where the same ids may refer to other \
+             schemas",
+        );
     }
     Ok(())
 }
 
-fn tell_done(args: &RevertArgs, keys: u64, then: &ResolvedCut, now: &ResolvedCut) {
-    tell(&format!(
+fn print_summary(args: &RevertArgs, keys: u64, then: &ResolvedCut, now: &ResolvedCut) {
+    print_notice(&format!(
         "{} put back to {}",
         counted(keys, "key"),
         shown(then)
@@ -139,7 +141,7 @@ fn tell_done(args: &RevertArgs, keys: u64, then: &ResolvedCut, now: &ResolvedCut
         .archive
         .as_ref()
         .map_or("", |_| " and without --archive");
-    tell(&format!(
+    print_notice(&format!(
         "the same command with --at {}{but} undoes it",
         cut::name(now)
     ));

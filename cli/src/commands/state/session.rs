@@ -20,7 +20,7 @@ use crate::commands::backup::open_store;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::interrupt::stop_signal;
-use crate::output::say;
+use crate::output::log_notice;
 use crate::progress::Meter;
 pub(super) use crate::progress::clear_progress;
 use crate::registry::archived::Schemas;
@@ -119,7 +119,7 @@ impl Session {
 
     pub(super) fn moment(&mut self, topic: &str, at: &At) -> Outcome<ResolvedCut> {
         match &self.archive {
-            Some(archive) => Ok(archive.moment(topic, at).inspect(tell_guess)?),
+            Some(archive) => Ok(archive.moment(topic, at).inspect(print_cut_caveats)?),
             None => self.asked_moment(topic, at),
         }
     }
@@ -143,16 +143,18 @@ impl Session {
         };
         let moment = self
             .ask(|brokers| cut(brokers, topic, at))
-            .inspect(tell_guess)?;
+            .inspect(print_cut_caveats)?;
         if moment.is_partial() {
-            tell(&format!(
+            print_notice(&format!(
                 "this state is partial: records before offsets {} may have been removed, so keys \
                  may be missing, deleted ones may be back, and values may be older",
                 moment.complete_from
             ));
         }
         if moment.is_archived {
-            tell("this cut lies before the window of the logs: it is read from the archive");
+            print_notice(
+                "this cut lies before the window of the logs: it is read from the archive",
+            );
         }
         Ok(moment)
     }
@@ -211,26 +213,26 @@ impl Session {
     }
 }
 
-pub(super) fn tell(text: &str) {
+pub(super) fn print_notice(text: &str) {
     clear_progress();
-    say(text);
+    log_notice(text);
 }
 
-fn tell_guess(moment: &ResolvedCut) {
+fn print_cut_caveats(moment: &ResolvedCut) {
     if moment.needs_time() {
         let time = cut::name(moment);
-        tell(&format!(
+        print_notice(&format!(
             "a commit was in progress: --at {time} identifies this state, but its offsets do not"
         ));
     }
     if moment.may_have_expired {
-        tell(
+        print_notice(
             "retention ran between the backups around this time: the state may have old records \
              that were gone by then. The time of a backup is exact",
         );
     }
     if moment.by_timestamps {
-        tell(&format!(
+        print_notice(&format!(
             "the append times of these records are not known: the cut is by their timestamps, at \
              {}",
             cut::name(moment)
@@ -255,21 +257,21 @@ pub(super) fn shown(moment: &ResolvedCut) -> String {
     }
 }
 
-pub(super) fn tell_left_out(state: &State) {
+pub(super) fn print_skipped(state: &State) {
     if state.keyless > 0 {
         let records = counted(state.keyless, "record");
-        tell(&format!(
+        print_notice(&format!(
             "left out: {records} without a key, which `ottla consume` shows"
         ));
     }
     if state.shadowed > 0 {
         let records = counted(state.shadowed, "record");
-        tell(&format!(
+        print_notice(&format!(
             "left out: {records} whose key was written later in another partition"
         ));
     }
     if state.tied > 0 {
-        tell(&format!(
+        print_notice(&format!(
             "{} written in two partitions in one millisecond: the higher partition counts, and \
              `ottla state history` shows both",
             counted(state.tied, "key")

@@ -8,7 +8,7 @@ use ottla_state::topic::{self, Check, CheckResult};
 use serde_json::json;
 
 use super::cells::brief;
-use super::session::{Session, clear_progress, needs_logs, shown, tell};
+use super::session::{Session, clear_progress, needs_logs, print_notice, shown};
 use super::{ArchiveArgs, StateArgs};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
@@ -46,7 +46,7 @@ pub(super) fn window(args: &WindowArgs, client: &ClientArgs) -> Outcome {
     ]);
     table.print(client.output);
     if window.has_archive {
-        tell("older cuts are looked for in the archive of the cluster");
+        print_notice("older cuts are looked for in the archive of the cluster");
     }
     Ok(())
 }
@@ -78,7 +78,7 @@ pub(super) fn snapshot(args: &SnapshotArgs, client: &ClientArgs) -> Outcome {
         ]);
     }
     table.print(client.output);
-    tell(&(counted(all.len() as u64, "snapshot") + done));
+    print_notice(&(counted(all.len() as u64, "snapshot") + done));
     Ok(())
 }
 
@@ -130,10 +130,10 @@ pub(super) fn verify(args: &StateArgs, client: &ClientArgs) -> Outcome {
         return Err(Fault::new("E1725", Exit::Partial, what));
     }
     match all > moment.cut().0.len() {
-        true => tell(&format!("all equal at {at}")),
-        false => {
-            tell("the log is readable; there is no replica, snapshot or index to compare it with")
-        }
+        true => print_notice(&format!("all equal at {at}")),
+        false => print_notice(
+            "the log is readable; there is no replica, snapshot or index to compare it with",
+        ),
     }
     Ok(())
 }

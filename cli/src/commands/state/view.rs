@@ -10,7 +10,7 @@ use super::StateArgs;
 use super::session::Session;
 use crate::arguments::ClientArgs;
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, Table, put, say};
+use crate::output::{OutputFormat, Table, log_notice, put};
 
 pub(super) fn run(args: &StateArgs, client: &ClientArgs) -> Outcome {
     let (mut session, mut moment) = Session::at(args, client)?;
@@ -37,7 +37,7 @@ pub(super) fn run(args: &StateArgs, client: &ClientArgs) -> Outcome {
         table.print(client.output);
     }
     if resume != cut {
-        say(&format!(
+        log_notice(&format!(
             "warning: transactions are open at this cut. A reader that continues in \"{}\" from \
              {cut} misses their earlier records: continue from {resume}, with read_committed",
             args.topic

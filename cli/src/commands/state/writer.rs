@@ -3,7 +3,7 @@
 
 use clap::Args;
 use ottla_client::error::Error;
-use ottla_client::producer::{Fate, Producer};
+use ottla_client::producer::{DeliveryResult, Producer};
 use ottla_client::record::Record;
 use ottla_protocol::error::ErrorCode;
 use ottla_state::topic::RecordPosition;
@@ -55,13 +55,15 @@ impl<'a> Writer<'a> {
         if std::mem::take(&mut self.waiting_bytes) == 0 {
             return Ok(());
         }
-        let fates = self.producer.send(self.topic, &self.waiting)?;
-        for (record, fate) in self.waiting.drain(..).zip(fates) {
-            match fate {
-                Fate::Stored { partition, offset } => {
+        let delivery_results = self.producer.send(self.topic, &self.waiting)?;
+        for (record, delivery_result) in self.waiting.drain(..).zip(delivery_results) {
+            match delivery_result {
+                DeliveryResult::Stored { partition, offset } => {
                     self.stored.push(RecordPosition { partition, offset })
                 }
-                Fate::Refused(fault) | Fate::Unknown(fault) => return Err(about(&record, &fault)),
+                DeliveryResult::Refused(fault) | DeliveryResult::Unknown(fault) => {
+                    return Err(about(&record, &fault));
+                }
             }
         }
         Ok(())

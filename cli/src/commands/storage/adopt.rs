@@ -27,7 +27,7 @@ use serde_json::json;
 
 use super::directory::{Directory, Progress, disk_fault};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 #[derive(Debug, Args)]
 pub(crate) struct AdoptArgs {
@@ -56,7 +56,7 @@ struct LogDir {
 }
 
 /// A partition to adopt.
-struct Taken {
+struct CheckedPartition {
     partition: TopicPartition,
     /// The index of the directory that contains the partition.
     dir: usize,
@@ -77,25 +77,25 @@ pub(crate) fn run(args: &AdoptArgs, output: OutputFormat) -> Outcome {
         &is_known,
         args.leave_out,
     );
-    let taken = look(&dirs, &metadata, &mut adopted)?;
+    let taken = check_partitions(&dirs, &metadata, &mut adopted)?;
     show(&dirs, &taken, output);
     for note in &adopted.notes {
-        say(&format!("note: {note}"));
+        log_notice(&format!("note: {note}"));
     }
     if let Some(first) = adopted.refusals.first() {
         adopted.refusals[1..]
             .iter()
-            .for_each(|refusal| say(refusal));
+            .for_each(|refusal| log_notice(refusal));
         let what = "nothing is adopted; nothing was changed";
         return Err(Fault::new("E1509", Exit::Failed, what).why(first.as_str()));
     }
     if args.dry_run {
-        say("nothing was changed; without --dry-run all of this would be adopted");
+        log_notice("nothing was changed; without --dry-run all of this would be adopted");
         return Ok(());
     }
     for (number, dir) in dirs.iter().enumerate() {
         let here = taken.iter().filter(|one| one.dir == number);
-        mend(&*dir.directory.disk, here, args.index_interval)?;
+        repair_logs(&*dir.directory.disk, here, args.index_interval)?;
     }
     let files = metadata_files(identity.node_id, &adopted.records);
     let files = files.map_err(|error| disk_fault(&error))?;
@@ -107,7 +107,7 @@ pub(crate) fn run(args: &AdoptArgs, output: OutputFormat) -> Outcome {
         layout::adopt_beside(&*other.directory.disk).map_err(|error| disk_fault(&error))?;
     }
     layout::adopt(disk, &files).map_err(|error| disk_fault(&error))?;
-    say(&format!(
+    log_notice(&format!(
         "adopted: {} topics, {} partitions of cluster {}; start it with `ottla server`, the same \
          log.dirs and node.id={}",
         metadata.topics.len(),
@@ -151,9 +151,9 @@ fn open(args: &AdoptArgs) -> Outcome<(usize, Vec<LogDir>)> {
     }
     let node = |dir: &LogDir| (dir.identity.cluster_id.clone(), dir.identity.node_id);
     let first = node(&dirs[home]);
-    if let Some(stranger) = dirs.iter().find(|dir| node(dir) != first) {
-        let (cluster_id, node_id) = node(stranger);
-        let what = format!("{} is of another node", stranger.path.display());
+    if let Some(foreign_dir) = dirs.iter().find(|dir| node(dir) != first) {
+        let (cluster_id, node_id) = node(foreign_dir);
+        let what = format!("{} is of another node", foreign_dir.path.display());
         let why = format!(
             "node {node_id} of cluster {cluster_id}, and {} is of node {} of cluster {}",
             dirs[home].path.display(),
@@ -196,7 +196,11 @@ fn is_known(of: &ConfigResource, name: &str) -> bool {
 }
 
 /// Checks every partition, and adds any reasons against adopting it to `adopted`.
-fn look(dirs: &[LogDir], metadata: &KafkaMetadata, adopted: &mut Adopted) -> Outcome<Vec<Taken>> {
+fn check_partitions(
+    dirs: &[LogDir],
+    metadata: &KafkaMetadata,
+    adopted: &mut Adopted,
+) -> Outcome<Vec<CheckedPartition>> {
     let mut found = find(dirs, adopted)?;
     let mut progress = Progress::default();
     for dir in dirs {
@@ -216,11 +220,11 @@ fn look(dirs: &[LogDir], metadata: &KafkaMetadata, adopted: &mut Adopted) -> Out
             let disk: &dyn Disk = &*dir.directory.disk;
             let expected = dir.checkpoints.expected(&partition);
             let folder = layout::partition_dir(&partition);
-            let mut tell = |bytes| progress.add(bytes, &folder);
-            let check = inspect::check_partition(disk, &folder, expected, &mut tell);
+            let mut on_progress = |bytes| progress.add(bytes, &folder);
+            let check = inspect::check_partition(disk, &folder, expected, &mut on_progress);
             let check = check.map_err(|error| disk_fault(&error))?;
-            judge(disk, &partition, *id, &check, adopted)?;
-            taken.push(Taken {
+            add_refusals(disk, &partition, *id, &check, adopted)?;
+            taken.push(CheckedPartition {
                 partition,
                 dir: number,
                 expected,
@@ -278,7 +282,7 @@ fn missing(dirs: &[LogDir], assigned: &[TopicId], partition: &TopicPartition) ->
         .then(|| format!("the folder of {partition} is missing"))
 }
 
-fn judge(
+fn add_refusals(
     disk: &dyn Disk,
     partition: &TopicPartition,
     id: TopicId,
@@ -310,7 +314,7 @@ fn judge(
     Ok(())
 }
 
-fn show(dirs: &[LogDir], taken: &[Taken], output: OutputFormat) {
+fn show(dirs: &[LogDir], taken: &[CheckedPartition], output: OutputFormat) {
     let columns = [
         "topic",
         "partition",
@@ -323,7 +327,7 @@ fn show(dirs: &[LogDir], taken: &[Taken], output: OutputFormat) {
         "findings",
     ];
     let mut table = Table::new(&columns);
-    for Taken {
+    for CheckedPartition {
         partition,
         dir,
         check,
@@ -351,9 +355,9 @@ fn show(dirs: &[LogDir], taken: &[Taken], output: OutputFormat) {
 
 /// Repairs and syncs every log and sets its recovery point to the log end, so that the first start
 /// has nothing to recover.
-fn mend<'a>(
+fn repair_logs<'a>(
     disk: &dyn Disk,
-    taken: impl Iterator<Item = &'a Taken>,
+    taken: impl Iterator<Item = &'a CheckedPartition>,
     index_interval_bytes: u32,
 ) -> Outcome {
     let options = RepairOptions {
@@ -363,7 +367,7 @@ fn mend<'a>(
         seal: true,
     };
     let mut ends = PartitionOffsets::new();
-    for Taken {
+    for CheckedPartition {
         partition,
         expected,
         check,
@@ -375,7 +379,7 @@ fn mend<'a>(
         let repaired = repaired.map_err(|error| disk_fault(&error))?;
         for step in &repaired.steps {
             let kept = step.kept.as_ref().map(|kept| format!(" (kept as {kept})"));
-            say(&format!(
+            log_notice(&format!(
                 "{} {}{}",
                 step.path,
                 step.what,

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::directory::{Directory, Progress, disk_fault, is_meant};
 use super::journal;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
@@ -69,7 +69,7 @@ pub(crate) fn run(args: &CheckArgs, output: OutputFormat) -> Outcome {
             sum.worst = sum.worst.max(Some(finding.severity));
             findings.row(row(folder, &finding));
             if args.all {
-                say(&format!("{}: {finding}", finding.severity.name()));
+                log_notice(&format!("{}: {finding}", finding.severity.name()));
             }
         }
     }
@@ -84,15 +84,15 @@ pub(crate) fn run(args: &CheckArgs, output: OutputFormat) -> Outcome {
     for partition in &partitions {
         let dir = layout::partition_dir(partition);
         let expected = checkpoints.expected(partition);
-        let mut tell = |bytes| progress.add(bytes, &dir);
-        let check = inspect::check_partition(disk, &dir, expected, &mut tell)
+        let mut on_progress = |bytes| progress.add(bytes, &dir);
+        let check = inspect::check_partition(disk, &dir, expected, &mut on_progress)
             .map_err(|error| disk_fault(&error))?;
         sum.add(&check);
         sound.row(line(&dir, &check));
         for finding in &check.findings {
             findings.row(row(&dir, finding));
             if args.all {
-                say(&format!("{}: {finding}", finding.severity.name()));
+                log_notice(&format!("{}: {finding}", finding.severity.name()));
             }
         }
     }
@@ -100,7 +100,7 @@ pub(crate) fn run(args: &CheckArgs, output: OutputFormat) -> Outcome {
         true => sound.print(output),
         false => findings.print(output),
     }
-    judge(&sum)?;
+    summarize(&sum)?;
     match owner {
         Owner::Kafka(_) => Err(not_ours(LayoutError::KafkaDirectory.to_string())),
         Owner::Nobody | Owner::Ours(_) => Ok(()),
@@ -145,9 +145,9 @@ fn metadata(disk: &dyn Disk) -> Outcome<Vec<Finding>> {
 }
 
 /// Prints the totals. Fails with exit code 8 for any problem that recovery at startup does not fix.
-fn judge(sum: &Sum) -> Outcome {
+fn summarize(sum: &Sum) -> Outcome {
     let verdict = sum.worst.map_or("sound", Severity::name);
-    say(&format!(
+    log_notice(&format!(
         "{} partitions, {} segments, {} batches, {} bytes: {verdict}",
         sum.partitions, sum.segments, sum.batches, sum.bytes
     ));

@@ -11,7 +11,7 @@ use ottla_storage::log::inspect;
 
 use crate::commands::scope::{self, Scope};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::say;
+use crate::output::log_notice;
 
 /// Progress is printed every this many bytes, so that a large directory does not look stuck.
 const PROGRESS_STEP_BYTES: u64 = 1 << 30;
@@ -134,7 +134,7 @@ pub(super) fn disk_fault(error: &dyn std::error::Error) -> Fault {
 pub(super) struct Progress {
     total: u64,
     done: u64,
-    told: u64,
+    reported: u64,
 }
 
 impl Progress {
@@ -157,10 +157,10 @@ impl Progress {
 
     pub(super) fn add(&mut self, bytes: u64, what: &str) {
         self.done += bytes;
-        if self.done - self.told >= PROGRESS_STEP_BYTES {
-            self.told = self.done;
+        if self.done - self.reported >= PROGRESS_STEP_BYTES {
+            self.reported = self.done;
             let gib = |bytes: u64| bytes as f64 / (1u64 << 30) as f64;
-            say(&format!(
+            log_notice(&format!(
                 "{:.1} of {:.1} GiB read, at {what}",
                 gib(self.done),
                 gib(self.total)

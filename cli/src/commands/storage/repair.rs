@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::directory::{Directory, Progress, disk_fault};
 use super::journal;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 #[derive(Debug, Args)]
 pub(crate) struct RepairArgs {
@@ -62,16 +62,16 @@ pub(crate) fn run(args: &RepairArgs, output: OutputFormat) -> Outcome {
         seal: false,
     };
     set_checkpoints_aside(disk, &checkpoints, args.dry_run, &mut table)?;
-    let (mut refused, mut mended) = (Vec::new(), 0);
+    let (mut refused, mut repaired_count) = (Vec::new(), 0);
     for partition in &partitions {
         let dir = layout::partition_dir(partition);
         let expected = checkpoints.expected(partition);
-        let mut tell = |bytes| progress.add(bytes, &dir);
-        let check = inspect::check_partition(disk, &dir, expected, &mut tell)
+        let mut on_progress = |bytes| progress.add(bytes, &dir);
+        let check = inspect::check_partition(disk, &dir, expected, &mut on_progress)
             .map_err(|error| disk_fault(&error))?;
         match repair(disk, &dir, expected, &check, options) {
             Ok(repaired) => {
-                mended += u64::from(!repaired.steps.is_empty());
+                repaired_count += u64::from(!repaired.steps.is_empty());
                 add(&mut table, &dir, &repaired);
                 if !args.dry_run && !repaired.steps.is_empty() {
                     clamp_checkpoints(disk, partition, repaired.end_offset)
@@ -85,22 +85,22 @@ pub(crate) fn run(args: &RepairArgs, output: OutputFormat) -> Outcome {
     table.print(output);
     let done = if args.dry_run { "would be" } else { "were" };
     if restored > 0 {
-        say(&format!(
+        log_notice(&format!(
             "the records of {restored} partitions {done} restored from the journal"
         ));
     }
-    say(&format!(
-        "{mended} of {} partitions {done} repaired",
+    log_notice(&format!(
+        "{repaired_count} of {} partitions {done} repaired",
         partitions.len()
     ));
-    unrepaired(&refused, mended > 0 && !args.dry_run)
+    unrepaired(&refused, repaired_count > 0 && !args.dry_run)
 }
 
 fn unrepaired(refused: &[String], others: bool) -> Outcome {
     let Some(first) = refused.first() else {
         return Ok(());
     };
-    refused[1..].iter().for_each(|one| say(one));
+    refused[1..].iter().for_each(|one| log_notice(one));
     let exit = if others {
         Exit::Partial
     } else {

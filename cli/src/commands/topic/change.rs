@@ -8,7 +8,7 @@ use super::matching;
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{Table, confirmed, say};
+use crate::output::{Table, confirmed, log_notice};
 
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArgs {
@@ -44,7 +44,7 @@ pub(crate) struct AlterArgs {
 pub(crate) fn delete(args: &DeleteArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
     let names = match args.regex {
-        true => spare_internal(&args.topics, matching(&mut cluster, &args.topics)?),
+        true => without_internal(&args.topics, matching(&mut cluster, &args.topics)?),
         false => args.topics.clone(),
     };
     if names.is_empty() {
@@ -75,12 +75,12 @@ pub(crate) fn delete(args: &DeleteArgs, client: &ClientArgs) -> Outcome {
 
 /// Returns the names in `found`, without the internal topics (group offsets, transaction state)
 /// that no expression names exactly.
-pub(crate) fn spare_internal(expressions: &[String], found: Vec<(String, bool)>) -> Vec<String> {
+pub(crate) fn without_internal(expressions: &[String], found: Vec<(String, bool)>) -> Vec<String> {
     let (meant, spared): (Vec<_>, Vec<_>) = found
         .into_iter()
         .partition(|(name, is_internal)| !is_internal || expressions.contains(name));
     for (name, _) in spared {
-        say(&format!(
+        log_notice(&format!(
             "{name} is internal and stays; only its exact name deletes it"
         ));
     }
@@ -124,7 +124,7 @@ mod tests {
         };
         let names = |expressions: &[&str]| {
             let expressions: Vec<String> = expressions.iter().map(ToString::to_string).collect();
-            spare_internal(&expressions, found())
+            without_internal(&expressions, found())
         };
         assert_eq!(names(&[".*"]), ["orders"]);
         assert_eq!(names(&[".*", "__consumer_offsets"]).len(), 2);

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::http::{Address, Site, path_segment};
+use crate::http::{Address, HttpClient, path_segment};
 use crate::output::Table;
 
 const HTTP_HINT: &str = "--http names the address that the broker prints at start";
@@ -30,7 +30,7 @@ pub(crate) fn run(args: &CompactArgs, client: &ClientArgs) -> Outcome {
             Fault::new("E1101", Exit::Unreachable, what).hint(HTTP_HINT)
         })?,
     };
-    let site = Site::new(address, &properties, client.timeout)?;
+    let site = HttpClient::new(address, &properties, client.timeout)?;
     let address = &site.address.url;
     let mut table = Table::new(&["topic", "partitions", "status"]);
     for topic in &args.topics {

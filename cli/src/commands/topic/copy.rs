@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use clap::Args;
-use ottla_client::consumer::place::Place;
+use ottla_client::consumer::place::ReadPosition;
 use ottla_client::error::ErrorKind;
 use ottla_client::record::Record;
 use ottla_client::topics::{create, new_topic};
@@ -20,11 +20,11 @@ use crate::commands::produce::tally::Tally;
 use crate::commands::produce::{Codec, counted, partly};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::interrupt::stop_signal;
-use crate::output::{OutputFormat, Table, say, say_place};
+use crate::output::{OutputFormat, Table, log_notice, log_parsed_position};
 
 /// After this many consecutive empty fetches, a waiting notice is printed. Fewer can be caused by
 /// transaction markers alone.
-const IDLE_TOLD_AT: u32 = 4;
+const IDLE_NOTICE_POLLS: u32 = 4;
 
 #[derive(Debug, Args)]
 pub(crate) struct CopyArgs {
@@ -128,8 +128,9 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
         .map_or(Ok(()), |sender| sender.tally.outcome(total))
 }
 
-fn place(text: &str) -> Outcome<Place> {
-    Ok(Place::parse(text, SystemTime::now()).inspect(|place| say_place(text, *place))?)
+fn place(text: &str) -> Outcome<ReadPosition> {
+    Ok(ReadPosition::parse(text, SystemTime::now())
+        .inspect(|place| log_parsed_position(text, *place))?)
 }
 
 fn sender(args: &CopyArgs, partitions: i32, client: &ClientArgs) -> Outcome<Sender> {
@@ -137,7 +138,7 @@ fn sender(args: &CopyArgs, partitions: i32, client: &ClientArgs) -> Outcome<Send
     let found = cluster.existing_topics(std::slice::from_ref(target));
     if found.is_err_and(|fault| fault.kind == ErrorKind::NotFound) {
         create(&mut cluster, new_topic(target, partitions, -1, &[]), false)?;
-        say(&format!(
+        log_notice(&format!(
             "topic \"{target}\" was created, with the default configuration"
         ));
     }
@@ -156,8 +157,8 @@ impl Copier<'_> {
     fn take(&mut self, step: Step) -> Outcome {
         if matches!(step, Step::Idle) {
             self.idle += 1;
-            if self.idle == IDLE_TOLD_AT {
-                say(
+            if self.idle == IDLE_NOTICE_POLLS {
+                log_notice(
                     "waiting for the rest; `ottla transaction list` shows whether an open transaction holds it back",
                 );
             }
@@ -233,7 +234,7 @@ impl Copier<'_> {
             } else {
                 "copied"
             };
-            say(&format!(
+            log_notice(&format!(
                 "{} {done} to {}",
                 counted(total, "record"),
                 self.args.target

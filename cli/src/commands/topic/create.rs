@@ -1,7 +1,7 @@
 //! `ottla topic create`.
 
 use clap::Args;
-use ottla_client::cluster::said;
+use ottla_client::cluster::error_text;
 use ottla_client::topics::{create_all, new_topic};
 use ottla_client::values::{config_value, key_value};
 use ottla_protocol::messages as api;
@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::fault::{Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
@@ -50,7 +50,7 @@ pub(crate) fn run(args: &CreateArgs, client: &ClientArgs) -> Outcome {
 }
 
 /// Whether the topic is compacted and has no state window, so that its earlier states are lost.
-fn has_no_past(topic: &api::create_topics_response::CreatableTopicResult) -> bool {
+fn loses_earlier_states(topic: &api::create_topics_response::CreatableTopicResult) -> bool {
     let value = |key: &str| {
         let mut all = topic.configs.iter().flatten();
         all.find(|one| one.name.as_str() == key)?.value.as_deref()
@@ -79,7 +79,7 @@ fn report(
                 failures.push(Fault::broker(
                     &doing,
                     code,
-                    said(topic.error_message.as_ref()),
+                    error_text(topic.error_message.as_ref()),
                 ));
                 "FAILED"
             }
@@ -95,10 +95,12 @@ fn report(
     }
     table.print(output);
     if single_copy && args.replication_factor < 0 && output == OutputFormat::Table {
-        say("hint: one copy of each partition; its data is lost with that broker's disk");
+        log_notice("hint: one copy of each partition; its data is lost with that broker's disk");
     }
-    if output == OutputFormat::Table && response.topics.iter().any(has_no_past) {
-        say("hint: compaction removes earlier states; -c ottla.state.window.ms=7d keeps them");
+    if output == OutputFormat::Table && response.topics.iter().any(loses_earlier_states) {
+        log_notice(
+            "hint: compaction removes earlier states; -c ottla.state.window.ms=7d keeps them",
+        );
     }
     first_of(failures, response.topics.len())
 }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::resolve;
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, say};
+use crate::output::{OutputFormat, Table, log_notice};
 
 /// How long to retry. For a short time after a broker fails, the metadata still lists it as a
 /// leader.
@@ -77,7 +77,7 @@ pub(crate) fn list(args: &ListArgs, client: &ClientArgs) -> Outcome {
     let nothing = table.is_empty();
     table.print(client.output);
     if nothing && client.output == OutputFormat::Table {
-        say(match &args.regex {
+        log_notice(match &args.regex {
             Some(_) => "no topic matches",
             None => "no topics yet; `ottla topic create NAME` makes one",
         });

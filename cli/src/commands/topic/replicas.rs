@@ -2,7 +2,7 @@
 //! controller's placement code, and submits an ordinary reassignment. It therefore works with
 //! Apache Kafka too.
 
-use ottla_client::cluster::{Cluster, said, topic_name};
+use ottla_client::cluster::{Cluster, error_text, topic_name};
 use ottla_controller::decide::FactorChange;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::alter_partition_reassignments_request::{
@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{Table, say};
+use crate::output::{Table, log_notice};
 
 pub(super) fn change(topic: &str, count: usize, dry_run: bool, client: &ClientArgs) -> Outcome {
     let places = set_count(&mut client.connect()?, topic, count, dry_run)?;
@@ -33,7 +33,7 @@ pub(super) fn change(topic: &str, count: usize, dry_run: bool, client: &ClientAr
     }
     table.print(client.output);
     if !dry_run {
-        say(&format!(
+        log_notice(&format!(
             "`ottla topic describe {topic}` shows when new replicas are in sync"
         ));
     }
@@ -102,7 +102,7 @@ fn reassign(cluster: &mut Cluster, topic: &str, places: &[(i32, Vec<i32>)]) -> O
     })?;
     let doing = format!("altering the replicas of \"{topic}\"");
     if response.error_code != 0 {
-        let message = said(response.error_message.as_ref());
+        let message = error_text(response.error_message.as_ref());
         return Err(Fault::broker(&doing, response.error_code, message));
     }
     let mut results = response
@@ -111,7 +111,7 @@ fn reassign(cluster: &mut Cluster, topic: &str, places: &[(i32, Vec<i32>)]) -> O
         .flat_map(|topic| &topic.partitions);
     match results.find(|result| result.error_code != 0) {
         Some(refused) => {
-            let message = said(refused.error_message.as_ref());
+            let message = error_text(refused.error_message.as_ref());
             Err(Fault::broker(&doing, refused.error_code, message))
         }
         None => Ok(()),

@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::arguments::ClientArgs;
 use crate::commands::{first_of, scope};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{Table, confirmed, say, say_instant};
+use crate::output::{Table, confirmed, log_notice, log_parsed_time};
 
 const POLICY_VIOLATION: i16 = 44;
 const OFFSET_OUT_OF_RANGE: i16 = 1;
@@ -56,7 +56,7 @@ fn parse(text: &str, now: SystemTime) -> Outcome<Before> {
         return Ok(Before::Offset(offset));
     }
     let time_ms = time_ms_or(text, now, "not a position in a topic", "end, an offset")?;
-    say_instant(text, time_ms);
+    log_parsed_time(text, time_ms);
     Ok(Before::TimeMs(time_ms))
 }
 
@@ -80,7 +80,7 @@ pub(super) fn run(args: &TrimArgs, client: &ClientArgs) -> Outcome {
         return Err(Fault::usage("nothing was deleted").hint("add --yes to delete without asking"));
     }
     let failures = match args.dry_run {
-        true => foreseen(&mut cluster, &cuts)?,
+        true => predict_errors(&mut cluster, &cuts)?,
         false => delete(&mut cluster, &leaders, &mut cuts)?,
     };
     let mut table = Table::new(&[
@@ -143,10 +143,10 @@ fn plan(
 }
 
 /// Predicts the errors for a dry run, because DeleteRecords has no validate-only mode.
-fn foreseen(cluster: &mut Cluster, cuts: &BTreeMap<At, Cut>) -> Outcome<BTreeMap<At, Fault>> {
+fn predict_errors(cluster: &mut Cluster, cuts: &BTreeMap<At, Cut>) -> Outcome<BTreeMap<At, Fault>> {
     let names = Vec::from_iter(BTreeSet::from_iter(cuts.keys().map(|at| at.0.clone())));
     let policies = cluster.topics_config(&names, "cleanup.policy");
-    let told = cluster.any(|version| {
+    let response = cluster.any(|version| {
         let named = |name: &String| {
             api::metadata_request::MetadataRequestTopic::default().with_name(Some(topic_name(name)))
         };
@@ -157,11 +157,11 @@ fn foreseen(cluster: &mut Cluster, cuts: &BTreeMap<At, Cut>) -> Outcome<BTreeMap
     })?;
     // The field is negative if the cluster does not report authorized operations.
     let is_forbidden = |operations: i32| operations >= 0 && operations & MAY_DELETE == 0;
-    let topics = told.topics.iter();
+    let topics = response.topics.iter();
     let forbidden = topics.filter(|topic| is_forbidden(topic.topic_authorized_operations));
     let forbidden = BTreeSet::from_iter(forbidden.map(name_of));
     for name in names.iter().filter(|name| !policies.contains_key(*name)) {
-        say(&format!(
+        log_notice(&format!(
             "the cleanup.policy of \"{name}\" cannot be read; a compacted topic would be refused"
         ));
     }

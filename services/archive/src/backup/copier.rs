@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
-use ottla_client::mirror::{Limits, Stretch};
+use ottla_client::mirror::{BatchRange, Limits};
 use ottla_protocol::types::TopicId;
 
-use super::lane::Lane;
+use super::partition_copier::PartitionCopier;
 use super::plan::{Plan, Tail};
 use super::{Copied, Progress, Task, diverged, unfinished};
-use crate::buffers::Buffers;
+use crate::buffers::BufferPool;
 use crate::catalog::{Catalog, folder};
 use crate::format::{Kind, Name};
 use crate::parallel::{PARALLEL, in_parallel, joined};
@@ -62,13 +62,14 @@ impl Copier {
         watcher: &mut dyn FnMut(&Progress) -> bool,
     ) -> Outcome<Vec<Copied>> {
         let plans = tasks.iter().zip(self.plans(tasks)?);
-        let buffers = Buffers::default();
-        let mut lanes = Vec::from_iter(plans.map(|(task, plan)| Lane::new(task, plan, &buffers)));
+        let buffers = BufferPool::default();
+        let mut partition_copiers =
+            Vec::from_iter(plans.map(|(task, plan)| PartitionCopier::new(task, plan, &buffers)));
         std::thread::scope(|scope| {
             let run = Run {
                 copier: self,
                 cluster,
-                lanes: &mut lanes,
+                partition_copiers: &mut partition_copiers,
                 leaders: BTreeMap::new(),
                 uploads: VecDeque::new(),
                 progress: Progress::default(),
@@ -76,21 +77,30 @@ impl Copier {
             };
             run.finish(scope)
         })?;
-        for lane in lanes.iter_mut().filter(|lane| lane.copied.fault.is_none()) {
-            let tail = lane.plan.tail;
-            (lane.copied.end, lane.copied.generation) = (tail.end, tail.generation);
+        for partition_copier in partition_copiers
+            .iter_mut()
+            .filter(|partition_copier| partition_copier.copied.fault.is_none())
+        {
+            let tail = partition_copier.plan.tail;
+            (
+                partition_copier.copied.end,
+                partition_copier.copied.generation,
+            ) = (tail.end, tail.generation);
             if tail.end > 0 {
-                self.tails.insert(lane.task.of(), tail);
+                self.tails.insert(partition_copier.task.of(), tail);
             }
         }
-        Ok(lanes.into_iter().map(|lane| lane.copied).collect())
+        Ok(partition_copiers
+            .into_iter()
+            .map(|partition_copier| partition_copier.copied)
+            .collect())
     }
 
     fn plans(&mut self, tasks: &[Task]) -> Outcome<Vec<Plan>> {
         let (tails, catalog) = (std::mem::take(&mut self.tails), &self.catalog);
         let promised = std::sync::LazyLock::new(|| {
             catalog
-                .last_sound(i64::MAX)
+                .last_intact(i64::MAX)
                 .map(|last| BTreeMap::from_iter(last.marks()))
         });
         in_parallel(tasks, |task| {
@@ -116,7 +126,7 @@ impl Copier {
 struct Run<'a, 'scope, 'task> {
     copier: &'scope Copier,
     cluster: &'a mut Cluster,
-    lanes: &'a mut [Lane<'task>],
+    partition_copiers: &'a mut [PartitionCopier<'task>],
     leaders: BTreeMap<(TopicId, i32), i32>,
     /// The uploads in flight, each with the index of its partition copier. They are completed in
     /// this order, so that a reported end offset never has a gap below it.
@@ -135,13 +145,13 @@ impl<'scope> Run<'_, 'scope, '_> {
             if chosen.is_empty() {
                 return self.collect(0);
             }
-            let is_patient = moved_at.elapsed() < self.cluster.timeout();
-            let has_moved = match self.fetch(&chosen, is_patient) {
-                Err(fault) if is_patient && fault.is_retriable() => false,
+            let may_retry = moved_at.elapsed() < self.cluster.timeout();
+            let has_moved = match self.fetch(&chosen, may_retry) {
+                Err(fault) if may_retry && fault.is_retriable() => false,
                 other => other?,
             };
             for at in chosen {
-                for (name, chunks) in std::mem::take(&mut self.lanes[at].sealed) {
+                for (name, chunks) in std::mem::take(&mut self.partition_copiers[at].sealed) {
                     self.collect(PARALLEL - 1)?;
                     self.upload(scope, at, name, chunks);
                 }
@@ -158,9 +168,10 @@ impl<'scope> Run<'_, 'scope, '_> {
     }
 
     fn choose(&self) -> Vec<usize> {
-        let size = |at: &usize| self.lanes[*at].draft.size_bytes();
-        let all = 0..self.lanes.len();
-        let mut open = Vec::from_iter(all.filter(|at| self.lanes[*at].wants().is_some()));
+        let size = |at: &usize| self.partition_copiers[*at].draft.size_bytes();
+        let all = 0..self.partition_copiers.len();
+        let mut open =
+            Vec::from_iter(all.filter(|at| self.partition_copiers[*at].wants().is_some()));
         open.sort_by_key(|at| Reverse(size(at)));
         let is_full = open.iter().map(size).sum::<usize>() > DRAFT_BYTES_MAX;
         open.truncate(if is_full { 2 } else { FETCH_PARTITIONS_MAX });
@@ -168,22 +179,32 @@ impl<'scope> Run<'_, 'scope, '_> {
     }
 
     /// Fetches once for the chosen partitions. Returns whether any of them made progress.
-    fn fetch(&mut self, chosen: &[usize], is_patient: bool) -> Outcome<bool> {
-        if chosen
-            .iter()
-            .any(|at| !self.leaders.contains_key(&self.lanes[*at].task.of()))
-        {
+    fn fetch(&mut self, chosen: &[usize], may_retry: bool) -> Outcome<bool> {
+        if chosen.iter().any(|at| {
+            !self
+                .leaders
+                .contains_key(&self.partition_copiers[*at].task.of())
+        }) {
             self.find_leaders(chosen)?;
         }
         let (mut brokers, mut from) = (BTreeMap::new(), BTreeMap::new());
-        for lane in chosen.iter().map(|at| &self.lanes[*at]) {
+        for partition_copier in chosen.iter().map(|at| &self.partition_copiers[*at]) {
             let leader = self
                 .leaders
-                .get(&lane.task.of())
+                .get(&partition_copier.task.of())
                 .copied()
                 .filter(|id| *id >= 0);
-            brokers.extend(lane.replica.or(leader).map(|id| (lane.task.at(), id)));
-            from.extend(lane.wants().map(|offset| (lane.task.at(), offset)));
+            brokers.extend(
+                partition_copier
+                    .replica
+                    .or(leader)
+                    .map(|id| (partition_copier.task.at(), id)),
+            );
+            from.extend(
+                partition_copier
+                    .wants()
+                    .map(|offset| (partition_copier.task.at(), offset)),
+            );
         }
         let rate = self.copier.rate_bytes_per_s.unwrap_or(u64::MAX);
         let limits = Limits {
@@ -191,21 +212,21 @@ impl<'scope> Run<'_, 'scope, '_> {
             total_bytes: (rate / 4).clamp(1, FETCH_BYTES) as usize,
             ..Limits::default()
         };
-        let mut answers = self.cluster.fetch_stretches(&brokers, &from, limits);
+        let mut answers = self.cluster.fetch_ranges(&brokers, &from, limits);
         // Fetches address topics by name. Refreshing the metadata afterwards confirms that each
         // name still referred to the same topic id.
         self.find_leaders(chosen)?;
         let mut has_moved = false;
         for &at in chosen {
-            let task = self.lanes[at].task;
+            let task = self.partition_copiers[at].task;
             let answer = answers.remove(&task.at());
             let taken = match answer.filter(|_| self.leaders.contains_key(&task.of())) {
-                Some(answer) => self.take(at, answer, is_patient),
+                Some(answer) => self.take(at, answer, may_retry),
                 None => Err(unfinished(task, "its topic was deleted during the copy")),
             };
             has_moved |= taken.unwrap_or_else(|fault| {
-                self.lanes[at].seal();
-                self.lanes[at].copied.fault = Some(fault);
+                self.partition_copiers[at].seal();
+                self.partition_copiers[at].copied.fault = Some(fault);
                 true
             });
         }
@@ -213,7 +234,11 @@ impl<'scope> Run<'_, 'scope, '_> {
     }
 
     fn find_leaders(&mut self, chosen: &[usize]) -> Outcome {
-        let names = BTreeSet::from_iter(chosen.iter().map(|at| self.lanes[*at].task.topic.clone()));
+        let names = BTreeSet::from_iter(
+            chosen
+                .iter()
+                .map(|at| self.partition_copiers[*at].task.topic.clone()),
+        );
         self.leaders.clear();
         for topic in self
             .cluster
@@ -230,20 +255,20 @@ impl<'scope> Run<'_, 'scope, '_> {
         Ok(())
     }
 
-    fn take(&mut self, at: usize, answer: Outcome<Stretch>, is_patient: bool) -> Outcome<bool> {
-        let lane = &mut self.lanes[at];
-        let task = lane.task;
-        let is_leader = lane.replica.is_none();
+    fn take(&mut self, at: usize, answer: Outcome<BatchRange>, may_retry: bool) -> Outcome<bool> {
+        let partition_copier = &mut self.partition_copiers[at];
+        let task = partition_copier.task;
+        let is_leader = partition_copier.replica.is_none();
         let fault = match answer {
             Ok(stretch) if !stretch.is_empty() => {
                 self.progress.size_bytes += stretch.batches.len() as u64;
-                return lane.take(stretch).map(|()| true);
+                return partition_copier.take(stretch).map(|()| true);
             }
             // The response had no room for this partition, because other partitions filled it.
-            Ok(it) if it.is_empty() && it.high_watermark > it.from && is_patient => {
+            Ok(it) if it.is_empty() && it.high_watermark > it.from && may_retry => {
                 return Ok(false);
             }
-            Ok(it) if it.high_watermark < lane.plan.tail.end => {
+            Ok(it) if it.high_watermark < partition_copier.plan.tail.end => {
                 diverged(task, &format!("it ends at offset {}", it.high_watermark))
             }
             Ok(it) => unfinished(
@@ -256,8 +281,8 @@ impl<'scope> Run<'_, 'scope, '_> {
             Err(fault) if is_leader && !fault.is_retriable() => return Err(fault),
             Err(fault) => fault,
         };
-        lane.turn_to_leader();
-        if is_patient || !is_leader {
+        partition_copier.switch_to_leader();
+        if may_retry || !is_leader {
             Ok(!is_leader)
         } else {
             Err(fault)
@@ -271,8 +296,8 @@ impl<'scope> Run<'_, 'scope, '_> {
         name: Name,
         chunks: Vec<Bytes>,
     ) {
-        let (lane, store) = (&self.lanes[at], &self.copier.catalog.store);
-        let path = format!("{}/{name}", folder(lane.task.of()));
+        let (partition_copier, store) = (&self.partition_copiers[at], &self.copier.catalog.store);
+        let path = format!("{}/{name}", folder(partition_copier.task.of()));
         let thread = scope.spawn(move || store.put(&path, chunks));
         self.uploads.push_back((at, name, thread));
     }
@@ -288,7 +313,7 @@ impl<'scope> Run<'_, 'scope, '_> {
                 return Ok(());
             };
             joined(thread)?;
-            let Lane { copied, plan, .. } = &mut self.lanes[at];
+            let PartitionCopier { copied, plan, .. } = &mut self.partition_copiers[at];
             if name.generation == plan.tail.generation {
                 copied.end = name.offsets.end;
             }
@@ -304,9 +329,9 @@ impl<'scope> Run<'_, 'scope, '_> {
         loop {
             self.collect(PARALLEL)?;
             let left = self
-                .lanes
+                .partition_copiers
                 .iter()
-                .map(Lane::left)
+                .map(PartitionCopier::left)
                 .fold(0, u64::saturating_add);
             self.progress.total = self.progress.total.max(left);
             self.progress.done = self.progress.total - left;

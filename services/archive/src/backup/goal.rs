@@ -17,7 +17,7 @@ use ottla_storage::log::{AppendTimeMetadata, Edge};
 
 use super::{PASSES_MAX, Task, is_archived, overtaken, unfinished};
 use crate::catalog::{Catalog, Part, arrange};
-use crate::format::{Manifest, Marks, Topic};
+use crate::format::{Manifest, PartitionOffsets, Topic};
 use crate::parallel::in_parallel;
 use crate::settings::Settings;
 
@@ -118,7 +118,7 @@ impl Goal {
             partition_bytes: 1,
             ..Limits::default()
         };
-        for ((_, partition), stretch) in cluster.fetch_stretches(&leaders, &trimmed, limits) {
+        for ((_, partition), stretch) in cluster.fetch_ranges(&leaders, &trimmed, limits) {
             let marks = &mut partitions[partition as usize];
             if let Some(told) = stretch
                 .ok()
@@ -160,7 +160,7 @@ impl Goal {
     /// previous backup are listed. Also completes the manifest, which may be published once no task
     /// is returned.
     pub fn unreached(&mut self, catalog: &Catalog) -> Outcome<Vec<Task>> {
-        let before = BTreeMap::from_iter(catalog.last_sound(self.manifest.time_ms)?.marks());
+        let before = BTreeMap::from_iter(catalog.last_intact(self.manifest.time_ms)?.marks());
         let before = |task: &Task| before.get(&task.of()).copied().unwrap_or_default();
         let mut open = self.tasks.clone();
         open.retain(|task| self.is_open(task));
@@ -190,14 +190,14 @@ impl Goal {
     }
 }
 
-fn marks(bounds: &Bounds) -> Marks {
+fn marks(bounds: &Bounds) -> PartitionOffsets {
     let end = bounds.high_watermark.max(bounds.log_start);
     let at_the_latest = Edge {
         below: Offset(bounds.log_start),
         cut: Offset(bounds.window_offset),
         time_ms: bounds.window_ms,
     };
-    Marks {
+    PartitionOffsets {
         start: bounds.log_start,
         end,
         last_stable: bounds.last_stable,
@@ -213,7 +213,7 @@ fn marks(bounds: &Bounds) -> Marks {
 
 /// Returns the newest generation and the offset up to which it has no gap. The second value is the
 /// end of the last range on the way whose records were removed before they could be copied.
-fn stored(catalog: &Catalog, task: &Task, before: Marks) -> Outcome<((u32, i64), i64)> {
+fn stored(catalog: &Catalog, task: &Task, before: PartitionOffsets) -> Outcome<((u32, i64), i64)> {
     if task.end <= before.end {
         return Ok(((before.generation, before.end), 0));
     }
@@ -227,7 +227,7 @@ fn stored(catalog: &Catalog, task: &Task, before: Marks) -> Outcome<((u32, i64),
         0
     };
     let parts = arrange(task.of(), &names, generation, from..from);
-    let sound = || parts.iter().take_while(|part| !part.is_wanting());
+    let sound = || parts.iter().take_while(|part| !part.needs_copy());
     let end = sound().last().map_or(from, |part| part.offsets().end);
     let is_lost = |part: &&Part| matches!(part, Part::Hole(hole) if hole.offsets.start < task.end);
     let lost_to = sound()

@@ -9,18 +9,18 @@ use ottla_protocol::batch::BatchHeader;
 
 use super::Task;
 use crate::catalog::{Catalog, Cause, Hole, Object, Part, arrange};
-use crate::format::{Kind, Marks, Name, Piece, batches};
+use crate::format::{Kind, Name, PartitionOffsets, Piece, batches};
 
 /// The end of the archived data, with which newly copied records must be consistent.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Seam {
+pub(super) struct Boundary {
     pub(super) batch: Option<BatchHeader>,
     /// The log had been compacted below this offset before its first records were copied.
     /// Tombstones below it therefore delete nothing that the archive contains.
     pub(super) compacted_below: Option<i64>,
 }
 
-impl Seam {
+impl Boundary {
     pub(super) fn pass(&mut self, piece: &Piece) {
         self.batch = batches(&piece.batches)
             .last()
@@ -38,16 +38,16 @@ impl Seam {
 #[derive(Clone)]
 pub(super) struct Gap {
     pub(super) offsets: Range<i64>,
-    pub(super) seam: Seam,
+    pub(super) boundary: Boundary,
     /// The cause to report for these offsets if the cluster no longer has them.
     pub(super) cause: Cause,
 }
 
 impl Gap {
-    pub(super) fn new(offsets: Range<i64>, seam: Seam) -> Gap {
+    pub(super) fn new(offsets: Range<i64>, boundary: Boundary) -> Gap {
         Gap {
             offsets,
-            seam,
+            boundary,
             cause: Cause::Removed,
         }
     }
@@ -58,7 +58,7 @@ impl Gap {
 pub(super) struct Tail {
     pub(super) generation: u32,
     pub(super) end: i64,
-    pub(super) seam: Seam,
+    pub(super) boundary: Boundary,
 }
 
 #[derive(Default)]
@@ -86,14 +86,18 @@ impl Plan {
                 return Ok(None);
             }
             plan.gaps
-                .push_back(Gap::new(tail.end..task.end.max(tail.end), tail.seam));
+                .push_back(Gap::new(tail.end..task.end.max(tail.end), tail.boundary));
         }
         Ok(Some(plan))
     }
 
     /// Plans a copy from a listing of the partition's objects. `promised` has the offsets that the
     /// last backup recorded.
-    pub(super) fn listed(catalog: &Catalog, task: &Task, promised: Marks) -> Outcome<Plan> {
+    pub(super) fn listed(
+        catalog: &Catalog,
+        task: &Task,
+        promised: PartitionOffsets,
+    ) -> Outcome<Plan> {
         let mut names = catalog.names(task.of(), None)?;
         loop {
             let generations = names.iter().map(|name| name.generation);
@@ -106,18 +110,18 @@ impl Plan {
             let parts = arrange(task.of(), &names, generation, 0..promised);
             let mut damaged = Vec::new();
             let mut plan = Plan::of(&parts, promised, task.end, |object| {
-                let mut seam = Seam::default();
+                let mut boundary = Boundary::default();
                 match catalog.head(object) {
                     Err(fault) if fault.reason == Reason::ArchiveDamaged => {
                         damaged.push(object.clone())
                     }
                     head => {
                         let (pieces, last) = head?;
-                        pieces.iter().for_each(|piece| seam.pass(piece));
-                        seam.batch = last;
+                        pieces.iter().for_each(|piece| boundary.pass(piece));
+                        boundary.batch = last;
                     }
                 }
-                Ok(seam)
+                Ok(boundary)
             })?;
             if damaged.is_empty() {
                 names.retain(|name| matches!(name.kind, Kind::Damaged(_)));
@@ -135,32 +139,33 @@ impl Plan {
         parts: &[Part],
         promised: i64,
         end: i64,
-        mut seam_of: impl FnMut(&Object) -> Outcome<Seam>,
+        mut boundary_of: impl FnMut(&Object) -> Outcome<Boundary>,
     ) -> Outcome<Plan> {
-        let mut seam_before = |at: usize| -> Outcome<Seam> {
+        let mut boundary_before = |at: usize| -> Outcome<Boundary> {
             match parts[..at].last() {
                 Some(Part::Object(object)) => {
-                    let mut seam = seam_of(object)?;
+                    let mut boundary = boundary_of(object)?;
                     // The initial copy was interrupted, and compaction may have advanced during it.
-                    if seam.compacted_below > Some(object.offsets.end)
+                    if boundary.compacted_below > Some(object.offsets.end)
                         && let Some(Part::Object(first)) =
                             parts.iter().find(|part| matches!(part, Part::Object(_)))
                     {
-                        seam.compacted_below =
-                            seam.compacted_below.min(seam_of(first)?.compacted_below);
+                        boundary.compacted_below = boundary
+                            .compacted_below
+                            .min(boundary_of(first)?.compacted_below);
                     }
-                    Ok(seam)
+                    Ok(boundary)
                 }
-                _ => Ok(Seam::default()),
+                _ => Ok(Boundary::default()),
             }
         };
         let mut plan = Plan::default();
         for (at, part) in parts
             .iter()
             .enumerate()
-            .filter(|(_, part)| part.is_wanting())
+            .filter(|(_, part)| part.needs_copy())
         {
-            let mut gap = Gap::new(part.offsets().clone(), seam_before(at)?);
+            let mut gap = Gap::new(part.offsets().clone(), boundary_before(at)?);
             // Beyond the last backup, a gap means that a writer crashed between two uploads.
             if let Part::Hole(Hole { offsets, cause }) = part
                 && offsets.start < promised
@@ -170,19 +175,20 @@ impl Plan {
                     cause: *cause,
                     ..gap
                 });
-                gap = Gap::new(promised..offsets.end, Seam::default());
+                gap = Gap::new(promised..offsets.end, Boundary::default());
             }
             plan.gaps
                 .extend(Some(gap).filter(|gap| !gap.offsets.is_empty()));
         }
         let from = parts.last().map_or(0, |part| part.offsets().end);
-        (plan.tail.end, plan.tail.seam) = (from, seam_before(parts.len())?);
+        (plan.tail.end, plan.tail.boundary) = (from, boundary_before(parts.len())?);
         if !plan.gaps.is_empty() {
             // Compare the last batch first: gaps must not be repaired from a log that has diverged.
-            plan.gaps.push_front(Gap::new(from..from, plan.tail.seam));
+            plan.gaps
+                .push_front(Gap::new(from..from, plan.tail.boundary));
         }
         plan.gaps
-            .push_back(Gap::new(from..end.max(from), plan.tail.seam));
+            .push_back(Gap::new(from..end.max(from), plan.tail.boundary));
         Ok(plan)
     }
 }

@@ -102,7 +102,7 @@ impl Catalog {
 
     /// Returns the last undamaged manifest up to `by_ms`, which a writer builds on. A damaged
     /// manifest must not prevent the next backup.
-    pub(crate) fn last_sound(&self, by_ms: i64) -> Outcome<Manifest> {
+    pub(crate) fn last_intact(&self, by_ms: i64) -> Outcome<Manifest> {
         for time_ms in self.times(0..=by_ms)?.rev() {
             match self.manifest(time_ms?) {
                 Err(fault) if fault.reason == Reason::ArchiveDamaged => {}
@@ -118,12 +118,12 @@ impl Catalog {
             let what = "the archive was pruned beyond the time of this backup while it was made";
             return Err(Error::new(Reason::BackupIncomplete, ErrorKind::Other, what));
         }
-        manifest.carry(&self.last_sound(manifest.time_ms)?);
+        manifest.carry(&self.last_intact(manifest.time_ms)?);
         self.put_manifest(&manifest)?;
         // A backup of other topics may have started later and finished earlier. Add these topics to
         // its manifest.
         for time_ms in self.times(manifest.time_ms + 1..=i64::MAX)? {
-            let mut later = self.last_sound(time_ms?)?;
+            let mut later = self.last_intact(time_ms?)?;
             if !later.carry(&manifest) {
                 break;
             }

@@ -22,7 +22,7 @@ impl Catalog {
             .unwrap_or_default();
         let of = (topic.id, partition);
         let mut parts = arrange(of, &self.names(of, None)?, marks.generation, 0..marks.end);
-        let is_unfinished = |part: &Part| part.is_wanting() && part.offsets().start >= marks.end;
+        let is_unfinished = |part: &Part| part.needs_copy() && part.offsets().start >= marks.end;
         parts.truncate(parts.iter().position(is_unfinished).unwrap_or(parts.len()));
         Ok(parts)
     }

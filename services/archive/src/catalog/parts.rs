@@ -49,7 +49,7 @@ impl Part {
     }
 
     /// Returns whether this is a hole whose records the cluster may still have.
-    pub(crate) fn is_wanting(&self) -> bool {
+    pub(crate) fn needs_copy(&self) -> bool {
         matches!(self, Part::Hole(hole) if hole.cause != Cause::Removed)
     }
 }

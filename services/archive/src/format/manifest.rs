@@ -30,13 +30,13 @@ pub struct Topic {
     /// The times of the topic's first and last backup. `partitions` describes the last one.
     pub since_ms: i64,
     pub until_ms: i64,
-    pub partitions: Vec<Marks>,
+    pub partitions: Vec<PartitionOffsets>,
 }
 
 /// The offsets of a partition, taken just after [`Topic::until_ms`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Marks {
+pub struct PartitionOffsets {
     pub start: i64,
     /// All records appended by the backup time lie below this offset, as do the markers of every
     /// commit that had started by then.
@@ -51,7 +51,7 @@ pub struct Marks {
     pub deletion: Edge,
 }
 
-impl Marks {
+impl PartitionOffsets {
     /// Returns whether the log contained any of these offsets at the backup time.
     pub(crate) fn needs(&self, offsets: &Range<i64>) -> bool {
         offsets.start.max(self.start) < offsets.end.min(self.end)
@@ -136,7 +136,7 @@ impl Manifest {
             .filter(|topic| topic.until_ms == self.time_ms)
     }
 
-    pub(crate) fn marks(&self) -> impl Iterator<Item = ((TopicId, i32), Marks)> {
+    pub(crate) fn marks(&self) -> impl Iterator<Item = ((TopicId, i32), PartitionOffsets)> {
         self.topics.iter().flat_map(|topic| {
             (0..)
                 .zip(&topic.partitions)

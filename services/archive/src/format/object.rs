@@ -4,13 +4,13 @@
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
-use ottla_client::mirror::Stretch;
+use ottla_client::mirror::BatchRange;
 use ottla_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordBatchView};
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_storage::log::AppendTimeMetadata;
 
 use super::{Kind, Name, Seal, VERSION, checksum};
-use crate::buffers::Buffers;
+use crate::buffers::BufferPool;
 
 const MAGIC: &[u8] = b"OTTLAARC";
 /// A draft grows in blocks of this fixed size, so that other drafts can reuse them.
@@ -50,13 +50,13 @@ impl Piece {
         }
     }
 
-    pub fn into_stretch(self) -> Stretch {
-        Stretch {
+    pub fn into_stretch(self) -> BatchRange {
+        BatchRange {
             from: self.offsets.start,
             end: self.offsets.end,
             batches: self.batches,
             heritage: self.heritage.as_ref().map(AppendTimeMetadata::encode),
-            ..Stretch::default()
+            ..BatchRange::default()
         }
     }
 }
@@ -79,11 +79,11 @@ pub struct Draft {
     blocks: Vec<Bytes>,
     rest: Vec<u8>,
     last_header: Option<[u8; BATCH_HEADER_BYTES]>,
-    buffers: Buffers,
+    buffers: BufferPool,
 }
 
 impl Draft {
-    pub(crate) fn new(buffers: &Buffers) -> Draft {
+    pub(crate) fn new(buffers: &BufferPool) -> Draft {
         Draft {
             buffers: buffers.clone(),
             ..Draft::default()
@@ -120,7 +120,7 @@ impl Draft {
             let mut block = self.buffers.take(BLOCK_BYTES);
             block.append(&mut self.rest);
             block.put_slice(filling);
-            self.blocks.push(self.buffers.lend(block));
+            self.blocks.push(self.buffers.freeze(block));
         }
         self.rest.put_slice(bytes);
     }

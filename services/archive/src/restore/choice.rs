@@ -8,7 +8,7 @@ use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_state::time_text;
 
-use super::Wish;
+use super::RestoreRequest;
 use super::target::Target;
 use crate::format::Topic;
 
@@ -22,30 +22,30 @@ pub struct Choice {
     pub ended: Vec<Topic>,
 }
 
-pub fn choose(archived: &[Topic], target: &Target, wish: &Wish) -> Outcome<Choice> {
-    let wanted = Vec::from_iter(archived.iter().filter(|one| is_wanted(&one.name, wish)));
+pub fn choose(archived: &[Topic], target: &Target, request: &RestoreRequest) -> Outcome<Choice> {
+    let wanted = Vec::from_iter(archived.iter().filter(|one| is_wanted(&one.name, request)));
     let begun = wanted.iter().find_map(|topic| {
-        let mark = target.marks.get(&wish.new_name(&topic.name))?;
+        let mark = target.marks.get(&request.new_name(&topic.name))?;
         (mark.topic_id == topic.id).then_some(mark.time_ms)
     });
     // Even with all topics excluded, the cluster-wide settings are restored.
-    let timed = match wanted.is_empty() && wish.is_whole() {
+    let timed = match wanted.is_empty() && request.is_whole() {
         true => Vec::from_iter(archived),
         false => wanted.clone(),
     };
     let last = timed.iter().map(|topic| topic.until_ms).max();
-    let time_ms = wish.time_ms.or(begun).or(last).unwrap_or(0);
-    for (text, matches) in &wish.topics {
+    let time_ms = request.time_ms.or(begun).or(last).unwrap_or(0);
+    for (text, matches) in &request.topics {
         check(&wanted, time_ms, &format!("topic \"{text}\""), matches)?;
     }
-    for old in wish.renames.keys() {
+    for old in request.renames.keys() {
         check(&wanted, time_ms, &format!("topic \"{old}\""), |name| {
             name == old
         })?;
     }
     check(&timed, time_ms, "topic", |_| true)?;
-    let mut born = Vec::from_iter(wanted.into_iter().filter(|one| born_ms(one) <= time_ms));
-    born.sort_by_key(|topic| born_ms(topic));
+    let mut born = Vec::from_iter(wanted.into_iter().filter(|one| creation_ms(one) <= time_ms));
+    born.sort_by_key(|topic| creation_ms(topic));
     let youngest = BTreeMap::from_iter(born.into_iter().map(|topic| (&topic.name, topic)));
     let (topics, ended) = youngest
         .into_values()
@@ -58,15 +58,15 @@ pub fn choose(archived: &[Topic], target: &Target, wish: &Wish) -> Outcome<Choic
     })
 }
 
-pub(super) fn is_wanted(name: &str, wish: &Wish) -> bool {
-    let is_asked = match wish.topics.is_empty() && wish.renames.is_empty() {
-        true => name != SCHEMAS_TOPIC || wish.is_whole(),
-        false => wish.renames.contains_key(name) || wish.topics.iter().any(|one| one.1(name)),
+pub(super) fn is_wanted(name: &str, request: &RestoreRequest) -> bool {
+    let is_asked = match request.topics.is_empty() && request.renames.is_empty() {
+        true => name != SCHEMAS_TOPIC || request.is_whole(),
+        false => request.renames.contains_key(name) || request.topics.iter().any(|one| one.1(name)),
     };
-    is_asked && name != OFFSETS_TOPIC && !wish.exclude.as_ref().is_some_and(|is| is(name))
+    is_asked && name != OFFSETS_TOPIC && !request.exclude.as_ref().is_some_and(|is| is(name))
 }
 
-fn born_ms(topic: &Topic) -> i64 {
+fn creation_ms(topic: &Topic) -> i64 {
     topic.id.created_ms().unwrap_or(0).min(topic.since_ms)
 }
 
@@ -75,7 +75,7 @@ fn check(wanted: &[&Topic], time_ms: i64, what: &str, matches: impl Fn(&str) -> 
     let meant = Vec::from_iter(wanted.iter().filter(|topic| matches(&topic.name)));
     if meant
         .iter()
-        .any(|topic| (born_ms(topic)..=topic.until_ms).contains(&time_ms))
+        .any(|topic| (creation_ms(topic)..=topic.until_ms).contains(&time_ms))
     {
         return Ok(());
     }
@@ -88,7 +88,7 @@ fn check(wanted: &[&Topic], time_ms: i64, what: &str, matches: impl Fn(&str) -> 
         .hint("`ottla backup list` shows what it has"));
     }
     let times = meant.iter().take(TOPICS_NAMED_MAX).map(|topic| {
-        let [from, to] = [born_ms(topic), topic.until_ms].map(time_text);
+        let [from, to] = [creation_ms(topic), topic.until_ms].map(time_text);
         format!("it has \"{}\" from {from} to {to}", topic.name)
     });
     let what = format!("the archive has no {what} as of {}", time_text(time_ms));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::{At, Leaders};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
-use ottla_client::mirror::Stretch;
+use ottla_client::mirror::BatchRange;
 use ottla_client::retry::Backoff;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::error::ErrorCode;
@@ -32,9 +32,9 @@ pub(super) struct Job<'a> {
     pub log: &'a Log,
     pub at: At,
     pub allow_missing: bool,
-    pub tell: &'a (dyn Fn(Event) + Sync),
+    pub notify: &'a (dyn Fn(Event) + Sync),
     /// Set when another partition has failed.
-    pub is_in_vain: &'a AtomicBool,
+    pub is_aborted: &'a AtomicBool,
 }
 
 /// The progress that is kept across attempts.
@@ -58,7 +58,7 @@ impl Job<'_> {
                 backoff = Backoff::within(cluster.timeout());
             }
             if !fault.is_retriable() || !backoff.wait() {
-                self.is_in_vain.store(true, Ordering::Relaxed);
+                self.is_aborted.store(true, Ordering::Relaxed);
                 return Err(fault);
             }
         }
@@ -82,11 +82,16 @@ impl Job<'_> {
             );
         }
         if offsets.start > 0 && reached.end <= offsets.start {
-            self.write(cluster, &leaders, Stretch::lost(0, offsets.start), reached)?;
+            self.write(
+                cluster,
+                &leaders,
+                BatchRange::lost(0, offsets.start),
+                reached,
+            )?;
         }
         let (done, rest) =
             parts.split_at(parts.partition_point(|part| part.offsets().end <= reached.end));
-        self.name_damage(done.get(reached.parts..).unwrap_or_default())?;
+        self.report_damage(done.get(reached.parts..).unwrap_or_default())?;
         self.report(reached);
         std::thread::scope(|scope| {
             let from = reached.end;
@@ -95,7 +100,7 @@ impl Job<'_> {
                 .map(|part| scope.spawn(move || self.read(part, from)));
             let mut ahead = VecDeque::from_iter(reads.by_ref().take(OBJECTS_AHEAD));
             while let Some(read) = ahead.pop_front()
-                && !self.is_in_vain.load(Ordering::Relaxed)
+                && !self.is_aborted.load(Ordering::Relaxed)
             {
                 let mut stretches = joined(read)?;
                 ahead.extend(reads.next());
@@ -119,7 +124,7 @@ impl Job<'_> {
 
     /// Reports damaged objects among the parts that an earlier run copied. In the restored log, a
     /// hole cannot be distinguished from offsets removed by compaction.
-    pub(super) fn name_damage(&self, parts: &[Part]) -> Outcome {
+    pub(super) fn report_damage(&self, parts: &[Part]) -> Outcome {
         if self.allow_missing {
             for part in parts {
                 self.read(part, 0)?;
@@ -128,7 +133,7 @@ impl Job<'_> {
         Ok(())
     }
 
-    fn place(&self, stretch: &mut Stretch, reached: &Reached) {
+    fn place(&self, stretch: &mut BatchRange, reached: &Reached) {
         stretch.from = stretch.from.max(reached.end);
         stretch.log_start_offset = self.log.offsets.start;
         stretch.high_watermark = self.log.offsets.end;
@@ -138,12 +143,12 @@ impl Job<'_> {
         &self,
         cluster: &mut Cluster,
         leaders: &Leaders,
-        mut stretch: Stretch,
+        mut stretch: BatchRange,
         reached: &mut Reached,
     ) -> Outcome {
         let end = stretch.end;
         self.place(&mut stretch, reached);
-        let answers = cluster.write_stretches(leaders, &[(self.at.clone(), stretch)].into());
+        let answers = cluster.write_ranges(leaders, &[(self.at.clone(), stretch)].into());
         answers.into_values().collect::<Outcome>()?;
         reached.end = end;
         Ok(())
@@ -159,7 +164,7 @@ impl Job<'_> {
         end: i64,
         reached: &mut Reached,
     ) -> Outcome {
-        let mut hole = Stretch::lost(reached.end, end);
+        let mut hole = BatchRange::lost(reached.end, end);
         while let Err(fault) = self.write(cluster, leaders, hole.clone(), reached) {
             if fault.code != Some(ErrorCode::INVALID_RECORD) || !hole.is_lost {
                 return Err(fault);
@@ -176,7 +181,7 @@ impl Job<'_> {
                 "offsets {end} to {} were replaced by abort markers",
                 hole.end - 1
             );
-            (self.tell)(Event::Missing(
+            (self.notify)(Event::Missing(
                 lacking(self.archived_name, self.at.1, &flaw).what,
             ));
         }
@@ -188,15 +193,15 @@ impl Job<'_> {
             && part.offsets().end <= reached.end
         {
             if let Part::Object(object) = part {
-                (self.tell)(Event::Copied(object.size_bytes));
+                (self.notify)(Event::Copied(object.size_bytes));
             }
             reached.parts += 1;
         }
     }
 
-    fn read(&self, part: &Part, from: i64) -> Outcome<Vec<Stretch>> {
+    fn read(&self, part: &Part, from: i64) -> Outcome<Vec<BatchRange>> {
         let offsets = part.offsets().start.max(from)..part.offsets().end;
-        let lost = vec![Stretch::lost(offsets.start, offsets.end)];
+        let lost = vec![BatchRange::lost(offsets.start, offsets.end)];
         let Part::Object(mut object) = part.clone() else {
             return Ok(lost);
         };
@@ -212,7 +217,7 @@ impl Job<'_> {
                 if !self.allow_missing {
                     return Err(fault);
                 }
-                (self.tell)(Event::Missing(fault.what));
+                (self.notify)(Event::Missing(fault.what));
                 Ok(lost)
             }
             pieces => pieces?
@@ -222,7 +227,7 @@ impl Job<'_> {
         }
     }
 
-    fn stretch(&self, mut piece: Piece) -> Outcome<Stretch> {
+    fn stretch(&self, mut piece: Piece) -> Outcome<BatchRange> {
         let Log { offsets, torn, .. } = self.log;
         // The records that the source had deleted by the time of the copy are restored here, so the
         // deletion does not apply.

@@ -9,9 +9,9 @@ use ottla_client::mirror::MIRROR_OF;
 use ottla_client::users::User;
 use ottla_state::time_text;
 
-use super::Wish;
+use super::RestoreRequest;
 use super::source::{Groups, Log, Source, SourceTopic};
-use super::target::{JOURNAL, Mark, Target};
+use super::target::{Mark, PROGRESS_GROUP_PREFIX, Target};
 use crate::settings::{Configs, KEYS_HIDDEN, SECRET, Settings};
 
 const DAY_MS: i64 = 86_400_000;
@@ -51,7 +51,7 @@ pub enum Stage {
 }
 
 impl Plan {
-    pub fn new(source: Source, target: &Target, wish: &Wish, now_ms: i64) -> Plan {
+    pub fn new(source: Source, target: &Target, request: &RestoreRequest, now_ms: i64) -> Plan {
         let mut plan = Plan {
             time_ms: source.time_ms,
             notes: source.notes,
@@ -60,29 +60,29 @@ impl Plan {
             ..Plan::default()
         };
         for topic in source.topics {
-            let name = wish.new_name(&topic.name);
+            let name = request.new_name(&topic.name);
             let mark = Mark {
                 topic_id: topic.id,
                 time_ms: plan.time_ms,
-                all_records: wish.all_records,
+                all_records: request.all_records,
             };
             let possible = topic.settings.replication_factor.min(target.brokers);
             let mut topic = TopicPlan {
                 stage: plan.stage(&name, mark, target),
-                replication_factor: wish.replication_factor.unwrap_or(possible),
+                replication_factor: request.replication_factor.unwrap_or(possible),
                 configs: configs(&topic, target),
                 source: topic,
                 name,
                 mark,
             };
             plan.fit_replicas(&mut topic, target);
-            if !wish.keep_retention {
+            if !request.keep_retention {
                 plan.lift_retention(&mut topic, now_ms);
             }
-            plan.name_flaws(&topic.source, wish);
+            plan.report_flaws(&topic.source, request);
             plan.topics.push(topic);
         }
-        plan.add_groups(source.groups, target, wish);
+        plan.add_groups(source.groups, target, request);
         plan.add_configs(&source.settings.cluster, target);
         plan.add_rights(source.settings, target);
         plan
@@ -110,7 +110,9 @@ impl Plan {
                         "resume it with --at {time} and {with} --all-records, or delete the topic"
                     ))
             }
-            _ => exists.hint("restore under another name with --suffix or --rename, or --exclude it"),
+            _ => {
+                exists.hint("restore under another name with --suffix or --rename, or --exclude it")
+            }
         };
         self.obstacles.push(obstacle);
         Stage::InTheWay
@@ -172,28 +174,28 @@ impl Plan {
         }
     }
 
-    fn name_flaws(&mut self, topic: &SourceTopic, wish: &Wish) {
+    fn report_flaws(&mut self, topic: &SourceTopic, request: &RestoreRequest) {
         for (partition, flaw) in &topic.flaws {
             let mut fault = lacking(&topic.name, *partition, flaw);
             fault.why = topic.window.as_ref().map(|window| {
                 let [from, to] = [window.from_ms, window.to_ms].map(time_text);
                 format!("the oldest exact time is {from}, the newest {to}")
             });
-            match wish.allow_missing {
+            match request.allow_missing {
                 true => self.missing.push(fault.what),
                 false => self.obstacles.push(fault),
             }
         }
     }
 
-    fn add_groups(&mut self, groups: Groups, target: &Target, wish: &Wish) {
+    fn add_groups(&mut self, groups: Groups, target: &Target, request: &RestoreRequest) {
         let unfilled = self
             .topics
             .iter()
             .filter(|topic| topic.stage != Stage::Filled);
         let topics = BTreeMap::from_iter(unfilled.map(|topic| (&topic.source.name, topic)));
         for (group, positions) in groups {
-            let group = group + &wish.group_suffix;
+            let group = group + &request.group_suffix;
             let mut keeps_a_name = false;
             let clamped = BTreeMap::from_iter(positions.into_iter().filter_map(|one| {
                 let topic = topics.get(&one.topic).filter(|_| one.offset >= 0)?;
@@ -205,7 +207,7 @@ impl Plan {
                 let offset = one.offset.clamp(log.offsets.start, log.offsets.end);
                 Some(((topic.name.clone(), one.partition), (offset, one.metadata)))
             }));
-            if clamped.is_empty() || group.starts_with(JOURNAL) {
+            if clamped.is_empty() || group.starts_with(PROGRESS_GROUP_PREFIX) {
                 continue;
             }
             let active = format!("group \"{group}\" has members");

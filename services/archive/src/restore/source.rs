@@ -13,12 +13,12 @@ use ottla_state::query::Basis;
 use ottla_state::topic::Window;
 use ottla_state::{At, Offsets, StateError, time_text};
 
-use super::Wish;
+use super::RestoreRequest;
 use super::choice::{Choice, is_wanted};
+use crate::as_of::{Archived, TopicCut};
 use crate::catalog::{Catalog, Cause, Object, Part};
 use crate::format::{Manifest, Topic, batches};
 use crate::parallel::on_threads;
-use crate::past::{Archived, TopicCut};
 use crate::settings::{Position, Settings, TopicSettings};
 
 /// How many backups are searched, in each direction, for one that has the settings.
@@ -120,7 +120,7 @@ fn logs(
     catalog: &Catalog,
     cut: &mut TopicCut,
     settings: &TopicSettings,
-    wish: &Wish,
+    request: &RestoreRequest,
 ) -> Outcome<Vec<Log>> {
     // Omit partitions that were added after that time: they would change which partition a key maps
     // to.
@@ -129,12 +129,12 @@ fn logs(
         cut.bases.truncate(count);
     }
     let catalog = &catalog.reusing_memory();
-    let may_expire = !wish.keep_retention && settings.limit("retention.ms").is_some();
+    let may_expire = !request.keep_retention && settings.limit("retention.ms").is_some();
     let read = |_: &mut (), &(partition, basis): &(i32, &Basis)| {
         let mut log = Log::new(
             basis,
             catalog.parts(&cut.topic, partition)?,
-            wish.all_records,
+            request.all_records,
         );
         if may_expire {
             log.timestamp_ms = log.first_timestamp_ms(catalog)?;
@@ -143,7 +143,7 @@ fn logs(
     };
     let logs = on_threads(
         &Vec::from_iter((0..).zip(&cut.bases)),
-        wish.parallel,
+        request.parallel,
         || Ok(()),
         read,
     )?;
@@ -221,7 +221,11 @@ impl Backups<'_> {
 }
 
 impl Source {
-    pub(super) fn read(catalog: &Catalog, choice: Choice, wish: &Wish) -> Outcome<Source> {
+    pub(super) fn read(
+        catalog: &Catalog,
+        choice: Choice,
+        request: &RestoreRequest,
+    ) -> Outcome<Source> {
         let time_ms = choice.time_ms;
         let mut source = Source {
             time_ms,
@@ -233,7 +237,7 @@ impl Source {
             before: catalog.at_or_before(time_ms)?.map(Rc::new),
             after: catalog.at_or_after(time_ms)?.map(Rc::new),
         };
-        let whole = match wish.is_whole() || !choice.ended.is_empty() {
+        let whole = match request.is_whole() || !choice.ended.is_empty() {
             true => backups.nearest(|one| one.settings.is_whole, 0)?,
             false => None,
         };
@@ -242,29 +246,29 @@ impl Source {
         }
         let backup = whole.as_deref().filter(|one| one.time_ms <= time_ms);
         if let Some(backup) = backup.or(backups.before.as_deref()) {
-            source.refuse_unarchived(backup, &choice, wish);
+            source.refuse_unarchived(backup, &choice, request);
         }
         for topic in &choice.topics {
-            match source.read_topic(&archived, &backups, topic, wish) {
+            match source.read_topic(&archived, &backups, topic, request) {
                 Err(fault) if fault.is_unavailable() => return Err(fault),
                 read => source.obstacles.extend(read.err()),
             }
         }
-        if !wish.no_groups {
+        if !request.no_groups {
             source.read_groups(&archived, backups.before.as_deref())?;
         }
-        if wish.is_whole() {
+        if request.is_whole() {
             source.take_settings(whole.as_deref());
         }
         Ok(source)
     }
 
     /// Adds an obstacle for each selected topic that the cluster had but no backup could copy.
-    fn refuse_unarchived(&mut self, backup: &Manifest, choice: &Choice, wish: &Wish) {
+    fn refuse_unarchived(&mut self, backup: &Manifest, choice: &Choice, request: &RestoreRequest) {
         for lack in &backup.lacks {
             let name = left_out(lack);
             let mut known = choice.topics.iter().chain(&choice.ended);
-            if is_wanted(name, wish) && !known.any(|topic| topic.name == name) {
+            if is_wanted(name, request) && !known.any(|topic| topic.name == name) {
                 let what = format!("the cluster had \"{name}\", and the archive lacks it");
                 let fault = Error::new(Reason::NoBackupAtTime, ErrorKind::NotFound, what).why(lack);
                 self.obstacles
@@ -297,7 +301,7 @@ impl Source {
         archived: &Archived,
         backups: &Backups<'_>,
         topic: &Topic,
-        wish: &Wish,
+        request: &RestoreRequest,
     ) -> Outcome {
         let (name, catalog) = (&topic.name, backups.catalog);
         let backup = backups.of_topic(topic)?;
@@ -310,10 +314,10 @@ impl Source {
             .then(|| archived.window(name).ok())
             .flatten();
         self.note_cut(name, &cut);
-        let logs = logs(catalog, &mut cut, &settings, wish)?;
+        let logs = logs(catalog, &mut cut, &settings, request)?;
         // Committed offsets from a later backup would make consumers skip records.
         let is_earlier = backup.time_ms <= self.time_ms;
-        if !wish.no_groups {
+        if !request.no_groups {
             for (group, positions) in &backup.settings.groups {
                 let own = positions
                     .iter()

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 
-use ottla_client::cluster::committed::OUTSIDER;
+use ottla_client::cluster::committed::NON_MEMBER;
 use ottla_client::cluster::{ClientOptions, Cluster, accepted, str_bytes};
 use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Error, ErrorKind, Outcome};
@@ -14,10 +14,10 @@ use ottla_client::{acls, quotas, topics, users};
 use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use ottla_security::acl::{Acls, ResourceType};
 
-use super::Wish;
+use super::RestoreRequest;
 use super::copy::Job;
 use super::plan::{Plan, Stage, TopicPlan};
-use super::target::JOURNAL;
+use super::target::PROGRESS_GROUP_PREFIX;
 use crate::catalog::Catalog;
 use crate::parallel::on_threads;
 use crate::settings::Settings;
@@ -32,18 +32,18 @@ pub enum Event {
 }
 
 /// Executes the plan, which must have no obstacles.
-pub fn carry_out(
+pub fn execute(
     plan: &Plan,
     catalog: &Catalog,
     options: &ClientOptions,
-    wish: &Wish,
-    tell: &(dyn Fn(Event) + Sync),
+    request: &RestoreRequest,
+    notify: &(dyn Fn(Event) + Sync),
 ) -> Outcome {
     assert!(plan.obstacles.is_empty());
     let catalog = &catalog.reusing_memory();
     let connect = || Cluster::connect(options.clone());
     begin(&mut connect()?, plan)?;
-    let is_in_vain = &AtomicBool::new(false);
+    let is_aborted = &AtomicBool::new(false);
     let (mut jobs, mut filled) = (Vec::new(), Vec::new());
     for topic in &plan.topics {
         let own = (0..).zip(&topic.source.logs).map(|(partition, log)| Job {
@@ -51,21 +51,21 @@ pub fn carry_out(
             archived_name: &topic.source.name,
             log,
             at: (topic.name.clone(), partition),
-            allow_missing: wish.allow_missing,
-            tell,
-            is_in_vain,
+            allow_missing: request.allow_missing,
+            notify,
+            is_aborted,
         });
         match topic.stage {
             Stage::Filled => filled.extend(own),
             _ => jobs.extend(own),
         }
     }
-    let check = |_: &mut (), job: &Job<'_>| job.name_damage(&job.log.parts);
-    on_threads(&filled, wish.parallel, || Ok(()), check)?;
+    let check = |_: &mut (), job: &Job<'_>| job.report_damage(&job.log.parts);
+    on_threads(&filled, request.parallel, || Ok(()), check)?;
     // Start with the largest partition, so that it is not copied alone at the end.
     jobs.sort_by_cached_key(|job| std::cmp::Reverse(job.log.size_bytes()));
     while !jobs.is_empty() {
-        on_threads(&jobs, wish.parallel, connect, |cluster, job| {
+        on_threads(&jobs, request.parallel, connect, |cluster, job| {
             job.run(cluster)
         })?;
         // Check the end offsets again: a broker that crashed in the meantime may have lost records
@@ -80,7 +80,7 @@ pub fn carry_out(
             |job| !matches!(ends.get(&job.at), Some(Ok(end)) if *end == job.log.offsets.end),
         );
     }
-    finish(&mut connect()?, plan, tell)
+    finish(&mut connect()?, plan, notify)
 }
 
 /// Creates the new topics among `all`. Returns the errors of those that were rejected.
@@ -100,10 +100,11 @@ pub(super) fn create(
         });
     let mut refusals = Vec::new();
     for some in Vec::from_iter(new).chunks(TOPICS_AT_ONCE) {
-        for told in topics::create_all(cluster, some.to_vec(), dry_run)?.topics {
-            let message = told.error_message.as_ref();
-            refusals
-                .extend(topics::accepted("creating", &told.name, told.error_code, message).err());
+        for response in topics::create_all(cluster, some.to_vec(), dry_run)?.topics {
+            let message = response.error_message.as_ref();
+            refusals.extend(
+                topics::accepted("creating", &response.name, response.error_code, message).err(),
+            );
         }
     }
     Ok(refusals)
@@ -131,7 +132,7 @@ fn begin(cluster: &mut Cluster, plan: &Plan) -> Outcome {
         .map_or(Ok(()), Err)
 }
 
-fn finish(cluster: &mut Cluster, plan: &Plan, tell: &dyn Fn(Event)) -> Outcome {
+fn finish(cluster: &mut Cluster, plan: &Plan, notify: &dyn Fn(Event)) -> Outcome {
     let settings = &plan.settings;
     // Create all ACLs in one request: the first ACL may revoke the permission to create the second.
     let add_acls = |cluster: &mut Cluster| match &settings.acls[..] {
@@ -139,37 +140,41 @@ fn finish(cluster: &mut Cluster, plan: &Plan, tell: &dyn Fn(Event)) -> Outcome {
         all => acls::create(cluster, all),
     };
     if plan.topics.is_empty() {
-        apply(cluster, settings, tell)?;
+        apply(cluster, settings, notify)?;
         return add_acls(cluster);
     }
-    let journal = format!("{JOURNAL}{}", plan.time_ms);
+    let progress_group = format!("{PROGRESS_GROUP_PREFIX}{}", plan.time_ms);
     let mark = |topic: &TopicPlan| ((topic.name.clone(), 0), (0, topic.mark.to_string()));
     let marks = plan.topics.iter().map(mark).collect();
-    for (group, positions) in plan.groups.iter().chain([(&journal, &marks)]) {
+    for (group, positions) in plan.groups.iter().chain([(&progress_group, &marks)]) {
         // The coordinator rejects a commit from a non-member if the group has gained members in the
         // meantime.
-        let code = cluster.commit_with_metadata(group, OUTSIDER, positions)?;
+        let code = cluster.commit_with_metadata(group, NON_MEMBER, positions)?;
         accepted(&format!("committing for group \"{group}\""), code, None)?;
     }
     for topic in &plan.topics {
         cluster.release(&topic.name)?;
     }
-    apply(cluster, settings, tell)?;
+    apply(cluster, settings, notify)?;
     let mut new = Acls::default();
     for acl in &settings.acls {
         new.insert(acl.clone());
     }
-    if new.of(ResourceType::Group, &journal).next().is_none() {
+    if new
+        .of(ResourceType::Group, &progress_group)
+        .next()
+        .is_none()
+    {
         add_acls(cluster)?;
-        delete_journal(cluster, &journal);
+        delete_progress_group(cluster, &progress_group);
         return Ok(());
     }
     // The new ACLs may forbid deleting the group, so delete it first. After that, repeating the
     // command no longer resumes the restore.
-    delete_journal(cluster, &journal);
+    delete_progress_group(cluster, &progress_group);
     if let Err(fault) = add_acls(cluster) {
         let why = fault.why.unwrap_or(fault.what);
-        tell(Event::Missing(format!(
+        notify(Event::Missing(format!(
             "ACLs: {why}; {}",
             plan.without_topics()
         )));
@@ -177,25 +182,26 @@ fn finish(cluster: &mut Cluster, plan: &Plan, tell: &dyn Fn(Event)) -> Outcome {
     Ok(())
 }
 
-fn delete_journal(cluster: &mut Cluster, journal: &str) {
+fn delete_progress_group(cluster: &mut Cluster, progress_group: &str) {
     let request =
-        DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(journal))]);
-    let code = |told: &DeleteGroupsResponse| told.results.first().map_or(0, |one| one.error_code);
-    let deleted = cluster.on_coordinator(journal, i16::MAX, |_| request.clone(), code);
-    if !deleted.is_ok_and(|told| code(&told) == 0) {
-        cluster.say(&format!(
-            "group \"{journal}\" is left over, and may be deleted"
+        DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(progress_group))]);
+    let code =
+        |response: &DeleteGroupsResponse| response.results.first().map_or(0, |one| one.error_code);
+    let deleted = cluster.on_coordinator(progress_group, i16::MAX, |_| request.clone(), code);
+    if !deleted.is_ok_and(|response| code(&response) == 0) {
+        cluster.log_notice(&format!(
+            "group \"{progress_group}\" is left over, and may be deleted"
         ));
     }
 }
 
-fn apply(cluster: &mut Cluster, settings: &Settings, tell: &dyn Fn(Event)) -> Outcome {
+fn apply(cluster: &mut Cluster, settings: &Settings, notify: &dyn Fn(Event)) -> Outcome {
     for (key, value) in &settings.cluster {
         let changed = [(key.clone(), Some(value.clone()))].into();
         match configuration::change(&Resource::Cluster, &changed, false, cluster) {
             // The setting may refer to a listener or a file that these brokers do not have.
             Err(fault) if fault.kind == ErrorKind::InvalidInput && !fault.is_retriable() => {
-                tell(Event::Missing(format!(
+                notify(Event::Missing(format!(
                     "{key}={value}: {}",
                     fault.why.unwrap_or(fault.what)
                 )));

@@ -18,7 +18,7 @@ use ottla_protocol::types::TopicId;
 use crate::settings::{Configs, Settings};
 
 /// The name of the progress group is this prefix followed by the restore time.
-pub(super) const JOURNAL: &str = "ottla-restore-";
+pub(super) const PROGRESS_GROUP_PREFIX: &str = "ottla-restore-";
 
 /// Identifies the archived topic and the time from which a topic is being restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +87,7 @@ impl Target {
             ..Target::default()
         };
         for listed in cluster.list_groups(&[], &[])? {
-            if listed.group.starts_with(JOURNAL) {
+            if listed.group.starts_with(PROGRESS_GROUP_PREFIX) {
                 for ((topic, _), (_, text)) in cluster.committed_with_metadata(&listed.group)? {
                     if let Some(mark) = Mark::parse(&text)
                         && target.topics.contains(&topic)
@@ -105,12 +105,12 @@ impl Target {
             target.has_authorizer = refusal != Some(ErrorCode::SECURITY_DISABLED);
             target.settings = Settings::of_cluster(cluster)?;
             if keys.is_none() {
-                for (name, told) in users::credentials(cluster)? {
+                for (name, response) in users::credentials(cluster)? {
                     target
                         .hidden_users
                         .entry(name)
                         .or_default()
-                        .push(told.mechanism);
+                        .push(response.mechanism);
                 }
             }
         }
@@ -121,9 +121,12 @@ impl Target {
 /// Returns the default configuration of a new topic, or an empty map if the cluster does not
 /// disclose it.
 fn defaults(cluster: &mut Cluster) -> Outcome<Configs> {
-    let imagined = topics::new_topic("ottla-restore-defaults", 1, 1, &[]);
-    let told = topics::create_all(cluster, vec![imagined], true)?.topics;
-    let configs = told.into_iter().filter_map(|topic| topic.configs).flatten();
+    let probe = topics::new_topic("ottla-restore-defaults", 1, 1, &[]);
+    let response = topics::create_all(cluster, vec![probe], true)?.topics;
+    let configs = response
+        .into_iter()
+        .filter_map(|topic| topic.configs)
+        .flatten();
     Ok(configs
         .filter_map(|one| Some((one.name.to_string(), one.value?.to_string())))
         .collect())

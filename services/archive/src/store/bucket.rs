@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use super::options::Options;
 use super::{roles, unusable};
-use crate::buffers::Buffers;
+use crate::buffers::BufferPool;
 
 /// The timeout of a whole call, as a multiple of the request timeout. A listing may consist of many
 /// pages.
@@ -107,7 +107,7 @@ impl Bucket {
         &self,
         path: &str,
         max_bytes: u64,
-        buffers: &Buffers,
+        buffers: &BufferPool,
     ) -> Outcome<Option<Bytes>> {
         let options = GetOptions::default().with_range(Some(0..max_bytes));
         self.wait(async {
@@ -131,7 +131,7 @@ impl Bucket {
                 bytes.extend_from_slice(&chunk);
             }
             bytes.truncate(size);
-            Ok(Some(buffers.lend(bytes)))
+            Ok(Some(buffers.freeze(bytes)))
         })
     }
 

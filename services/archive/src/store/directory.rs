@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::buffers::Buffers;
+use crate::buffers::BufferPool;
 
 /// The folder that holds files until they are complete and synced.
 const PARTIAL: &str = ".partial";
@@ -44,7 +44,7 @@ impl Directory {
         &self,
         path: &str,
         max_bytes: u64,
-        buffers: &Buffers,
+        buffers: &BufferPool,
     ) -> io::Result<Option<Bytes>> {
         let path = self.root.join(path);
         // Accept only regular files: opening a named pipe would block forever.
@@ -53,7 +53,7 @@ impl Directory {
         };
         let mut bytes = buffers.take(about.len().min(max_bytes) as usize);
         File::open(path)?.take(max_bytes).read_to_end(&mut bytes)?;
-        Ok(Some(buffers.lend(bytes)))
+        Ok(Some(buffers.freeze(bytes)))
     }
 
     pub(super) fn put(&self, path: &str, chunks: &[Bytes]) -> io::Result<()> {

@@ -18,20 +18,20 @@ use ottla_security::Principal;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use super::asked::Form;
+use super::params::Form;
 use super::refusal::{MEDIA, Refusal, Reply};
 use super::rights::Rights;
 use crate::input::accepted;
 use crate::limits::BODY_BYTES_MAX;
 use crate::problem::Problem;
-use crate::state::{CLIENT_ID, Node, in_turn};
-use crate::visit::Visit;
+use crate::session::UserSession;
+use crate::state::{CLIENT_ID, Node, run_blocking};
 
 /// The body of a response, or an error.
-pub(super) type Told = Result<Vec<u8>, Error>;
+pub(super) type BodyResult = Result<Vec<u8>, Error>;
 
-pub(super) fn json(body: &impl Serialize) -> Told {
-    serde_json::to_vec(body).map_err(|_| Problem::defect().into())
+pub(super) fn json(body: &impl Serialize) -> BodyResult {
+    serde_json::to_vec(body).map_err(|_| Problem::internal().into())
 }
 
 /// The path parameters. Each is empty if the path lacks it. An empty subject means the whole
@@ -58,11 +58,11 @@ impl Names {
 }
 
 pub(super) struct Caller {
-    pub(super) visit: Visit,
+    pub(super) session: UserSession,
     pub(super) rights: Rights,
     pub(super) names: Names,
     media: &'static str,
-    has_turn: bool,
+    has_permit: bool,
     worked: Cell<Duration>,
 }
 
@@ -74,16 +74,16 @@ where
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Caller, Refusal> {
         Arc::<Node>::from_ref(state).kafka()?;
-        let visit = Visit::from_request_parts(parts, state).await?;
+        let session = UserSession::from_request_parts(parts, state).await?;
         let names = extract::Path::<Names>::from_request_parts(parts, state).await;
         let mut names = names.map_err(|why| Refusal::new(400, why.body_text()))?.0;
         names.subject = names.in_context(Some(&names.subject)).unwrap_or_default();
         Ok(Caller {
             names,
             media: media_for(&parts.headers),
-            rights: Rights::of(&visit)?,
-            visit,
-            has_turn: false,
+            rights: Rights::of(&session)?,
+            session,
+            has_permit: false,
             worked: Cell::default(),
         })
     }
@@ -103,10 +103,10 @@ impl Caller {
     /// memory.
     pub(super) async fn look(
         self,
-        ask: impl Fn(&Caller, &View<'_>) -> Told + Send + 'static,
+        ask: impl Fn(&Caller, &View<'_>) -> BodyResult + Send + 'static,
     ) -> Reply {
         match self
-            .visit
+            .session
             .registry
             .peek(|view| self.timed(|| ask(&self, view)))
         {
@@ -117,7 +117,7 @@ impl Caller {
 
     pub(super) async fn work(
         self,
-        ask: impl Fn(&Caller, &View<'_>) -> Told + Send + 'static,
+        ask: impl Fn(&Caller, &View<'_>) -> BodyResult + Send + 'static,
     ) -> Reply {
         self.reading(move |caller| caller.read(|view| ask(caller, view)))
             .await
@@ -125,36 +125,36 @@ impl Caller {
 
     pub(super) async fn reading(
         self,
-        work: impl FnOnce(&Caller) -> Told + Send + 'static,
+        work: impl FnOnce(&Caller) -> BodyResult + Send + 'static,
     ) -> Reply {
-        let places = Arc::clone(&self.visit.schema_reads);
-        self.in_turn(&places, work).await
+        let permits = Arc::clone(&self.session.schema_reads);
+        self.run_blocking(&permits, work).await
     }
 
     /// Runs a write on a blocking thread. Writes have their own permits, so writers that wait for a
     /// leader do not block readers.
     pub(super) async fn writing(
         self,
-        work: impl FnOnce(&Caller) -> Told + Send + 'static,
+        work: impl FnOnce(&Caller) -> BodyResult + Send + 'static,
     ) -> Reply {
-        let places = Arc::clone(&self.visit.schema_writes);
-        self.in_turn(&places, work).await
+        let permits = Arc::clone(&self.session.schema_writes);
+        self.run_blocking(&permits, work).await
     }
 
-    async fn in_turn(
+    async fn run_blocking(
         mut self,
-        places: &Arc<Semaphore>,
-        work: impl FnOnce(&Caller) -> Told + Send + 'static,
+        permits: &Arc<Semaphore>,
+        work: impl FnOnce(&Caller) -> BodyResult + Send + 'static,
     ) -> Reply {
-        self.has_turn = true;
-        let (told, caller) = in_turn(places, move || Ok((work(&self), self))).await?;
-        caller.answer(told).await
+        self.has_permit = true;
+        let (result, caller) = run_blocking(permits, move || Ok((work(&self), self))).await?;
+        caller.answer(result).await
     }
 
     /// Reads from the registry. Call it only on a blocking thread.
-    pub(super) fn read(&self, ask: impl Fn(&View<'_>) -> Told) -> Told {
+    pub(super) fn read(&self, ask: impl Fn(&View<'_>) -> BodyResult) -> BodyResult {
         self.rights
-            .read(&self.visit.registry, |view| self.timed(|| ask(view)))
+            .read(&self.session.registry, |view| self.timed(|| ask(view)))
     }
 
     /// Executes a command. Call it only on a blocking thread. `check` sees the same view as the
@@ -164,7 +164,7 @@ impl Caller {
         command: &C,
         check: impl Fn(&View<'_>) -> Result<(), Error>,
     ) -> Result<C::Reply, Error> {
-        self.visit.registry.write(&Checked {
+        self.session.registry.write(&Checked {
             caller: self,
             command,
             check,
@@ -180,7 +180,7 @@ impl Caller {
         form: &Form,
     ) -> Result<Option<Vec<SchemaTags>>, Error> {
         let parses = form.format.is_some() || form.find_tags.is_some();
-        self.needs_turn_if(parses || content.schema.len() > BODY_BYTES_MAX)?;
+        self.needs_permit_if(parses || content.schema.len() > BODY_BYTES_MAX)?;
         if parses {
             self.rights
                 .need_references(view, subject, &content.references)?;
@@ -193,7 +193,7 @@ impl Caller {
             .map(|wanted| view.find_tags(content, subject, &wanted))
             .transpose()?;
         if let Some(format) = form.format.as_deref().map(str::to_ascii_lowercase) {
-            let context = subject.neighbour("").to_string();
+            let context = subject.in_same_context("").to_string();
             content.schema = view.formatted(content, Some(&context), &format)?;
         }
         if form
@@ -210,8 +210,8 @@ impl Caller {
 
     /// Fails if long-running work is about to run on the listener thread. The error never reaches
     /// the client: [`Caller::look`] retries on a blocking thread.
-    pub(super) fn needs_turn_if(&self, is_long: bool) -> Result<(), Error> {
-        match is_long && !self.has_turn {
+    pub(super) fn needs_permit_if(&self, is_long: bool) -> Result<(), Error> {
+        match is_long && !self.has_permit {
             true => Err(Error::new(
                 Code::TIMEOUT,
                 "too much work for the listener thread",
@@ -226,21 +226,21 @@ impl Caller {
         done
     }
 
-    pub(super) async fn answer(self, told: Told) -> Reply {
+    pub(super) async fn answer(self, result: BodyResult) -> Reply {
         let Caller {
-            visit,
+            session,
             rights,
             media,
             worked,
             ..
         } = self;
         drop(rights);
-        let broker = visit
+        let broker = session
             .broker()
             .ok()
             .filter(|broker| broker.metadata.has_quotas());
         let pause = broker.map_or(Duration::ZERO, |broker| {
-            let user = visit.principal().unwrap_or_else(Principal::anonymous);
+            let user = session.principal().unwrap_or_else(Principal::anonymous);
             pause_after(&broker, user.name(), CLIENT_ID, worked.get())
         });
         if !pause.is_zero() {
@@ -251,7 +251,7 @@ impl Caller {
                 header::CONTENT_TYPE,
                 header::HeaderValue::from_static(media),
             )],
-            told?,
+            result?,
         )
             .into_response())
     }

@@ -7,8 +7,8 @@ use ottla_schema::Format;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::asked::{Asked, Form, Listing, flag};
 use super::caller::{Caller, json};
+use super::params::{Form, Listing, Params, flag};
 use super::refusal::Reply;
 use super::rights::{no_schema, text_of};
 use super::subjects::Prefixed;
@@ -69,57 +69,64 @@ impl Caller {
     }
 
     /// Returns the subject that determines the context of the id.
-    fn subject_for(&self, view: &View<'_>, asked: Option<&str>) -> Option<String> {
-        let subject = self.names.in_context(asked)?;
+    fn subject_for(&self, view: &View<'_>, params: Option<&str>) -> Option<String> {
+        let subject = self.names.in_context(params)?;
         Some(match self.number() {
             Ok(id) => view.subject_for_id(id, &subject),
             Err(_) => subject,
         })
     }
 
-    fn by_id(&self, view: &View<'_>, asked: &ById) -> Result<SchemaText, Error> {
-        let subject = self.subject_for(view, asked.subject.as_deref());
+    fn by_id(&self, view: &View<'_>, params: &ById) -> Result<SchemaText, Error> {
+        let subject = self.subject_for(view, params.subject.as_deref());
         let (id, subject) = (self.id()?, subject.as_deref());
         let holder = self.rights.need_id(view, id, subject)?;
         let mut text = text_of(view, id, subject)?;
-        text.schema_tags = self.shape(view, holder, &mut text.content, &asked.form)?;
-        text.max_id = asked.fetch_max_id.then(|| view.max_id(subject));
+        text.schema_tags = self.shape(view, holder, &mut text.content, &params.form)?;
+        text.max_id = params.fetch_max_id.then(|| view.max_id(subject));
         Ok(text)
     }
 
-    fn uses(&self, view: &View<'_>, asked: &Uses) -> Result<Vec<SubjectVersion>, Error> {
-        let subject = self.subject_for(view, asked.subject.as_deref());
+    fn uses(&self, view: &View<'_>, params: &Uses) -> Result<Vec<SubjectVersion>, Error> {
+        let subject = self.subject_for(view, params.subject.as_deref());
         let (id, subject) = (self.number()?, subject.as_deref());
         self.rights.need_id(view, SchemaId::Number(id), subject)?;
-        let mut all = view.versions_of_id(id, subject, asked.listing.deleted())?;
+        let mut all = view.versions_of_id(id, subject, params.listing.deleted())?;
         all.retain(|one| self.rights.sees(&Subject::parse(&one.subject)));
         Ok(all)
     }
 }
 
-pub(super) async fn get(caller: Caller, Asked(asked): Asked<ById>) -> Reply {
+pub(super) async fn get(caller: Caller, Params(params): Params<ById>) -> Reply {
     caller
-        .look(move |caller, view| json(&caller.by_id(view, &asked)?))
+        .look(move |caller, view| json(&caller.by_id(view, &params)?))
         .await
 }
 
-pub(super) async fn text(caller: Caller, Asked(asked): Asked<ById>) -> Reply {
+pub(super) async fn text(caller: Caller, Params(params): Params<ById>) -> Reply {
     caller
-        .look(move |caller, view| Ok(caller.by_id(view, &asked)?.content.schema.as_bytes().into()))
+        .look(move |caller, view| {
+            Ok(caller
+                .by_id(view, &params)?
+                .content
+                .schema
+                .as_bytes()
+                .into())
+        })
         .await
 }
 
-pub(super) async fn versions(caller: Caller, Asked(asked): Asked<Uses>) -> Reply {
+pub(super) async fn versions(caller: Caller, Params(params): Params<Uses>) -> Reply {
     caller
-        .look(move |caller, view| json(&asked.listing.page.of(caller.uses(view, &asked)?)))
+        .look(move |caller, view| json(&params.listing.page.of(caller.uses(view, &params)?)))
         .await
 }
 
-pub(super) async fn subjects(caller: Caller, Asked(asked): Asked<Uses>) -> Reply {
+pub(super) async fn subjects(caller: Caller, Params(params): Params<Uses>) -> Reply {
     let reply = caller.look(move |caller, view| {
-        let mut all = caller.uses(view, &asked)?;
+        let mut all = caller.uses(view, &params)?;
         all.dedup_by(|one, other| one.subject == other.subject);
-        json(&asked.listing.page.of(all.iter().map(|one| &one.subject)))
+        json(&params.listing.page.of(all.iter().map(|one| &one.subject)))
     });
     reply.await
 }
@@ -138,27 +145,27 @@ pub(super) async fn of_guid(caller: Caller) -> Reply {
     reply.await
 }
 
-pub(super) async fn all(caller: Caller, Asked(asked): Asked<All>) -> Reply {
+pub(super) async fn all(caller: Caller, Params(params): Params<All>) -> Reply {
     let reply = caller.work(move |caller, view| {
         let Prefixed {
             subject_prefix,
             listing,
-        } = &asked.subjects;
+        } = &params.subjects;
         let prefix = caller.names.in_context(subject_prefix.as_deref());
         let mut aliases = view.aliases(prefix.as_deref());
         aliases.retain(|_, names| {
-            names.retain(|name| asked.aliases && caller.rights.sees(name));
+            names.retain(|name| params.aliases && caller.rights.sees(name));
             !names.is_empty()
         });
         let mut all = view.schemas(
             prefix.as_deref(),
             &aliases,
             listing.deleted(),
-            asked.latest_only,
+            params.latest_only,
         );
         all.retain(|one| {
             let has_rule = |kind| one.content.has_rule_of_type(kind);
-            asked.rule_type.as_deref().is_none_or(has_rule)
+            params.rule_type.as_deref().is_none_or(has_rule)
                 && caller.rights.sees(&Subject::parse(&one.subject))
         });
         let page = listing.page.of(all);

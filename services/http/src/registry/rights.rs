@@ -19,7 +19,7 @@ use ottla_security::Identity;
 use ottla_security::acl::{CLUSTER, Operation, ResourceType};
 
 use super::refusal::FORBIDDEN;
-use crate::visit::Visit;
+use crate::session::UserSession;
 
 /// The authorization state of one request.
 pub(super) struct Rights {
@@ -44,10 +44,10 @@ fn resource(subject: &Subject) -> (ResourceType, String) {
 }
 
 impl Rights {
-    pub(super) fn of(visit: &Visit) -> Result<Rights, Error> {
-        let user = match &visit.user {
-            Some(user) if visit.config.rights.has_authorizer => {
-                Some((visit.broker()?, user.clone()))
+    pub(super) fn of(session: &UserSession) -> Result<Rights, Error> {
+        let user = match &session.user {
+            Some(user) if session.config.rights.has_authorizer => {
+                Some((session.broker()?, user.clone()))
             }
             _ => None,
         };
@@ -194,7 +194,7 @@ pub(super) fn text_of(
     }
 }
 
-impl Visit {
+impl UserSession {
     /// Returns the schema if this user may read it and everything it refers to. Blocking. Do not
     /// call it on the listener thread.
     pub(crate) fn schema(&self, id: SchemaId, of: &str) -> Result<Arc<Schema>, Error> {
@@ -204,7 +204,7 @@ impl Visit {
             let subject = rights.need_id(view, id, Some(&of))?;
             let text = text_of(view, id, Some(&of))?;
             rights.need_references(view, subject, &text.content.references)?;
-            view.schema_beside(id, &of)
+            view.schema_in_context(id, &of)
         })
     }
 }

@@ -15,12 +15,12 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::asked::{Asked, Page, flag};
-use super::caller::{Caller, Told, json, media_for};
+use super::caller::{BodyResult, Caller, json, media_for};
+use super::params::{Page, Params, flag};
 use super::refusal::Reply;
 use crate::input::Body;
 use crate::problem::Answer;
-use crate::state::This;
+use crate::state::NodeExtractor;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -65,23 +65,23 @@ impl Caller {
     async fn change<C: Command + Send + 'static>(
         self,
         command: C,
-        tell: fn(&C::Reply) -> Told,
+        to_body: fn(&C::Reply) -> BodyResult,
     ) -> Reply {
-        self.writing(move |caller| tell(&caller.write(&command, |_| Ok(()))?))
+        self.writing(move |caller| to_body(&caller.write(&command, |_| Ok(()))?))
             .await
     }
 }
 
-fn mode_body(mode: &impl ToString) -> Told {
+fn mode_body(mode: &impl ToString) -> BodyResult {
     json(&ModeBody {
         mode: Some(mode.to_string()),
     })
 }
 
-pub(super) async fn config(caller: Caller, Asked(asked): Asked<Inherited>) -> Reply {
+pub(super) async fn config(caller: Caller, Params(params): Params<Inherited>) -> Reply {
     let subject = caller.scope(Describe)?;
     caller
-        .look(move |_, view| json(&view.config(subject.as_deref(), asked.default_to_global)?))
+        .look(move |_, view| json(&view.config(subject.as_deref(), params.default_to_global)?))
         .await
 }
 
@@ -103,16 +103,16 @@ pub(super) async fn delete_config(caller: Caller) -> Reply {
     caller.change(DeleteConfig { subject }, json).await
 }
 
-pub(super) async fn mode(caller: Caller, Asked(asked): Asked<Inherited>) -> Reply {
+pub(super) async fn mode(caller: Caller, Params(params): Params<Inherited>) -> Reply {
     let subject = caller.scope(Describe)?;
     caller
-        .look(move |_, view| mode_body(&view.mode(subject.as_deref(), asked.default_to_global)?))
+        .look(move |_, view| mode_body(&view.mode(subject.as_deref(), params.default_to_global)?))
         .await
 }
 
 pub(super) async fn set_mode(
     caller: Caller,
-    Asked(Forced { force }): Asked<Forced>,
+    Params(Forced { force }): Params<Forced>,
     body: Answer<Body<ModeBody>>,
 ) -> Reply {
     let subject = caller.scope(AlterConfigs)?;
@@ -144,7 +144,7 @@ pub(super) async fn set_mode(
 
 pub(super) async fn delete_mode(
     caller: Caller,
-    Asked(Recursive { recursive }): Asked<Recursive>,
+    Params(Recursive { recursive }): Params<Recursive>,
 ) -> Reply {
     let command = DeleteMode {
         subject: caller.scope(AlterConfigs)?,
@@ -161,10 +161,10 @@ pub(super) async fn delete_mode(
     reply.await
 }
 
-pub(super) async fn contexts(caller: Caller, Asked(asked): Asked<Contexts>) -> Reply {
+pub(super) async fn contexts(caller: Caller, Params(params): Params<Contexts>) -> Reply {
     let reply = caller.work(move |caller, view| {
         let (mut all, top) = (view.contexts(), Subject::parse(""));
-        all.retain(|one| one.starts_with(asked.context_prefix.as_deref().unwrap_or_default()));
+        all.retain(|one| one.starts_with(params.context_prefix.as_deref().unwrap_or_default()));
         if !caller.rights.sees(&top) {
             let subjects = view.subjects(None, Deleted::With);
             let seen = subjects
@@ -174,7 +174,7 @@ pub(super) async fn contexts(caller: Caller, Asked(asked): Asked<Contexts>) -> R
             let seen = BTreeSet::from_iter(seen.chain([top]).map(|one| one.context));
             all.retain(|context| seen.contains(context.as_str()));
         }
-        json(&asked.page.of(all))
+        json(&params.page.of(all))
     });
     reply.await
 }
@@ -185,14 +185,14 @@ pub(super) async fn delete_context(caller: Caller) -> Reply {
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(super) async fn root(node: This, headers: HeaderMap) -> Reply {
+pub(super) async fn root(node: NodeExtractor, headers: HeaderMap) -> Reply {
     node.kafka()?;
     Ok(([(header::CONTENT_TYPE, media_for(&headers))], "{}").into_response())
 }
 
 pub(super) async fn cluster_id(caller: Caller) -> Reply {
     let id = caller
-        .visit
+        .session
         .broker()?
         .metadata
         .image()

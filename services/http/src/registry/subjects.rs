@@ -8,8 +8,8 @@ use ottla_security::acl::Operation::{self, AlterConfigs, Delete, Describe, Write
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::asked::{Asked, Form, Listing, Page, Sent, also_deleted, flag};
 use super::caller::{Caller, json};
+use super::params::{Form, Listing, Page, Params, SchemaBody, also_deleted, flag};
 use super::refusal::{Refusal, Reply};
 use crate::input::Query;
 use crate::limits::BODY_BYTES_MAX;
@@ -109,59 +109,59 @@ impl Caller {
         Ok(one)
     }
 
-    fn by_version(&self, view: &View<'_>, asked: &One) -> Result<Registered, Error> {
+    fn by_version(&self, view: &View<'_>, params: &One) -> Result<Registered, Error> {
         self.need(view, Describe)?;
         let found = view.version(
             &self.names.subject,
             self.version()?,
-            also_deleted(asked.deleted),
+            also_deleted(params.deleted),
         )?;
-        self.shaped(view, found, &asked.form)
+        self.shaped(view, found, &params.form)
     }
 }
 
-pub(super) async fn list(caller: Caller, Asked(asked): Asked<Prefixed>) -> Reply {
+pub(super) async fn list(caller: Caller, Params(params): Params<Prefixed>) -> Reply {
     let reply = caller.work(move |caller, view| {
-        let prefix = caller.names.in_context(asked.subject_prefix.as_deref());
-        let mut all = view.subjects(prefix.as_deref(), asked.listing.deleted());
+        let prefix = caller.names.in_context(params.subject_prefix.as_deref());
+        let mut all = view.subjects(prefix.as_deref(), params.listing.deleted());
         all.retain(|one| caller.rights.sees(&Subject::parse(one)));
-        json(&asked.listing.page.of(all))
+        json(&params.listing.page.of(all))
     });
     reply.await
 }
 
-pub(super) async fn versions(caller: Caller, Asked(asked): Asked<Versions>) -> Reply {
+pub(super) async fn versions(caller: Caller, Params(params): Params<Versions>) -> Reply {
     let reply = caller.look(move |caller, view| {
         caller.need(view, Describe)?;
         let of = |deleted| view.versions(&caller.names.subject, deleted);
-        let all = if asked.deleted_as_negative {
+        let all = if params.deleted_as_negative {
             let negative = of(Deleted::Only)?.into_iter().map(i32::saturating_neg);
             let mut all = Vec::from_iter(negative.chain(of(Deleted::Without).unwrap_or_default()));
             all.sort_by_key(|version| version.unsigned_abs());
             all
         } else {
-            of(asked.listing.deleted())?
+            of(params.listing.deleted())?
         };
-        json(&asked.listing.page.of(all))
+        json(&params.listing.page.of(all))
     });
     reply.await
 }
 
-pub(super) async fn get(caller: Caller, Asked(asked): Asked<One>) -> Reply {
+pub(super) async fn get(caller: Caller, Params(params): Params<One>) -> Reply {
     caller
-        .look(move |caller, view| json(&caller.by_version(view, &asked)?))
+        .look(move |caller, view| json(&caller.by_version(view, &params)?))
         .await
 }
 
-pub(super) async fn text(caller: Caller, Asked(asked): Asked<One>) -> Reply {
+pub(super) async fn text(caller: Caller, Params(params): Params<One>) -> Reply {
     let reply = caller.look(move |caller, view| {
-        let found = caller.by_version(view, &asked)?;
+        let found = caller.by_version(view, &params)?;
         Ok(found.content.schema.as_bytes().into())
     });
     reply.await
 }
 
-pub(super) async fn referenced_by(caller: Caller, Asked(page): Asked<Page>) -> Reply {
+pub(super) async fn referenced_by(caller: Caller, Params(page): Params<Page>) -> Reply {
     let reply = caller.work(move |caller, view| {
         caller.need(view, Describe)?;
         let mut ids = view.referenced_by(&caller.names.subject, caller.version()?)?;
@@ -173,7 +173,7 @@ pub(super) async fn referenced_by(caller: Caller, Asked(page): Asked<Page>) -> R
 
 pub(super) async fn with_metadata(
     caller: Caller,
-    Asked(asked): Asked<One>,
+    Params(params): Params<One>,
     pairs: Answer<Query<Vec<(String, String)>>>,
 ) -> Reply {
     let Query(pairs) = pairs?;
@@ -191,41 +191,41 @@ pub(super) async fn with_metadata(
     let reply = caller.work(move |caller, view| {
         caller.need(view, Describe)?;
         let found =
-            view.with_metadata(&caller.names.subject, &wanted, also_deleted(asked.deleted))?;
-        json(&caller.shaped(view, found, &asked.form)?)
+            view.with_metadata(&caller.names.subject, &wanted, also_deleted(params.deleted))?;
+        json(&caller.shaped(view, found, &params.form)?)
     });
     reply.await
 }
 
 pub(super) async fn lookup(
     caller: Caller,
-    Asked(asked): Asked<Normalize<One>>,
-    Sent(schema, _room): Sent<NewSchema>,
+    Params(params): Params<Normalize<One>>,
+    SchemaBody(schema, _room): SchemaBody<NewSchema>,
 ) -> Reply {
     let reply = caller.look(move |caller, view| {
         let size_bytes = schema.schema.as_ref().map_or(0, |text| text.len());
-        caller.needs_turn_if(size_bytes > BODY_BYTES_MAX || !schema.references.is_empty())?;
+        caller.needs_permit_if(size_bytes > BODY_BYTES_MAX || !schema.references.is_empty())?;
         let (subject, deleted) = (
             caller.need(view, Describe)?,
-            also_deleted(asked.rest.deleted),
+            also_deleted(params.rest.deleted),
         );
         caller
             .rights
             .need_references(view, &subject, &schema.references)?;
         let name = &caller.names.subject;
-        let known = view.looked_up(name, &schema, asked.normalize, deleted);
-        caller.needs_turn_if(known.is_none())?;
+        let known = view.looked_up(name, &schema, params.normalize, deleted);
+        caller.needs_permit_if(known.is_none())?;
         let found =
-            known.map_or_else(|| view.lookup(name, &schema, asked.normalize, deleted), Ok)?;
-        json(&caller.shaped(view, found, &asked.rest.form)?)
+            known.map_or_else(|| view.lookup(name, &schema, params.normalize, deleted), Ok)?;
+        json(&caller.shaped(view, found, &params.rest.form)?)
     });
     reply.await
 }
 
 pub(super) async fn check(
     caller: Caller,
-    Asked(asked): Asked<Normalize<Verbose>>,
-    Sent(schema, _room): Sent<NewSchema>,
+    Params(params): Params<Normalize<Verbose>>,
+    SchemaBody(schema, _room): SchemaBody<NewSchema>,
 ) -> Reply {
     let version = caller
         .names
@@ -234,14 +234,14 @@ pub(super) async fn check(
         .map(str::parse)
         .transpose()?;
     let reply = caller.reading(move |caller| {
-        caller.visit.registry.catch_up()?;
+        caller.session.registry.catch_up()?;
         caller.read(|view| {
             caller.need_to_compare(view, Describe, &schema)?;
             let reasons =
-                view.compatibility(&caller.names.subject, version, &schema, asked.normalize)?;
+                view.compatibility(&caller.names.subject, version, &schema, params.normalize)?;
             json(&Verdict {
                 is_compatible: reasons.is_empty(),
-                messages: asked.rest.verbose.then_some(reasons),
+                messages: params.rest.verbose.then_some(reasons),
             })
         })
     });
@@ -250,19 +250,19 @@ pub(super) async fn check(
 
 pub(super) async fn register(
     caller: Caller,
-    Asked(asked): Asked<Normalize<Registration>>,
-    Sent(schema, _room): Sent<NewSchema>,
+    Params(params): Params<Normalize<Registration>>,
+    SchemaBody(schema, _room): SchemaBody<NewSchema>,
 ) -> Reply {
     let mut command = Register {
         subject: caller.names.subject.clone(),
         schema,
-        normalize: asked.normalize,
-        force: asked.rest.force,
+        normalize: params.normalize,
+        force: params.rest.force,
     };
     let reply = caller.writing(move |caller| {
         // Without the permission to force, a compatible schema is still accepted.
         let may_force = |view: &View<'_>| caller.need(view, AlterConfigs);
-        let registry = &caller.visit.registry;
+        let registry = &caller.session.registry;
         command.force = command.force && caller.rights.read(registry, may_force).is_ok();
         let stored = caller.write(&command, |view| {
             let subject = caller.need_to_compare(view, Write, &command.schema)?;
@@ -276,7 +276,7 @@ pub(super) async fn register(
         })?;
         // The schema is already stored, so a formatting failure must not look like a rejection.
         let shaped =
-            caller.read(|view| json(&caller.shaped(view, stored.clone(), &asked.rest.form)?));
+            caller.read(|view| json(&caller.shaped(view, stored.clone(), &params.rest.form)?));
         shaped.or_else(|_| json(&stored))
     });
     reply.await
@@ -284,7 +284,7 @@ pub(super) async fn register(
 
 pub(super) async fn delete(
     caller: Caller,
-    Asked(Deletion { permanent }): Asked<Deletion>,
+    Params(Deletion { permanent }): Params<Deletion>,
 ) -> Reply {
     let reply = caller.writing(move |caller| {
         let subject = caller.names.subject.clone();

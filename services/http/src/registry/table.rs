@@ -14,7 +14,7 @@ use ottla_security::acl::Operation;
 use schemars::SchemaGenerator;
 use serde_json::{Value, json};
 
-use super::asked::{Form, Page, SCHEMA_BODY_BYTES_MAX};
+use super::params::{Form, Page, SCHEMA_BODY_BYTES_MAX};
 use super::refusal::{MEDIA, Refusal};
 use super::subjects::{Deletion, Normalize, One, Prefixed, Registration, Verbose, Versions};
 use super::{ids, settings, subjects};
@@ -41,7 +41,10 @@ pub(crate) static API: Api = Api {
         (408, "the body did not arrive within 30 s"),
         (413, "the body is too large"),
         (422, "the request is well-formed but invalid"),
-        (500, "the topic `_schemas` cannot be read or written at the moment"),
+        (
+            500,
+            "the topic `_schemas` cannot be read or written at the moment",
+        ),
         (503, "this broker is starting or stopping"),
     ],
     error_media: MEDIA[0],

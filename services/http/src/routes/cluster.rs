@@ -3,14 +3,14 @@
 
 use axum::Json;
 use ottla_broker::observe::clients::ClientReport;
-use ottla_client::health::{Findings, troubles};
+use ottla_client::health::{Findings, find_problems};
 use ottla_protocol::health::{Problem, Severity};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::health::NAMED_MAX;
 use crate::problem::Answer;
-use crate::visit::Visit;
+use crate::session::UserSession;
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Overview {
@@ -60,13 +60,13 @@ struct Traffic {
     bytes_out: u64,
 }
 
-pub(crate) async fn overview(node: Visit) -> Answer<Json<Overview>> {
+pub(crate) async fn overview(node: UserSession) -> Answer<Json<Overview>> {
     let shared = node.clone();
-    node.ask(move |cluster| look(&shared, troubles(cluster)?).map(Json))
+    node.ask(move |cluster| build_overview(&shared, find_problems(cluster)?).map(Json))
         .await
 }
 
-fn look(node: &Visit, findings: Findings) -> Answer<Overview> {
+fn build_overview(node: &UserSession, findings: Findings) -> Answer<Overview> {
     let (broker, observation) = (node.broker()?, node.observation());
     let (image, quorum) = (broker.metadata.image(), broker.controller.quorum());
     let partitions = || image.topics.iter().flat_map(|topic| &topic.partitions);
@@ -121,7 +121,7 @@ pub(crate) struct Clients {
     clients: Vec<ClientReport>,
 }
 
-pub(crate) async fn connected(node: Visit) -> Answer<Json<Clients>> {
+pub(crate) async fn connected(node: UserSession) -> Answer<Json<Clients>> {
     let broker = node.broker()?;
     Ok(Json(Clients {
         node_id: broker.node_id.0,

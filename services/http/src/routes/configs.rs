@@ -12,10 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::input::{Body, Path};
 use crate::problem::Answer;
-use crate::visit::Visit;
+use crate::session::UserSession;
 
 #[derive(Deserialize, JsonSchema)]
-#[serde(untagged, expecting = "a setting must be a string, a number, true or false")]
+#[serde(
+    untagged,
+    expecting = "a setting must be a string, a number, true or false"
+)]
 #[schemars(inline)]
 enum Setting {
     Text(String),
@@ -60,12 +63,15 @@ struct Key {
     documentation: String,
 }
 
-pub(crate) async fn of_topic(node: Visit, topic: Path<String>) -> Answer<Json<Configuration>> {
+pub(crate) async fn of_topic(
+    node: UserSession,
+    topic: Path<String>,
+) -> Answer<Json<Configuration>> {
     change_topic(node, topic, Body(Settings::default())).await
 }
 
 pub(crate) async fn change_topic(
-    node: Visit,
+    node: UserSession,
     Path(topic): Path<String>,
     Body(settings): Body<Settings>,
 ) -> Answer<Json<Configuration>> {
@@ -80,7 +86,10 @@ pub(crate) async fn change_topic(
     .await
 }
 
-pub(crate) async fn of_broker(node: Visit, Path(id): Path<i32>) -> Answer<Json<Configuration>> {
+pub(crate) async fn of_broker(
+    node: UserSession,
+    Path(id): Path<i32>,
+) -> Answer<Json<Configuration>> {
     node.ask(move |cluster| {
         cluster.broker_ids()?;
         let exists = cluster.existing_broker(id);

@@ -8,8 +8,8 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use ottla_client::cluster::offsets::At;
-use ottla_client::consumer::place::Place;
-use ottla_client::consumer::reader::Portion;
+use ottla_client::consumer::place::ReadPosition;
+use ottla_client::consumer::reader::PollLimits;
 use ottla_client::error::{Error, Outcome};
 use ottla_client::record::Record;
 use ottla_protocol::error::ErrorCode;
@@ -18,12 +18,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::decode::{Decode, decoder};
 use crate::input::{Body, Path, Query, check_name, check_topic, within};
-use crate::members::{Consumer, Members, Seat, Subscription, enrol};
+use crate::members::{Consumer, ConsumerState, Members, Subscription, start_consumer};
 use crate::message::RecordSchema;
 use crate::problem::{Answer, Problem};
 use crate::scan::{Isolation, PORTION};
+use crate::session::UserSession;
 use crate::state::TIMEOUT;
-use crate::visit::Visit;
 
 /// The default name of a consumer.
 const UNNAMED: &str = "http";
@@ -48,7 +48,7 @@ pub(crate) struct Join {
 }
 
 impl Join {
-    async fn subscription(&self, node: &Visit) -> Answer<Subscription> {
+    async fn subscription(&self, node: &UserSession) -> Answer<Subscription> {
         check_name("consumer_id", &self.consumer_id)?;
         if self.topics.is_empty() {
             return Err(Problem::usage("topics must not be empty"));
@@ -62,7 +62,8 @@ impl Join {
             300_000,
             (1_000, 86_400_000),
         )?;
-        let start = Place::parse(self.from.as_deref().unwrap_or("start"), SystemTime::now())?;
+        let start =
+            ReadPosition::parse(self.from.as_deref().unwrap_or("start"), SystemTime::now())?;
         let topics = self.topics.clone();
         node.ask(move |cluster| Ok(cluster.existing_topics(&topics)?))
             .await?;
@@ -106,19 +107,19 @@ pub(crate) struct Joined {
 }
 
 pub(crate) async fn join(
-    node: Visit,
+    node: UserSession,
     State(members): State<Arc<Members>>,
     Path(group): Path<String>,
     Body(join): Body<Join>,
 ) -> Answer<Json<Joined>> {
-    let consumer = enrol(
+    let consumer = start_consumer(
         &members,
         &node,
         &group,
         &join.consumer_id,
         join.subscription(&node).await?,
     )?;
-    let assigned = consumer.run(TIMEOUT, |seat| seat.reader.next_offsets(), |_, _| {});
+    let assigned = consumer.run(TIMEOUT, |state| state.reader.next_offsets(), |_, _| {});
     Ok(Json(Joined {
         assignment: assigned.await?.map(positions),
         group,
@@ -128,12 +129,12 @@ pub(crate) async fn join(
 }
 
 pub(crate) async fn leave(
-    node: Visit,
+    node: UserSession,
     State(members): State<Arc<Members>>,
     Path((group, id)): Path<(String, String)>,
 ) -> Answer<StatusCode> {
     let consumer = members.get(&node, &group, &id)?;
-    members.dismiss(&consumer);
+    members.remove(&consumer);
     let _it_leaves_later = tokio::time::timeout(TIMEOUT, consumer.left()).await;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -167,14 +168,14 @@ pub(crate) struct Consumed {
 }
 
 pub(crate) async fn consume(
-    node: Visit,
+    node: UserSession,
     State(members): State<Arc<Members>>,
     Path(topic): Path<String>,
     Query(poll): Query<Poll>,
 ) -> Answer<Json<Consumed>> {
     let records = within("max", poll.max, 500, (1, 10_000))? as usize;
     let wait_ms = within("timeout_ms", poll.timeout_ms, 1_000, (0, 30_000))?;
-    let consumer = meant(&members, &node, &topic, &poll).await?;
+    let consumer = consumer_for(&members, &node, &topic, &poll).await?;
     if !consumer.subscription.topics.contains(&topic) {
         let detail = format!(
             "consumer \"{}\" does not read topic \"{topic}\"",
@@ -191,11 +192,11 @@ pub(crate) async fn consume(
             .min(PORTION.wait);
         let topic = topic.clone();
         let mut decoder = decoder(&node, poll.decode);
-        let take = move |seat: &mut Seat| {
+        let take = move |state: &mut ConsumerState| {
             let topic = Some(topic.as_str());
-            let mut read = seat
+            let mut read = state
                 .reader
-                .poll_for(Portion {
+                .poll_for(PollLimits {
                     wait,
                     records,
                     topic,
@@ -203,11 +204,11 @@ pub(crate) async fn consume(
                 })?
                 .into_iter();
             let taken = decoder.portion(&mut read).collect();
-            seat.reader.put_back(read.as_slice());
+            state.reader.put_back(read.as_slice());
             Ok(taken)
         };
-        let put_back = |seat: &mut Seat, taken: Outcome<Vec<Record>>| {
-            seat.reader.put_back(&taken.unwrap_or_default())
+        let put_back = |state: &mut ConsumerState, taken: Outcome<Vec<Record>>| {
+            state.reader.put_back(&taken.unwrap_or_default())
         };
         let taken = consumer
             .run(TIMEOUT, take, put_back)
@@ -226,9 +227,9 @@ pub(crate) async fn consume(
 }
 
 /// Returns the consumer that a poll refers to, and starts it if it does not exist.
-async fn meant(
+async fn consumer_for(
     members: &Arc<Members>,
-    node: &Visit,
+    node: &UserSession,
     topic: &str,
     poll: &Poll,
 ) -> Answer<Arc<Consumer>> {
@@ -258,7 +259,7 @@ async fn meant(
     // Another request may have started the consumer in the meantime.
     members
         .get(node, &poll.group, id)
-        .or_else(|_| enrol(members, node, &poll.group, id, subscription))
+        .or_else(|_| start_consumer(members, node, &poll.group, id, subscription))
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -276,7 +277,7 @@ pub(crate) struct Committed {
 }
 
 pub(crate) async fn commit(
-    node: Visit,
+    node: UserSession,
     State(members): State<Arc<Members>>,
     Path((group, id)): Path<(String, String)>,
     Body(commit): Body<Commit>,
@@ -287,8 +288,8 @@ pub(crate) async fn commit(
         .offsets
         .map(|named| by_partition(named, topics))
         .transpose()?;
-    let work = move |seat: &mut Seat| {
-        let own = seat.reader.next_offsets();
+    let work = move |state: &mut ConsumerState| {
+        let own = state.reader.next_offsets();
         let mut partitions = named.iter().flat_map(BTreeMap::keys);
         if let Some((topic, partition)) = partitions.find(|at| !own.contains_key(at)) {
             let detail = format!(
@@ -298,7 +299,9 @@ pub(crate) async fn commit(
             return Err(Problem::new(StatusCode::CONFLICT, "E1608", detail, hint));
         }
         let offsets = named.unwrap_or(own);
-        seat.member.commit_now(&mut seat.reader.cluster, &offsets)?;
+        state
+            .member
+            .commit_now(&mut state.reader.cluster, &offsets)?;
         Ok(Json(Committed {
             committed: positions(offsets),
         }))

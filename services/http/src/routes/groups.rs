@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::input::{Body, Path, Query, check_topic};
 use crate::problem::{Answer, Problem};
-use crate::visit::Visit;
+use crate::session::UserSession;
 
 /// The page size. Computing the lag of each group takes a few requests.
 const GROUPS_PER_PAGE: usize = 100;
@@ -49,7 +49,10 @@ struct GroupRow {
     lag_seconds: Option<f64>,
 }
 
-pub(crate) async fn list(node: Visit, Query(listing): Query<Listing>) -> Answer<Json<Groups>> {
+pub(crate) async fn list(
+    node: UserSession,
+    Query(listing): Query<Listing>,
+) -> Answer<Json<Groups>> {
     node.ask(move |cluster| {
         let mut listed = cluster.list_groups(&[], &[])?;
         listed.retain(|one| {
@@ -147,7 +150,7 @@ struct Rebalance {
     reason: String,
 }
 
-pub(crate) async fn describe(node: Visit, Path(group): Path<String>) -> Answer<Json<Group>> {
+pub(crate) async fn describe(node: UserSession, Path(group): Path<String>) -> Answer<Json<Group>> {
     let cluster_id = node.broker()?.metadata.image().cluster_id.to_string();
     let (last, here) = (
         node.metrics.groups.last_rebalance(&group),
@@ -231,7 +234,7 @@ struct Move {
 }
 
 pub(crate) async fn reset(
-    node: Visit,
+    node: UserSession,
     Path(group): Path<String>,
     Body(reset): Body<Reset>,
 ) -> Answer<Json<Moves>> {
@@ -246,8 +249,8 @@ pub(crate) async fn reset(
         let partitions: BTreeSet<At> = match reset.topic {
             None => current.keys().cloned().collect(),
             Some(topic) => {
-                let told = cluster.existing_topics(std::slice::from_ref(&topic))?;
-                let partitions = told.iter().flat_map(|told| &told.partitions);
+                let metadata = cluster.existing_topics(std::slice::from_ref(&topic))?;
+                let partitions = metadata.iter().flat_map(|metadata| &metadata.partitions);
                 partitions
                     .map(|one| (topic.clone(), one.partition_index))
                     .collect()

@@ -8,7 +8,7 @@ use ottla_protocol::health::{self, Kind, Problem};
 use ottla_replica::readiness::Phase;
 use serde_json::{Value, json};
 
-use crate::state::This;
+use crate::state::NodeExtractor;
 
 /// The maximum number of partitions, brokers or files that a reason names.
 pub(super) const NAMED_MAX: usize = 10;
@@ -32,7 +32,7 @@ pub(crate) async fn live() -> Json<Value> {
 
 /// Returns 200 while Kafka clients are served. During startup and shutdown, returns 503 with the
 /// progress.
-pub(crate) async fn ready(node: This) -> (StatusCode, Json<Value>) {
+pub(crate) async fn ready(node: NodeExtractor) -> (StatusCode, Json<Value>) {
     let progress = node.readiness.progress();
     let is_ready = progress.phase == Phase::Ready;
     let broker = node.broker().ok().filter(|_| is_ready);
@@ -63,7 +63,7 @@ fn log_dir(dir: &LogDirSample) -> Value {
 
 /// Like `/ready`, with the reasons if something is wrong. A broker that serves only some of its
 /// partitions is degraded, and still returns 200.
-pub(crate) async fn health(node: This) -> (StatusCode, Json<Value>) {
+pub(crate) async fn health(node: NodeExtractor) -> (StatusCode, Json<Value>) {
     let progress = node.readiness.progress();
     let is_ready = progress.phase == Phase::Ready;
     let broker = node.broker().ok().filter(|_| is_ready);

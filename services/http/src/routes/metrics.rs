@@ -14,8 +14,8 @@ use serde::Deserialize;
 use crate::input::{Query, accepted};
 use crate::problem::Answer;
 use crate::scrape::Scraper;
-use crate::state::This;
-use crate::visit::Stranger;
+use crate::session::Unauthenticated;
+use crate::state::NodeExtractor;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -31,19 +31,19 @@ pub(crate) struct Scrape {
 }
 
 pub(crate) async fn scrape(
-    node: This,
+    node: NodeExtractor,
     State(scraper): State<Arc<Scraper>>,
-    stranger: Option<Extension<Stranger>>,
+    unauthenticated: Option<Extension<Unauthenticated>>,
     headers: HeaderMap,
     Query(query): Query<Scrape>,
 ) -> Answer<Response> {
     let format = TextFormat::accepted(accepted(&headers));
     let detail = match query.detail {
-        _ if stranger.is_some() => Detail::Nameless,
+        _ if unauthenticated.is_some() => Detail::Nameless,
         Some(Depth::Partition) => Detail::Partition,
         None => Detail::UpTo(node.config.monitoring.metrics_partition_limit),
     };
-    if stranger.is_some() && node.must_be_ready().is_ok() {
+    if unauthenticated.is_some() && node.must_be_ready().is_ok() {
         static WARNED: Once = Once::new();
         WARNED.call_once(|| {
             tracing::warn!(

@@ -8,17 +8,17 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_broker::panics;
 use ottla_client::error::Error;
-use ottla_client::producer::{Fate, Producer};
+use ottla_client::producer::{DeliveryResult, Producer};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::idempotency::{Keys, Receipt};
 use crate::input::{Path, Query, Text, check_name};
 use crate::limits::LARGE_BODY_BYTES_MAX;
-use crate::message::Order;
+use crate::message::ProduceBody;
 use crate::problem::{Answer, PROBLEM_JSON, Problem};
 use crate::producers::{self, Producers};
-use crate::visit::Visit;
+use crate::session::UserSession;
 
 pub(crate) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 
@@ -50,11 +50,11 @@ enum Placed {
 }
 
 pub(crate) async fn produce(
-    node: Visit,
+    node: UserSession,
     State(producers): State<Arc<Producers>>,
     State(keys): State<Arc<Keys>>,
     Path(topic): Path<String>,
-    Query(manner): Query<Manner>,
+    Query(options): Query<Manner>,
     request: Request,
 ) -> Answer<Response> {
     let key = request.headers().get(IDEMPOTENCY_KEY);
@@ -62,8 +62,8 @@ pub(crate) async fn produce(
     key.iter()
         .try_for_each(|key| check_name(IDEMPOTENCY_KEY, key))?;
     let Text { utf8, room } = Text::read(request.into_body(), LARGE_BODY_BYTES_MAX, &node).await?;
-    let order = Order::parse(&utf8)?;
-    if manner
+    let order = ProduceBody::parse(&utf8)?;
+    if options
         .transactional
         .is_some_and(|wanted| wanted != order.transaction_id.is_some())
     {
@@ -73,11 +73,11 @@ pub(crate) async fn produce(
     }
     let own = |key| Arc::from(format!("{:?} {key}", node.principal()));
     let key = key.map(|key| (own(key), keys.fingerprint((&topic, utf8))));
-    let place = producers.admit()?;
+    let permit = producers.admit()?;
     // A separate task continues after the client disconnects, so that a retry finds the cached
     // response.
     let stored = tokio::spawn(panics::catch_async(async move {
-        let _held_until_done = (room, place);
+        let _held_until_done = (room, permit);
         let store = store(&producers, &node, &topic, order);
         match key {
             Some((key, fingerprint)) => keys.once(key, fingerprint, store).await,
@@ -85,7 +85,7 @@ pub(crate) async fn produce(
         }
     }));
     let stored = stored.await.ok().flatten();
-    let ((status, body), is_replayed) = stored.ok_or_else(Problem::defect)??;
+    let ((status, body), is_replayed) = stored.ok_or_else(Problem::internal)??;
     let kind = if status.is_success() {
         "application/json"
     } else {
@@ -107,11 +107,11 @@ pub(crate) async fn produce(
 
 async fn store(
     producers: &Arc<Producers>,
-    node: &Visit,
+    node: &UserSession,
     topic: &str,
-    order: Order,
+    order: ProduceBody,
 ) -> Answer<Receipt> {
-    let fates = match order.transaction_id {
+    let results = match order.transaction_id {
         None => producers::send(producers, node, topic, order.records).await?,
         Some(id) => {
             check_name("transaction_id", &id)?;
@@ -120,34 +120,36 @@ async fn store(
                 .await?
         }
     };
-    receipt(topic, &fates)
+    receipt(topic, &results)
 }
 
-fn receipt(topic: &str, fates: &[Fate]) -> Answer<Receipt> {
-    let stored = fates
+fn receipt(topic: &str, results: &[DeliveryResult]) -> Answer<Receipt> {
+    let stored = results
         .iter()
-        .filter(|fate| matches!(fate, Fate::Stored { .. }))
+        .filter(|fate| matches!(fate, DeliveryResult::Stored { .. }))
         .count();
     if stored == 0 {
-        let unknown = fates.iter().find(|fate| matches!(fate, Fate::Unknown(_)));
-        return match unknown.or_else(|| fates.first()).map(placed) {
+        let unknown = results
+            .iter()
+            .find(|fate| matches!(fate, DeliveryResult::Unknown(_)));
+        return match unknown.or_else(|| results.first()).map(to_result) {
             Some(Placed::Not { error }) if unknown.is_some() => {
                 Ok(json(StatusCode::GATEWAY_TIMEOUT, &error))
             }
             Some(Placed::Not { error }) => Err(error),
-            _ => Err(Problem::defect()),
+            _ => Err(Problem::internal()),
         };
     }
-    let (partition, offset) = match *fates {
-        [Fate::Stored { partition, offset }] => (Some(partition), Some(offset)),
+    let (partition, offset) = match *results {
+        [DeliveryResult::Stored { partition, offset }] => (Some(partition), Some(offset)),
         _ => (None, None),
     };
-    let status = if stored == fates.len() {
+    let status = if stored == results.len() {
         StatusCode::OK
     } else {
         StatusCode::MULTI_STATUS
     };
-    let offsets = fates.iter().map(placed).collect();
+    let offsets = results.iter().map(to_result).collect();
     Ok(json(
         status,
         &Produced {
@@ -159,11 +161,13 @@ fn receipt(topic: &str, fates: &[Fate]) -> Answer<Receipt> {
     ))
 }
 
-fn placed(fate: &Fate) -> Placed {
+fn to_result(fate: &DeliveryResult) -> Placed {
     let error = match *fate {
-        Fate::Stored { partition, offset } => return Placed::Stored { partition, offset },
-        Fate::Refused(ref fault) => Error::clone(fault).into(),
-        Fate::Unknown(ref fault) => Problem::from(Error::clone(fault)).told_as(
+        DeliveryResult::Stored { partition, offset } => {
+            return Placed::Stored { partition, offset };
+        }
+        DeliveryResult::Refused(ref fault) => Error::clone(fault).into(),
+        DeliveryResult::Unknown(ref fault) => Problem::from(Error::clone(fault)).with_status(
             StatusCode::GATEWAY_TIMEOUT,
             "it may be stored: check the topic before sending it again",
         ),
@@ -174,6 +178,8 @@ fn placed(fate: &Fate) -> Placed {
 fn json(status: StatusCode, body: &impl Serialize) -> Receipt {
     (
         status,
-        serde_json::to_vec(body).expect("all map keys are strings").into(),
+        serde_json::to_vec(body)
+            .expect("all map keys are strings")
+            .into(),
     )
 }

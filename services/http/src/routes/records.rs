@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use ottla_broker::panics;
-use ottla_client::consumer::place::Place;
+use ottla_client::consumer::place::ReadPosition;
 use ottla_client::record::Record;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -21,8 +21,8 @@ use crate::input::{Path, Query, accepted, within};
 use crate::message::RecordSchema;
 use crate::problem::{Answer, Problem};
 use crate::scan::{Cursor, Scan, Selection};
+use crate::session::UserSession;
 use crate::state::STREAMS_MAX;
-use crate::visit::Visit;
 
 pub(crate) const EVENTS: &str = "text/event-stream";
 pub(crate) const NDJSON: &str = "application/x-ndjson";
@@ -32,7 +32,7 @@ const PAGE_TIME: Duration = Duration::from_secs(2);
 const PAGE_BYTES: usize = 4 << 20;
 /// An idle stream sends a keep-alive at this interval, so that neither this broker nor a proxy
 /// closes it.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Each event's id has one offset per partition. This limits the total number of such offsets in
 /// one chunk of a stream.
 const OFFSETS_PER_PIECE: usize = 50_000;
@@ -51,7 +51,7 @@ pub(crate) struct Page {
 }
 
 pub(crate) async fn page(
-    node: Visit,
+    node: UserSession,
     Path(topic): Path<String>,
     Query(selection): Query<Selection>,
 ) -> Answer<Json<Page>> {
@@ -63,7 +63,7 @@ pub(crate) async fn page(
             decoder,
             topic,
             selection,
-            (Place::Start, Some(Place::End)),
+            (ReadPosition::Start, Some(ReadPosition::End)),
         )?;
         let (began, mut records, mut size_bytes) = (Instant::now(), Vec::new(), 0);
         while !scan.is_done()
@@ -87,7 +87,7 @@ pub(crate) async fn page(
 }
 
 pub(crate) async fn stream(
-    node: Visit,
+    node: UserSession,
     Path(topic): Path<String>,
     Query(mut selection): Query<Selection>,
     headers: HeaderMap,
@@ -97,20 +97,28 @@ pub(crate) async fn stream(
     if let Some(last) = headers.get(LAST_EVENT_ID).filter(|last| !last.is_empty()) {
         selection.cursor = Some(String::from_utf8_lossy(last.as_bytes()).into_owned());
     }
-    let place = Arc::clone(&node.streams).try_acquire_owned();
-    let place =
-        place.map_err(|_| Problem::busy(format!("this broker already serves {STREAMS_MAX} streams")))?;
+    let permit = Arc::clone(&node.streams).try_acquire_owned();
+    let permit = permit
+        .map_err(|_| Problem::busy(format!("this broker already serves {STREAMS_MAX} streams")))?;
     let decoder = decoder(&node, selection.decode);
-    let begin = move |cluster| Scan::begin(cluster, decoder, topic, selection, (Place::End, None));
+    let begin = move |cluster| {
+        Scan::begin(
+            cluster,
+            decoder,
+            topic,
+            selection,
+            (ReadPosition::End, None),
+        )
+    };
     let scan = node.with_client(begin).await?;
     let has_events = accepted(&headers).contains(EVENTS);
     // The channel's capacity of one makes a slow reader apply backpressure to the scan.
     let (pieces, mut body) = mpsc::channel(1);
     let stream = Stream { pieces, has_events };
     tokio::task::spawn_blocking(move || {
-        let _held_until_done = place;
+        let _held_until_done = permit;
         let end = panics::catch(|| stream.follow(&node, scan, limit).err());
-        stream.end(end.unwrap_or_else(|| Some(Problem::defect())));
+        stream.end(end.unwrap_or_else(|| Some(Problem::internal())));
     });
     let body = Body::from_stream(futures_util::stream::poll_fn(move |context| {
         body.poll_recv(context)
@@ -136,11 +144,11 @@ impl Stream {
         self.send(format!("id: {cursor}\n\n"));
     }
 
-    fn follow(&self, node: &Visit, mut scan: Scan, mut left: usize) -> Answer<()> {
+    fn follow(&self, node: &UserSession, mut scan: Scan, mut left: usize) -> Answer<()> {
         if self.has_events {
             self.mark(&scan.cursor());
         }
-        let mut said = Instant::now();
+        let mut last_sent = Instant::now();
         while left > 0 && !scan.is_done() && !self.pieces.is_closed() {
             node.must_be_ready()?;
             let cursor = scan.cursor();
@@ -151,13 +159,13 @@ impl Stream {
                     self.piece(cursor, &records)
                         .expect("writing to a Vec cannot fail"),
                 ),
-                true if said.elapsed() < SIGN_OF_LIFE => continue,
+                true if last_sent.elapsed() < KEEP_ALIVE_INTERVAL => continue,
                 true if self.has_events => self.mark(&cursor),
                 // The keep-alive is a space before the next record, because an empty line is not
                 // valid JSON.
                 true => self.send(" "),
             }
-            said = Instant::now();
+            last_sent = Instant::now();
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The state of a topic at a cut. The body contains only the requested data. The resolved cut and
 //! all other information about the result are in headers.
 
-pub(crate) mod asked;
+pub(crate) mod params;
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use ottla_state::{Brokers, Digest, StateError, time_text};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use self::asked::{Between, Listing, OfKey, When};
+use self::params::{Between, Listing, OfKey, When};
 use super::records::NDJSON;
 use crate::decode::decoder;
 use crate::input::{Path, Query, within};
 use crate::problem::{Answer, Problem};
 use crate::rebuilds::{Rebuild, Rebuilds, Step};
 use crate::route::JSON;
-use crate::visit::Visit;
+use crate::session::UserSession;
 
 const PIECE_BYTES: usize = 256 << 10;
 
@@ -60,8 +60,10 @@ impl Head {
     fn with_any(mut self, name: &'static str, value: Option<impl Display>) -> Head {
         if let Some(value) = value {
             let value = HeaderValue::try_from(value.to_string());
-            self.0
-                .insert(name, value.expect("numbers, times and fixed words are valid header values"));
+            self.0.insert(
+                name,
+                value.expect("numbers, times and fixed words are valid header values"),
+            );
         }
         self
     }
@@ -72,19 +74,19 @@ impl Head {
 }
 
 pub(crate) async fn list(
-    node: Visit,
+    node: UserSession,
     State(rebuilds): State<Arc<Rebuilds>>,
     Path(topic): Path<String>,
-    Query(asked): Query<Listing>,
+    Query(params): Query<Listing>,
 ) -> Answer<Response> {
-    within("limit", asked.limit, 1, (1, u32::MAX))?;
-    let ((at, after), prefix) = (asked.start()?, asked.prefix()?);
+    within("limit", params.limit, 1, (1, u32::MAX))?;
+    let ((at, after), prefix) = (params.start()?, params.prefix()?);
     let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
-    let moment = rebuild.moment(&topic, at, asked.when.is_partial()).await?;
+    let moment = rebuild.moment(&topic, at, params.when.is_partial()).await?;
     let state = rebuild.state(&moment, &prefix).await?;
     let whole = state.clone();
     let page = rebuild.step(Step::Short, move |_| {
-        let (page, last) = match (after, asked.limit) {
+        let (page, last) = match (after, params.limit) {
             (None, None) => (whole, None),
             (_, limit) => whole.page(after, limit.map_or(u64::MAX, u64::from)),
         };
@@ -96,11 +98,11 @@ pub(crate) async fn list(
         .with("ottla-keyless", state.keyless)
         .with("ottla-shadowed", state.shadowed)
         .with_any("ottla-tied", Some(state.tied).filter(|count| *count > 0))
-        .with_any("ottla-next", last.map(|last| asked::after(last, &moment)));
+        .with_any("ottla-next", last.map(|last| params::after(last, &moment)));
     if last.is_some() {
         rebuilds.keep((node.principal(), prefix), state);
     }
-    let mut decoder = decoder(&node, asked.decode);
+    let mut decoder = decoder(&node, params.decode);
     let lines = rebuild.lines(move |brokers, piece| {
         decoder.begin_portion();
         while piece.len() < PIECE_BYTES
@@ -120,18 +122,18 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn key(
-    node: Visit,
+    node: UserSession,
     State(rebuilds): State<Arc<Rebuilds>>,
     uri: Uri,
-    Query(asked): Query<OfKey>,
+    Query(params): Query<OfKey>,
 ) -> Answer<Response> {
-    let (topic, key) = asked.topic_and_key(&uri)?;
+    let (topic, key) = params.topic_and_key(&uri)?;
     let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
     let moment = rebuild
-        .moment(&topic, asked.when.parse()?, asked.when.is_partial())
+        .moment(&topic, params.when.parse()?, params.when.is_partial())
         .await?;
     let head = Head::of(&moment);
-    let mut decoder = decoder(&node, asked.decode);
+    let mut decoder = decoder(&node, params.decode);
     let found = rebuild.step(Step::Key, move |brokers| {
         let (found, mut line) = (moment.get(brokers, &[&key])?, Vec::new());
         if let Some(entry) = &found.entry {
@@ -159,21 +161,21 @@ pub(crate) async fn key(
 }
 
 pub(crate) async fn history(
-    node: Visit,
+    node: UserSession,
     State(rebuilds): State<Arc<Rebuilds>>,
     uri: Uri,
-    Query(asked): Query<OfKey>,
+    Query(params): Query<OfKey>,
 ) -> Answer<Response> {
-    let (topic, key) = asked.topic_and_key(&uri)?;
+    let (topic, key) = params.topic_and_key(&uri)?;
     let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
     let moment = rebuild
-        .moment(&topic, asked.when.parse()?, asked.when.is_partial())
+        .moment(&topic, params.when.parse()?, params.when.is_partial())
         .await?;
     let head = Head::of(&moment);
     let mut entries = rebuild
         .step(Step::Key, move |brokers| moment.history(brokers, &[&key]))
         .await?;
-    let mut decoder = decoder(&node, asked.decode);
+    let mut decoder = decoder(&node, params.decode);
     let lines = rebuild.lines(move |brokers, piece| {
         decoder.begin_portion();
         while piece.len() < PIECE_BYTES
@@ -189,25 +191,25 @@ pub(crate) async fn history(
 }
 
 pub(crate) async fn diff(
-    node: Visit,
+    node: UserSession,
     State(rebuilds): State<Arc<Rebuilds>>,
     Path(topic): Path<String>,
-    Query(asked): Query<Between>,
+    Query(params): Query<Between>,
 ) -> Answer<Response> {
-    let is_partial = asked.is_partial();
-    let to = asked.to.filter(|to| !to.is_empty());
+    let is_partial = params.is_partial();
+    let to = params.to.filter(|to| !to.is_empty());
     let (from, to) = (
-        cut::parse(&asked.from)?,
+        cut::parse(&params.from)?,
         cut::parse(to.as_deref().unwrap_or("latest"))?,
     );
-    let prefix = asked.prefix.unwrap_or_default().into_bytes();
+    let prefix = params.prefix.unwrap_or_default().into_bytes();
     let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
     let (from, to) = (
         rebuild.moment(&topic, from, is_partial).await?,
         rebuild.moment(&topic, to, is_partial).await?,
     );
     let head = Head::of(&to).with("ottla-from", from.cut()).basis(&from);
-    let place = Arc::clone(&rebuilds.differences).acquire_owned().await;
+    let permit = Arc::clone(&rebuilds.differences).acquire_owned().await;
     let (from, to) = (
         rebuild.state(&from, &prefix).await?,
         rebuild.state(&to, &prefix).await?,
@@ -221,10 +223,10 @@ pub(crate) async fn diff(
         .with("ottla-added", diff.added)
         .with("ottla-changed", diff.changed)
         .with("ottla-removed", diff.removed);
-    let mut decoder = decoder(&node, asked.decode);
+    let mut decoder = decoder(&node, params.decode);
     let lines = rebuild.lines(move |brokers, piece| {
         decoder.begin_portion();
-        let _held_until_done = &place;
+        let _held_until_done = &permit;
         while piece.len() < PIECE_BYTES
             && let Some(change) = diff.next(brokers)?
         {
@@ -273,7 +275,7 @@ pub(crate) struct Digests {
 }
 
 pub(crate) async fn digest(
-    node: Visit,
+    node: UserSession,
     State(rebuilds): State<Arc<Rebuilds>>,
     Path(topic): Path<String>,
     Query(when): Query<When>,
@@ -320,7 +322,7 @@ pub(crate) struct Window {
 }
 
 pub(crate) async fn window(
-    node: Visit,
+    node: UserSession,
     State(rebuilds): State<Arc<Rebuilds>>,
     Path(topic): Path<String>,
 ) -> Answer<Json<Window>> {
@@ -353,7 +355,7 @@ pub(crate) struct Snapshots {
 }
 
 pub(crate) async fn take_snapshots(
-    node: Visit,
+    node: UserSession,
     State(rebuilds): State<Arc<Rebuilds>>,
     topic: Path<String>,
 ) -> Answer<Json<Snapshots>> {
@@ -361,7 +363,7 @@ pub(crate) async fn take_snapshots(
 }
 
 pub(crate) async fn snapshots(
-    node: Visit,
+    node: UserSession,
     State(rebuilds): State<Arc<Rebuilds>>,
     topic: Path<String>,
 ) -> Answer<Json<Snapshots>> {
@@ -370,7 +372,7 @@ pub(crate) async fn snapshots(
 
 async fn on_snapshots(
     rebuilds: &Arc<Rebuilds>,
-    node: Visit,
+    node: UserSession,
     topic: String,
     step: Step,
     act: fn(&mut dyn Brokers, &str) -> Result<Vec<SnapshotOn>, StateError>,

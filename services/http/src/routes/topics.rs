@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use super::configs::Settings;
 use crate::input::{Body, Path, check_topic};
 use crate::problem::{Answer, Problem};
-use crate::visit::Visit;
+use crate::session::UserSession;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -47,7 +47,7 @@ pub(crate) struct Created {
 }
 
 pub(crate) async fn create(
-    node: Visit,
+    node: UserSession,
     Body(new): Body<NewTopic>,
 ) -> Answer<(StatusCode, Json<Created>)> {
     check_topic(&new.name)?;
@@ -61,7 +61,7 @@ pub(crate) async fn create(
     let topic = new_topic(&new.name, new.partitions.unwrap_or(-1), factor, &configs);
     node.ask(move |cluster| {
         let made = create_all(cluster, vec![topic], false)?.topics.pop();
-        let made = made.ok_or_else(Problem::defect)?;
+        let made = made.ok_or_else(Problem::internal)?;
         accepted(
             "creating",
             &new.name,
@@ -84,13 +84,13 @@ pub(crate) async fn create(
     .await
 }
 
-pub(crate) async fn delete(node: Visit, Path(topic): Path<String>) -> Answer<StatusCode> {
+pub(crate) async fn delete(node: UserSession, Path(topic): Path<String>) -> Answer<StatusCode> {
     node.ask(move |cluster| {
-        let told = cluster.existing_topics(std::slice::from_ref(&topic))?;
-        if told.iter().any(|told| told.is_internal) {
+        let found = cluster.existing_topics(std::slice::from_ref(&topic))?;
+        if found.iter().any(|found| found.is_internal) {
             let problem = Problem::usage(format!("{topic} holds the cluster's own state"));
             return Err(
-                problem.told_as(StatusCode::BAD_REQUEST, "delete groups one by one instead")
+                problem.with_status(StatusCode::BAD_REQUEST, "delete groups one by one instead")
             );
         }
         for (_, deleted) in delete_all(cluster, &[topic])? {
@@ -140,10 +140,10 @@ struct PartitionRow {
     size_bytes: Option<i64>,
 }
 
-pub(crate) async fn list(node: Visit) -> Answer<Json<Topics>> {
+pub(crate) async fn list(node: UserSession) -> Answer<Json<Topics>> {
     node.ask(|cluster| {
-        let told = cluster.metadata(None, false)?.topics;
-        let rows = described(cluster, &told).into_iter().map(|topic| {
+        let found = cluster.metadata(None, false)?.topics;
+        let rows = described(cluster, &found).into_iter().map(|topic| {
             let all = || topic.partitions.iter();
             TopicRow {
                 partitions: topic.partitions.len(),
@@ -166,13 +166,13 @@ pub(crate) async fn list(node: Visit) -> Answer<Json<Topics>> {
     .await
 }
 
-pub(crate) async fn describe(node: Visit, Path(topic): Path<String>) -> Answer<Json<Topic>> {
+pub(crate) async fn describe(node: UserSession, Path(topic): Path<String>) -> Answer<Json<Topic>> {
     node.ask(move |cluster| {
-        let told = cluster.existing_topics(&[topic])?;
-        described(cluster, &told)
+        let found = cluster.existing_topics(&[topic])?;
+        described(cluster, &found)
             .pop()
             .map(Json)
-            .ok_or_else(Problem::defect)
+            .ok_or_else(Problem::internal)
     })
     .await
 }
@@ -190,9 +190,9 @@ fn described(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Vec<Top
                 .insert(at, one.leader_id.0);
         }
     }
-    let mut marks = Marks::default();
+    let mut stats = PartitionStats::default();
     for (leader, led) in &led_by {
-        let _left_open = marks.ask(cluster, *leader, led);
+        let _left_open = stats.ask(cluster, *leader, led);
     }
     let ids = |nodes: &[api::BrokerId]| nodes.iter().map(|node| node.0).collect();
     let describe = |topic: &MetadataResponseTopic| {
@@ -203,9 +203,9 @@ fn described(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Vec<Top
                 leader: Some(one.leader_id.0).filter(|leader| *leader >= 0),
                 replicas: ids(&one.replica_nodes),
                 isr: ids(&one.isr_nodes),
-                start_offset: marks.starts.get(&at).copied(),
-                end_offset: marks.ends.get(&at).copied(),
-                size_bytes: marks.sizes.get(&at).copied(),
+                start_offset: stats.starts.get(&at).copied(),
+                end_offset: stats.ends.get(&at).copied(),
+                size_bytes: stats.sizes.get(&at).copied(),
             }
         });
         Topic {
@@ -222,13 +222,13 @@ fn described(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Vec<Top
 }
 
 #[derive(Default)]
-struct Marks {
+struct PartitionStats {
     starts: BTreeMap<At, i64>,
     ends: BTreeMap<At, i64>,
     sizes: BTreeMap<At, i64>,
 }
 
-impl Marks {
+impl PartitionStats {
     fn ask(&mut self, cluster: &mut Cluster, leader: i32, led: &Leaders) -> Outcome {
         let partitions = led.keys().cloned().collect();
         self.starts
@@ -251,7 +251,7 @@ impl Marks {
 
 /// Requests compaction of this broker's replicas only. The request body is ignored.
 pub(crate) async fn compact(
-    node: Visit,
+    node: UserSession,
     Path(topic): Path<String>,
 ) -> Answer<(StatusCode, Json<Value>)> {
     node.must_be_ready()?;

@@ -4,9 +4,9 @@
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
+use super::failback::{ClusterPair, Existing};
 use super::status::{Status, fresh_round, status};
 use super::stored;
-use super::way_back::{Existing, Sides};
 use crate::definition::{Keys, Link, link_of, mark};
 use crate::layout::Layout;
 
@@ -32,13 +32,13 @@ pub fn create(
     }
     link.source_cluster_id.clone_from(&theirs.cluster_id);
     stored::replace(here, name, &link.first_keys(), true)?;
-    let mut sides = Sides {
+    let mut clusters = ClusterPair {
         here,
         source,
         ours,
         theirs,
     };
-    let existing = examine(&mut sides, &link, set_aside)?;
+    let existing = examine(&mut clusters, &link, set_aside)?;
     let objections = Vec::from_iter(existing.iter().flat_map(|one| one.objections.clone()));
     if !objections.is_empty() && !set_aside {
         let what = "topics in this cluster have the same names as the source's, but other records";
@@ -47,29 +47,36 @@ pub fn create(
                 .why(objections.join("\n")),
         );
     }
-    leave_behind(sides.here, &link)?;
-    stored::replace(sides.here, name, &link.first_keys(), false)?;
-    if let Err(fault) = begin(&mut sides, &link, &existing) {
-        stored::replace(sides.here, name, &Keys::new(), false)?;
+    detach_unmatched(clusters.here, &link)?;
+    stored::replace(clusters.here, name, &link.first_keys(), false)?;
+    if let Err(fault) = begin(&mut clusters, &link, &existing) {
+        stored::replace(clusters.here, name, &Keys::new(), false)?;
         return Err(fault);
     }
     status(here, name)
 }
 
 /// Checks the topics that exist in both clusters.
-fn examine(sides: &mut Sides<'_>, link: &Link, set_aside: bool) -> Outcome<Vec<Existing>> {
+fn examine(clusters: &mut ClusterPair<'_>, link: &Link, set_aside: bool) -> Outcome<Vec<Existing>> {
     let matches = link.matcher()?;
-    let mut names = Vec::from_iter(sides.theirs.topics.keys().filter(|it| matches(it)).cloned());
-    let marks_there = stored::marks(sides.source, &names)?;
-    names.retain(|name| sides.ours.topics.contains_key(name));
+    let mut names = Vec::from_iter(
+        clusters
+            .theirs
+            .topics
+            .keys()
+            .filter(|it| matches(it))
+            .cloned(),
+    );
+    let marks_there = stored::marks(clusters.source, &names)?;
+    names.retain(|name| clusters.ours.topics.contains_key(name));
     let (marks, links) = (
-        stored::marks(sides.here, &names)?,
-        stored::names(sides.here)?,
+        stored::marks(clusters.here, &names)?,
+        stored::names(clusters.here)?,
     );
     let is_orphan = |mark| link_of(mark).is_some_and(|of| links.iter().all(|link| link != of));
     let mut existing = Vec::new();
     for name in names {
-        let id = sides.theirs.topics[&name].id;
+        let id = clusters.theirs.topics[&name].id;
         let why = match marks.get(&name) {
             Some(mark) if !is_orphan(mark) => match link_of(mark) {
                 Some(other) => format!("it belongs to link \"{other}\""),
@@ -87,7 +94,7 @@ fn examine(sides: &mut Sides<'_>, link: &Link, set_aside: bool) -> Outcome<Vec<E
                 "the source topic is itself a read-only copy: promote it there first".to_owned()
             }
             _ => {
-                existing.push(sides.compare(&name, !marks.contains_key(&name))?);
+                existing.push(clusters.compare(&name, !marks.contains_key(&name))?);
                 continue;
             }
         };
@@ -99,13 +106,13 @@ fn examine(sides: &mut Sides<'_>, link: &Link, set_aside: bool) -> Outcome<Vec<E
 
 /// Detaches the copies of an earlier link of this name that the new pattern does not match, by
 /// marking them with a name that no link can have.
-fn leave_behind(here: &mut Cluster, link: &Link) -> Outcome {
+fn detach_unmatched(here: &mut Cluster, link: &Link) -> Outcome {
     let (name, matches) = (&link.name, link.matcher()?);
     let copies = stored::copies(here, name)?.into_keys();
     for (topic, mark) in stored::marks(here, &Vec::from_iter(copies.filter(|it| !matches(it))))? {
         let mark = mark.replacen(&format!(":{name}:"), &format!(":{name}+old:"), 1);
         stored::set_mark(here, &topic, mark)?;
-        here.say(&format!(
+        here.log_notice(&format!(
             "topic \"{topic}\" is not followed any more; `ottla link promote {name}+old --now` \
             makes it writable"
         ));
@@ -113,8 +120,8 @@ fn leave_behind(here: &mut Cluster, link: &Link) -> Outcome {
     Ok(())
 }
 
-fn begin(sides: &mut Sides<'_>, link: &Link, existing: &[Existing]) -> Outcome {
-    let round = fresh_round(sides.here, &link.name)?;
+fn begin(clusters: &mut ClusterPair<'_>, link: &Link, existing: &[Existing]) -> Outcome {
+    let round = fresh_round(clusters.here, &link.name)?;
     if let Some(cause) = round.trouble.filter(|_| !round.has_reached_source) {
         let what = format!(
             "the brokers cannot reach {}, though this command can",
@@ -125,11 +132,11 @@ fn begin(sides: &mut Sides<'_>, link: &Link, existing: &[Existing]) -> Outcome {
         );
     }
     for topic in existing {
-        let id = sides.theirs.topics[&topic.name].id;
+        let id = clusters.theirs.topics[&topic.name].id;
         match topic.objections.is_empty() {
-            true => sides.go_on(topic, mark(&link.name, id))?,
-            false => sides.set_aside(topic, &link.name)?,
+            true => clusters.resume(topic, mark(&link.name, id))?,
+            false => clusters.set_aside(topic, &link.name)?,
         }
     }
-    fresh_round(sides.here, &link.name).map(drop)
+    fresh_round(clusters.here, &link.name).map(drop)
 }

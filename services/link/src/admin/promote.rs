@@ -13,7 +13,7 @@ use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::MIRROR_OF;
 
-use super::status::{LOOK_EVERY, fresh_round, halt, status};
+use super::status::{POLL_INTERVAL, fresh_round, halt, status};
 use super::{state, stored};
 use crate::definition::{LACKS_PREFIX, State};
 use crate::report::{Health, Line, Progress};
@@ -90,7 +90,7 @@ fn catch_up(here: &mut Cluster, name: &str) -> Outcome<bool> {
         match round.trouble {
             None => reach_ends(here, name, round.number)?,
             Some(_) if round.is_source_gone => {
-                here.say("the source is gone");
+                here.log_notice("the source is gone");
                 return Ok(false);
             }
             Some(cause) => return Err(behind(name, &cause)),
@@ -131,7 +131,7 @@ fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
                 &format!("{topic}-{partition} is behind: {cause}"),
             ));
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -12,10 +12,10 @@ use crate::definition::{Link, ROUND, State};
 use crate::layout::Layout;
 use crate::report::{Health, Line, Progress, Round};
 
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum time to wait. A broker needs several of its own timeouts to conclude that an
 /// unresponsive source is gone.
-const PATIENCE_MIN: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 pub struct Status {
     pub link: Link,
@@ -70,12 +70,12 @@ pub fn status(here: &mut Cluster, name: &str) -> Outcome<Status> {
         is_settled: true,
     };
     if status.link.lacks.is_empty() {
-        gather(here, &mut status)?;
+        collect_reports(here, &mut status)?;
     }
     Ok(status)
 }
 
-fn gather(here: &mut Cluster, status: &mut Status) -> Outcome {
+fn collect_reports(here: &mut Cluster, status: &mut Status) -> Outcome {
     let name = &status.link.name;
     let mut reports = BTreeMap::new();
     for broker in here.broker_ids()? {
@@ -126,7 +126,7 @@ fn gather(here: &mut Cluster, status: &mut Status) -> Outcome {
 }
 
 fn wait(here: &mut Cluster, name: &str, until: impl Fn(&Status) -> bool) -> Outcome<Status> {
-    let give_up_at = Instant::now() + here.timeout().max(PATIENCE_MIN);
+    let give_up_at = Instant::now() + here.timeout().max(WAIT_TIMEOUT_MIN);
     loop {
         let status = status(here, name)?;
         if until(&status) {
@@ -140,7 +140,7 @@ fn wait(here: &mut Cluster, name: &str, until: impl Fn(&Status) -> bool) -> Outc
                 what,
             ));
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

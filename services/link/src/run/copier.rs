@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::{At, Leaders};
 use ottla_client::error::Outcome;
-use ottla_client::mirror::{Limits, Stretch};
+use ottla_client::mirror::{BatchRange, Limits};
 use ottla_protocol::types::TopicId;
 use parking_lot::Mutex;
 
@@ -34,7 +34,7 @@ const ONE_BATCH: Limits = Limits {
 pub(super) type Share = BTreeMap<At, Arc<LocalTopic>>;
 
 /// The fetch state of a partition since its last failure.
-struct Place {
+struct FetchState {
     topic_id: TopicId,
     end: i64,
     /// The source's log start offset and high watermark.
@@ -48,10 +48,10 @@ struct Copier<'a> {
     broker: i32,
     source: Cluster,
     here: Cluster,
-    places: BTreeMap<At, Place>,
+    states: BTreeMap<At, FetchState>,
     /// Partitions that are left out of fetches until the given time. A partition with an error
     /// would otherwise end every long poll immediately.
-    resting: BTreeMap<At, Instant>,
+    backing_off: BTreeMap<At, Instant>,
     round: i64,
     /// When the last fetch was sent.
     asked_ms: i64,
@@ -64,10 +64,10 @@ pub(super) fn run(run: &Run, remote: &Remote, share: &Weak<Mutex<Share>>) {
         let copier = kept
             .take()
             .map_or_else(|| Copier::connect(run, link, remote), Ok);
-        match copier.and_then(|mut copier| copier.turn(link, &share).map(|()| copier)) {
+        match copier.and_then(|mut copier| copier.copy_once(link, &share).map(|()| copier)) {
             Ok(copier) => {
                 let pause = match link.state {
-                    State::Following if copier.places.is_empty() => POLL,
+                    State::Following if copier.states.is_empty() => POLL,
                     State::Following => Duration::ZERO,
                     _ => WHILE_PAUSED,
                 };
@@ -103,59 +103,60 @@ fn has_own_retention(link: &Link, topic: &LocalTopic) -> bool {
 
 impl<'a> Copier<'a> {
     fn connect(run: &'a Run, link: &Link, (broker, address): &Remote) -> Outcome<Copier<'a>> {
-        let mut options = run.node.way_to_source(link)?;
+        let mut options = run.node.source_options(link)?;
         options.bootstrap = vec![address.clone()];
         Ok(Copier {
             run,
             broker: *broker,
             source: Cluster::connect_inside(*broker, options)?,
             here: run.node.connect()?,
-            places: BTreeMap::new(),
-            resting: BTreeMap::new(),
+            states: BTreeMap::new(),
+            backing_off: BTreeMap::new(),
             round: link.round,
             asked_ms: 0,
         })
     }
 
-    fn turn(&mut self, link: &Link, share: &Share) -> Outcome {
-        self.find_places(share);
+    fn copy_once(&mut self, link: &Link, share: &Share) -> Outcome {
+        self.init_states(share);
         self.asked_ms = now_ms();
         let fetched = self.fetch(link);
-        let is_quiet = |at: &At, stretch: &Stretch| {
+        let is_quiet = |at: &At, stretch: &BatchRange| {
             let marks = (stretch.log_start_offset, stretch.high_watermark);
-            stretch.is_empty() && self.places[at].marks == Some(marks)
+            stretch.is_empty() && self.states[at].marks == Some(marks)
         };
-        let (quiet, news): (BTreeMap<_, _>, _) = fetched
+        let (quiet, changed): (BTreeMap<_, _>, _) = fetched
             .into_iter()
             .partition(|(at, one)| one.as_ref().is_ok_and(|one| is_quiet(at, one)));
         for (at, stretch) in quiet {
             self.advance(&at, &stretch?);
         }
-        if news.is_empty() {
+        if changed.is_empty() {
             return Ok(());
         }
-        let topics = BTreeSet::from_iter(news.keys().map(|(topic, _)| topic.clone()));
+        let topics = BTreeSet::from_iter(changed.keys().map(|(topic, _)| topic.clone()));
         let layout = self
             .source
             .metadata(Some(&Vec::from_iter(topics)), false)?
             .into();
         let mut sound = BTreeMap::new();
-        for (at, fetched) in news {
+        for (at, fetched) in changed {
             match self.check(link, &layout, (&at, &share[&at]), fetched) {
                 Ok(stretch) => drop(sound.insert(at, stretch)),
-                Err(check::Objection(health, cause)) => self.rest(&at, health, &cause),
+                Err(check::CheckFailure(health, cause)) => self.back_off(&at, health, &cause),
             }
         }
         self.write(link, share, &sound);
         Ok(())
     }
 
-    fn find_places(&mut self, share: &Share) {
+    fn init_states(&mut self, share: &Share) {
         let now = Instant::now();
-        self.resting.retain(|_, until| *until > now);
-        self.places
-            .retain(|at, place| share.get(at).is_some_and(|it| it.id == place.topic_id));
-        let is_new = |at: &&At| !self.places.contains_key(*at) && !self.resting.contains_key(*at);
+        self.backing_off.retain(|_, until| *until > now);
+        self.states
+            .retain(|at, state| share.get(at).is_some_and(|it| it.id == state.topic_id));
+        let is_new =
+            |at: &&At| !self.states.contains_key(*at) && !self.backing_off.contains_key(*at);
         let new: BTreeSet<At> = share.keys().filter(is_new).cloned().collect();
         for (at, end) in self
             .here
@@ -164,9 +165,9 @@ impl<'a> Copier<'a> {
             match end {
                 Ok(end) => {
                     let topic_id = share[&at].id;
-                    self.places.insert(
+                    self.states.insert(
                         at,
-                        Place {
+                        FetchState {
                             topic_id,
                             end,
                             marks: None,
@@ -174,14 +175,14 @@ impl<'a> Copier<'a> {
                         },
                     );
                 }
-                Err(fault) => self.rest(&at, Health::Retrying, &sentence(&fault)),
+                Err(fault) => self.back_off(&at, Health::Retrying, &sentence(&fault)),
             }
         }
     }
 
-    fn fetch(&mut self, link: &Link) -> BTreeMap<At, Outcome<Stretch>> {
+    fn fetch(&mut self, link: &Link) -> BTreeMap<At, Outcome<BatchRange>> {
         let is_awaited = std::mem::replace(&mut self.round, link.round) != link.round
-            || self.places.values().any(|place| place.marks.is_none());
+            || self.states.values().any(|state| state.marks.is_none());
         let limits = match link.state {
             State::Following if is_awaited => Limits::default(),
             State::Following => Limits {
@@ -192,15 +193,14 @@ impl<'a> Copier<'a> {
             _ => ONE_BATCH,
         };
         let ends = self
-            .places
+            .states
             .iter()
-            .map(|(at, place)| (at.clone(), place.end));
-        let brokers = all_on(self.broker, self.places.keys());
-        self.source
-            .fetch_stretches(&brokers, &ends.collect(), limits)
+            .map(|(at, state)| (at.clone(), state.end));
+        let brokers = all_on(self.broker, self.states.keys());
+        self.source.fetch_ranges(&brokers, &ends.collect(), limits)
     }
 
-    fn write(&mut self, link: &Link, share: &Share, stretches: &BTreeMap<At, Stretch>) {
+    fn write(&mut self, link: &Link, share: &Share, stretches: &BTreeMap<At, BatchRange>) {
         let run = self.run;
         let leaders = all_on(run.node.id(), stretches.keys());
         let mut to_write = stretches.clone();
@@ -210,10 +210,10 @@ impl<'a> Copier<'a> {
             }
         }
         let write = || {
-            for (at, written) in self.here.write_stretches(&leaders, &to_write) {
+            for (at, written) in self.here.write_ranges(&leaders, &to_write) {
                 match written {
                     Ok(()) => self.advance(&at, &stretches[&at]),
-                    Err(fault) => self.rest(&at, Health::Retrying, &sentence(&fault)),
+                    Err(fault) => self.back_off(&at, Health::Retrying, &sentence(&fault)),
                 }
             }
             Ok(())
@@ -231,14 +231,14 @@ impl<'a> Copier<'a> {
         }
     }
 
-    fn advance(&mut self, at: &At, stretch: &Stretch) {
-        let Stretch {
+    fn advance(&mut self, at: &At, stretch: &BatchRange) {
+        let BatchRange {
             end,
             high_watermark,
             ..
         } = *stretch;
-        if let Some(place) = self.places.get_mut(at) {
-            (place.end, place.marks) = (end, Some((stretch.log_start_offset, high_watermark)));
+        if let Some(state) = self.states.get_mut(at) {
+            (state.end, state.marks) = (end, Some((stretch.log_start_offset, high_watermark)));
         }
         let stamp_ms = stretch.headers().last().map(|header| header.max_timestamp);
         self.run.note(at, |progress| {
@@ -250,9 +250,9 @@ impl<'a> Copier<'a> {
         });
     }
 
-    fn rest(&mut self, at: &At, health: Health, cause: &str) {
-        self.places.remove(at);
-        self.resting.insert(at.clone(), Instant::now() + POLL);
+    fn back_off(&mut self, at: &At, health: Health, cause: &str) {
+        self.states.remove(at);
+        self.backing_off.insert(at.clone(), Instant::now() + POLL);
         self.run.fail(at, health, cause);
     }
 }

@@ -14,7 +14,7 @@ use crate::definition::Link;
 use crate::layout::Layout;
 use crate::report::{Health, Progress, sentence};
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The id and the address of a broker of the source.
 pub(super) type Remote = (i32, String);
@@ -27,10 +27,10 @@ pub(super) fn run(run: &Arc<Run>) {
         let led = led_here(run, link);
         if led.is_empty() {
             copiers.clear();
-            return Some(LOOK_EVERY);
+            return Some(POLL_INTERVAL);
         }
         let asked_ms = now_ms();
-        match run.look(link, kept.take()) {
+        match run.source_metadata(link, kept.take()) {
             Ok((source, layout)) => {
                 note_counts(run, &led, &layout, asked_ms);
                 let shares = shares(run, link, led, (&source, &layout));
@@ -56,7 +56,7 @@ pub(super) fn run(run: &Arc<Run>) {
                 }
             }
         }
-        Some(LOOK_EVERY)
+        Some(POLL_INTERVAL)
     });
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::{Command, Decision, not_permitted};
 use crate::bodies::{Deleted, Version};
 use crate::error::{Code, Error, Result};
-use crate::index::Found;
+use crate::index::VersionRef;
 use crate::records::{Change, Entry};
 use crate::subject::Subject;
 use crate::view::View;
@@ -87,8 +87,8 @@ impl Command for DeleteSubject {
 
 /// Returns the changes that permanently delete these versions. A subject's configuration and mode
 /// are deleted with its last version.
-fn removal(view: &View<'_>, subject: &Subject, gone: &[Found<'_>]) -> Vec<Change> {
-    let mut changes: Vec<_> = gone.iter().map(Found::tombstone).collect();
+fn removal(view: &View<'_>, subject: &Subject, gone: &[VersionRef<'_>]) -> Vec<Change> {
+    let mut changes: Vec<_> = gone.iter().map(VersionRef::tombstone).collect();
     if view.index.history(subject, Deleted::With).count() == gone.len() && !subject.is_context() {
         changes.extend(
             view.index
@@ -110,10 +110,10 @@ fn removal(view: &View<'_>, subject: &Subject, gone: &[Found<'_>]) -> Vec<Change
 /// decode records, so its references block permanent deletion.
 pub(super) fn check_unreferenced(
     view: &View<'_>,
-    gone: &[Found<'_>],
+    gone: &[VersionRef<'_>],
     permanent: bool,
 ) -> Result<()> {
-    let gone: BTreeSet<_> = gone.iter().map(Found::place).collect();
+    let gone: BTreeSet<_> = gone.iter().map(VersionRef::place).collect();
     let mut references = view.index.references(if permanent {
         Deleted::With
     } else {

@@ -10,7 +10,7 @@ use crate::bodies::{Content, Deleted, Mode, NewSchema, Registered, Version};
 use crate::candidate::{Candidate, check_size};
 use crate::contract::VERSION_PROPERTY;
 use crate::error::{Code, Error, Result};
-use crate::index::Found;
+use crate::index::VersionRef;
 use crate::parsed::target;
 use crate::records::{Change, Entry};
 use crate::stored::Stored;
@@ -65,7 +65,7 @@ impl Command for Register {
                 evolved(view, &new, &live, self.force)?
             }
         };
-        let made = Found {
+        let made = VersionRef {
             subject: &subject,
             version,
             entry: &entry,
@@ -86,9 +86,9 @@ impl Register {
     fn known<'a>(
         &self,
         new: &Candidate<'_>,
-        live: &[Found<'a>],
+        live: &[VersionRef<'a>],
         id: Option<i32>,
-    ) -> Result<Option<Found<'a>>> {
+    ) -> Result<Option<VersionRef<'a>>> {
         let mut versions = live.to_vec();
         match self.wanted_version() {
             Some(-1) => versions.truncate(1),
@@ -119,7 +119,7 @@ impl Register {
 
     /// Writes the version into the metadata if the request specifies a version, or if the schema
     /// inherits metadata that has one.
-    fn note_version(&self, content: &mut Content, latest: Option<&Found<'_>>, version: i32) {
+    fn note_version(&self, content: &mut Content, latest: Option<&VersionRef<'_>>, version: i32) {
         let has_it = |content: &Content| content.property(VERSION_PROPERTY).is_some();
         let inherits = self.schema.metadata.is_none()
             && latest.is_some_and(|one| has_it(&one.entry.stored.content));
@@ -130,7 +130,12 @@ impl Register {
     }
 }
 
-fn evolved(view: &View<'_>, new: &Candidate<'_>, live: &[Found<'_>], force: bool) -> Result<Entry> {
+fn evolved(
+    view: &View<'_>,
+    new: &Candidate<'_>,
+    live: &[VersionRef<'_>],
+    force: bool,
+) -> Result<Entry> {
     let (subject, context) = (&new.subject, &new.subject.context);
     for reference in &new.completed.references {
         target(view.index, subject, reference, Deleted::Without)?;
@@ -144,7 +149,7 @@ fn evolved(view: &View<'_>, new: &Candidate<'_>, live: &[Found<'_>], force: bool
     let reasons = if force {
         Vec::new()
     } else {
-        new.objections(live)?
+        new.incompatibilities(live)?
     };
     if !reasons.is_empty() {
         let message = format!(
@@ -163,7 +168,7 @@ fn evolved(view: &View<'_>, new: &Candidate<'_>, live: &[Found<'_>], force: bool
                     .max_id(context)
                     .checked_add(1)
                     .ok_or_else(used_up)?,
-                laid_out(new, false)?,
+                to_stored(new, false)?,
             )
         }
     };
@@ -177,7 +182,7 @@ fn evolved(view: &View<'_>, new: &Candidate<'_>, live: &[Found<'_>], force: bool
 fn imported(view: &View<'_>, new: &Candidate<'_>, id: i32, version: i32) -> Result<Entry> {
     let subject = &new.subject;
     let stored = match view.index.with_id(&subject.context, id).next() {
-        None => laid_out(new, true)?,
+        None => to_stored(new, true)?,
         Some(holder) if new.id_among(vec![holder])?.is_some() => holder.entry.stored.clone(),
         Some(_) => {
             let message = format!("Id {id} stands for another schema; import into a new context");
@@ -203,7 +208,7 @@ fn imported(view: &View<'_>, new: &Candidate<'_>, id: i32, version: i32) -> Resu
     }
 }
 
-fn laid_out(new: &Candidate<'_>, imports: bool) -> Result<Arc<Stored>> {
+fn to_stored(new: &Candidate<'_>, imports: bool) -> Result<Arc<Stored>> {
     let (mut content, parsed) = (new.completed.clone(), new.parsed()?);
     let is_descriptor =
         content.schema_type == Format::Protobuf && !content.schema.contains([';', '{']);
@@ -218,7 +223,7 @@ fn laid_out(new: &Candidate<'_>, imports: bool) -> Result<Arc<Stored>> {
     Ok(Stored::new(content).into())
 }
 
-fn changes(view: &View<'_>, made: Found<'_>) -> Vec<Change> {
+fn changes(view: &View<'_>, made: VersionRef<'_>) -> Vec<Change> {
     let (mut changes, name) = (Vec::new(), made.subject.context.clone());
     if &*name != DEFAULT_CONTEXT && !view.index.contexts.contains(&name) {
         changes.push(Change::Context { name, exists: true });

@@ -6,7 +6,7 @@ use super::delete::check_unreferenced;
 use super::{Command, Decision, not_permitted};
 use crate::bodies::{Config, ConfigChange, Deleted, Mode, Policy};
 use crate::error::{Error, Result};
-use crate::index::Found;
+use crate::index::VersionRef;
 use crate::records::{Change, Configured};
 use crate::subject::Subject;
 use crate::view::View;
@@ -41,7 +41,7 @@ impl Command for SetConfig {
             rules.check()?;
         }
         if let Some(alias) = settings.alias.as_ref().filter(|alias| !alias.is_empty()) {
-            subject.neighbour(alias).check_for_schemas()?;
+            subject.in_same_context(alias).check_for_schemas()?;
         }
         view.writable(&subject)?;
         let old = view
@@ -114,7 +114,7 @@ impl Command for SetMode {
                 return Err(not_permitted(message.to_owned()));
             }
             check_unreferenced(view, &all, true)?;
-            changes.extend(all.iter().map(Found::tombstone));
+            changes.extend(all.iter().map(VersionRef::tombstone));
         }
         changes.push(Change::Mode(scope, Some(self.mode)));
         Ok(view.decision(&changes, self.mode))

@@ -60,7 +60,7 @@ fn connect(address: SocketAddr) -> Outcome<Cluster> {
         client_id: "test".into(),
         timeout: Duration::from_secs(30),
         access: Default::default(),
-        say: |_| {},
+        log_notice: |_| {},
     };
     Cluster::connect_inside(1, options)
 }

@@ -153,9 +153,9 @@ fn a_cycle_and_an_endless_chain_of_references_are_refused() {
 }
 
 /// Runs a random command, many of which are rejected. Returns the id if it was a registration.
-fn do_anything(log: &mut Log, subject: &str, chance: &mut StdRng) -> Option<i32> {
-    let (number, named) = (chance.random_range(1..6), Some(subject.to_owned()));
-    match chance.random_range(0..16) {
+fn do_anything(log: &mut Log, subject: &str, rng: &mut StdRng) -> Option<i32> {
+    let (number, named) = (rng.random_range(1..6), Some(subject.to_owned()));
+    match rng.random_range(0..16) {
         0..4 => return Some(log.add(subject, &numbered(number), PLAIN).ok()?.0),
         4 => {
             return Some(
@@ -165,12 +165,12 @@ fn do_anything(log: &mut Log, subject: &str, chance: &mut StdRng) -> Option<i32>
             );
         }
         5 => {
-            log.mode(subject, Mode::Import, chance.random()).ok()?;
+            log.mode(subject, Mode::Import, rng.random()).ok()?;
             let at = json!({"id": log.view().max_id(Some(subject)) + 2, "version": number});
             return Some(log.add(subject, &numbered(number), at).ok()?.0);
         }
-        6..9 => _ = log.delete(subject, chance.random()),
-        9..11 => _ = log.delete_one(subject, number, chance.random()),
+        6..9 => _ = log.delete(subject, rng.random()),
+        9..11 => _ = log.delete_one(subject, number, rng.random()),
         11 => log.set(subject, json!({"compatibility": "NONE"})),
         12 => log.foreign(json!({"keytype": "CONFIG", "subject": subject}), json!({})),
         13 => _ = log.run(DeleteConfig { subject: named }),
@@ -192,11 +192,11 @@ fn do_anything(log: &mut Log, subject: &str, chance: &mut StdRng) -> Option<i32>
 #[test]
 fn compaction_and_records_that_come_twice_change_no_answer_and_free_no_id() {
     for seed in 0..40 {
-        let (mut chance, mut log) = (StdRng::seed_from_u64(seed), Log::default());
+        let (mut rng, mut log) = (StdRng::seed_from_u64(seed), Log::default());
         let mut meanings = BTreeMap::new();
         for step in 1..=150 {
-            let subject = *SUBJECTS.choose(&mut chance).unwrap();
-            if let Some(id) = do_anything(&mut log, subject, &mut chance) {
+            let subject = *SUBJECTS.choose(&mut rng).unwrap();
+            if let Some(id) = do_anything(&mut log, subject, &mut rng) {
                 let now = log.view().by_id(id, Some(subject)).unwrap().guid;
                 assert_eq!(
                     *meanings
@@ -208,7 +208,7 @@ fn compaction_and_records_that_come_twice_change_no_answer_and_free_no_id() {
             }
             if step % 15 == 0 {
                 let before = log.answers();
-                let again = log.records[chance.random_range(0..=log.records.len())..].to_vec();
+                let again = log.records[rng.random_range(0..=log.records.len())..].to_vec();
                 log.append(again);
                 assert_eq!(log.answers(), before, "seed {seed}, twice");
                 log = log.compacted();

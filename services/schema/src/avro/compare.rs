@@ -24,7 +24,7 @@ impl Avro {
             readers: &self.types,
             writers: &writer.types,
             defaults: Encoder::new(self, 0),
-            queue: vec![Meeting {
+            queue: vec![TypePair {
                 reader: self.root,
                 writer: writer.root,
                 place: None,
@@ -35,7 +35,7 @@ impl Avro {
             found: Findings::default(),
         };
         let mut next = 0;
-        while let Some(meeting) = comparison.queue.get(next).copied()
+        while let Some(pair) = comparison.queue.get(next).copied()
             && comparison.found.reasons.len() < MAX_REASONS
         {
             if comparison.steps > MAX_STEPS {
@@ -43,7 +43,7 @@ impl Avro {
                 comparison.refuse("TOO_COMPLEX", None, reason.to_owned());
                 break;
             }
-            comparison.check(meeting);
+            comparison.check(pair);
             next += 1;
         }
         comparison.found
@@ -51,32 +51,32 @@ impl Avro {
 }
 
 /// An index into `Comparison::places`. `None` is the top level.
-type Place = Option<usize>;
+type PathId = Option<usize>;
 
 #[derive(Clone, Copy)]
-struct Meeting {
+struct TypePair {
     reader: Id,
     writer: Id,
-    place: Place,
+    place: PathId,
 }
 
 struct Comparison<'a> {
     readers: &'a [Type],
     writers: &'a [Type],
     defaults: Encoder<'a>,
-    queue: Vec<Meeting>,
+    queue: Vec<TypePair>,
     seen: HashSet<(Id, Id)>,
     /// The path elements: each is a field name with the path of its record.
-    places: Vec<(&'a str, Place)>,
+    places: Vec<(&'a str, PathId)>,
     steps: usize,
     found: Findings,
 }
 
 impl<'a> Comparison<'a> {
-    fn meet(&mut self, reader: Id, writer: Id, place: Place) {
+    fn enqueue(&mut self, reader: Id, writer: Id, place: PathId) {
         self.steps += 1;
         if self.seen.insert((reader, writer)) {
-            self.queue.push(Meeting {
+            self.queue.push(TypePair {
                 reader,
                 writer,
                 place,
@@ -84,7 +84,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn refuse(&mut self, rule: &'static str, place: Place, reason: String) {
+    fn refuse(&mut self, rule: &'static str, place: PathId, reason: String) {
         if self.found.reasons.len() < MAX_REASONS {
             let path = self.path_of(place);
             self.found
@@ -93,14 +93,14 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn path_of(&self, place: Place) -> String {
+    fn path_of(&self, place: PathId) -> String {
         let upward = successors(place, |place| self.places[*place].1);
         path(upward.map(|place| self.places[place].0))
     }
 
-    fn check(&mut self, meeting: Meeting) {
-        let (reader, writer) = (&self.readers[meeting.reader], &self.writers[meeting.writer]);
-        let place = meeting.place;
+    fn check(&mut self, pair: TypePair) {
+        let (reader, writer) = (&self.readers[pair.reader], &self.writers[pair.writer]);
+        let place = pair.place;
         let both = || format!("the reader has {reader}, the writer {writer}");
         let same_kind = discriminant(&reader.kind) == discriminant(&writer.kind);
         self.steps += reader.aliases.len();
@@ -120,13 +120,13 @@ impl<'a> Comparison<'a> {
         }
         match (&reader.kind, &writer.kind) {
             (Kind::Union(r), Kind::Union(w)) => self.union(r, &w.branches, place),
-            (Kind::Union(r), _) => self.union(r, &[meeting.writer], place),
+            (Kind::Union(r), _) => self.union(r, &[pair.writer], place),
             (_, Kind::Union(w)) => w
                 .branches
                 .iter()
-                .for_each(|w| self.meet(meeting.reader, *w, place)),
+                .for_each(|w| self.enqueue(pair.reader, *w, place)),
             (Kind::Array(r), Kind::Array(w)) | (Kind::Map(r), Kind::Map(w)) => {
-                self.meet(*r, *w, place)
+                self.enqueue(*r, *w, place)
             }
             (Kind::Record(r), Kind::Record(w)) => self.record(r, w, place),
             (Kind::Enum(r), Kind::Enum(w)) => self.enumeration(r, w, place),
@@ -139,7 +139,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn enumeration(&mut self, reader: &Enum, writer: &Enum, place: Place) {
+    fn enumeration(&mut self, reader: &Enum, writer: &Enum, place: PathId) {
         self.steps += writer.symbols.len();
         let missing = some_of(
             writer
@@ -153,7 +153,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn record(&mut self, reader: &'a Record, writer: &Record, outer: Place) {
+    fn record(&mut self, reader: &'a Record, writer: &Record, outer: PathId) {
         // An alias renames the writer's field, which then no longer matches by its original name.
         let renamed: HashSet<_> = reader
             .fields
@@ -170,7 +170,7 @@ impl<'a> Comparison<'a> {
             let mut written =
                 names.filter_map(|name| Some(&writer.fields[*writer.places.get(name)?]));
             match (written.next(), written.next()) {
-                (Some(only), None) => self.meet(field.of, only.of, place),
+                (Some(only), None) => self.enqueue(field.of, only.of, place),
                 (Some(one), Some(other)) => {
                     let both = format!("{} and {}", one.name, other.name);
                     let reason = format!("the reader's {name} stands for the writer's {both}");
@@ -192,7 +192,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn union(&mut self, reader: &Union, written: &[Id], place: Place) {
+    fn union(&mut self, reader: &Union, written: &[Id], place: PathId) {
         let (readers, writers) = (self.readers, self.writers);
         let (mut by_alias, mut by_simple_name) = (HashMap::new(), HashMap::new());
         // Iterate backwards, so that the first of several matching branches wins.
@@ -216,7 +216,7 @@ impl<'a> Comparison<'a> {
             let kind = discriminant(&writer.kind);
             let promoted = promotions(writer)
                 .iter()
-                .filter_map(|wider| reader.place_of(wider));
+                .filter_map(|wider| reader.index_of(wider));
             let branch = (reader
                 .places
                 .get(&writer.name)
@@ -226,7 +226,7 @@ impl<'a> Comparison<'a> {
             .or_else(|| by_simple_name.get(&(kind, &writer.name.simple)).copied())
             .or_else(|| promoted.min().map(|place| reader.branches[place]));
             match branch {
-                Some(branch) => self.meet(branch, *id, place),
+                Some(branch) => self.enqueue(branch, *id, place),
                 None => {
                     let reason =
                         format!("the reader's union has nothing for the writer's {writer}");

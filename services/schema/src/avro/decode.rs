@@ -222,9 +222,9 @@ impl<'a> Decoder<'a> {
             _ if union.shaped(branch.shape()).len() > 1 => true,
             Kind::Float if has_strings => !f32::from_le_bytes(self.chunk()?).is_finite(),
             Kind::Double if has_strings => !f64::from_le_bytes(self.chunk()?).is_finite(),
-            Kind::Map(_) => self.block()? == 1 && union.place_of(self.string()?).is_some(),
+            Kind::Map(_) => self.block()? == 1 && union.index_of(self.string()?).is_some(),
             Kind::Record(record) => {
-                matches!(&record.fields[..], [only] if union.place_of(&only.name).is_some())
+                matches!(&record.fields[..], [only] if union.index_of(&only.name).is_some())
             }
             _ => false,
         })

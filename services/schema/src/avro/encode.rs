@@ -219,7 +219,7 @@ impl<'a> Encoder<'a> {
 
     fn union(&mut self, union: &Union, tree: &Tree, depth: usize) -> Result<(), Fault> {
         let named = match tree.as_object() {
-            Some([(key, value)]) if !self.in_default => union.place_of(key).zip(Some(value)),
+            Some([(key, value)]) if !self.in_default => union.index_of(key).zip(Some(value)),
             _ => None,
         };
         let shapes: &[Shape] = match tree {

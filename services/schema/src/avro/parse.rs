@@ -210,7 +210,7 @@ impl<'a> Parser<'a> {
             self.avro.types[id].kind = Kind::Record(record);
             self.open.pop();
         }
-        if first != id && (self.open.contains(&first) || !self.avro.says_the_same(first, id)) {
+        if first != id && (self.open.contains(&first) || !self.avro.is_equivalent(first, id)) {
             let advice = "write only its name here, or give this type another";
             return Err(format!("{name} is defined twice, and differently: {advice}").into());
         }
@@ -314,9 +314,11 @@ fn enumeration(tree: &Tree) -> Result<Enum, Fault> {
     let symbols = texts(tree, "symbols")?;
     let places = places("symbol", symbols.iter())?;
     match optional_text(tree, "default") {
-        Some(default) if !places.contains_key(&default) => {
-            Err(format!("the default {:?} is not a symbol of the enum", brief(&default)).into())
-        }
+        Some(default) if !places.contains_key(&default) => Err(format!(
+            "the default {:?} is not a symbol of the enum",
+            brief(&default)
+        )
+        .into()),
         default => Ok(Enum {
             symbols,
             places,

@@ -8,10 +8,10 @@ use crate::tree::Tree;
 impl Avro {
     /// Nested named types are compared by id, so the recursion is only as deep as the JSON of the
     /// two definitions.
-    pub(super) fn says_the_same(&self, first: Id, second: Id) -> bool {
+    pub(super) fn is_equivalent(&self, first: Id, second: Id) -> bool {
         let (first, second) = (&self.types[first], &self.types[second]);
         let inner =
-            |a: &Id, b: &Id| a == b || !self.types[*a].is_named() && self.says_the_same(*a, *b);
+            |a: &Id, b: &Id| a == b || !self.types[*a].is_named() && self.is_equivalent(*a, *b);
         let field = |(a, b): (&Field, &Field)| {
             (&a.name, &a.order) == (&b.name, &b.order)
                 && a.default.as_ref().map(plain) == b.default.as_ref().map(plain)

@@ -138,7 +138,7 @@ impl FromIterator<Reasons> for Reasons {
 }
 
 /// A memoization key: the writer's nodes, the reader's node, and whether the comparison is strict.
-type Question = (Vec<*const Node>, *const Node, bool);
+type MemoKey = (Vec<*const Node>, *const Node, bool);
 
 enum Answer {
     /// The comparison is in progress. A recursive schema that reaches it again assumes that it is
@@ -155,10 +155,10 @@ struct Comparison<'a> {
     depth: Cell<usize>,
     strict: Cell<bool>,
     is_lenient: bool,
-    answers: RefCell<HashMap<Question, Answer>>,
+    answers: RefCell<HashMap<MemoKey, Answer>>,
     /// The comparisons found compatible, in order. They are discarded if an earlier assumption
     /// turns out to be false.
-    fitting: RefCell<Vec<Question>>,
+    fitting: RefCell<Vec<MemoKey>>,
     /// Comparisons that were reached too deep in the stack. They are assumed compatible until `run`
     /// performs them.
     postponed: RefCell<Vec<(Vec<At<'a>>, At<'a>, bool)>>,
@@ -248,12 +248,12 @@ impl<'a> Comparison<'a> {
         {
             return Reasons::NONE;
         }
-        let question = (
+        let memo_key = (
             writers.iter().map(|one| one.key()).collect(),
             reader.key(),
             self.strict.get(),
         );
-        match self.answers.borrow_mut().get_mut(&question) {
+        match self.answers.borrow_mut().get_mut(&memo_key) {
             Some(Answer::Open { assumed }) => {
                 *assumed = true;
                 return Reasons::NONE;
@@ -272,15 +272,15 @@ impl<'a> Comparison<'a> {
         }
         self.answers
             .borrow_mut()
-            .insert(question.clone(), Answer::Open { assumed: false });
+            .insert(memo_key.clone(), Answer::Open { assumed: false });
         let before = self.fitting.borrow().len();
         let reasons = self.fits(&self.case(writers.iter().copied()), reader);
         let open = self
             .answers
             .borrow_mut()
-            .insert(question.clone(), Answer::Given(reasons.clone()));
+            .insert(memo_key.clone(), Answer::Given(reasons.clone()));
         if reasons.is_empty() {
-            self.fitting.borrow_mut().push(question);
+            self.fitting.borrow_mut().push(memo_key);
         } else if matches!(open, Some(Answer::Open { assumed: true })) {
             self.forget_fitting(before);
         }
@@ -291,7 +291,7 @@ impl<'a> Comparison<'a> {
         let changed = self
             .conjuncts(reader)
             .into_iter()
-            .filter(|part| !part.only_refers() && !self.says(case, *part));
+            .filter(|part| !part.only_refers() && !self.has_schema(case, *part));
         changed.map(|part| self.keywords(case, part)).collect()
     }
 

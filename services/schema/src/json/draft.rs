@@ -61,7 +61,7 @@ impl Draft {
     pub(super) fn subschemas(
         self,
         schema: &Value,
-    ) -> Result<Vec<(&'static str, Slot<'_>, &Value)>, String> {
+    ) -> Result<Vec<(&'static str, Nesting<'_>, &Value)>, String> {
         let get = |word| self.get(schema, word);
         let old_tuple = get("items").is_some_and(Value::is_array);
         if old_tuple && (self == Draft::V2020 || get("prefixItems").is_some()) {
@@ -76,7 +76,7 @@ impl Draft {
         };
         let mut found = Vec::new();
         for word in ONES {
-            found.extend(get(spelled(word)).map(|one| (word, Slot::One, one)));
+            found.extend(get(spelled(word)).map(|one| (word, Nesting::One, one)));
         }
         for word in ["allOf", "anyOf", "oneOf", "prefixItems"] {
             let Some(list) = get(spelled(word)) else {
@@ -87,7 +87,7 @@ impl Draft {
                 .filter(|list| !list.is_empty() || word == "prefixItems");
             let list =
                 list.ok_or_else(|| format!("{word} must be an array of one or more schemas"))?;
-            found.extend(list.iter().map(|one| (word, Slot::Listed, one)));
+            found.extend(list.iter().map(|one| (word, Nesting::Listed, one)));
         }
         for word in MAPS {
             let Some(map) = get(word) else { continue };
@@ -108,7 +108,7 @@ impl Draft {
                     "definitions" => "$defs",
                     word => word,
                 };
-                found.push((word, Slot::Named(name), one));
+                found.push((word, Nesting::Named(name), one));
             }
         }
         Ok(found)
@@ -137,7 +137,7 @@ const MAPS: [&str; 6] = [
 ];
 
 /// How a keyword contains a subschema: directly, in a list, or under a name.
-pub(super) enum Slot<'a> {
+pub(super) enum Nesting<'a> {
     One,
     Listed,
     Named(&'a str),

@@ -154,7 +154,7 @@ impl<'a> At<'a> {
         &self.node().checks
     }
 
-    pub(super) fn takes_anything(self) -> bool {
+    pub(super) fn accepts_anything(self) -> bool {
         self.node().is_leaf() && *self.checks() == Checks::default()
     }
 
@@ -162,8 +162,8 @@ impl<'a> At<'a> {
         self.node().edges().all(|edge| edge.0 == "allOf") && *self.checks() == Checks::default()
     }
 
-    pub(super) fn takes_nothing(self) -> bool {
-        self.checks().types.is_empty() || self.one("not").is_some_and(At::takes_anything)
+    pub(super) fn accepts_nothing(self) -> bool {
+        self.checks().types.is_empty() || self.one("not").is_some_and(At::accepts_anything)
     }
 
     pub(super) fn one(self, word: &str) -> Option<At<'a>> {

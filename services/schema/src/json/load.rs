@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use super::checks::Checks;
-use super::draft::{Draft, Slot};
+use super::draft::{Draft, Nesting};
 use super::graph::{Graph, Node, ROOT};
 use super::values::clipped;
 use crate::Invalid;
@@ -193,14 +193,14 @@ impl<'a> Loader<'a> {
                     .outermost(target, split(url).1)
                     .map_err(|why| (schema, why))?;
             }
-            parts.push(("allOf", Slot::Listed, target));
+            parts.push(("allOf", Nesting::Listed, target));
         }
-        for (word, slot, part) in parts.into_iter().filter(|part| part.0 != "$defs") {
+        for (word, nesting, part) in parts.into_iter().filter(|part| part.0 != "$defs") {
             let id = self.id(part);
-            match slot {
-                Slot::One => _ = node.ones.insert(word, id),
-                Slot::Listed => node.lists.entry(word).or_default().push(id),
-                Slot::Named(name) => {
+            match nesting {
+                Nesting::One => _ = node.ones.insert(word, id),
+                Nesting::Listed => node.lists.entry(word).or_default().push(id),
+                Nesting::Named(name) => {
                     _ = node
                         .maps
                         .entry(word)

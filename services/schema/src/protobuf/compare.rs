@@ -57,7 +57,7 @@ impl Comparison {
         }
     }
 
-    fn later(&mut self, reader: MessageDescriptor, writer: MessageDescriptor) {
+    fn enqueue(&mut self, reader: MessageDescriptor, writer: MessageDescriptor) {
         if self
             .seen
             .insert((reader.full_name().to_owned(), writer.full_name().to_owned()))
@@ -75,7 +75,7 @@ impl Comparison {
         let mut reader: HashMap<_, _> = reader.map(|one| (one.name().to_owned(), one)).collect();
         for writes in writer.filter(|one| !one.is_map_entry()) {
             if let Some(reads) = reader.remove(writes.name()) {
-                self.later(reads, writes);
+                self.enqueue(reads, writes);
             } else {
                 let why = format!(
                     "the reader lacks the writer's message {}",
@@ -185,7 +185,7 @@ impl Comparison {
                 if local_name(&reads) != local_name(&writes) {
                     return Some("FIELD_NAMED_TYPE_CHANGED");
                 }
-                self.later(reads, writes);
+                self.enqueue(reads, writes);
                 None
             }
             (Kind::Message(_), _) | (_, Kind::Message(_)) => Some("FIELD_KIND_CHANGED"),

@@ -117,17 +117,17 @@ pub(super) fn encoded(file: &FileDescriptor) -> Vec<u8> {
 /// Converts a library error. Both libraries report the position only in `Debug`, as
 /// `file:line:column: what`.
 fn located(error: impl std::fmt::Debug) -> Invalid {
-    let told = format!("{error:?}");
-    let told = told
+    let message = format!("{error:?}");
+    let message = message
         .strip_prefix(NAME)
-        .unwrap_or(&told)
+        .unwrap_or(&message)
         .trim_start_matches([':', ' ']);
-    let line = if told.starts_with(|c: char| c.is_ascii_digit()) {
+    let line = if message.starts_with(|c: char| c.is_ascii_digit()) {
         "line "
     } else {
         ""
     };
-    Invalid(format!("{line}{told:.1000}"))
+    Invalid(format!("{line}{message:.1000}"))
 }
 
 #[derive(Clone, Default)]

@@ -35,8 +35,12 @@ fn decode_indexed(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, I
         .collect();
     meant.dedup();
     let readings = meant.into_iter().map(|message| {
-        DynamicMessage::decode(message.clone(), payload)
-            .map_err(|why| Invalid(format!("the record is not a valid {}: {why}", message.full_name())))
+        DynamicMessage::decode(message.clone(), payload).map_err(|why| {
+            Invalid(format!(
+                "the record is not a valid {}: {why}",
+                message.full_name()
+            ))
+        })
     });
     let best = readings.min_by_key(|read| {
         read.as_ref()

@@ -10,8 +10,8 @@ use ottla_state::query::{Answer, Request, Work};
 use ottla_state::{Refusal, StateError, TopicLayout};
 use rand::Rng;
 
-use super::seat::Seat;
-use super::{World, seat_of};
+use super::seat::Machine;
+use super::{World, machine_of};
 use crate::link::Link;
 
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub(super) enum Progress {
 impl Sent {
     /// Sends `frame` to `broker`. Returns `None` if the broker is down.
     pub(super) fn to(world: &World, broker: BrokerId, frame: &Bytes) -> Option<Sent> {
-        let seat = seat_of(&world.seats, broker)?;
+        let seat = machine_of(&world.seats, broker)?;
         let mut link = Link::open(seat.broker()?, 0, ListenerName::new("PLAINTEXT"));
         link.send(frame);
         Some(Sent {
@@ -46,7 +46,7 @@ impl Sent {
     }
 
     pub(super) fn poll(&mut self, world: &World) -> Progress {
-        let seat = seat_of(&world.seats, self.broker);
+        let seat = machine_of(&world.seats, self.broker);
         let seat = seat.filter(|seat| seat.broker().is_some() && seat.number == self.process);
         if let Some(seat) = seat.filter(|seat| !seat.is_frozen()) {
             self.link.deliver(usize::MAX, seat.clock.now());
@@ -65,8 +65,9 @@ pub(super) fn answers(
     id: BrokerId,
     request: Request,
 ) -> Result<Vec<Result<Answer, Refusal>>, StateError> {
-    let seat = seat_of(&world.seats, id).filter(|seat| !seat.is_frozen());
-    let (Some(broker), Work::New(questions)) = (seat.and_then(Seat::broker), request.work) else {
+    let seat = machine_of(&world.seats, id).filter(|seat| !seat.is_frozen());
+    let (Some(broker), Work::New(questions)) = (seat.and_then(Machine::broker), request.work)
+    else {
         return Err(StateError::Unreachable(format!("broker {id} is away")));
     };
     let answer = |one| ottla_broker::state::answer(&broker.states, one);
@@ -83,7 +84,7 @@ pub(super) fn layout_of_any(
     } = world;
     let from_any = seats.iter().cycle().skip(rng.random_range(0..seats.len()));
     let awake = from_any.take(seats.len()).filter(|seat| !seat.is_frozen());
-    let mut brokers = awake.filter_map(Seat::broker);
+    let mut brokers = awake.filter_map(Machine::broker);
     let broker = brokers.find(|one| one.metadata.image().topics.iter().count() == known.len());
     let broker = broker.ok_or_else(|| StateError::Unreachable("all are down".to_owned()))?;
     Ok(ottla_broker::state::layout(&broker.states, name))

@@ -25,7 +25,7 @@ use ottla_state::{At, Brokers, StateError, TopicLayout};
 use rand::Rng;
 
 use super::asking::{answers, layout_of_any};
-use super::seat::Seat;
+use super::seat::Machine;
 use super::states::Counts;
 use super::{Defect, Failure, World, config, create};
 use crate::model::Violation;
@@ -79,7 +79,7 @@ impl Bank {
                 crate::node::journal_bytes(seed),
                 &more,
             );
-            *seat = Seat::new(seat.id, config, &world.clock, rng.random());
+            *seat = Machine::new(seat.id, config, &world.clock, rng.random());
             seat.clock.set_wall_error_ms(rng.random_range(0..=skew_ms));
         }
         for seat in &mut world.seats {

@@ -35,14 +35,14 @@ struct Running {
 
 /// One broker's in-flight requests, by destination and request kind.
 #[derive(Default)]
-pub(super) struct Carrier {
+pub(super) struct SimTxnSender {
     running: BTreeMap<Line, Running>,
     /// Abandoned connections with a request that the destination has yet to read.
     ghosts: Vec<(Line, Link, u64, Instant)>,
     sent: u64,
 }
 
-impl Carrier {
+impl SimTxnSender {
     /// Runs one step for one destination and request kind, given the destination's current
     /// reachability.
     pub(super) fn turn(

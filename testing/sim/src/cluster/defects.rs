@@ -12,7 +12,7 @@ use ottla_replica::assignments::assignment;
 use ottla_replica::partition::Assignment;
 use ottla_replica::trust::Trust;
 
-use super::seat::Seat;
+use super::seat::Machine;
 use super::wires::What;
 
 /// The lag at which `LeadersShrinkAlone` drops a follower from the ISR.
@@ -213,7 +213,7 @@ impl Defect {
 
     /// Applies the defect to a message before `receiver` reads it. Returns false to drop the
     /// message.
-    pub(super) fn falsify(self, what: &mut What, receiver: &Seat) -> bool {
+    pub(super) fn falsify(self, what: &mut What, receiver: &Machine) -> bool {
         match (self, what) {
             (Defect::SnapshotsMissNewMembers, What::Raft(message)) => {
                 !message.starts_with(&SNAPSHOT)

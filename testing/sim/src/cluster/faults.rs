@@ -8,7 +8,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 
-use super::operator::Habits;
+use super::operator::OperatorPlan;
 use super::{Defect, World};
 
 /// The fault rates that swarm testing chose for this seed. Each kind of fault occurs once in that
@@ -19,7 +19,7 @@ pub(super) struct Plan {
     pub(super) topics: u32,
     /// Whether the first topic has durability class `memory`. All other topics have class `commit`.
     pub(super) is_class_memory: bool,
-    pub(super) habits: Habits,
+    pub(super) habits: OperatorPlan,
     kills: u32,
     stops: u32,
     freezes: u32,
@@ -46,7 +46,7 @@ impl Plan {
             brokers: [3, 3, 3, 5][rng.random_range(0..4)],
             topics: rng.random_range(1..=3),
             is_class_memory: false,
-            habits: Habits::default(),
+            habits: OperatorPlan::default(),
             kills: often(rng, 500),
             stops: often(rng, 1_000),
             freezes: often(rng, 700),

@@ -8,14 +8,14 @@ use ottla_broker::controller_handle::ControllerHandle as _;
 use ottla_broker::peers::{Greeting, heartbeats};
 use ottla_replica::clock::Clock as _;
 
-use super::{Defect, World, seat_of};
+use super::{Defect, World, machine_of};
 use crate::model::Violation;
 
 const SESSION: Duration = Duration::from_millis(1_500);
 
 /// A heartbeat in flight between two processes, each identified by machine index and process
 /// number.
-pub(super) struct Underway {
+pub(super) struct InFlightHeartbeat {
     from: (usize, u64),
     to: (usize, u64),
     due: Duration,
@@ -51,7 +51,7 @@ impl World {
                     {
                         greeting.log_end = None;
                     }
-                    self.greetings.push(Underway {
+                    self.greetings.push(InFlightHeartbeat {
                         from: (at, from.number),
                         to: (other, to.number),
                         due: now + self.wires.delay(),
@@ -66,7 +66,7 @@ impl World {
         let (seats, now) = (&self.seats, self.clock.elapsed());
         let runs = |(at, number): (usize, u64)| seats[at].number == number && !seats[at].is_down();
         self.greetings.retain(|one| runs(one.from) && runs(one.to));
-        let is_read = |one: &mut Underway| one.due <= now && !seats[one.to.0].is_paused();
+        let is_read = |one: &mut InFlightHeartbeat| one.due <= now && !seats[one.to.0].is_paused();
         for one in self.greetings.extract_if(.., is_read) {
             let to = &seats[one.to.0];
             let Some(event_queue) = to.event_queue() else {
@@ -94,7 +94,7 @@ impl World {
             return Ok(());
         };
         for fenced in image.brokers.iter().filter(|broker| broker.fenced) {
-            let seat = seat_of(&self.seats, fenced.id);
+            let seat = machine_of(&self.seats, fenced.id);
             // A broker that is shutting down has asked to be fenced.
             let Some(up) = seat
                 .and_then(|seat| seat.up())

@@ -19,7 +19,7 @@ use ottla_storage::disk::{Disk, RecordData, read_file};
 use ottla_storage::layout;
 use ottla_storage::log::AbortedTransaction;
 
-use super::{Role, World, seat_of};
+use super::{Role, World, machine_of};
 use crate::consumer::Consumer;
 use crate::link::Link;
 use crate::member;
@@ -40,7 +40,7 @@ impl World {
         let Some(image) = self.newest_image() else {
             return false;
         };
-        let is_proven = |seat: &super::Seat| {
+        let is_proven = |seat: &super::Machine| {
             let replicas = seat.broker().map(|broker| broker.replicas.partitions.all());
             let is_proven =
                 |one: &Arc<Partition>| one.trust() == Trust::Proven && !one.is_offline();
@@ -140,7 +140,7 @@ impl World {
         for topic in image.topics.iter() {
             let partition = &topic.partitions[0];
             let replica = |id: BrokerId| {
-                let broker = seat_of(&self.seats, id)?.broker()?;
+                let broker = machine_of(&self.seats, id)?.broker()?;
                 broker.replicas.partitions.get(&topic.name, 0)
             };
             // Skip a replica whose log may be incomplete: it is about to leave the ISR or to have
@@ -200,7 +200,7 @@ impl World {
     fn judge_ledger(&self) -> Result<(), Violation> {
         let leader_of = |topic: &str| {
             let partition = self.known.get(topic)?.first()?;
-            seat_of(&self.seats, partition.leader)?.broker()
+            machine_of(&self.seats, partition.leader)?.broker()
         };
         let contents = transactor::TOPICS.map(|topic| {
             let partition = leader_of(topic)?.replicas.partitions.get(topic, 0)?;
@@ -240,7 +240,8 @@ impl World {
         let Some(leader) = topic.and_then(|topic| topic.partition(0)).map(|p| p.leader) else {
             return Ok(());
         };
-        let Some(coordinator) = seat_of(&self.seats, leader).and_then(|seat| seat.broker()) else {
+        let Some(coordinator) = machine_of(&self.seats, leader).and_then(|seat| seat.broker())
+        else {
             return Ok(());
         };
         let mut link = Link::open(coordinator, JUDGE, ListenerName::new("PLAINTEXT"));
@@ -268,7 +269,7 @@ impl World {
         self.summary.leaderships += partition.leader_epoch.0.unsigned_abs() as u64;
         let mut first: Option<Vec<u8>> = None;
         for id in &partition.replicas {
-            let seat = seat_of(&self.seats, *id).ok_or_else(|| broken("no replica"))?;
+            let seat = machine_of(&self.seats, *id).ok_or_else(|| broken("no replica"))?;
             let replica = seat
                 .broker()
                 .and_then(|one| one.replicas.partitions.get(name, 0));
@@ -282,7 +283,7 @@ impl World {
                 });
             }
         }
-        let leader = seat_of(&self.seats, partition.leader).and_then(|seat| seat.broker());
+        let leader = machine_of(&self.seats, partition.leader).and_then(|seat| seat.broker());
         let leader = leader.ok_or_else(|| broken("no leader"))?;
         let replica = leader.replicas.partitions.get(name, 0);
         let marks = replica.and_then(|replica| replica.marks().ok());

@@ -23,7 +23,7 @@ use super::{Defect, World};
 
 /// How often each kind happens: once in so many turns, or never.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Habits {
+pub(super) struct OperatorPlan {
     /// Each broker has two log directories.
     pub(super) has_two_dirs: bool,
     pub(super) losses: u32,
@@ -35,9 +35,9 @@ pub(super) struct Habits {
     pub(super) upgrades: u32,
 }
 
-impl Habits {
-    pub(super) fn of(rng: &mut StdRng) -> Habits {
-        Habits {
+impl OperatorPlan {
+    pub(super) fn of(rng: &mut StdRng) -> OperatorPlan {
+        OperatorPlan {
             has_two_dirs: rng.random_ratio(1, 3),
             losses: often(rng, 300),
             reassignments: often(rng, 500),
@@ -172,7 +172,7 @@ impl World {
         let Some(quorum) = self.controller().map(|event_queue| event_queue.quorum()) else {
             return false;
         };
-        let agrees = |seat: &super::Seat| {
+        let agrees = |seat: &super::Machine| {
             let known = seat
                 .event_queue()
                 .map(|event_queue| event_queue.quorum().leader_epoch);

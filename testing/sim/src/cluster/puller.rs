@@ -47,15 +47,15 @@ pub(super) struct Leader<'a> {
     pub(super) hears: bool,
 }
 
-pub(super) struct Puller {
+pub(super) struct SimFetcher {
     fetcher: Fetcher,
     line: Option<Line>,
     correlation_id: i32,
 }
 
-impl Puller {
-    pub(super) fn new(leader: BrokerId) -> Puller {
-        Puller {
+impl SimFetcher {
+    pub(super) fn new(leader: BrokerId) -> SimFetcher {
+        SimFetcher {
             fetcher: Fetcher::new(leader),
             line: None,
             correlation_id: 0,

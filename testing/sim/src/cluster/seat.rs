@@ -24,8 +24,8 @@ use rand::{Rng as _, SeedableRng as _};
 use uuid::Uuid;
 
 use super::Defect;
-use super::carrier::Carrier;
-use super::puller::Puller;
+use super::carrier::SimTxnSender;
+use super::puller::SimFetcher;
 use super::wires::{Socket, Wires};
 use crate::clock::SimClock;
 use crate::node::Node;
@@ -49,8 +49,8 @@ pub(super) enum Process {
 /// A broker that is serving requests.
 pub(super) struct Up {
     pub(super) node: Node,
-    pub(super) pullers: BTreeMap<BrokerId, Puller>,
-    pub(super) carrier: Carrier,
+    pub(super) pullers: BTreeMap<BrokerId, SimFetcher>,
+    pub(super) carrier: SimTxnSender,
     pub(super) event_queue: Arc<ControllerQueue>,
     next_isr_round: Instant,
     leaving: Option<Leaving>,
@@ -62,7 +62,7 @@ struct Leaving {
     has_told: bool,
 }
 
-pub(super) struct Seat {
+pub(super) struct Machine {
     pub(super) id: BrokerId,
     pub(super) clock: Arc<SimClock>,
     /// The disk that holds the metadata log.
@@ -93,9 +93,9 @@ pub(super) struct Seat {
     metrics: Arc<Metrics>,
 }
 
-impl Seat {
-    pub(super) fn new(id: BrokerId, config: Config, clock: &SimClock, seed: u64) -> Seat {
-        Seat {
+impl Machine {
+    pub(super) fn new(id: BrokerId, config: Config, clock: &SimClock, seed: u64) -> Machine {
+        Machine {
             id,
             clock: Arc::new(clock.beside()),
             disk: MemoryDisk::with_seed(seed),
@@ -335,7 +335,7 @@ impl Seat {
         Ok(Up {
             node: Node::open(broker, driver, 1_000, self.taken_over)?,
             pullers: BTreeMap::new(),
-            carrier: Carrier::default(),
+            carrier: SimTxnSender::default(),
             event_queue,
             next_isr_round: self.clock.now(),
             leaving: None,

@@ -24,10 +24,10 @@ use ottla_state::{Brokers, StateError, TopicLayout};
 use rand::Rng;
 
 use super::asking::{answers, layout_of_any};
-use super::seat::Seat;
-use super::{Defect, Failure, World, config, create, seat_of};
+use super::seat::Machine;
+use super::{Defect, Failure, World, config, create, machine_of};
 use crate::model::Violation;
-use truth::Truth;
+use truth::ReferenceModel;
 use writer::Writer;
 
 const STORM: Duration = Duration::from_secs(25);
@@ -52,7 +52,7 @@ pub type Counts = BTreeMap<&'static str, u64>;
 
 struct States {
     world: World,
-    truth: Truth,
+    truth: ReferenceModel,
     writers: Vec<Writer>,
     /// Whether a key may be written to any partition. Tombstones expire only if this is false.
     scatters: bool,
@@ -92,8 +92,8 @@ fn wrong<T>(what: String) -> Result<T, Violation> {
 
 impl World {
     /// Returns the machine of a partition's leader according to the newest metadata.
-    fn leader_seat(&self, topic: &str, index: usize) -> Option<&Seat> {
-        seat_of(&self.seats, self.known.get(topic)?.get(index)?.leader)
+    fn leader_seat(&self, topic: &str, index: usize) -> Option<&Machine> {
+        machine_of(&self.seats, self.known.get(topic)?.get(index)?.leader)
     }
 
     fn leader_replica(&self, home: Home) -> Option<Arc<Partition>> {
@@ -101,7 +101,7 @@ impl World {
     }
 }
 
-fn replica(seat: &Seat, (topic, index): Home) -> Option<Arc<Partition>> {
+fn replica(seat: &Machine, (topic, index): Home) -> Option<Arc<Partition>> {
     seat.broker()?
         .replicas
         .partitions
@@ -130,7 +130,7 @@ impl States {
                 crate::node::journal_bytes(seed),
                 &more,
             );
-            *seat = Seat::new(seat.id, config, &world.clock, rng.random());
+            *seat = Machine::new(seat.id, config, &world.clock, rng.random());
             seat.clock.set_wall_error_ms(rng.random_range(0..=skew_ms));
         }
         for seat in &mut world.seats {
@@ -138,7 +138,7 @@ impl States {
             seat.taken_over = &["cleaner", "state-tombstones"];
         }
         States {
-            truth: Truth::new(skew_ms),
+            truth: ReferenceModel::new(skew_ms),
             writers: (0..5).map(Writer::new).collect(),
             scatters: rng.random_ratio(1, 3),
             windows_ms: [(); 2].map(|()| [0, 1_500, 6_000][rng.random_range(0..3)]),
@@ -273,7 +273,7 @@ impl States {
             let assigned = &self.world.known.get(TOPICS[home.0])?[home.1].replicas;
             let (mut compacted, mut copied) = (Offset::ZERO, Offset(i64::MAX));
             for id in assigned {
-                let replica = replica(seat_of(&self.world.seats, *id)?, home)?;
+                let replica = replica(machine_of(&self.world.seats, *id)?, home)?;
                 compacted = compacted.max(replica.checkpoint_marks()?.compacted_to);
                 copied = copied.min(replica.marks().ok()?.high_watermark);
             }
@@ -321,7 +321,7 @@ impl Brokers for States {
             self.pause(Duration::from_millis(1));
         }
         let mut answers = answers(&self.world, id, request)?;
-        let seat = seat_of(&self.world.seats, id);
+        let seat = machine_of(&self.world.seats, id);
         self.has_asked_deposed |= homes().any(|home| {
             let leader = self.world.leader_seat(TOPICS[home.0], home.1);
             let own = seat.and_then(|seat| replica(seat, home));

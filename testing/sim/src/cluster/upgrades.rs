@@ -16,9 +16,9 @@ use ottla_protocol::types::BrokerId;
 use ottla_storage::disk::memory::Crash;
 use rand::Rng as _;
 
-use super::seat::Seat;
+use super::seat::Machine;
 use super::wires::What;
-use super::{World, seat_of};
+use super::{World, machine_of};
 use crate::model::Violation;
 
 impl World {
@@ -34,7 +34,7 @@ impl World {
     /// node is rolled back after this call.
     pub(super) fn finalize(&mut self) {
         // A controller of level 0 does not know the feature.
-        let is_new = |id: BrokerId| seat_of(&self.seats, id).is_some_and(|seat| !seat.is_old);
+        let is_new = |id: BrokerId| machine_of(&self.seats, id).is_some_and(|seat| !seat.is_old);
         let controller = self.controller().cloned();
         let Some(controller) = controller.filter(|one| one.quorum().leader.is_some_and(is_new))
         else {
@@ -87,7 +87,7 @@ impl World {
 }
 
 /// Removes the fields unknown to level 0 from a heartbeat if the sender or the receiver is old.
-pub(super) fn downgrade_greeting(greeting: &mut Greeting, from: &Seat, to: &Seat) {
+pub(super) fn downgrade_greeting(greeting: &mut Greeting, from: &Machine, to: &Machine) {
     if from.is_old {
         greeting.version = Version::unannounced();
     }

@@ -41,7 +41,7 @@ pub(super) enum What {
     Ended(BrokerId),
 }
 
-pub(super) struct Letter {
+pub(super) struct SimMessage {
     pub(super) from: BrokerId,
     pub(super) to: BrokerId,
     pub(super) what: What,
@@ -50,7 +50,7 @@ pub(super) struct Letter {
 struct State {
     rng: StdRng,
     /// The messages in flight, by arrival time.
-    letters: BTreeMap<(Duration, u64), Letter>,
+    letters: BTreeMap<(Duration, u64), SimMessage>,
     numbers: u64,
     /// Forwarded commands by ticket: sender, receiver and completion callback.
     asked: BTreeMap<u64, (BrokerId, BrokerId, PassedOn)>,
@@ -138,10 +138,10 @@ impl Wires {
             let late = Duration::from_millis(state.rng.random_range(0..5_000));
             let (ticket, command) = (0, command.clone());
             let what = What::Command { ticket, command };
-            state.put(self.clock.elapsed() + late, Letter { from, to, what });
+            state.put(self.clock.elapsed() + late, SimMessage { from, to, what });
         }
         let delay = state.delay();
-        state.put(self.clock.elapsed() + delay, Letter { from, to, what });
+        state.put(self.clock.elapsed() + delay, SimMessage { from, to, what });
     }
 
     /// Handles the end of a node's process: drops the commands that it sent, and reports those sent
@@ -161,12 +161,12 @@ impl Wires {
             let what = What::Lost { ticket };
             let soon = self.clock.elapsed() + Duration::from_millis(1);
             let (from, to) = (asker, asker);
-            state.put(soon, Letter { from, to, what });
+            state.put(soon, SimMessage { from, to, what });
         }
         if is_refused {
             for to in others {
                 let delay = Duration::from_millis(state.rng.random_range(1..30));
-                let letter = Letter {
+                let letter = SimMessage {
                     from: node,
                     to: *to,
                     what: What::Ended(node),
@@ -178,7 +178,7 @@ impl Wires {
     }
 
     /// Returns the next message whose arrival time has passed.
-    pub(super) fn next(&self) -> Option<Letter> {
+    pub(super) fn next(&self) -> Option<SimMessage> {
         let state = &mut *self.state.lock();
         let (due, _) = *state.letters.first_key_value()?.0;
         if due > self.clock.elapsed() {
@@ -195,7 +195,7 @@ impl Wires {
     /// Hands a letter over; `event_queue`: of the node that it is for, if its process runs.
     pub(super) fn deliver(
         self: &Arc<Self>,
-        letter: Letter,
+        letter: SimMessage,
         event_queue: Option<&Arc<ControllerQueue>>,
     ) {
         let Some(event_queue) = event_queue else {
@@ -203,7 +203,7 @@ impl Wires {
             self.state.lock().give_up(letter, soon);
             return;
         };
-        let Letter { from, to, what } = letter;
+        let SimMessage { from, to, what } = letter;
         match what {
             What::Raft(message) => event_queue.notify(ControllerEvent::Raft { from, message }),
             What::Ended(node) => event_queue.notify(ControllerEvent::Ended(node)),
@@ -241,13 +241,13 @@ impl State {
         Duration::from_micros(self.rng.random_range(50..=self.delay_max_ms * 1_000))
     }
 
-    fn put(&mut self, due: Duration, letter: Letter) {
+    fn put(&mut self, due: Duration, letter: SimMessage) {
         self.numbers += 1;
         self.letters.insert((due, self.numbers), letter);
     }
 
     /// Notifies the node that waits for a response, if any, that the command is lost.
-    fn give_up(&mut self, letter: Letter, at: Duration) {
+    fn give_up(&mut self, letter: SimMessage, at: Duration) {
         let (ticket, asker) = match letter.what {
             What::Command { ticket, .. } => (ticket, letter.from),
             What::Answer { ticket, .. } => (ticket, letter.to),
@@ -255,7 +255,7 @@ impl State {
         };
         let what = What::Lost { ticket };
         let (from, to) = (asker, asker);
-        self.put(at, Letter { from, to, what });
+        self.put(at, SimMessage { from, to, what });
     }
 }
 

@@ -17,7 +17,7 @@ use crate::commands::group::seek::planned;
 use crate::commands::{first_of, scope};
 use crate::fault::{Fault, Outcome};
 use crate::files::read_text;
-use crate::output::{put, put_bytes, say};
+use crate::output::{log_notice, put, put_bytes};
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("target")))]
@@ -66,7 +66,7 @@ pub(super) fn run(all: &GroupsArgs, cluster: &mut Cluster, groups: &[String]) ->
         return Err(Fault::usage("no topic is named").hint("add --topic or --all-topics"));
     }
     if !args.execute && !args.dry_run {
-        say("WARN: nothing is moved without --execute");
+        log_notice("WARN: nothing is moved without --execute");
     }
     let mut rows = Vec::new();
     let mut reset = |group: &String| {

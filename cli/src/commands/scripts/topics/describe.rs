@@ -139,10 +139,10 @@ fn not_default(mut config: Vec<Entry>) -> String {
 /// Returns the topic's ongoing reassignments. Empty if the request fails, for example for lack of
 /// permission.
 fn moving(cluster: &mut Cluster, name: &str) -> BTreeMap<i32, OngoingPartitionReassignment> {
-    let told = cluster.on_controller(|_version| {
+    let response = cluster.on_controller(|_version| {
         api::ListPartitionReassignmentsRequest::default().with_topics(None)
     });
-    let topics = told.into_iter().flat_map(|told| told.topics);
+    let topics = response.into_iter().flat_map(|response| response.topics);
     let partitions = topics
         .filter(|topic| topic.name.0.as_str() == name)
         .flat_map(|topic| topic.partitions);

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::super::directory::disk_fault;
 use super::{DumpArgs, Printer};
 use crate::fault::Outcome;
-use crate::output::say;
+use crate::output::log_notice;
 
 const ENTRY: &[&str] = &[
     "position",
@@ -45,7 +45,7 @@ pub(super) fn is_journal(name: &str) -> bool {
 pub(super) fn hint_at(folder: &Path) {
     let journal = folder.join("..").join(FILES[0]);
     if journal.exists() {
-        say(&format!(
+        log_notice(&format!(
             "after a power cut the last records may be only in the journal, {}",
             journal.display()
         ));

@@ -9,9 +9,9 @@
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
 use ottla_client::error::{Error, Outcome, Reason};
-use ottla_client::mirror::Stretch;
+use ottla_client::mirror::BatchRange;
 
-use super::{Copier, ONE_BATCH, Place, all_on, now_ms};
+use super::{Copier, FetchState, ONE_BATCH, all_on, now_ms};
 use crate::admin::stored;
 use crate::compare::batches;
 use crate::definition::{Link, MISSED_PREFIX, STOPPED_PREFIX, State};
@@ -21,11 +21,11 @@ use crate::report::{Health, Progress, sentence};
 /// A link that has had no response from the source for this long counts as interrupted.
 const BREAK_MS: i64 = 10_000;
 
-pub(super) struct Objection(pub(super) Health, pub(super) String);
+pub(super) struct CheckFailure(pub(super) Health, pub(super) String);
 
-impl From<Error> for Objection {
-    fn from(fault: Error) -> Objection {
-        Objection(Health::Retrying, sentence(&fault))
+impl From<Error> for CheckFailure {
+    fn from(fault: Error) -> CheckFailure {
+        CheckFailure(Health::Retrying, sentence(&fault))
     }
 }
 
@@ -35,28 +35,29 @@ impl Copier<'_> {
         link: &Link,
         layout: &Layout,
         (at, topic): (&At, &LocalTopic),
-        fetched: Outcome<Stretch>,
-    ) -> Result<Stretch, Objection> {
+        fetched: Outcome<BatchRange>,
+    ) -> Result<BatchRange, CheckFailure> {
         if let Some(cause) = layout.stops(link, topic) {
-            return Err(Objection(Health::Stopped, cause));
+            return Err(CheckFailure(Health::Stopped, cause));
         }
         let leader = layout.leader(at).filter(|one| one.broker == self.broker);
         if leader.is_none() {
             // The broker is no longer the leader, and a follower's log may legitimately end before
             // the copy.
             let cause = "the leader at the source has changed".to_owned();
-            return Err(Objection(Health::Retrying, cause));
+            return Err(CheckFailure(Health::Retrying, cause));
         }
-        let Place { end, checked, .. } = self.places[at];
+        let FetchState { end, checked, .. } = self.states[at];
         let how = match fetched {
             Ok(stretch) if stretch.high_watermark < end => {
-                let cause = format!("the source has not yet committed all records below offset {end}");
-                return Err(Objection(Health::Retrying, cause));
+                let cause =
+                    format!("the source has not yet committed all records below offset {end}");
+                return Err(CheckFailure(Health::Retrying, cause));
             }
             Ok(stretch) if checked == leader || self.continues(at, end)? => {
-                self.places
+                self.states
                     .entry(at.clone())
-                    .and_modify(|place| place.checked = leader);
+                    .and_modify(|state| state.checked = leader);
                 if link.state == State::Following {
                     self.check_retention(at, topic, &stretch)?;
                     self.check_compaction(at, topic, &stretch)?;
@@ -84,14 +85,14 @@ impl Copier<'_> {
         Ok(both.and_then(|(ours, theirs)| ours.is_same(&theirs)) != Some(false))
     }
 
-    fn check_retention(&mut self, at: &At, topic: &LocalTopic, stretch: &Stretch) -> Outcome {
+    fn check_retention(&mut self, at: &At, topic: &LocalTopic, stretch: &BatchRange) -> Outcome {
         let (from, last) = (stretch.from, stretch.end - 1);
         if !stretch.is_lost || from == 0 {
             return Ok(());
         }
         let loss =
             format!("has a gap: the source removed offsets {from} to {last} before they came here");
-        self.miss(at, topic, "offsets", &loss)
+        self.record_loss(at, topic, "offsets", &loss)
     }
 
     /// Checks whether the source has removed a tombstone or a transaction marker that the copy
@@ -100,8 +101,8 @@ impl Copier<'_> {
         &mut self,
         at: &At,
         topic: &LocalTopic,
-        stretch: &Stretch,
-    ) -> Result<(), Objection> {
+        stretch: &BatchRange,
+    ) -> Result<(), CheckFailure> {
         let (from, now_ms) = (stretch.from, now_ms());
         let (compacted_below, purged_below) = stretch.compaction().unzip();
         // The source's log starts at or after the end of the copy, so none of the copy's existing
@@ -122,7 +123,7 @@ impl Copier<'_> {
                 ("the source let some expire before they came here", true)
             }
             (None, Some(retention_ms)) => {
-                match self.doubt_of_kafka(at, from, &known, retention_ms)? {
+                match self.possible_loss_on_kafka(at, from, &known, retention_ms)? {
                     Some(doubt) => doubt,
                     None => return Ok(()),
                 }
@@ -142,7 +143,7 @@ impl Copier<'_> {
             );
             return self.stop(topic, cause);
         }
-        self.miss(
+        self.record_loss(
             at,
             topic,
             "tombstones",
@@ -159,7 +160,7 @@ impl Copier<'_> {
     /// `delete.retention.ms`, which can be relied on only while the link has been observing that
     /// setting. Returns the reason for a possible loss, and whether that time has definitely
     /// passed.
-    fn doubt_of_kafka(
+    fn possible_loss_on_kafka(
         &mut self,
         at: &At,
         from: i64,
@@ -185,15 +186,15 @@ impl Copier<'_> {
         Ok((!is_watched).then_some((why, false)))
     }
 
-    fn stop<T>(&mut self, topic: &LocalTopic, cause: String) -> Result<T, Objection> {
+    fn stop<T>(&mut self, topic: &LocalTopic, cause: String) -> Result<T, CheckFailure> {
         let stop = [(format!("{STOPPED_PREFIX}{}", topic.id), Some(cause.clone()))];
         stored::change(&mut self.here, &self.run.name, stop)?;
-        Err(Objection(Health::Stopped, cause))
+        Err(CheckFailure(Health::Stopped, cause))
     }
 
     /// Logs a loss. Only a topic's first loss of each kind is stored, so that a slow link does not
     /// flood the metadata.
-    fn miss(&mut self, at: &At, topic: &LocalTopic, kind: &str, loss: &str) -> Outcome {
+    fn record_loss(&mut self, at: &At, topic: &LocalTopic, kind: &str, loss: &str) -> Outcome {
         let (key, loss) = (
             format!("{}.{kind}", topic.id),
             format!("{}-{} {loss}", at.0, at.1),
@@ -216,8 +217,8 @@ impl Copier<'_> {
     }
 }
 
-fn last_before(cluster: &mut Cluster, broker: i32, at: &At, end: i64) -> Outcome<Stretch> {
+fn last_before(cluster: &mut Cluster, broker: i32, at: &At, end: i64) -> Outcome<BatchRange> {
     let from = [(at.clone(), end - 1)].into();
-    let mut fetched = cluster.fetch_stretches(&all_on(broker, [at]), &from, ONE_BATCH);
+    let mut fetched = cluster.fetch_ranges(&all_on(broker, [at]), &from, ONE_BATCH);
     Ok(fetched.remove(at).transpose()?.unwrap_or_default())
 }

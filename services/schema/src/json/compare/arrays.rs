@@ -28,8 +28,8 @@ impl<'a> Comparison<'a> {
         let written: Vec<_> = case.all.iter().filter_map(|one| one.item(index)).collect();
         let reasons = self.compare(&written, wanted);
         let (open, closed) = (
-            written.iter().all(|one| one.takes_anything()),
-            wanted.takes_nothing(),
+            written.iter().all(|one| one.accepts_anything()),
+            wanted.accepts_nothing(),
         );
         let listed = (
             index < case.longest("prefixItems"),

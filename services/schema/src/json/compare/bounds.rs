@@ -139,7 +139,7 @@ fn implied(case: &Case<'_>, types: Types, side: f64) -> Option<usize> {
     let closed = |word| {
         case.all
             .iter()
-            .filter(move |one| one.one(word).is_some_and(At::takes_nothing))
+            .filter(move |one| one.one(word).is_some_and(At::accepts_nothing))
     };
     match (types, side == UPPER) {
         (Types::STRING | Types::ARRAY, false) => Some(0),

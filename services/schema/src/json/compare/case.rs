@@ -156,7 +156,7 @@ impl<'a> Comparison<'a> {
                 continue;
             }
             case.all.push(part);
-            case.types = if part.takes_nothing() {
+            case.types = if part.accepts_nothing() {
                 Types::NONE
             } else {
                 case.types.and(part.checks().types)
@@ -228,12 +228,12 @@ impl<'a> Comparison<'a> {
             || case
                 .choices
                 .iter()
-                .any(|choice| depth > 0 && self.ways(case, *choice).all(inside))
+                .any(|choice| depth > 0 && self.branches(case, *choice).all(inside))
     }
 
     /// Returns the cases that one choice leads to. All other choices are dropped, because their
     /// product would be exponential.
-    pub(super) fn ways(
+    pub(super) fn branches(
         &self,
         case: &Case<'a>,
         (word, at): (&'static str, At<'a>),
@@ -251,16 +251,16 @@ impl<'a> Comparison<'a> {
             {
                 conditional.push(self.both(&case, at.under("then").chain([condition])));
             }
-            if !self.says(&case, condition) {
+            if !self.has_schema(&case, condition) {
                 conditional.push(self.both(&case, at.one("else")).but_not([condition]));
             }
         }
         let alternatives = at.list(word).map(move |taken| {
-            let way = self.both(&case, [taken]);
-            if word == "oneOf" && self.spend((way.none.len() + at.list(word).len()) / 16) {
-                return way.but_not(at.list(word).filter(|other| other.id != taken.id));
+            let branch = self.both(&case, [taken]);
+            if word == "oneOf" && self.spend((branch.none.len() + at.list(word).len()) / 16) {
+                return branch.but_not(at.list(word).filter(|other| other.id != taken.id));
             }
-            way
+            branch
         });
         conditional.into_iter().chain(alternatives)
     }

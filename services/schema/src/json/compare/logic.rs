@@ -44,7 +44,10 @@ impl<'a> Comparison<'a> {
                 .map(Goal::If),
         );
         for (word, types, rule) in UNEVALUATED {
-            if reader.one(word).is_some_and(|rest| !rest.takes_anything()) {
+            if reader
+                .one(word)
+                .is_some_and(|rest| !rest.accepts_anything())
+            {
                 goals.push(Goal::Unevaluated(word, types, rule));
             }
         }
@@ -71,10 +74,10 @@ impl<'a> Comparison<'a> {
             }
             for choice in &case.choices {
                 let changed = self
-                    .ways(case, *choice)
-                    .filter(|way| !self.says(way, reader));
+                    .branches(case, *choice)
+                    .filter(|branch| !self.has_schema(branch, reader));
                 let left: Reasons = changed
-                    .map(|way| self.by_cases(&way, reader, goal))
+                    .map(|branch| self.by_cases(&branch, reader, goal))
                     .collect();
                 if left.is_empty() {
                     return left;
@@ -205,7 +208,7 @@ impl<'a> Comparison<'a> {
             })
         };
         near.iter().position(|one| match tags.is_empty() {
-            true => self.says(case, *one),
+            true => self.has_schema(case, *one),
             false => self.conjuncts(*one).into_iter().any(tagged),
         })
     }
@@ -213,10 +216,10 @@ impl<'a> Comparison<'a> {
     fn fits_no_other(&self, case: &Case<'a>, taken: At<'a>, near: &[At<'a>]) -> bool {
         // The event types of one topic are typically a oneOf of open objects, which overlap only in
         // theory.
-        let let_pass = !self.strict.get()
+        let is_tolerated = !self.strict.get()
             && case.types == Types::OBJECT
             && (case.longest("anyOf") == 0 || case.longest("oneOf") > 0);
-        let_pass
+        is_tolerated
             || near
                 .iter()
                 .all(|other| other.id == taken.id || self.refuses(case, *other))

@@ -74,13 +74,13 @@ impl<'a> Comparison<'a> {
             reasons
         } else if self.overlooks_unnamed() {
             Reasons::NONE
-        } else if rest.is_some_and(At::takes_nothing) {
+        } else if rest.is_some_and(At::accepts_nothing) {
             let why =
                 "the writer has this property, and the reader allows none that it does not name";
             Reasons::new("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL", why)
         } else if wanted.is_none() {
             reasons.summed_up(REMOVED_NOT_COVERED, "only the writer names this property")
-        } else if written.iter().all(|one| one.takes_anything()) {
+        } else if written.iter().all(|one| one.accepts_anything()) {
             let why = "only the reader names this property, and the writer allows any value \
                        for it, as it lacks \"additionalProperties\": false";
             Reasons::new("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", why)
@@ -117,10 +117,10 @@ impl<'a> Comparison<'a> {
         });
         let open = case.all.iter().all(|one| {
             one.one("additionalProperties")
-                .is_none_or(At::takes_anything)
+                .is_none_or(At::accepts_anything)
         });
         let what = "the writer allows properties that it does not name";
-        reasons.and(match (wanted.takes_nothing(), open) {
+        reasons.and(match (wanted.accepts_nothing(), open) {
             (true, _) | (_, true) if self.overlooks_unnamed() => Reasons::NONE,
             (true, _) => rest.summed_up("ADDITIONAL_PROPERTIES_REMOVED", what),
             (false, true) => rest.summed_up("ADDITIONAL_PROPERTIES_NARROWED", what),
@@ -173,7 +173,7 @@ impl<'a> Comparison<'a> {
                 || self
                     .property(case, name)
                     .into_iter()
-                    .all(At::takes_anything)
+                    .all(At::accepts_anything)
             {
                 true => "REQUIRED_ATTRIBUTE_ADDED",
                 false => "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",

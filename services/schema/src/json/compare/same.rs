@@ -46,7 +46,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Returns whether the writer has exactly this schema.
-    pub(super) fn says(&self, case: &Case<'a>, schema: At<'a>) -> bool {
+    pub(super) fn has_schema(&self, case: &Case<'a>, schema: At<'a>) -> bool {
         !self.spend(1) || case.all.iter().any(|one| self.same(*one, schema))
     }
 

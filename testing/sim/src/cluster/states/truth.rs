@@ -25,7 +25,7 @@ pub(super) struct Written {
 }
 
 #[derive(Default)]
-pub(super) struct Story {
+pub(super) struct PartitionHistory {
     pub(super) log: Vec<Written>,
     /// For each leader epoch, the log end offsets and the times at which they were observed.
     ends: BTreeMap<LeaderEpoch, Vec<(Offset, i64)>>,
@@ -49,12 +49,12 @@ pub(super) struct Transaction {
 type Name = (i64, i16, i64);
 
 #[derive(Default)]
-pub(super) struct Truth {
+pub(super) struct ReferenceModel {
     /// The maximum by which a broker's clock is ahead of the simulation's clock.
     pub(super) skew_ms: i64,
     /// No topic existed before this time.
     pub(super) began_ms: i64,
-    stories: [[Story; PARTITIONS]; 2],
+    stories: [[PartitionHistory; PARTITIONS]; 2],
     pub(super) transactions: Vec<Transaction>,
     names: BTreeMap<Name, usize>,
 }
@@ -66,7 +66,7 @@ impl Transaction {
     }
 }
 
-impl Story {
+impl PartitionHistory {
     fn note_leader(&mut self, marks: &Watermarks, now_ms: i64) {
         let ends = self.ends.entry(marks.leader_epoch).or_default();
         if ends.last().is_none_or(|last| last.0 < marks.log_end_offset) {
@@ -82,15 +82,15 @@ impl Story {
     }
 }
 
-impl Truth {
-    pub(super) fn new(skew_ms: i64) -> Truth {
-        Truth {
+impl ReferenceModel {
+    pub(super) fn new(skew_ms: i64) -> ReferenceModel {
+        ReferenceModel {
             skew_ms,
-            ..Truth::default()
+            ..ReferenceModel::default()
         }
     }
 
-    pub(super) fn of(&self, (topic, index): Home) -> &Story {
+    pub(super) fn of(&self, (topic, index): Home) -> &PartitionHistory {
         &self.stories[topic][index]
     }
 

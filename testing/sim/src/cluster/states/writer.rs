@@ -19,7 +19,7 @@ use ottla_replica::clock::Clock as _;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::truth::Truth;
+use super::truth::ReferenceModel;
 use super::{Home, KEYS, PARTITIONS, TIMESTAMP_ERROR_MS, TOPICS, World};
 use crate::cluster::asking::{Progress, Sent};
 use crate::model::Violation;
@@ -69,7 +69,7 @@ impl Writer {
     pub(super) fn act(
         &mut self,
         world: &mut World,
-        truth: &mut Truth,
+        truth: &mut ReferenceModel,
         scatters: bool,
     ) -> Result<(), Violation> {
         if self.awaited.is_none()
@@ -99,7 +99,7 @@ impl Writer {
         (self.producer, self.steps) = (None, Vec::new());
     }
 
-    fn plan(&mut self, rng: &mut StdRng, truth: &mut Truth) {
+    fn plan(&mut self, rng: &mut StdRng, truth: &mut ReferenceModel) {
         let any = |rng: &mut StdRng| (rng.random_range(0..2), rng.random_range(0..PARTITIONS));
         self.steps = match (&self.id, self.producer) {
             (None, _) if rng.random_ratio(1, 300) => vec![Step::DeleteRecords((1, any(rng).1))],
@@ -124,7 +124,7 @@ impl Writer {
         if self.is_new { (12, 5) } else { (9, 3) }
     }
 
-    fn send(&mut self, world: &mut World, truth: &Truth, scatters: bool) -> Option<Sent> {
+    fn send(&mut self, world: &mut World, truth: &ReferenceModel, scatters: bool) -> Option<Sent> {
         let step = *self.steps.last()?;
         let frame = self.request(step, world, truth, scatters);
         let seat = match step {
@@ -137,7 +137,13 @@ impl Writer {
         Sent::to(world, seat.id, &frame)
     }
 
-    fn request(&mut self, step: Step, world: &mut World, truth: &Truth, scatters: bool) -> Bytes {
+    fn request(
+        &mut self,
+        step: Step,
+        world: &mut World,
+        truth: &ReferenceModel,
+        scatters: bool,
+    ) -> Bytes {
         let (id, rng) = (self.id.clone().unwrap_or_default(), &mut world.rng);
         let (producer, epoch) = self.producer.unwrap_or_default();
         match step {

@@ -8,11 +8,11 @@
 //! only records that its own broker has seen in a manifest. If two brokers briefly take the same
 //! role, some work is done twice, which is harmless.
 
-mod place;
+mod failure_log;
+mod location;
+mod manifest_writer;
 mod pruner;
-mod scribe;
 mod share;
-mod trouble;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
@@ -25,13 +25,13 @@ use ottla_protocol::types::TopicId;
 
 use crate::format::{Manifest, Topic};
 use crate::store::Store;
-use place::{Beginning, Place};
-use scribe::Scribe;
-use share::{Order, Share};
-use trouble::Trouble;
+use failure_log::FailureLog;
+use location::{ArchiveLocation, Initializer};
+use manifest_writer::ManifestWriter;
+use share::{CopyRequest, Share};
 
-const BEAT_MIN: Duration = Duration::from_millis(100);
-const BEAT_MAX: Duration = Duration::from_secs(5);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 /// The interface to the broker in which an archiver runs.
 pub trait Host: Send + Sync + 'static {
@@ -53,7 +53,7 @@ pub struct View {
     pub node_id: i32,
     pub cluster_id: Arc<str>,
     /// The broker that writes manifests.
-    pub scribe: i32,
+    pub manifest_writer: i32,
     pub archive_id: Option<String>,
     pub interval: Duration,
     /// How long backups are kept. `None` keeps them forever.
@@ -65,8 +65,8 @@ pub struct View {
 
 impl View {
     /// The interval between two polls of the store.
-    fn beat(&self) -> Duration {
-        (self.interval / 10).clamp(BEAT_MIN, BEAT_MAX)
+    fn poll_interval(&self) -> Duration {
+        (self.interval / 10).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
     }
 }
 
@@ -105,7 +105,7 @@ pub struct LocalLog {
 
 /// Archives until it is dropped. Its threads are not joined: a mount may hang forever, and
 /// interrupting the work at any point leaves a consistent archive.
-pub struct Keeper(Arc<Shared>);
+pub struct Archiver(Arc<Shared>);
 
 struct Shared {
     host: Box<dyn Host>,
@@ -114,96 +114,96 @@ struct Shared {
 }
 
 impl Shared {
-    fn goes_on(&self) -> bool {
+    fn is_running(&self) -> bool {
         !self.stopping.load(Ordering::Acquire)
     }
 }
 
-impl Keeper {
-    pub fn start(store: Store, host: impl Host) -> io::Result<Keeper> {
-        let keeper = Keeper(Arc::new(Shared {
+impl Archiver {
+    pub fn start(store: Store, host: impl Host) -> io::Result<Archiver> {
+        let archiver = Archiver(Arc::new(Shared {
             host: Box::new(host),
             store,
             stopping: AtomicBool::new(false),
         }));
         let (orders, taken) = mpsc::sync_channel(0);
         let named = |name: &str| thread::Builder::new().name(name.to_owned());
-        let shared = Arc::clone(&keeper.0);
+        let shared = Arc::clone(&archiver.0);
         named("archive-copy").spawn(move || Share::run(&shared, &taken))?;
-        let shared = Arc::clone(&keeper.0);
+        let shared = Arc::clone(&archiver.0);
         named("archive").spawn(move || watch(&shared, &orders))?;
-        let shared = Arc::clone(&keeper.0);
+        let shared = Arc::clone(&archiver.0);
         named("archive-prune").spawn(move || pruner::run(&shared))?;
-        Ok(keeper)
+        Ok(archiver)
     }
 }
 
-impl Drop for Keeper {
+impl Drop for Archiver {
     fn drop(&mut self) {
         self.0.stopping.store(true, Ordering::Release);
         self.0.store.cancel();
     }
 }
 
-fn watch(shared: &Shared, orders: &mpsc::SyncSender<Order>) {
-    let (mut known, mut scribe) = (Known::default(), None);
-    let mut reaching = Trouble::new("reaching the archive");
-    let mut writing = Trouble::new("writing backups");
-    while shared.goes_on() {
+fn watch(shared: &Shared, orders: &mpsc::SyncSender<CopyRequest>) {
+    let (mut known, mut manifest_writer) = (ArchiveState::default(), None);
+    let mut reaching = FailureLog::new("reaching the archive");
+    let mut writing = FailureLog::new("writing backups");
+    while shared.is_running() {
         let Some(view) = shared.host.view() else {
-            thread::sleep(BEAT_MIN);
+            thread::sleep(POLL_INTERVAL_MIN);
             continue;
         };
         if known.archive_id != view.archive_id {
             shared.host.release(&[]);
-            (known, scribe) = (Known::default(), None);
+            (known, manifest_writer) = (ArchiveState::default(), None);
             known.archive_id.clone_from(&view.archive_id);
         }
-        if view.scribe != view.node_id {
-            scribe = None;
+        if view.manifest_writer != view.node_id {
+            manifest_writer = None;
         }
-        if let Some(order) = reaching.note(shared, known.look(shared, &view)) {
-            let place = Arc::clone(&order.place);
+        if let Some(order) = reaching.note(shared, known.poll(shared, &view)) {
+            let location = Arc::clone(&order.location);
             // If the copier is still busy, drop the request: the copier gets a newer one when it is
             // done.
             let _ = orders.try_send(order);
-            if view.scribe == view.node_id {
-                let scribe: &mut Scribe = scribe.get_or_insert_default();
-                let step = scribe.step(&*shared.host, &view, &place, &known.backup);
+            if view.manifest_writer == view.node_id {
+                let manifest_writer: &mut ManifestWriter = manifest_writer.get_or_insert_default();
+                let step = manifest_writer.step(&*shared.host, &view, &location, &known.backup);
                 writing.note(shared, step);
             }
         }
-        thread::sleep(view.beat());
+        thread::sleep(view.poll_interval());
     }
 }
 
 /// This broker's knowledge of one archive.
 #[derive(Default)]
-struct Known {
+struct ArchiveState {
     archive_id: Option<String>,
     /// The verified location. `None` after a failure.
-    place: Option<Arc<Place>>,
+    location: Option<Arc<ArchiveLocation>>,
     backup: Manifest,
-    beginning: Beginning,
+    initializer: Initializer,
 }
 
-impl Known {
-    fn look(&mut self, shared: &Shared, view: &View) -> Outcome<Option<Order>> {
+impl ArchiveState {
+    fn poll(&mut self, shared: &Shared, view: &View) -> Outcome<Option<CopyRequest>> {
         let Some(id) = &view.archive_id else {
-            return self.beginning.step(shared, view).map(|()| None);
+            return self.initializer.step(shared, view).map(|()| None);
         };
-        let is_new = self.place.is_none();
-        let place = match self.place.take() {
-            Some(place) => place.check().map(|()| place)?,
-            None => Arc::new(Place::open(&shared.store, &view.cluster_id, id)?),
+        let is_new = self.location.is_none();
+        let location = match self.location.take() {
+            Some(location) => location.check().map(|()| location)?,
+            None => Arc::new(ArchiveLocation::open(&shared.store, &view.cluster_id, id)?),
         };
-        let bulletin = place.bulletin()?;
-        if is_new || bulletin.backup_ms > self.backup.time_ms {
-            self.backup = place.catalog.last_sound(i64::MAX)?;
+        let backup_marker = location.backup_marker()?;
+        if is_new || backup_marker.backup_ms > self.backup.time_ms {
+            self.backup = location.catalog.last_intact(i64::MAX)?;
             shared.host.release(&self.backup.topics);
         }
-        self.place = Some(Arc::clone(&place));
-        let wanted = bulletin.wanted.into_iter().collect();
-        Ok(Some(Order { place, wanted }))
+        self.location = Some(Arc::clone(&location));
+        let wanted = backup_marker.wanted.into_iter().collect();
+        Ok(Some(CopyRequest { location, wanted }))
     }
 }

@@ -12,18 +12,18 @@ use ottla_state_engine::partition::{commits, cut_by_stamps};
 
 use super::backups::{Backups, deletion, marks};
 use super::log::{Log, among};
-use super::reading::{Reading, layout};
+use super::reading::{ArchiveReader, layout};
 use super::{Archived, Watch, created_ms, failed, time_of};
 use crate::catalog::{Cause, Hole, Part};
 use crate::format::Topic;
 
-pub(super) struct Cutter<'a> {
+pub(super) struct CutFinder<'a> {
     archived: &'a Archived,
     pub(super) backups: Backups<'a>,
     watch: Watch<'a>,
 }
 
-pub(super) struct Found {
+pub(super) struct FoundCut {
     /// The topic as recorded by the backup that is read.
     pub(super) topic: Topic,
     pub(super) cut: ArchivedCut,
@@ -38,12 +38,12 @@ pub(super) struct Flaw {
     pub(super) why: String,
 }
 
-impl<'a> Cutter<'a> {
-    pub(super) fn new(archived: &'a Archived, last: &'a Topic, watch: Watch<'a>) -> Cutter<'a> {
-        Cutter {
+impl<'a> CutFinder<'a> {
+    pub(super) fn new(archived: &'a Archived, last: &'a Topic, watch: Watch<'a>) -> CutFinder<'a> {
+        CutFinder {
             archived,
             backups: Backups {
-                catalog: &archived.shelf.catalog,
+                catalog: &archived.cache.catalog,
                 last,
             },
             watch,
@@ -69,7 +69,7 @@ impl<'a> Cutter<'a> {
 
     pub(super) fn refuse(&self, why: String) -> StateError {
         let window = self.window();
-        self.archived.shelf.forget_listings();
+        self.archived.cache.forget_listings();
         match window {
             Ok(window) => StateError::NotArchived {
                 topic: self.backups.last.name.clone(),
@@ -83,7 +83,9 @@ impl<'a> Cutter<'a> {
         let why = match self.backups.last {
             topic if time_ms < created_ms(topic) => "before the topic was created",
             topic if time_ms > topic.until_ms => "after the topic's last backup",
-            _ if !self.archived.pruned.keeps(time_ms) => "before the oldest backup that a prune has kept",
+            _ if !self.archived.pruned.keeps(time_ms) => {
+                "before the oldest backup that a prune has kept"
+            }
             _ => return Ok(()),
         };
         Err(self.refuse(format!("{} lies {why}", time_text(time_ms))))
@@ -100,11 +102,11 @@ impl<'a> Cutter<'a> {
         partition: i32,
         work: impl FnOnce(&Log<'_>) -> Result<T, Refusal>,
     ) -> Result<T, StateError> {
-        let log = Log::new(&self.archived.shelf, topic, partition, self.watch);
+        let log = Log::new(&self.archived.cache, topic, partition, self.watch);
         work(&log).map_err(|refusal| log.error(topic, refusal))
     }
 
-    pub(super) fn by_time(&self, time_ms: i64) -> Result<Found, StateError> {
+    pub(super) fn by_time(&self, time_ms: i64) -> Result<FoundCut, StateError> {
         let (topic, others) = self.backups.reaching(time_ms).map_err(failed)?;
         let (mut cut, mut reaches, is_untimed) = self.as_appended(&topic, time_ms)?;
         // A topic that this backup left out may be included in a later one.
@@ -126,9 +128,9 @@ impl<'a> Cutter<'a> {
                 cut_by_stamps(log, basis, edge).map(|()| log.met_damage.get())
             })?;
             *reach = basis.end.max(*reach);
-            doubt = doubt.or_else(|| met_damage.then(|| in_doubt(partition)));
+            doubt = doubt.or_else(|| met_damage.then(|| undecided_commit(partition)));
         }
-        self.judge(topic, cut, &reaches, doubt)
+        self.check_flaws(topic, cut, &reaches, doubt)
     }
 
     /// Returns the cut of the records appended by `time_ms`, an upper bound for the true cut in
@@ -160,7 +162,7 @@ impl<'a> Cutter<'a> {
         Ok((cut, reaches, is_untimed))
     }
 
-    fn by_offsets(&self, Cut(ends): &Cut) -> Result<Found, StateError> {
+    fn by_offsets(&self, Cut(ends): &Cut) -> Result<FoundCut, StateError> {
         let Some(topic) = self.reaching_offsets(ends)? else {
             return Err(self.refuse("the offsets lie beyond the topic's last backup".to_owned()));
         };
@@ -185,7 +187,7 @@ impl<'a> Cutter<'a> {
             bases,
             ..ArchivedCut::default()
         };
-        self.judge(topic, cut, &ends, doubt)
+        self.check_flaws(topic, cut, &ends, doubt)
     }
 
     /// Returns the first backup that covers the offsets. Records that a backup contains from after
@@ -213,7 +215,7 @@ impl<'a> Cutter<'a> {
         &'t self,
         topic: &'t Topic,
         others: impl IntoIterator<Item = &'t Topic>,
-    ) -> Reading<'t> {
+    ) -> ArchiveReader<'t> {
         let mut brokers = self.archived.brokers().watched_by(|_, _| (self.watch)(0));
         brokers.topics = BTreeMap::from_iter(others.into_iter().map(|one| (one.id, one)));
         brokers.topics.insert(topic.id, topic);
@@ -239,7 +241,7 @@ impl<'a> Cutter<'a> {
             let markers = self.in_log(topic, partition, |log| commits(log, &(0..=i64::MAX)))?;
             let offsets = basis.start..basis.end;
             if markers.iter().any(|(_, offset)| offsets.contains(offset)) {
-                return Ok(Some(in_doubt(partition)));
+                return Ok(Some(undecided_commit(partition)));
             }
         }
         Ok(None)
@@ -247,13 +249,13 @@ impl<'a> Cutter<'a> {
 
     /// Collects the flaws of a cut. `reaches` has the upper bound of the true cut in each
     /// partition.
-    fn judge(
+    fn check_flaws(
         &self,
         topic: Topic,
         mut cut: ArchivedCut,
         reaches: &[i64],
         doubt: Option<Flaw>,
-    ) -> Result<Found, StateError> {
+    ) -> Result<FoundCut, StateError> {
         let mut flaws = Vec::new();
         for ((partition, basis), reach) in (0..).zip(&cut.bases).zip(reaches) {
             let find = |log: &Log<'_>| flaws_of(log, partition, basis, *reach, cut.time_ms);
@@ -262,7 +264,7 @@ impl<'a> Cutter<'a> {
             cut.complete_from.0.push(complete_from);
         }
         flaws.extend(doubt);
-        Ok(Found { topic, cut, flaws })
+        Ok(FoundCut { topic, cut, flaws })
     }
 }
 
@@ -276,7 +278,7 @@ fn basis(topic: &Topic, partition: i32, start: i64, end: i64) -> Basis {
     }
 }
 
-fn in_doubt(partition: i32) -> Flaw {
+fn undecided_commit(partition: i32) -> Flaw {
     Flaw {
         partition,
         offsets: 0..0,

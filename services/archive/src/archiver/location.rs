@@ -16,29 +16,29 @@ use crate::catalog::Catalog;
 use crate::format::SIZE_BYTES_MAX;
 use crate::store::Store;
 
-const BULLETIN: &str = "keeper/bulletin.json";
+const BACKUP_MARKER: &str = "keeper/bulletin.json";
 /// How many polls a broker waits for the manifest writer's mark before it reports an error.
-const MARK_BEATS: u32 = 60;
+const MARK_POLLS: u32 = 60;
 
 /// The message from the manifest writer to the other brokers. It only signals when to act: a stale,
 /// lost or unreadable marker delays a backup but cannot corrupt one.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Bulletin {
+pub(super) struct BackupMarker {
     pub(super) backup_ms: i64,
     /// The end offsets that the next backup is waiting for.
     pub(super) wanted: Vec<(PartitionId, i64)>,
 }
 
-pub(super) struct Place {
+pub(super) struct ArchiveLocation {
     pub(super) catalog: Catalog,
     store: Store,
     id: String,
 }
 
-impl Place {
-    pub(super) fn open(store: &Store, cluster_id: &str, id: &str) -> Outcome<Place> {
+impl ArchiveLocation {
+    pub(super) fn open(store: &Store, cluster_id: &str, id: &str) -> Outcome<ArchiveLocation> {
         find_mark(store, id)?;
-        Ok(Place {
+        Ok(ArchiveLocation {
             catalog: Catalog::open_for(store.clone(), cluster_id)?,
             store: store.clone(),
             id: id.to_owned(),
@@ -49,17 +49,18 @@ impl Place {
         find_mark(&self.store, &self.id)
     }
 
-    pub(super) fn bulletin(&self) -> Outcome<Bulletin> {
+    pub(super) fn backup_marker(&self) -> Outcome<BackupMarker> {
         let bytes = self
             .store
-            .get(BULLETIN, SIZE_BYTES_MAX)?
+            .get(BACKUP_MARKER, SIZE_BYTES_MAX)?
             .unwrap_or_default();
         Ok(serde_json::from_slice(&bytes).unwrap_or_default())
     }
 
-    pub(super) fn announce(&self, bulletin: &Bulletin) -> Outcome {
-        let bytes = serde_json::to_vec(bulletin).expect("numbers and ids always serialize to JSON");
-        self.store.put(BULLETIN, vec![bytes.into()])
+    pub(super) fn announce(&self, backup_marker: &BackupMarker) -> Outcome {
+        let bytes =
+            serde_json::to_vec(backup_marker).expect("numbers and ids always serialize to JSON");
+        self.store.put(BACKUP_MARKER, vec![bytes.into()])
     }
 }
 
@@ -71,7 +72,10 @@ fn find_mark(store: &Store, id: &str) -> Outcome {
     if store.get(&mark(id), 1)?.is_some() {
         return Ok(());
     }
-    let what = format!("{} is not the archive that this cluster initialized", store.url());
+    let what = format!(
+        "{} is not the archive that this cluster initialized",
+        store.url()
+    );
     Err(
         Error::new(Reason::ArchiveMarkerMissing, ErrorKind::Conflict, what)
             .why(format!(
@@ -88,27 +92,31 @@ fn find_mark(store: &Store, id: &str) -> Outcome {
 
 /// Initializes the archive while the cluster has no mark yet.
 #[derive(Default)]
-pub(super) struct Beginning {
-    beats: u32,
+pub(super) struct Initializer {
+    polls: u32,
     /// The id of the new mark. It is reused, so that failed attempts do not each leave a mark
     /// behind.
     id: Option<String>,
 }
 
-impl Beginning {
+impl Initializer {
     pub(super) fn step(&mut self, shared: &Shared, view: &View) -> Outcome {
-        if view.scribe == view.node_id {
+        if view.manifest_writer == view.node_id {
             return self.leave_mark(shared, view);
         }
-        if self.beats < MARK_BEATS {
-            self.beats += 1;
+        if self.polls < MARK_POLLS {
+            self.polls += 1;
             return Ok(());
         }
-        let what = format!("broker {} has not initialized the archive", view.scribe);
+        let what = format!(
+            "broker {} has not initialized the archive",
+            view.manifest_writer
+        );
         Err(
-            Error::new(Reason::ArchiveNotStarted, ErrorKind::Unavailable, what)
-                .hint("every broker needs ottla.archive.url; if that broker has it, see its log \
-                     for the cause"),
+            Error::new(Reason::ArchiveNotStarted, ErrorKind::Unavailable, what).hint(
+                "every broker needs ottla.archive.url; if that broker has it, see its log \
+                     for the cause",
+            ),
         )
     }
 

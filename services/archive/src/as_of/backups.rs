@@ -6,7 +6,7 @@ use ottla_protocol::types::Offset;
 use ottla_storage::log::Edge;
 
 use crate::catalog::Catalog;
-use crate::format::{Marks, Topic};
+use crate::format::{PartitionOffsets, Topic};
 
 pub(super) struct Backups<'a> {
     pub(super) catalog: &'a Catalog,
@@ -71,7 +71,7 @@ impl Backups<'_> {
             .times(self.last.since_ms..=self.last.until_ms - 1)?;
         let times: Vec<i64> = times.collect::<Outcome<_>>()?;
         let mut sides = [None, Some(self.last.clone())];
-        halve(times.len(), |at| -> Outcome<bool> {
+        try_partition_point(times.len(), |at| -> Outcome<bool> {
             let topic = self.read(times[at])?;
             let is_before = topic.as_ref().is_none_or(&is_before);
             sides[usize::from(!is_before)] = topic;
@@ -83,7 +83,7 @@ impl Backups<'_> {
 
 /// Returns the offsets of a partition. A partition that was added after this backup counts as
 /// empty.
-pub(super) fn marks(topic: &Topic, partition: i32) -> Marks {
+pub(super) fn marks(topic: &Topic, partition: i32) -> PartitionOffsets {
     topic
         .partitions
         .get(partition as usize)
@@ -95,10 +95,10 @@ pub(super) fn marks(topic: &Topic, partition: i32) -> Marks {
 /// the deletion is dated to the backup that observed it.
 pub(super) fn deletion(topic: &Topic, partition: i32) -> Edge {
     match marks(topic, partition) {
-        Marks {
+        PartitionOffsets {
             start, deletion, ..
         } if deletion.below.0 >= start => deletion,
-        Marks { start, .. } => Edge {
+        PartitionOffsets { start, .. } => Edge {
             below: Offset(start),
             cut: Offset(start),
             time_ms: Some(topic.until_ms),
@@ -107,7 +107,7 @@ pub(super) fn deletion(topic: &Topic, partition: i32) -> Edge {
 }
 
 /// Like [`slice::partition_point`], with a fallible predicate.
-pub(super) fn halve<E>(
+pub(super) fn try_partition_point<E>(
     count: usize,
     mut is_before: impl FnMut(usize) -> Result<bool, E>,
 ) -> Result<usize, E> {

@@ -6,26 +6,28 @@ use std::time::{Duration, Instant, SystemTime};
 use ottla_client::error::{Outcome, Reason};
 use ottla_client::values::epoch_ms;
 
-use super::place::Place;
-use super::trouble::Trouble;
-use super::{BEAT_MAX, Shared, View};
+use super::failure_log::FailureLog;
+use super::location::ArchiveLocation;
+use super::{POLL_INTERVAL_MAX, Shared, View};
 use crate::prune::prune;
 
 /// The number of prunes per retention period. It is limited because a prune lists every partition.
 const RUNS_PER_KEEP: u32 = 30;
 
 pub(super) fn run(shared: &Shared) {
-    let (mut trouble, mut last) = (Trouble::new("pruning the archive"), None::<Instant>);
-    while shared.goes_on() {
+    let (mut failure_log, mut last) = (FailureLog::new("pruning the archive"), None::<Instant>);
+    while shared.is_running() {
         let view = shared.host.view();
-        if let Some(view) = view.as_ref().filter(|view| view.scribe == view.node_id)
+        if let Some(view) = view
+            .as_ref()
+            .filter(|view| view.manifest_writer == view.node_id)
             && let Some(keep) = view.keep
             && last.is_none_or(|at| at.elapsed() >= view.interval.max(keep / RUNS_PER_KEEP))
         {
             last = Some(Instant::now());
-            trouble.note(shared, step(shared, view, keep));
+            failure_log.note(shared, step(shared, view, keep));
         }
-        thread::sleep(view.map_or(BEAT_MAX, |view| view.beat()));
+        thread::sleep(view.map_or(POLL_INTERVAL_MAX, |view| view.poll_interval()));
     }
 }
 
@@ -33,9 +35,9 @@ fn step(shared: &Shared, view: &View, keep: Duration) -> Outcome<Option<()>> {
     let Some(id) = &view.archive_id else {
         return Ok(None);
     };
-    let place = Place::open(&shared.store, &view.cluster_id, id)?;
+    let location = ArchiveLocation::open(&shared.store, &view.cluster_id, id)?;
     let from_ms = SystemTime::now().checked_sub(keep).map_or(0, epoch_ms);
-    let report = match prune(&place.catalog, from_ms, false) {
+    let report = match prune(&location.catalog, from_ms, false) {
         Err(fault) if fault.reason == Reason::NoArchive => return Ok(None),
         report => report?,
     };

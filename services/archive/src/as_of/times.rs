@@ -7,9 +7,9 @@ use ottla_state::Refusal;
 use ottla_state_engine::partition::{Source, first_younger};
 use ottla_storage::log::Span;
 
-use super::backups::halve;
+use super::backups::try_partition_point;
+use super::cache::Summary;
 use super::log::{Log, among};
-use super::shelf::Summary;
 use crate::catalog::Part;
 
 impl Log<'_> {
@@ -18,7 +18,7 @@ impl Log<'_> {
         self.reached(part.offsets().start)?;
         match part {
             Part::Object(object) => self
-                .shelf
+                .cache
                 .summary(object)
                 .map_err(|fault| self.refusal(fault)),
             Part::Hole(_) => Ok(None),
@@ -27,7 +27,7 @@ impl Log<'_> {
 
     fn spans(&self, part: &Part) -> Result<Vec<Span>, Refusal> {
         match (part, self.summary(part)?) {
-            (Part::Object(one), Some(_)) => self.shelf.spans(one).map_err(|why| self.refusal(why)),
+            (Part::Object(one), Some(_)) => self.cache.spans(one).map_err(|why| self.refusal(why)),
             _ => Ok(Vec::new()),
         }
     }
@@ -45,7 +45,7 @@ impl Log<'_> {
     /// the range were appended by `time_ms`, and records after it were appended later.
     pub(super) fn untimed_at(&self, time_ms: i64) -> Result<Range<i64>, Refusal> {
         let (parts, is_before) = (self.parts()?, |span: &Span| span.time_ms <= time_ms);
-        let begun = halve(parts.len(), |at| {
+        let begun = try_partition_point(parts.len(), |at| {
             Ok(self
                 .first_span(&parts[at..])?
                 .as_ref()
@@ -65,7 +65,7 @@ impl Log<'_> {
         for part in among(&parts, &(least..most)) {
             match self.summary(part)? {
                 Some(summary) => edges.extend(summary.compacted.iter().map(|(_, edge)| *edge)),
-                None => self.go_around(part),
+                None => self.skip_part(part),
             }
         }
         edges.retain(|edge| edge.time_ms.is_some_and(|at| at <= time_ms));

@@ -97,7 +97,9 @@ impl When {
             (None, None) => Ok(At::Latest),
             (Some(at), None) => Ok(cut::parse(at)?),
             (None, Some(offsets)) => offsets.parse().map(At::Offsets).map_err(Problem::usage),
-            (Some(_), Some(_)) => Err(Problem::usage("specify a cut with either at or offsets, not both")),
+            (Some(_), Some(_)) => Err(Problem::usage(
+                "specify a cut with either at or offsets, not both",
+            )),
         }
     }
 }

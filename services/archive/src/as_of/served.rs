@@ -12,33 +12,34 @@ use ottla_state::{At, Refusal, StateError};
 use ottla_state_engine::archive::Archive;
 use ottla_state_engine::partition::Limits;
 
-use super::cut::Cutter;
-use super::shelf::Shelf;
+use super::cache::ObjectCache;
+use super::cut::CutFinder;
 use super::{Archived, Watch, failed, log};
 use crate::catalog::Catalog;
 use crate::store::Store;
 
-pub struct Served {
+pub struct ServedArchive {
     store: Store,
-    shelf: OnceLock<Arc<Shelf>>,
+    cache: OnceLock<Arc<ObjectCache>>,
 }
 
-impl Served {
+impl ServedArchive {
     /// Does not access the store. That happens on the first query.
-    pub fn new(store: Store) -> Served {
-        Served {
+    pub fn new(store: Store) -> ServedArchive {
+        ServedArchive {
             store,
-            shelf: OnceLock::new(),
+            cache: OnceLock::new(),
         }
     }
 
-    fn shelf(&self) -> Outcome<Arc<Shelf>> {
-        if let Some(shelf) = self.shelf.get() {
-            return Ok(Arc::clone(shelf));
+    fn cache(&self) -> Outcome<Arc<ObjectCache>> {
+        if let Some(cache) = self.cache.get() {
+            return Ok(Arc::clone(cache));
         }
         let catalog = Catalog::open(self.store.clone())?;
         Ok(Arc::clone(
-            self.shelf.get_or_init(|| Arc::new(Shelf::new(catalog))),
+            self.cache
+                .get_or_init(|| Arc::new(ObjectCache::new(catalog))),
         ))
     }
 
@@ -48,14 +49,14 @@ impl Served {
         at: &At,
         watch: Watch<'_>,
     ) -> Result<Result<Answer, Refusal>, StateError> {
-        let archived = match self.shelf().and_then(Archived::on) {
+        let archived = match self.cache().and_then(Archived::on) {
             Err(fault) if fault.reason == Reason::NoArchive => return Ok(Err(Refusal::NoShortcut)),
             archived => archived.map_err(failed)?,
         };
         let Some(topic) = archived.topics.iter().find(|topic| topic.id == id) else {
             return Ok(Err(Refusal::NoShortcut));
         };
-        let mut lack: MissingCut = match Cutter::new(&archived, topic, watch).exact(at) {
+        let mut lack: MissingCut = match CutFinder::new(&archived, topic, watch).exact(at) {
             Err(StateError::NotArchived { lack, .. }) => *lack,
             cut => return Ok(Ok(Answer::ArchivedCut(Ok(cut?)))),
         };
@@ -72,7 +73,7 @@ impl Served {
     }
 }
 
-impl Archive for Served {
+impl Archive for ServedArchive {
     fn answer(
         &self,
         topic: &str,
@@ -83,7 +84,7 @@ impl Archive for Served {
         let answer = match &question.ask {
             Query::ArchivedCut(at) => self.cut((topic, question.topic_id), at, watch),
             _ => self
-                .shelf()
+                .cache()
                 .map_err(failed)
                 .and_then(|one| log::state(&one, question, limits, watch)),
         };
@@ -101,7 +102,8 @@ impl Archive for Served {
                     "a state cannot be read from the archive"
                 );
             }
-            let why = format!("the archive cannot be read ({id}); see the broker's log for the cause");
+            let why =
+                format!("the archive cannot be read ({id}); see the broker's log for the cause");
             Err(Refusal::Failed(why))
         })
     }

@@ -6,11 +6,11 @@ use ottla_state::topic::Window;
 use ottla_state::{Cut, StateError};
 
 use super::backups::{deletion, marks};
-use super::cut::{Cutter, Flaw};
+use super::cut::{CutFinder, Flaw};
 use super::failed;
 use crate::format::Topic;
 
-impl Cutter<'_> {
+impl CutFinder<'_> {
     pub(super) fn window(&self) -> Result<Option<Window>, StateError> {
         let topic = self.backups.last;
         let Some((from_ms, from)) = self.seek(self.oldest_ms(), 1)? else {

@@ -7,22 +7,22 @@ use ottla_client::error::{Error, ErrorKind, Outcome};
 
 use super::Shared;
 
-const SAY_EVERY: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const RIGHTS_HINT: &str = "brokers archive as their own user: add it to super.users";
 
-pub(super) struct Trouble {
+pub(super) struct FailureLog {
     duty: &'static str,
     /// When each error id was last logged. Tracked per id, so that one cause does not hide another.
-    said: Vec<(&'static str, Instant)>,
-    owes_good_news: bool,
+    logged: Vec<(&'static str, Instant)>,
+    must_log_recovery: bool,
 }
 
-impl Trouble {
-    pub(super) fn new(duty: &'static str) -> Trouble {
-        Trouble {
+impl FailureLog {
+    pub(super) fn new(duty: &'static str) -> FailureLog {
+        FailureLog {
             duty,
-            said: Vec::new(),
-            owes_good_news: false,
+            logged: Vec::new(),
+            must_log_recovery: false,
         }
     }
 
@@ -32,21 +32,21 @@ impl Trouble {
         let done = outcome
             .map_err(|fault| self.failed(shared, &fault))
             .ok()??;
-        if std::mem::take(&mut self.owes_good_news) {
+        if std::mem::take(&mut self.must_log_recovery) {
             tracing::info!(archive = shared.store.url(), "{} works again", self.duty);
         }
         Some(done)
     }
 
     fn failed(&mut self, shared: &Shared, fault: &Error) {
-        if !shared.goes_on() {
+        if !shared.is_running() {
             return;
         }
         shared.host.count_failure();
-        self.said.retain(|(_, at)| at.elapsed() < SAY_EVERY);
-        if self.said.iter().all(|(id, _)| *id != fault.reason.id()) {
-            self.said.push((fault.reason.id(), Instant::now()));
-            self.owes_good_news = true;
+        self.logged.retain(|(_, at)| at.elapsed() < LOG_INTERVAL);
+        if self.logged.iter().all(|(id, _)| *id != fault.reason.id()) {
+            self.logged.push((fault.reason.id(), Instant::now()));
+            self.must_log_recovery = true;
             let (why, hint) = (fault.why.as_deref(), fault.hint.as_deref());
             let is_denied = fault.kind == ErrorKind::AccessDenied && fault.code.is_some();
             let hint = is_denied.then_some(RIGHTS_HINT).or(hint);

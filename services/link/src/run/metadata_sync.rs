@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ottla_client::cluster::committed::OUTSIDER;
+use ottla_client::cluster::committed::NON_MEMBER;
 use ottla_client::cluster::offsets::{At, Leaders};
 use ottla_client::cluster::{Cluster, accepted};
 use ottla_client::configuration::{self, Resource, SOURCE_TOPIC};
@@ -31,9 +31,9 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The offsets that the link has committed in this cluster, by group.
-type Put = BTreeMap<String, BTreeMap<At, i64>>;
+type CommittedByLink = BTreeMap<String, BTreeMap<At, i64>>;
 
-struct Steward<'a> {
+struct MetadataSync<'a> {
     run: &'a Run,
     link: &'a Link,
     source: Cluster,
@@ -46,13 +46,13 @@ struct Steward<'a> {
 
 pub(super) fn run(run: &Run) {
     let (mut kept_source, mut kept_here) = (None, None);
-    let (mut put, mut last_trouble) = (Put::new(), None);
+    let (mut put, mut last_trouble) = (CommittedByLink::new(), None);
     run.repeat(|link| {
-        if !run.node.is_steward() || link.state != State::Following {
-            let is_steward = run.node.is_steward();
-            run.of_steward
+        if !run.node.runs_metadata_sync() || link.state != State::Following {
+            let runs_metadata_sync = run.node.runs_metadata_sync();
+            run.sync_report
                 .lock()
-                .retain(|line| is_steward && matches!(line, Line::Note(_)));
+                .retain(|line| runs_metadata_sync && matches!(line, Line::Note(_)));
             return Some(PAUSE_MIN);
         }
         let mut round = Round {
@@ -61,19 +61,19 @@ pub(super) fn run(run: &Run) {
         };
         let (mut notes, mut pause) = (Vec::new(), PAUSE_MIN);
         let here = kept_here.take().map_or_else(|| run.node.connect(), Ok);
-        match (run.look(link, kept_source.take()), here) {
+        match (run.source_metadata(link, kept_source.take()), here) {
             (Err(fault), _) => {
                 round.is_source_gone = fault.is_unavailable();
                 round.trouble = Some(sentence(&fault));
             }
-            (Ok((_, layout)), _) if let Some(cause) = layout.stranger(link) => {
+            (Ok((_, layout)), _) if let Some(cause) = layout.wrong_cluster(link) => {
                 (round.is_source_gone, round.trouble) = (true, Some(cause));
             }
             (_, Err(fault)) => round.trouble = Some(sentence(&fault)),
             (Ok((source, layout)), Ok(here)) => {
                 round.has_reached_source = true;
                 let began = Instant::now();
-                let mut steward = Steward {
+                let mut metadata_sync = MetadataSync {
                     run,
                     link,
                     source,
@@ -82,10 +82,10 @@ pub(super) fn run(run: &Run) {
                     trouble: None,
                     records: Vec::new(),
                 };
-                let outcome = steward.round(&layout, &mut put);
-                steward.bear(outcome);
-                (notes, round.trouble) = (steward.notes, steward.trouble);
-                (kept_source, kept_here) = (Some(steward.source), Some(steward.here));
+                let outcome = metadata_sync.round(&layout, &mut put);
+                metadata_sync.record_failure(outcome);
+                (notes, round.trouble) = (metadata_sync.notes, metadata_sync.trouble);
+                (kept_source, kept_here) = (Some(metadata_sync.source), Some(metadata_sync.here));
                 // Pause for as long as the round took, so that thousands of groups are not queried
                 // continuously.
                 pause = began.elapsed().clamp(PAUSE_MIN, PAUSE_MAX);
@@ -112,7 +112,7 @@ fn report(run: &Run, round: Round, notes: Vec<String>, last_trouble: &mut Option
         );
     }
     last_trouble.clone_from(&round.trouble);
-    let mut lines = run.of_steward.lock();
+    let mut lines = run.sync_report.lock();
     // If the source was not reached, keep the earlier notes: what was left out is still left out.
     lines.retain(|line| !round.has_reached_source && matches!(line, Line::Note(_)));
     lines.extend(
@@ -123,15 +123,15 @@ fn report(run: &Run, round: Round, notes: Vec<String>, last_trouble: &mut Option
     );
 }
 
-impl Steward<'_> {
-    fn bear<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
+impl MetadataSync<'_> {
+    fn record_failure<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
         if let Err(fault) = &outcome {
             self.trouble.get_or_insert_with(|| sentence(fault));
         }
         outcome.ok()
     }
 
-    fn round(&mut self, layout: &Layout, put: &mut Put) -> Outcome {
+    fn round(&mut self, layout: &Layout, put: &mut CommittedByLink) -> Outcome {
         let (link, node, matches) = (self.link, &self.run.node, self.link.matcher()?);
         let copies = node.copies(&link.name).into_iter();
         let copies = BTreeMap::from_iter(copies.map(|copy| (copy.name.clone(), copy)));
@@ -161,7 +161,7 @@ impl Steward<'_> {
                 && before.id == topic.id
             {
                 let outcome = self.follow_topic(topic, &settings, copies.get(name));
-                new.extend(self.bear(outcome).flatten());
+                new.extend(self.record_failure(outcome).flatten());
             }
         }
         let is_gone =
@@ -177,19 +177,23 @@ impl Steward<'_> {
         self.follow_groups(&leaders, put)
     }
 
-    fn wanted(&mut self, told: &DescribeConfigsResult) -> Outcome<Keys> {
-        let name = told.resource_name.as_str();
+    fn wanted(&mut self, described: &DescribeConfigsResult) -> Outcome<Keys> {
+        let name = described.resource_name.as_str();
         let doing = format!("reading the settings of topic \"{name}\" at the source");
-        accepted(&doing, told.error_code, told.error_message.clone())?;
+        accepted(
+            &doing,
+            described.error_code,
+            described.error_message.clone(),
+        )?;
         let mut wanted = Keys::new();
-        for one in &told.configs {
+        for one in &described.configs {
             let is_followed = follow::is_followed(&one.name, one.config_source == SOURCE_TOPIC);
             match (
                 one.name.as_str(),
                 one.value.as_deref().filter(|_| is_followed),
             ) {
                 (_, None) => {}
-                (key, Some(value)) if self.run.node.takes(key, value) => {
+                (key, Some(value)) if self.run.node.accepts_config(key, value) => {
                     wanted.insert(key.to_owned(), value.to_owned());
                 }
                 (key, Some(value)) => self.notes.push(format!(
@@ -237,7 +241,7 @@ impl Steward<'_> {
             let create = || topics::create_all(&mut self.here, some.to_vec(), false);
             for one in self.run.write(create)?.topics {
                 let message = one.error_message.as_ref();
-                self.bear(topics::accepted(
+                self.record_failure(topics::accepted(
                     "creating",
                     &one.name,
                     one.error_code,
@@ -248,7 +252,7 @@ impl Steward<'_> {
         Ok(())
     }
 
-    fn follow_groups(&mut self, leaders: &Leaders, put: &mut Put) -> Outcome {
+    fn follow_groups(&mut self, leaders: &Leaders, put: &mut CommittedByLink) -> Outcome {
         if leaders.is_empty() {
             return Ok(());
         }
@@ -259,14 +263,14 @@ impl Steward<'_> {
             .mirror_ends(leaders, &leaders.keys().cloned().collect());
         let ends = ends
             .into_iter()
-            .filter_map(|(at, end)| Some((at, self.bear(end)?)))
+            .filter_map(|(at, end)| Some((at, self.record_failure(end)?)))
             .collect();
         let mut before = std::mem::take(put);
         for listed in groups {
             let mut of_group = before.remove(&listed.group).unwrap_or_default();
             let outcome = self.follow_group(&listed.group, &ends, &mut of_group);
             put.insert(listed.group, of_group);
-            self.bear(outcome);
+            self.record_failure(outcome);
         }
         Ok(())
     }
@@ -302,7 +306,7 @@ impl Steward<'_> {
         // The coordinator accepts a commit from a non-member only if the group has no members.
         let code = self
             .run
-            .write(|| self.here.commit_with_metadata(group, OUTSIDER, &wanted))?;
+            .write(|| self.here.commit_with_metadata(group, NON_MEMBER, &wanted))?;
         if [
             ErrorCode::UNKNOWN_MEMBER_ID.0,
             ErrorCode::REBALANCE_IN_PROGRESS.0,

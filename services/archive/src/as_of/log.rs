@@ -15,21 +15,21 @@ use ottla_state::{Refusal, StateError};
 use ottla_state_engine::partition::{Expiry, Limits, QueryContext, Replica, Snapshots, Source};
 use ottla_storage::disk::{Disk, MemoryDisk};
 
-use super::shelf::Shelf;
+use super::cache::ObjectCache;
 use super::{Watch, failed};
 use crate::catalog::Part;
-use crate::format::{Marks, Piece, Topic, batches};
+use crate::format::{PartitionOffsets, Piece, Topic, batches};
 
 pub(super) struct Log<'a> {
-    pub(super) shelf: &'a Shelf,
+    pub(super) cache: &'a ObjectCache,
     of: (TopicId, i32),
-    pub(super) marks: Marks,
+    pub(super) marks: PartitionOffsets,
     /// The time of the backup from which `marks` was taken.
     pub(super) until_ms: i64,
     watch: Watch<'a>,
     /// Whether reads skip lost data. They do while searching for a cut; when reading a state they
     /// fail instead.
-    goes_around: bool,
+    skips_damage: bool,
     /// Set when a read skipped data that the archive once had.
     pub(super) met_damage: Cell<bool>,
     /// The underlying error, which a `Refusal` cannot carry.
@@ -38,7 +38,7 @@ pub(super) struct Log<'a> {
 
 /// Answers a state query for a cut that is already known to be exact.
 pub(super) fn state(
-    shelf: &Shelf,
+    cache: &ObjectCache,
     question: &PartitionQuery,
     limits: Limits,
     watch: Watch<'_>,
@@ -47,16 +47,16 @@ pub(super) fn state(
         return Ok(Err(Refusal::NoShortcut));
     };
     let log = Log {
-        shelf,
+        cache,
         of: (question.topic_id, question.partition),
-        marks: Marks {
+        marks: PartitionOffsets {
             end: basis.end,
             generation: basis.epoch.cast_unsigned(),
-            ..Marks::default()
+            ..PartitionOffsets::default()
         },
         until_ms: 0,
         watch,
-        goes_around: false,
+        skips_damage: false,
         met_damage: Cell::default(),
         fault: Cell::default(),
     };
@@ -65,14 +65,19 @@ pub(super) fn state(
 
 impl<'a> Log<'a> {
     /// Creates a log for searching for a cut.
-    pub(super) fn new(shelf: &'a Shelf, topic: &Topic, partition: i32, watch: Watch<'a>) -> Self {
+    pub(super) fn new(
+        cache: &'a ObjectCache,
+        topic: &Topic,
+        partition: i32,
+        watch: Watch<'a>,
+    ) -> Self {
         Log {
-            shelf,
+            cache,
             of: (topic.id, partition),
             marks: super::backups::marks(topic, partition),
             until_ms: topic.until_ms,
             watch,
-            goes_around: true,
+            skips_damage: true,
             met_damage: Cell::default(),
             fault: Cell::default(),
         }
@@ -118,29 +123,29 @@ impl<'a> Log<'a> {
     }
 
     pub(super) fn parts(&self) -> Result<Arc<Vec<Part>>, Refusal> {
-        self.shelf
+        self.cache
             .parts(self.of, &self.marks)
             .map_err(|fault| self.refusal(fault))
     }
 
     /// Records that a read skipped this part. Records that retention removed before they were
     /// archived do not count as damage: a broker also works without those markers.
-    pub(super) fn go_around(&self, part: &Part) {
-        if matches!(part, Part::Object(_)) || part.is_wanting() {
+    pub(super) fn skip_part(&self, part: &Part) {
+        if matches!(part, Part::Object(_)) || part.needs_copy() {
             self.met_damage.set(true);
         }
     }
 
     fn pieces(&self, part: &Part) -> Result<Arc<Vec<Piece>>, Refusal> {
         match part {
-            Part::Object(object) => match self.shelf.pieces(object) {
-                Err(fault) if fault.reason == Reason::ArchiveDamaged && self.goes_around => {}
+            Part::Object(object) => match self.cache.pieces(object) {
+                Err(fault) if fault.reason == Reason::ArchiveDamaged && self.skips_damage => {}
                 read => return read.map_err(|fault| self.refusal(fault)),
             },
-            Part::Hole(hole) if !self.goes_around => return Err(self.damaged(hole.to_string())),
+            Part::Hole(hole) if !self.skips_damage => return Err(self.damaged(hole.to_string())),
             Part::Hole(_) => {}
         }
-        self.go_around(part);
+        self.skip_part(part);
         Ok(Arc::default())
     }
 }
@@ -188,7 +193,7 @@ impl Source for Log<'_> {
 
     fn damaged(&self, why: String) -> Refusal {
         // Drop the cached listings: a later backup may have replaced the object.
-        self.shelf.forget_listings();
+        self.cache.forget_listings();
         Refusal::Failed(format!("the archive cannot be read: {why}"))
     }
 }

@@ -14,10 +14,10 @@ use ottla_security::acl::{Operation, ResourceType};
 use ottla_security::{Identity, Principal};
 
 use crate::problem::{Answer, Problem};
-use crate::state::{CLIENT_ID, Node, TIMEOUT, in_turn};
+use crate::state::{CLIENT_ID, Node, TIMEOUT, run_blocking};
 
 #[derive(Clone)]
-pub(crate) struct Visit {
+pub(crate) struct UserSession {
     pub(crate) node: Arc<Node>,
     /// The authenticated user. `None` on a broker that does not distinguish users.
     pub(crate) user: Option<Identity>,
@@ -25,9 +25,9 @@ pub(crate) struct Visit {
 
 /// Marks a request that gets only the public part of a route's response.
 #[derive(Clone)]
-pub(crate) struct Stranger;
+pub(crate) struct Unauthenticated;
 
-impl Deref for Visit {
+impl Deref for UserSession {
     type Target = Node;
 
     fn deref(&self) -> &Node {
@@ -35,16 +35,16 @@ impl Deref for Visit {
     }
 }
 
-impl<S: Sync> FromRequestParts<S> for Visit {
+impl<S: Sync> FromRequestParts<S> for UserSession {
     type Rejection = Problem;
 
     /// Takes the session that the middleware attached. Unauthenticated routes have none.
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Answer<Visit> {
-        parts.extensions.remove().ok_or_else(Problem::defect)
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Answer<UserSession> {
+        parts.extensions.remove().ok_or_else(Problem::internal)
     }
 }
 
-impl Visit {
+impl UserSession {
     /// Returns the principal that owns this session's consumers and idempotency keys.
     pub(crate) fn principal(&self) -> Option<Principal> {
         self.user.as_ref().map(|user| user.principal.clone())
@@ -92,7 +92,7 @@ impl Visit {
         work: impl FnOnce(Cluster) -> Answer<T> + Send + 'static,
     ) -> Answer<T> {
         let node = self.clone();
-        in_turn(&self.requests, move || {
+        run_blocking(&self.requests, move || {
             work(node.connect(CLIENT_ID, TIMEOUT)?)
         })
         .await

@@ -9,7 +9,7 @@ use ottla_client::cluster::offsets::{At, LATEST, Leaders};
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::group::lag;
 use ottla_client::group::view::GroupView;
-use ottla_client::health::troubles;
+use ottla_client::health::find_problems;
 use ottla_protocol::messages::MetadataResponse;
 
 use crate::commands::cluster::log_dirs;
@@ -35,7 +35,7 @@ pub(super) struct Group {
 }
 
 #[derive(Default)]
-pub(super) struct Look {
+pub(super) struct Sample {
     pub(super) cluster_id: String,
     pub(super) problems: Vec<String>,
     /// The address and the load of each broker.
@@ -64,9 +64,14 @@ impl Ends {
             let led: Leaders = leaders(all)
                 .filter(|(_, id)| *id == broker.node_id.0)
                 .collect();
-            let told = cluster.list_offsets_at(&led, &led.keys().cloned().collect(), LATEST);
+            let reported = cluster.list_offsets_at(&led, &led.keys().cloned().collect(), LATEST);
             let now = Instant::now();
-            ends.extend(told.into_iter().flatten().map(|(at, end)| (at, (end, now))));
+            ends.extend(
+                reported
+                    .into_iter()
+                    .flatten()
+                    .map(|(at, end)| (at, (end, now))),
+            );
         }
         Self(ends)
     }
@@ -77,7 +82,7 @@ impl Ends {
     }
 }
 
-impl Look {
+impl Sample {
     /// Takes a sample. `ends` holds the end offsets of the previous sample, and is updated.
     pub(super) fn at(cluster: &mut Cluster, ends: &mut Ends) -> Outcome<Self> {
         let all = cluster.metadata(None, false)?;
@@ -107,7 +112,7 @@ impl Look {
             look.problems
                 .push(format!("groups are not shown: {}", fault.what));
         }
-        let findings = troubles(cluster)?.problems.into_iter();
+        let findings = find_problems(cluster)?.problems.into_iter();
         look.problems
             .extend(findings.map(|one| format!("{} ({})", one.title(), one.count)));
         Ok(look)

@@ -11,7 +11,7 @@ use ottla_storage::log::{Edge, Span};
 use parking_lot::Mutex;
 
 use crate::catalog::{Catalog, Object, Part, arrange};
-use crate::format::{Marks, Piece};
+use crate::format::{PartitionOffsets, Piece};
 
 const OBJECTS_BYTES: usize = 96 << 20;
 const SUMMARIES_BYTES: usize = 16 << 20;
@@ -19,11 +19,11 @@ const LISTINGS_BYTES: usize = 16 << 20;
 /// The approximate overhead of an entry, in addition to its value.
 const ENTRY_BYTES: usize = 400;
 
-pub(super) struct Shelf {
+pub(super) struct ObjectCache {
     pub(super) catalog: Catalog,
-    objects: Kept<Vec<Piece>>,
-    summaries: Kept<Summary>,
-    listings: Kept<Vec<Part>>,
+    objects: BoundedCache<Vec<Piece>>,
+    summaries: BoundedCache<Summary>,
+    listings: BoundedCache<Vec<Part>>,
 }
 
 /// The summary of an object. For most objects it is all that is needed to find and check a cut.
@@ -35,19 +35,23 @@ pub(super) struct Summary {
     pub(super) compacted: Vec<(Range<i64>, Edge)>,
 }
 
-impl Shelf {
-    pub(super) fn new(catalog: Catalog) -> Shelf {
-        Shelf {
+impl ObjectCache {
+    pub(super) fn new(catalog: Catalog) -> ObjectCache {
+        ObjectCache {
             catalog,
-            objects: Kept::new(OBJECTS_BYTES),
-            summaries: Kept::new(SUMMARIES_BYTES),
-            listings: Kept::new(LISTINGS_BYTES),
+            objects: BoundedCache::new(OBJECTS_BYTES),
+            summaries: BoundedCache::new(SUMMARIES_BYTES),
+            listings: BoundedCache::new(LISTINGS_BYTES),
         }
     }
 
     /// Returns parts that cover every offset from 0 to the end offset in `marks`.
-    pub(super) fn parts(&self, of: (TopicId, i32), marks: &Marks) -> Outcome<Arc<Vec<Part>>> {
-        let Marks {
+    pub(super) fn parts(
+        &self,
+        of: (TopicId, i32),
+        marks: &PartitionOffsets,
+    ) -> Outcome<Arc<Vec<Part>>> {
+        let PartitionOffsets {
             generation, end, ..
         } = *marks;
         self.listings.get(format!("{of:?} {generation} {end}"), || {
@@ -120,7 +124,7 @@ fn key(object: &Object) -> String {
 
 /// A cache that evicts its oldest entries first. The newest entry is always kept, whatever its
 /// size.
-struct Kept<T> {
+struct BoundedCache<T> {
     max_bytes: usize,
     entries: Mutex<Entries<T>>,
 }
@@ -142,9 +146,9 @@ impl<T> Entries<T> {
     }
 }
 
-impl<T> Kept<T> {
-    fn new(max_bytes: usize) -> Kept<T> {
-        Kept {
+impl<T> BoundedCache<T> {
+    fn new(max_bytes: usize) -> BoundedCache<T> {
+        BoundedCache {
             max_bytes,
             entries: Mutex::new(Entries::new()),
         }

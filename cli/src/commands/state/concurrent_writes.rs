@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::consumer::reader::{Reader, Reading, Span};
+use ottla_client::consumer::reader::{Reader, ReaderOptions, Span};
 use ottla_client::record::Record;
 use ottla_state::topic::{RecordPosition, State, window};
 use ottla_state::{At, Cut};
 
 use super::cells::brief;
-use super::session::{Session, tell};
+use super::session::{Session, print_notice};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
@@ -83,7 +83,7 @@ pub(super) fn report(
         } else {
             "not undone"
         };
-        tell(&format!(
+        print_notice(&format!(
             "written meanwhile, and {fate} by the revert: {}",
             brief(key)
         ));
@@ -101,7 +101,7 @@ fn read(
     end: &Cut,
     mut take: impl FnMut(RecordPosition, Vec<u8>, bool),
 ) -> Outcome {
-    let reading = Reading {
+    let reading = ReaderOptions {
         read_committed: false,
         has_end: true,
         endless: false,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
-use super::place::{Bulletin, Place};
+use super::location::{ArchiveLocation, BackupMarker};
 use super::{Host, View};
 use crate::backup::{Goal, Task};
 use crate::format::Manifest;
@@ -16,11 +16,11 @@ use crate::settings::Settings;
 
 /// The minimum time to wait for progress. Even with a short backup interval, this is long enough
 /// for other brokers to take over a dead broker's partitions.
-const PATIENCE_MIN: Duration = Duration::from_secs(5);
+const STALL_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const NAMED_IN_LOG: usize = 3;
 
 #[derive(Default)]
-pub(super) struct Scribe {
+pub(super) struct ManifestWriter {
     pending: Option<Pending>,
     taken: Option<Instant>,
 }
@@ -34,30 +34,30 @@ struct Pending {
     idle: Duration,
 }
 
-impl Scribe {
+impl ManifestWriter {
     /// Advances the current backup. Returns `Some` when a complete backup has been written.
     pub(super) fn step(
         &mut self,
         host: &dyn Host,
         view: &View,
-        place: &Place,
+        location: &ArchiveLocation,
         last: &Manifest,
     ) -> Outcome<Option<()>> {
         let Some(pending) = &mut self.pending else {
             if self.taken.is_none_or(|at| at.elapsed() >= view.interval) {
                 let now = Instant::now();
-                self.pending = Some(Pending::ask(host, view, place, last)?);
+                self.pending = Some(Pending::ask(host, view, location, last)?);
                 self.taken = Some(now);
             }
             return Ok(None);
         };
-        if pending.must_wait(view, place, last)? {
+        if pending.must_wait(view, location, last)? {
             return Ok(None);
         }
         let manifest = &pending.goal.manifest;
-        place.check()?;
-        place.catalog.publish(manifest.clone())?;
-        place.announce(&Bulletin {
+        location.check()?;
+        location.catalog.publish(manifest.clone())?;
+        location.announce(&BackupMarker {
             backup_ms: manifest.time_ms,
             wanted: Vec::new(),
         })?;
@@ -66,14 +66,19 @@ impl Scribe {
                 tracing::warn!("backups have {lack}");
             }
         }
-        let verdict = verdict(&manifest.lacks);
+        let completeness = completeness(&manifest.lacks);
         self.pending = None;
-        verdict.map(Some)
+        completeness.map(Some)
     }
 }
 
 impl Pending {
-    fn ask(host: &dyn Host, view: &View, place: &Place, last: &Manifest) -> Outcome<Pending> {
+    fn ask(
+        host: &dyn Host,
+        view: &View,
+        location: &ArchiveLocation,
+        last: &Manifest,
+    ) -> Outcome<Pending> {
         let topics = BTreeSet::from_iter(view.partitions.iter().map(|one| &*one.topic));
         let mut goal = Goal::now(&mut host.connect()?, &|topic| topics.contains(topic), true)?;
         let Manifest {
@@ -90,7 +95,7 @@ impl Pending {
         let mut wanted = Vec::from_iter(goal.tasks.iter().map(|task| (task.of(), task.end)));
         wanted.retain(|(id, end)| *end > before.get(id).map_or(0, |marks| marks.end));
         let backup_ms = last.time_ms;
-        place.announce(&Bulletin { backup_ms, wanted })?;
+        location.announce(&BackupMarker { backup_ms, wanted })?;
         Ok(Pending {
             goal,
             seen: (0, 0),
@@ -100,11 +105,16 @@ impl Pending {
 
     /// Returns whether the backup must keep waiting. Leaves out the topics for which waiting cannot
     /// help.
-    fn must_wait(&mut self, view: &View, place: &Place, last: &Manifest) -> Outcome<bool> {
-        let missing = self.goal.unreached(&place.catalog)?;
-        let seen = (missing.len(), objects_towards(&missing, place, last)?);
+    fn must_wait(
+        &mut self,
+        view: &View,
+        location: &ArchiveLocation,
+        last: &Manifest,
+    ) -> Outcome<bool> {
+        let missing = self.goal.unreached(&location.catalog)?;
+        let seen = (missing.len(), objects_towards(&missing, location, last)?);
         self.idle = match std::mem::replace(&mut self.seen, seen) == seen {
-            true => self.idle + view.beat(),
+            true => self.idle + view.poll_interval(),
             false => Duration::ZERO,
         };
         let copiers = view.partitions.iter().map(|one| (one.id(), one.copier()));
@@ -114,7 +124,7 @@ impl Pending {
             let why = match copiers.get(&task.of()) {
                 None => "it was deleted or excluded before it was copied".to_owned(),
                 Some(None) => format!("partition {partition} has no leader"),
-                Some(Some(broker)) if self.idle >= view.interval.max(PATIENCE_MIN) => {
+                Some(Some(broker)) if self.idle >= view.interval.max(STALL_TIMEOUT_MIN) => {
                     format!("broker {broker} has not copied partition {partition}")
                 }
                 Some(Some(_)) => {
@@ -129,11 +139,11 @@ impl Pending {
 }
 
 /// Counts the objects between the last backup and the end offsets of the tasks.
-fn objects_towards(tasks: &[Task], place: &Place, last: &Manifest) -> Outcome<usize> {
+fn objects_towards(tasks: &[Task], location: &ArchiveLocation, last: &Manifest) -> Outcome<usize> {
     let before = BTreeMap::from_iter(last.marks());
     let counts = in_parallel(tasks, |task| {
         let beyond = before.get(&task.of()).map(|it| (it.generation, it.end));
-        let names = place.catalog.names(task.of(), beyond)?;
+        let names = location.catalog.names(task.of(), beyond)?;
         Ok(names
             .iter()
             .filter(|it| it.offsets.start < task.end)
@@ -142,7 +152,7 @@ fn objects_towards(tasks: &[Task], place: &Place, last: &Manifest) -> Outcome<us
     Ok(counts.into_iter().sum())
 }
 
-fn verdict(lacks: &[String]) -> Outcome {
+fn completeness(lacks: &[String]) -> Outcome {
     if lacks.is_empty() {
         return Ok(());
     }

@@ -10,11 +10,11 @@
 //!   reports them.
 
 mod backups;
+mod cache;
 mod cut;
 mod log;
 mod reading;
 mod served;
-mod shelf;
 mod times;
 mod window;
 
@@ -29,17 +29,17 @@ use ottla_state::{At, StateError};
 
 use crate::catalog::{Catalog, Pruned};
 use crate::format::Topic;
-use cut::Cutter;
-pub use reading::Reading;
-pub use served::Served;
-use shelf::Shelf;
+use cache::ObjectCache;
+use cut::CutFinder;
+pub use reading::ArchiveReader;
+pub use served::ServedArchive;
 
 /// A progress callback that receives the offset reached. Returning false cancels the work.
 type Watch<'a> = &'a dyn Fn(i64) -> bool;
 
 /// A view of an archive up to the backup that was the newest when it was opened.
 pub struct Archived {
-    shelf: Arc<Shelf>,
+    cache: Arc<ObjectCache>,
     topics: Vec<Topic>,
     pruned: Pruned,
 }
@@ -62,15 +62,15 @@ pub struct TopicCut {
 
 impl Archived {
     pub fn open(catalog: Catalog) -> Outcome<Archived> {
-        Archived::on(Arc::new(Shelf::new(catalog)))
+        Archived::on(Arc::new(ObjectCache::new(catalog)))
     }
 
-    fn on(shelf: Arc<Shelf>) -> Outcome<Archived> {
-        let mut topics = shelf.catalog.newest()?.topics;
+    fn on(cache: Arc<ObjectCache>) -> Outcome<Archived> {
+        let mut topics = cache.catalog.newest()?.topics;
         topics.sort_by_key(|topic| topic.since_ms);
-        let pruned = shelf.catalog.pruned()?;
+        let pruned = cache.catalog.pruned()?;
         Ok(Archived {
-            shelf,
+            cache,
             topics,
             pruned,
         })
@@ -86,7 +86,7 @@ impl Archived {
     /// machine's clock. Queries about the result must be sent to [`Archived::brokers`].
     pub fn moment(&self, name: &str, at: &At) -> Result<ResolvedCut, StateError> {
         let topic = self.named(name, at).ok_or_else(|| self.no_topic(name))?;
-        let cut = Cutter::new(self, topic, &|_| true).exact(at)?;
+        let cut = CutFinder::new(self, topic, &|_| true).exact(at)?;
         Ok(ResolvedCut::archived(reading::layout(topic), cut))
     }
 
@@ -95,10 +95,10 @@ impl Archived {
         let topic = self
             .named(name, &At::Latest)
             .ok_or_else(|| self.no_topic(name))?;
-        let cutter = Cutter::new(self, topic, &|_| true);
-        cutter
+        let finder = CutFinder::new(self, topic, &|_| true);
+        finder
             .window()?
-            .ok_or_else(|| cutter.refuse("every backup lacks records".to_owned()))
+            .ok_or_else(|| finder.refuse("every backup lacks records".to_owned()))
     }
 
     /// Finds a cut even if it has flaws. Fails only if the time is pruned or outside the topic's
@@ -106,9 +106,9 @@ impl Archived {
     pub fn cut(&self, topic_id: TopicId, time_ms: i64) -> Result<TopicCut, StateError> {
         let topic = self.topics.iter().find(|topic| topic.id == topic_id);
         let topic = topic.ok_or_else(|| self.no_topic(&topic_id.0.to_string()))?;
-        let cutter = Cutter::new(self, topic, &|_| true);
-        cutter.check_time(time_ms)?;
-        let found = cutter.by_time(time_ms)?;
+        let finder = CutFinder::new(self, topic, &|_| true);
+        finder.check_time(time_ms)?;
+        let found = finder.by_time(time_ms)?;
         Ok(TopicCut {
             topic: found.topic,
             bases: found.cut.bases,
@@ -124,11 +124,11 @@ impl Archived {
     }
 
     pub fn cluster_id(&self) -> &str {
-        self.shelf.catalog.cluster_id()
+        self.cache.catalog.cluster_id()
     }
 
-    pub fn brokers(&self) -> Reading<'_> {
-        Reading::new(&self.shelf)
+    pub fn brokers(&self) -> ArchiveReader<'_> {
+        ArchiveReader::new(&self.cache)
     }
 
     /// Returns the topic that had this name at the cut. For a time before all topics of that name,
@@ -139,7 +139,7 @@ impl Archived {
     }
 
     fn no_topic(&self, name: &str) -> StateError {
-        let what = format!("{} has no topic \"{name}\"", self.shelf.catalog.url());
+        let what = format!("{} has no topic \"{name}\"", self.cache.catalog.url());
         failed(Error::new(
             Reason::UnknownArchivedTopic,
             ErrorKind::NotFound,

@@ -8,16 +8,16 @@ use std::ops::Range;
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::{At, Leaders};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
-use ottla_client::mirror::{Limits, MIRROR_OF, Stretch};
+use ottla_client::mirror::{BatchRange, Limits, MIRROR_OF};
 use ottla_client::retry::Backoff;
 use ottla_client::topics;
 
 use super::stored::set_mark;
-use crate::compare::{Batch, batches, parting};
+use crate::compare::{Batch, batches, divergence};
 use crate::definition::unproven_mark;
 use crate::layout::{Layout, Topic};
 
-pub(super) struct Sides<'a> {
+pub(super) struct ClusterPair<'a> {
     pub(super) here: &'a mut Cluster,
     pub(super) source: &'a mut Cluster,
     pub(super) ours: Layout,
@@ -33,12 +33,12 @@ pub(super) struct Existing {
     pub(super) own_from: Vec<i64>,
 }
 
-impl Sides<'_> {
+impl ClusterPair<'_> {
     /// Compares the topic with the source's. Reads the whole local topic and the same offsets from
     /// the source.
     pub(super) fn compare(&mut self, name: &str, is_writable: bool) -> Outcome<Existing> {
         self.here
-            .say(&format!("comparing topic \"{name}\" with the source's"));
+            .log_notice(&format!("comparing topic \"{name}\" with the source's"));
         let count = |layout: &Layout| layout.topics.get(name).map_or(0, Topic::count);
         let (mut objections, mut own_from) = (Vec::new(), Vec::new());
         for index in 0..count(&self.ours) {
@@ -74,11 +74,11 @@ impl Sides<'_> {
     fn objection(&mut self, at: &At, ours: Range<i64>) -> Outcome<Option<(i64, String)>> {
         let (theirs, end) = (fetch(self.source, at, 0)?, ours.end);
         let shared = ours.start..theirs.high_watermark.min(end);
-        let parted = parting(
+        let diverged_at = divergence(
             read(self.here, at, ours.clone()),
             read(self.source, at, shared),
         )?;
-        Ok(match parted {
+        Ok(match diverged_at {
             Some(from) => {
                 let from = first_undecided(self.here, at, ours.start..from.max(ours.start))?;
                 Some((from, format!("offsets {from} to {} are only here", end - 1)))
@@ -97,9 +97,9 @@ impl Sides<'_> {
 
     /// Marks the topic as a copy of the link. If a producer has appended records since the
     /// comparison, the copier detects that and stops.
-    pub(super) fn go_on(&mut self, topic: &Existing, mark: String) -> Outcome {
+    pub(super) fn resume(&mut self, topic: &Existing, mark: String) -> Outcome {
         set_mark(self.here, &topic.name, mark)?;
-        self.here.say(&format!(
+        self.here.log_notice(&format!(
             "topic \"{}\" is now read-only, and copying resumes at its end",
             topic.name
         ));
@@ -143,13 +143,13 @@ impl Sides<'_> {
         for (_, deleted) in topics::delete_all(self.here, std::slice::from_ref(name))? {
             deleted?;
         }
-        self.here.say(&format!(
+        self.here.log_notice(&format!(
             "topic \"{name}\" is copied again from the start; see topic \"{aside}\" for:"
         ));
         topic
             .objections
             .iter()
-            .for_each(|one| self.here.say(&format!("  {one}")));
+            .for_each(|one| self.here.log_notice(&format!("  {one}")));
         Ok(())
     }
 }
@@ -174,19 +174,22 @@ fn ask<T>(
     }
 }
 
-fn fetch(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<Stretch> {
+fn fetch(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<BatchRange> {
     let from = [(at.clone(), from)].into();
     ask(cluster, at, |cluster, leaders| {
-        cluster.fetch_stretches(leaders, &from, Limits::default())
+        cluster.fetch_ranges(leaders, &from, Limits::default())
     })
 }
 
 /// Fetches at an offset below the log end. An empty response is an error, so that it is not
 /// mistaken for the end of the log.
-fn fetch_some(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<Stretch> {
+fn fetch_some(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<BatchRange> {
     let stretch = fetch(cluster, at, from)?;
     if stretch.is_empty() {
-        let what = format!("{}-{} currently returns no records at offset {from}", at.0, at.1);
+        let what = format!(
+            "{}-{} currently returns no records at offset {from}",
+            at.0, at.1
+        );
         return Err(Error::new(
             Reason::LinkTimedOut,
             ErrorKind::Unavailable,
@@ -251,21 +254,19 @@ fn copy(here: &mut Cluster, at: &At, from: i64, to: &At) -> Outcome {
     let mut next = 0;
     while next < end {
         let stretch = match next < from {
-            true => Stretch::lost(0, from),
+            true => BatchRange::lost(0, from),
             false => fetch_some(here, at, next)?,
         };
         next = stretch.end;
         let one = [(
             to.clone(),
-            Stretch {
+            BatchRange {
                 log_start_offset: from,
                 ..stretch
             },
         )]
         .into();
-        ask(here, to, |here, leaders| {
-            here.write_stretches(leaders, &one)
-        })?;
+        ask(here, to, |here, leaders| here.write_ranges(leaders, &one))?;
     }
     Ok(())
 }

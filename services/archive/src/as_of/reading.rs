@@ -11,8 +11,8 @@ use ottla_state::query::{Answer, PartitionQuery, Reply, Request, Work};
 use ottla_state::{Brokers, Refusal, Replicas, StateError, TopicLayout};
 use ottla_state_engine::partition::Limits;
 
+use super::cache::ObjectCache;
 use super::log::{self, Log};
-use super::shelf::Shelf;
 use crate::format::Topic;
 
 /// The broker id of the archive. No real broker has this id.
@@ -20,8 +20,8 @@ const ARCHIVE: BrokerId = BrokerId(i32::MIN);
 /// The memory limit for the keys of one pass. It equals a broker's default.
 const MEMORY_BYTES: usize = 256 << 20;
 
-pub struct Reading<'a> {
-    shelf: &'a Shelf,
+pub struct ArchiveReader<'a> {
+    cache: &'a ObjectCache,
     cluster: Option<&'a mut dyn Brokers>,
     watcher: Box<dyn FnMut(u64, u64) -> bool + 'a>,
     /// The topics that are searched for the markers of transactions that the cut splits.
@@ -43,10 +43,10 @@ pub(super) fn layout(topic: &Topic) -> TopicLayout {
     }
 }
 
-impl<'a> Reading<'a> {
-    pub(super) fn new(shelf: &'a Shelf) -> Reading<'a> {
-        Reading {
-            shelf,
+impl<'a> ArchiveReader<'a> {
+    pub(super) fn new(cache: &'a ObjectCache) -> ArchiveReader<'a> {
+        ArchiveReader {
+            cache,
             cluster: None,
             watcher: Box::new(|_, _| true),
             topics: BTreeMap::new(),
@@ -56,8 +56,8 @@ impl<'a> Reading<'a> {
 
     /// See [`Brokers::progress`].
     #[must_use]
-    pub fn watched_by(self, watcher: impl FnMut(u64, u64) -> bool + 'a) -> Reading<'a> {
-        Reading {
+    pub fn watched_by(self, watcher: impl FnMut(u64, u64) -> bool + 'a) -> ArchiveReader<'a> {
+        ArchiveReader {
             watcher: Box::new(watcher),
             ..self
         }
@@ -66,8 +66,8 @@ impl<'a> Reading<'a> {
     /// Forwards everything except queries about this archive's cuts to `cluster`, so that an
     /// archived state can be compared with a live one.
     #[must_use]
-    pub fn beside(self, cluster: &'a mut dyn Brokers) -> Reading<'a> {
-        Reading {
+    pub fn beside(self, cluster: &'a mut dyn Brokers) -> ArchiveReader<'a> {
+        ArchiveReader {
             cluster: Some(cluster),
             ..self
         }
@@ -86,22 +86,22 @@ impl<'a> Reading<'a> {
                 count * 1000,
             )
         };
-        let chance = RandomState::new();
+        let random = RandomState::new();
         let limits = Limits {
             memory_bytes: MEMORY_BYTES,
-            hash_key: (chance.hash_one(0), chance.hash_one(1)),
+            hash_key: (random.hash_one(0), random.hash_one(1)),
         };
         let Some(topic) = self.topics.get(&question.topic_id) else {
-            return log::state(self.shelf, question, limits, &watch);
+            return log::state(self.cache, question, limits, &watch);
         };
-        let log = Log::new(self.shelf, topic, question.partition, &watch);
+        let log = Log::new(self.cache, topic, question.partition, &watch);
         let answer = log.answer(&question.ask, limits);
         self.met_damage |= log.met_damage.get();
         answer
     }
 }
 
-impl Brokers for Reading<'_> {
+impl Brokers for ArchiveReader<'_> {
     fn layout(&mut self, name: Option<&str>) -> Result<Vec<TopicLayout>, StateError> {
         if let Some(cluster) = &mut self.cluster {
             return cluster.layout(name);

@@ -7,39 +7,39 @@ use std::time::Instant;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
-use super::place::Place;
-use super::trouble::Trouble;
+use super::failure_log::FailureLog;
+use super::location::ArchiveLocation;
 use super::{LocalLog, PartitionId, Placement, Shared, View};
 use crate::backup::{Copier, Task};
 
 /// A partition with this many uncopied bytes is copied without waiting for the next backup.
-const GATHERED_BYTES: u64 = 32 << 20;
+const EARLY_COPY_BYTES: u64 = 32 << 20;
 
-pub(super) struct Order {
-    pub(super) place: Arc<Place>,
+pub(super) struct CopyRequest {
+    pub(super) location: Arc<ArchiveLocation>,
     pub(super) wanted: BTreeMap<PartitionId, i64>,
 }
 
 /// The copier's cached knowledge of the store. It is discarded whenever the store fails.
 pub(super) struct Share {
-    place: Arc<Place>,
+    location: Arc<ArchiveLocation>,
     copier: Copier,
     /// The offset up to which each partition is copied, and since when.
     stored: BTreeMap<PartitionId, (i64, Instant)>,
 }
 
 impl Share {
-    pub(super) fn run(shared: &Shared, orders: &mpsc::Receiver<Order>) {
-        let mut trouble = Trouble::new("copying to the archive");
+    pub(super) fn run(shared: &Shared, orders: &mpsc::Receiver<CopyRequest>) {
+        let mut failure_log = FailureLog::new("copying to the archive");
         let mut kept: Option<Share> = None;
         for order in orders {
             let Some(view) = shared.host.view() else {
                 continue;
             };
-            let fits = |one: &Share| Arc::ptr_eq(&one.place, &order.place);
+            let fits = |one: &Share| Arc::ptr_eq(&one.location, &order.location);
             let mut share = kept.take().filter(fits).unwrap_or_else(|| Share {
-                copier: Copier::new(order.place.catalog.clone(), None),
-                place: Arc::clone(&order.place),
+                copier: Copier::new(order.location.catalog.clone(), None),
+                location: Arc::clone(&order.location),
                 stored: BTreeMap::new(),
             });
             let Some(tasks) = share.due(shared, &view, &order) else {
@@ -50,13 +50,13 @@ impl Share {
             let copied = share.copy(shared, &tasks);
             kept = copied.is_ok().then_some(share);
             let outcome = copied.and_then(|fault| fault.map_or(Ok(Some(())), Err));
-            trouble.note(shared, outcome);
+            failure_log.note(shared, outcome);
         }
     }
 
     /// Returns a task for every partition of the share, so that the copier keeps its state for all
     /// of them. Returns `None` if no partition has anything to copy.
-    fn due(&mut self, shared: &Shared, view: &View, order: &Order) -> Option<Vec<Task>> {
+    fn due(&mut self, shared: &Shared, view: &View, order: &CopyRequest) -> Option<Vec<Task>> {
         let (before, now) = (std::mem::take(&mut self.stored), Instant::now());
         let (mut tasks, mut is_due) = (Vec::new(), false);
         let is_mine = |one: &&Placement| one.copier() == Some(view.node_id);
@@ -65,18 +65,22 @@ impl Share {
             let archived_end = log.as_ref().and_then(|log| log.archived_end);
             let (stored, since) = before.get(&one.id()).copied().unwrap_or((0, now));
             let stored = stored.max(archived_end.unwrap_or(0));
-            let has_news = log.as_ref().is_some_and(|log| log.high_watermark > stored);
-            let since = if has_news { since } else { now };
+            let has_new_records = log.as_ref().is_some_and(|log| log.high_watermark > stored);
+            let since = if has_new_records { since } else { now };
             self.stored.insert(one.id(), (stored, since));
             // Copy even when no backup requests it: the manifest writer may be failing, or another
             // partition of the topic may be offline.
             let is_late = now - since > view.interval * 2;
-            let is_ripe = |log: &&LocalLog| is_late || bytes_from(log, stored) >= GATHERED_BYTES;
-            let ripe_end = log.as_ref().filter(is_ripe).map(|log| log.high_watermark);
+            let should_copy =
+                |log: &&LocalLog| is_late || bytes_from(log, stored) >= EARLY_COPY_BYTES;
+            let early_end = log
+                .as_ref()
+                .filter(should_copy)
+                .map(|log| log.high_watermark);
             // A follower learns the high watermark one fetch later. Wait for that instead of
             // putting load on the leader.
             let is_here = |end: &i64| log.as_ref().is_none_or(|log| log.high_watermark >= *end);
-            let end = ripe_end.max(order.wanted.get(&one.id()).copied().filter(is_here));
+            let end = early_end.max(order.wanted.get(&one.id()).copied().filter(is_here));
             let end = end.filter(|end| *end > stored);
             is_due |= end.is_some();
             // A replica that was short of disk space may have compacted records that the leader
@@ -102,10 +106,10 @@ impl Share {
         };
         let copied = self.copier.copy(&mut cluster, tasks, &mut |progress| {
             count(progress.size_bytes);
-            shared.goes_on()
+            shared.is_running()
         })?;
         count(copied.iter().map(|one| one.size_bytes).sum());
-        self.place.check()?;
+        self.location.check()?;
         let (mut first_fault, mut holes) = (None, Vec::new());
         for (task, copied) in tasks.iter().zip(copied) {
             let name = format!("{}-{}", task.topic, task.partition);

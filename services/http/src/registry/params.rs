@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::refusal::Refusal;
 use crate::input::{Query, Text, object};
-use crate::state::{Node, in_turn};
+use crate::state::{Node, run_blocking};
 
 /// The body limit. It fits the largest schema with every character escaped.
 pub(super) const SCHEMA_BODY_BYTES_MAX: usize = 2 * MAX_SCHEMA_BYTES;
@@ -23,9 +23,9 @@ pub(super) const SCHEMA_BODY_BYTES_MAX: usize = 2 * MAX_SCHEMA_BYTES;
 const FIND_TAGS: &str = "findTags";
 
 /// The query parameters.
-pub(super) struct Asked<T>(pub(super) T);
+pub(super) struct Params<T>(pub(super) T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
     type Rejection = Refusal;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Refusal> {
@@ -36,15 +36,15 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
         given.push((FIND_TAGS.to_owned(), tags.join(",")));
         given.retain(|(_, value)| !value.is_empty());
         serde_json::from_value(given.into_iter().collect())
-            .map(Asked)
+            .map(Params)
             .map_err(|why| Refusal::new(400, format!("The query is invalid: {why}")))
     }
 }
 
 /// A body that may be as large as a schema, with its share of the memory budget for large bodies.
-pub(super) struct Sent<T>(pub(super) T, pub(super) Option<OwnedSemaphorePermit>);
+pub(super) struct SchemaBody<T>(pub(super) T, pub(super) Option<OwnedSemaphorePermit>);
 
-impl<T: DeserializeOwned + Send + 'static, S: Sync> FromRequest<S> for Sent<T>
+impl<T: DeserializeOwned + Send + 'static, S: Sync> FromRequest<S> for SchemaBody<T>
 where
     Arc<Node>: FromRef<S>,
 {
@@ -55,9 +55,9 @@ where
         let Text { utf8, room } =
             Text::read(request.into_body(), SCHEMA_BODY_BYTES_MAX, &node).await?;
         let is_large = room.is_some();
-        let parse = move || Ok(Sent(object(&utf8, "the body")?, room));
+        let parse = move || Ok(SchemaBody(object(&utf8, "the body")?, room));
         Ok(match is_large {
-            true => in_turn(&node.schema_reads, parse).await?,
+            true => run_blocking(&node.schema_reads, parse).await?,
             false => parse()?,
         })
     }

@@ -5,13 +5,13 @@
 
 use bytes::Bytes;
 use ottla_client::error::Outcome;
-use ottla_client::mirror::Stretch;
+use ottla_client::mirror::BatchRange;
 use ottla_protocol::batch::BatchHeader;
 use ottla_storage::log::{AppendTimeMetadata, Edge};
 
-use super::plan::{Gap, Plan, Seam};
+use super::plan::{Boundary, Gap, Plan};
 use super::{Copied, PASSES_MAX, Task, diverged, unfinished};
-use crate::buffers::Buffers;
+use crate::buffers::BufferPool;
 use crate::catalog::{Cause, Hole};
 use crate::format::{Draft, Kind, Name, Piece};
 
@@ -25,7 +25,7 @@ enum Check {
     Passed,
 }
 
-pub(super) struct Lane<'a> {
+pub(super) struct PartitionCopier<'a> {
     pub(super) task: &'a Task,
     pub(super) plan: Plan,
     pub(super) replica: Option<i32>,
@@ -38,12 +38,12 @@ pub(super) struct Lane<'a> {
     restarts: usize,
 }
 
-impl<'a> Lane<'a> {
-    pub(super) fn new(task: &'a Task, mut plan: Plan, buffers: &Buffers) -> Lane<'a> {
+impl<'a> PartitionCopier<'a> {
+    pub(super) fn new(task: &'a Task, mut plan: Plan, buffers: &BufferPool) -> PartitionCopier<'a> {
         plan.gaps
-            .retain(|gap| !gap.offsets.is_empty() || gap.seam.batch.is_some());
+            .retain(|gap| !gap.offsets.is_empty() || gap.boundary.batch.is_some());
         let starts = plan.gaps.iter().map(|gap| gap.offsets.start);
-        Lane {
+        PartitionCopier {
             task,
             replica: task.replica,
             copied: Copied {
@@ -75,7 +75,7 @@ impl<'a> Lane<'a> {
         self.plan
             .gaps
             .front()?
-            .seam
+            .boundary
             .batch
             .filter(|_| self.check == Check::Due)
     }
@@ -89,14 +89,16 @@ impl<'a> Lane<'a> {
             .sum()
     }
 
-    pub(super) fn turn_to_leader(&mut self) {
+    pub(super) fn switch_to_leader(&mut self) {
         (self.replica, self.check) = (None, Check::Due);
     }
 
     /// Processes a non-empty fetched batch range.
-    pub(super) fn take(&mut self, stretch: Stretch) -> Outcome {
+    pub(super) fn take(&mut self, stretch: BatchRange) -> Outcome {
         let purged_below = stretch.compaction().map_or(0, |(_, purged)| purged);
-        let Gap { offsets, seam, .. } = self.plan.gaps[0].clone();
+        let Gap {
+            offsets, boundary, ..
+        } = self.plan.gaps[0].clone();
         let heritage = stretch
             .heritage
             .as_deref()
@@ -120,7 +122,7 @@ impl<'a> Lane<'a> {
             // copied. A restore would resurrect its key, so copy the partition again.
             if !stretch.is_lost
                 && piece.log_start < offsets.start
-                && purged_below > offsets.start.max(seam.compacted_below.unwrap_or(0))
+                && purged_below > offsets.start.max(boundary.compacted_below.unwrap_or(0))
             {
                 return self.begin_generation();
             }
@@ -148,7 +150,7 @@ impl<'a> Lane<'a> {
             }
             self.check = Check::JustPassed;
         } else if self.check == Check::Passed
-            && let Some((archived, found)) = self.plan.gaps[0].seam.batch.zip(first)
+            && let Some((archived, found)) = self.plan.gaps[0].boundary.batch.zip(first)
             && archived.leader_epoch != found.leader_epoch
         {
             self.check = Check::Due;
@@ -158,7 +160,7 @@ impl<'a> Lane<'a> {
     }
 
     fn keep(&mut self, piece: &Piece, compaction: Edge) {
-        self.plan.gaps[0].seam.pass(piece);
+        self.plan.gaps[0].boundary.pass(piece);
         self.copied.exact_from_ms = self.copied.exact_from_ms.max(compaction.time_ms);
         self.draft.push(piece);
         if self.draft.size_bytes() >= OBJECT_BYTES {
@@ -168,7 +170,7 @@ impl<'a> Lane<'a> {
 
     fn lose(&mut self, Piece { offsets, .. }: &Piece) {
         self.seal();
-        self.plan.gaps[0].seam = Seam::default();
+        self.plan.gaps[0].boundary = Boundary::default();
         let cause = self.plan.gaps[0].cause;
         if cause == Cause::Removed {
             let generation = self.plan.tail.generation;
@@ -191,11 +193,13 @@ impl<'a> Lane<'a> {
         };
         self.seal();
         if ended.offsets.end >= self.plan.tail.end {
-            (self.plan.tail.end, self.plan.tail.seam) = (ended.offsets.end, ended.seam);
+            (self.plan.tail.end, self.plan.tail.boundary) = (ended.offsets.end, ended.boundary);
         }
         match self.plan.gaps.front_mut() {
-            Some(next) if next.offsets.start == ended.offsets.end && next.seam.batch.is_none() => {
-                next.seam = ended.seam;
+            Some(next)
+                if next.offsets.start == ended.offsets.end && next.boundary.batch.is_none() =>
+            {
+                next.boundary = ended.boundary;
             }
             _ => self.check = Check::Due,
         }
@@ -212,7 +216,7 @@ impl<'a> Lane<'a> {
         self.draft.take();
         self.plan.tail.generation = self.plan.tail.generation.saturating_add(1);
         (self.plan.tail.end, self.copied.end) = (0, 0);
-        self.plan.gaps = [Gap::new(0..self.task.end, Seam::default())].into();
+        self.plan.gaps = [Gap::new(0..self.task.end, Boundary::default())].into();
         Ok(())
     }
 
