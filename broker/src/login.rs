@@ -1,5 +1,5 @@
 //! Authentication state shared by all connections, and authentication of the same users over HTTP.
-//! The SASL exchange of a single Kafka connection is in `connection/gate.rs`.
+//! The SASL exchange of a single Kafka connection is in `connection/authenticator.rs`.
 
 pub mod logins;
 

@@ -102,7 +102,8 @@ impl States {
         }
     }
 
-    /// Interrupts the reads that wait for the archive. The server calls it before it stops the tasks.
+    /// Interrupts the reads that wait for the archive. The server calls it before it stops the
+    /// tasks.
     pub fn stop(&self) {
         self.archive.as_ref().inspect(|archive| archive.stop());
     }

@@ -296,7 +296,8 @@ impl TaskContext {
     }
 }
 
-/// The queue after those of the log directories is for work that belongs to none, and has one thread.
+/// The queue after those of the log directories is for work that belongs to none, and has one
+/// thread.
 fn flushers(context: &TaskContext) -> Tasks {
     let replicas = &context.broker.replicas;
     let threads = context.io_threads_per_dir();

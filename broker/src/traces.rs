@@ -2,7 +2,7 @@
 //! of Produce and Fetch requests also produces spans for a collector.
 //!
 //! The ids are derived from the connection id and the request number, and are computed only on
-//! demand. Spans wait in a bounded queue that `start/collector.rs` drains, so a slow or unavailable
+//! demand. Spans wait in a bounded queue that the server drains, so a slow or unavailable
 //! collector causes only the loss of spans.
 
 mod links;

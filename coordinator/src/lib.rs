@@ -1,8 +1,8 @@
 //! The coordinators of groups as pure machines: commands in, records, answers and deadlines out.
 //!
 //! One [`GroupCoordinator`] looks after the groups of one partition of `__consumer_offsets`. The
-//! host hands in every command together with a [`CommandContext`]: the time, the limits, fresh ids, and the
-//! [`PartitionWriter`] of that partition. What must survive is first appended and
+//! host hands in every command together with a [`CommandContext`]: the time, the limits, fresh ids,
+//! and the [`PartitionWriter`] of that partition. What must survive is first appended and
 //! then applied, by the same code that replays the partition when a coordinator is loaded; so a
 //! failed append changes nothing. Who waits in a join or a sync, and every timer, is soft state:
 //! it is lost with the coordinator, and clients come again.

@@ -1,8 +1,8 @@
 //! What a broker does now and then without being asked: checkpoints of logs that have grown, the
 //! checkpoint files of the log directories, memory of logs that nobody uses, retention.
 //!
-//! The server runs one [`LogMaintenance`] for each log directory, so that a disk that hangs delays no
-//! other. The simulator runs one for all of them.
+//! The server runs one [`LogMaintenance`] for each log directory, so that a disk that hangs delays
+//! no other. The simulator runs one for all of them.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;

@@ -2,10 +2,10 @@
 //! metadata quorum, and what nodes say of themselves.
 //!
 //! Every node connects to the voters, and whoever has a connection uses it in both directions. On a
-//! connection go frames, `[length u32][kind u8][body]`: a message of raft as it is, or a [`PeerMessage`]
-//! as JSON. A node greets first and again four times a second, with its heartbeat. Who belongs
-//! to another cluster, uses a node id that somebody else has, or does not support the finalised
-//! `ottla.version`, is told so.
+//! connection go frames, `[length u32][kind u8][body]`: a message of raft as it is, or a
+//! [`PeerMessage`] as JSON. A node greets first and again four times a second, with its heartbeat.
+//! Who belongs to another cluster, uses a node id that somebody else has, or does not support the
+//! finalised `ottla.version`, is told so.
 //!
 //! All of it runs on a thread of its own: neither clients nor disks delay an election.
 

@@ -2,10 +2,10 @@
 //! its sockets and its directories.
 //!
 //! Startup binds the listening sockets first, so that a port conflict is detected early. In a
-//! multi-node cluster it then discovers the other nodes (`company.rs`). Next it locks and checks
-//! the directories, opens the controller's log, registers the broker (which bumps the leader epochs
-//! of its partitions), starts accepting connections and opens the logs in parallel. Each partition
-//! is served as soon as its log is open; until then its requests get the retriable
+//! multi-node cluster it then discovers the other nodes (`start/cluster_peers.rs`). Next it locks
+//! and checks the directories, opens the controller's log, registers the broker (which bumps the
+//! leader epochs of its partitions), starts accepting connections and opens the logs in parallel.
+//! Each partition is served as soon as its log is open; until then its requests get the retriable
 //! NOT_LEADER_OR_FOLLOWER. Topic and configuration changes, as well as log maintenance, wait until
 //! all logs are open. Startup progress can be observed from outside.
 //!

@@ -147,13 +147,24 @@ fn targets_of(set: &Set) -> Targets {
 /// Returns the per-logger overrides. An override for a module's old path also applies to its
 /// current path.
 fn own_levels(set: &Set) -> BTreeMap<String, LevelFilter> {
-    let moved = set.own.iter().filter_map(|(name, level)| {
-        let rest = name.strip_prefix(MOVED.0)?;
-        let is_same = rest.is_empty() || rest.starts_with("::");
-        is_same.then(|| (format!("{}{rest}", MOVED.1), *level))
-    });
-    // An override for the current path comes later and takes precedence.
-    moved.chain(set.own.clone()).collect()
+    let below = |name: &str, parent: &str| {
+        let rest = name.strip_prefix(parent)?;
+        (rest.is_empty() || rest.starts_with("::")).then(|| rest.to_owned())
+    };
+    let mut levels = BTreeMap::new();
+    // A parent sorts before its children, so the level of a more specific name wins.
+    for (name, level) in &set.own {
+        for (former, current) in MOVED {
+            if let Some(rest) = below(name, former) {
+                levels.insert(format!("{current}{rest}"), *level);
+            } else if below(former, name).is_some() && !current.starts_with(name) {
+                levels.insert((*current).to_owned(), *level);
+            }
+        }
+    }
+    // A level for the current name itself wins over a level for a former name.
+    levels.extend(set.own.clone());
+    levels
 }
 
 /// Returns the level of the longest prefix of `logger` that has an override, or the root level.

@@ -233,4 +233,16 @@ fn a_level_for_a_module_counts_where_it_is_now() {
     levels.set("ottla_replica::partition", "error").unwrap();
     assert_eq!(level("ottla_replica::partition"), "ERROR");
     assert_eq!(level("ottla_broker::partition"), "DEBUG");
+
+    levels.set("ottla_broker::start", "debug").unwrap();
+    levels.set("ottla_broker::leading", "trace").unwrap();
+    let is_shown = |logger| {
+        levels
+            .targets()
+            .would_enable(logger, &tracing::Level::DEBUG)
+    };
+    assert!(is_shown("ottla_server::start::ending"));
+    assert!(is_shown("ottla_server::tasks::replica_fetchers"));
+    assert!(is_shown("ottla_broker::isr_and_elections"));
+    assert!(!is_shown("ottla_server::net"));
 }

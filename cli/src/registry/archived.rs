@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_archive::past::Archived;
+use ottla_archive::as_of::Archived;
 use ottla_protocol::schema_id::{SCHEMAS_TOPIC, SchemaId};
 use ottla_registry::bodies::{Deleted, Level, Version};
 use ottla_registry::codec::{Missing, Source};

@@ -65,7 +65,9 @@ impl Subject {
 
     /// Qualifies this subject with the context of `other`, unless it names its own context.
     pub(crate) fn beside(mut self, other: &str) -> Subject {
-        self.name = Qualified::parse(other).neighbour(&self.name).to_string();
+        self.name = Qualified::parse(other)
+            .in_same_context(&self.name)
+            .to_string();
         self
     }
 

@@ -25,15 +25,121 @@ pub const LISTED: &[&str] = &[
     "ottla_replica",
     "ottla_replica::flusher",
     "ottla_replica::partition",
+    "ottla_server",
     "ottla_storage",
     "ottla_storage::disk",
     "ottla_storage::log",
     "raft",
 ];
 
-/// Some modules have moved from the first crate to the second. A level set for the old name also
-/// applies to the new name.
-pub const MOVED: (&str, &str) = ("ottla_broker", "ottla_replica");
+/// Former logger names, and the modules that have their log lines now. A level for a former name
+/// also applies to the new one.
+pub const MOVED: &[(&str, &str)] = &[
+    ("ottla_broker", "ottla_replica"),
+    ("ottla_broker", "ottla_server"),
+    ("ottla_cluster_client", "ottla_client"),
+    (
+        "ottla_broker::transactions",
+        "ottla_broker::coordinators::transactions",
+    ),
+    (
+        "ottla_broker::transactions::endings",
+        "ottla_broker::coordinators::transactions::markers",
+    ),
+    (
+        "ottla_broker::coordinators::load",
+        "ottla_broker::coordinators::runtime::load",
+    ),
+    (
+        "ottla_broker::coordinators::journal",
+        "ottla_broker::coordinators::runtime",
+    ),
+    (
+        "ottla_broker::coordinators::shard_lock",
+        "ottla_broker::coordinators::runtime",
+    ),
+    ("ottla_state", "ottla_state_engine"),
+    ("ottla::commands::server", "ottla_server::node"),
+    ("ottla_http::visit", "ottla_http::session"),
+    ("ottla_broker::leading", "ottla_broker::isr_and_elections"),
+    ("ottla_broker::strangers", "ottla_broker::protocol_mismatch"),
+    ("ottla_link::run::steward", "ottla_link::run::metadata_sync"),
+    ("ottla_broker::start::audit", "ottla_server::tasks::audit"),
+    (
+        "ottla_broker::start::crews",
+        "ottla_broker::controller_driver::task",
+    ),
+    ("ottla_broker::start::views", "ottla_server::tasks::views"),
+    (
+        "ottla_archive::past::served",
+        "ottla_archive::as_of::served",
+    ),
+    (
+        "ottla_archive::keeper::place",
+        "ottla_archive::archiver::location",
+    ),
+    (
+        "ottla_archive::keeper::share",
+        "ottla_archive::archiver::share",
+    ),
+    (
+        "ottla_broker::start::company",
+        "ottla_server::start::cluster_peers",
+    ),
+    ("ottla_broker::start::leaders", "ottla_server::inter_broker"),
+    ("ottla_broker::start::threads", "ottla_server::executor"),
+    (
+        "ottla_archive::keeper::pruner",
+        "ottla_archive::archiver::pruner",
+    ),
+    (
+        "ottla_archive::keeper::scribe",
+        "ottla_archive::archiver::manifest_writer",
+    ),
+    (
+        "ottla_broker::start::couriers",
+        "ottla_server::inter_broker",
+    ),
+    (
+        "ottla_archive::keeper::trouble",
+        "ottla_archive::archiver::failure_log",
+    ),
+    (
+        "ottla_broker::connection::gate",
+        "ottla_broker::connection::authenticator",
+    ),
+    (
+        "ottla_broker::start::collector",
+        "ottla_server::tasks::traces",
+    ),
+    (
+        "ottla_broker::start::followers",
+        "ottla_server::tasks::replica_fetchers",
+    ),
+    (
+        "ottla_broker::net::certificates",
+        "ottla_broker::certificates",
+    ),
+    (
+        "ottla_broker::start::signing_keys",
+        "ottla_server::tasks::signing_keys",
+    ),
+    ("ottla::commands::server::links", "ottla_server::links"),
+    (
+        "ottla_broker::coordinators::events",
+        "ottla_broker::coordinators::groups::events",
+    ),
+    (
+        "ottla_broker::coordinators::images",
+        "ottla_broker::coordinators::runtime::state_store",
+    ),
+    (
+        "ottla_broker::coordinators::replay",
+        "ottla_broker::coordinators::runtime::replay",
+    ),
+    ("ottla::commands::server::notify", "ottla_server::systemd"),
+    ("ottla::commands::server::archive", "ottla_server::archive"),
+];
 
 /// The maximum number of loggers with their own level. A few are enough in practice, and the limit
 /// stops clients from growing the list without bound.

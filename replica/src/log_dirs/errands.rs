@@ -62,7 +62,8 @@ enum State<T> {
 }
 
 impl DiskTaskQueue {
-    /// From now on one task calls [`DiskTaskQueue::run_one`] when the returned notifier is notified.
+    /// From now on one task calls [`DiskTaskQueue::run_one`] when the returned notifier is
+    /// notified.
     pub fn serve(&self) -> Arc<Notifier> {
         self.is_served.store(true, Ordering::Release);
         Arc::clone(&self.notifier)

@@ -2,10 +2,11 @@
 //!
 //! A write to a stalled disk cannot be cancelled; the thread returns only when the disk does. With
 //! several directories, a semaphore therefore admits fewer threads to one directory than there are
-//! network threads ([`StallDetector::bound`]). A thread that gets no permit, or finds a partition locked,
-//! waits with a timeout. After a timeout the directory counts as stalled: its requests are rejected
-//! immediately, without accessing the disk, until a probe write completes ([`StallDetector::is_over`]). With
-//! a single directory there is no limit, because there is nothing else to serve.
+//! network threads ([`StallDetector::bound`]). A thread that gets no permit, or finds a partition
+//! locked, waits with a timeout. After a timeout the directory counts as stalled: its requests are
+//! rejected immediately, without accessing the disk, until a probe write completes
+//! ([`StallDetector::is_over`]). With a single directory there is no limit, because there is
+//! nothing else to serve.
 //!
 //! This module has no threads. The reaction to a stall is in `crate::failures`.
 

@@ -114,8 +114,8 @@ impl Partition {
         self.record_validator.load()
     }
 
-    /// Appends, as leader, one batch that [`Partition::record_validator`] has validated. If the batch is
-    /// not committed immediately, `wait` is completed once it is committed or has failed.
+    /// Appends, as leader, one batch that [`Partition::record_validator`] has validated. If the
+    /// batch is not committed immediately, `wait` is completed once it is committed or has failed.
     pub fn append(
         &self,
         batch: RecordBatch,

@@ -14,7 +14,8 @@ use crate::executor::{ThreadExecutor, lower_priority};
 pub(super) struct ViewTask {
     pub(super) views: Arc<Views>,
     pub(super) states: Arc<States>,
-    /// The executor of the threads. They stop when this task is dropped, and nothing waits for them.
+    /// The executor of the threads. They stop when this task is dropped, and nothing waits for
+    /// them.
     pub(super) executor: ThreadExecutor,
 }
 

@@ -1,8 +1,8 @@
 //! Fetch: parses the request and resolves its partitions using the client's fetch session. It then
 //! responds immediately, or parks the request until enough bytes are readable
 //! (`fetch/long_poll.rs`) and data that is not in memory has been read from disk
-//! (`fetch/warming.rs`). Record data is never copied: a response is a list of slices of the shared
-//! in-memory log tail and of file ranges.
+//! (`handlers/records/fetch/prefetch.rs`). Record data is never copied: a response is a list of
+//! slices of the shared in-memory log tail and of file ranges.
 
 mod answer;
 mod long_poll;

@@ -4,8 +4,8 @@
 //!
 //! Batches are split off the frame without copying (small batches are copied only where they are
 //! cached for consumers). Validation that may be slow runs on the validation pool
-//! (`produce/opening.rs`) before the append. Errors are reported per partition. With acks=0 there
-//! is no response, so any error closes the connection.
+//! (`handlers/records/produce/validation.rs`) before the append. Errors are reported per partition.
+//! With acks=0 there is no response, so any error closes the connection.
 
 pub mod coalescer;
 mod mirror;

@@ -1,5 +1,5 @@
 //! SaslHandshake and SaslAuthenticate on a listener without SASL: the client gets an error instead
-//! of being disconnected without a reason. On a SASL listener, `broker/src/connection/gate.rs`
+//! of being disconnected without a reason. On a SASL listener, `connection/authenticator.rs`
 //! handles both.
 
 use ottla_protocol::error::ErrorCode;

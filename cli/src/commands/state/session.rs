@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, OnceLock};
 
+use ottla_archive::as_of::Archived;
 use ottla_archive::catalog::Catalog;
-use ottla_archive::past::Archived;
 use ottla_client::cluster::Cluster;
 use ottla_client::cut;
 use ottla_client::state::Remote;

@@ -19,8 +19,8 @@ pub(super) struct Frame {
     pub(super) spans: Vec<Span>,
 }
 
-/// A frame with the first edge, which is all that release 46b5426 reads. Behind it stand a length of
-/// 32 bits, a CRC-32C, the first edge again and `more`.
+/// A frame with the first edge, which is all that release 46b5426 reads. Behind it stand a length
+/// of 32 bits, a CRC-32C, the first edge again and `more`.
 pub(super) fn encode_edges(first: &Edge, more: &[Edge]) -> BytesMut {
     let (mut body, mut out) = (BytesMut::new(), BytesMut::new());
     first.put(&mut body);

@@ -1,5 +1,5 @@
 //! Replicates from one leader over a simulated connection. It drives the production `Fetcher`, and
-//! replaces the threads and sockets of `broker/src/start/followers.rs`.
+//! replaces the threads and sockets of `server/src/tasks/replica_fetchers.rs`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

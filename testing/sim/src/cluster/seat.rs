@@ -391,7 +391,7 @@ impl Up {
         Ok(!self.has_left(now))
     }
 
-    /// As `server/src/start/company.rs` does it: others lead before this broker ends.
+    /// As `server/src/start/cluster_peers.rs` does it: others lead before this broker ends.
     pub(super) fn leave(&mut self) {
         let broker = &self.node.broker;
         let image = broker.metadata.image();

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use ottla_replica::partition::{Partition, PartitionError};
 
-/// The stamp's key. It cannot collide with a record key; see `images.rs`.
+/// The stamp's key. It cannot collide with a record key; see `coordinators/runtime/state_store.rs`.
 const STAMP: &[u8] = &[0];
 const VERSION: u8 = 1;
 const STAMP_BYTES: usize = 1 + 16 + 4 + 8;

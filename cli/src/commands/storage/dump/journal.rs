@@ -124,7 +124,7 @@ fn headers(batches: &[u8]) -> impl Iterator<Item = (usize, BatchHeader)> {
 
 fn batch_cells(
     position: u64,
-    place: &journal::Place<'_>,
+    place: &journal::SegmentPosition<'_>,
     at: usize,
     header: &BatchHeader,
 ) -> Vec<Value> {
