@@ -16,7 +16,7 @@ use crate::report::Report;
 
 const TOPIC: &str = "kept";
 const PARTITIONS: i32 = 8;
-const LINK_PATIENCE: Duration = Duration::from_secs(1_800);
+const LINK_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 pub fn run(places: &Places, gigabytes: f64) -> Result<Report> {
     let source = filled(places, gigabytes)?;
@@ -71,10 +71,7 @@ fn catch_up(places: &Places, source: &Peer, target: &Peer) -> Result<()> {
         &["link", "create", "l", "--from", from, "--topics", TOPIC],
     )?;
     while !ends(target).is_ok_and(|ends| ends == expected) {
-        ensure!(
-            began.elapsed() < LINK_PATIENCE,
-            "the link does not catch up"
-        );
+        ensure!(began.elapsed() < LINK_TIMEOUT, "the link does not catch up");
         std::thread::sleep(Duration::from_millis(100));
     }
     Ok(())

@@ -56,7 +56,7 @@ pub(crate) fn handle(
 /// block on the disk.
 fn look_back(ctx: &RequestContext<'_>, time_ms: i64) -> Reply<HistoryResult> {
     let (slot, waiter) = (Arc::new(Mutex::new(None)), Waiter::new(ctx.signal));
-    let (wanted, bell) = (Arc::downgrade(&slot), Arc::clone(&waiter));
+    let (wanted, wakeup) = (Arc::downgrade(&slot), Arc::clone(&waiter));
     let replicas = Arc::clone(&ctx.broker.replicas);
     ctx.broker.controller.history(Box::new(move |history| {
         let of_no_directory = replicas.flush.lines() - 1;
@@ -64,7 +64,7 @@ fn look_back(ctx: &RequestContext<'_>, time_ms: i64) -> Reply<HistoryResult> {
             if let Some(slot) = wanted.upgrade() {
                 let told = replay(history, time_ms);
                 *slot.lock() = Some(told);
-                bell.fire();
+                wakeup.fire();
             }
         });
     }));

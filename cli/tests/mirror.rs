@@ -70,7 +70,7 @@ fn batch_range(from: i64, end: i64, batches: &[Bytes]) -> BatchRange {
         from,
         end,
         batches: batches.concat().into(),
-        heritage: times(from, end, THEN_MS + from * 1000),
+        append_metadata: times(from, end, THEN_MS + from * 1000),
         ..BatchRange::default()
     }
 }
@@ -286,8 +286,8 @@ fn a_mirror_keeps_offsets_and_bytes_and_its_release_frees_the_producer_ids() {
     first.write(second.fetch(19).unwrap());
     let [one, other] = [&mut first, &mut second].map(|topic| topic.fetch(0).unwrap());
     assert_eq!(
-        (content(&one), &one.heritage),
-        (content(&other), &other.heritage)
+        (content(&one), &one.append_metadata),
+        (content(&other), &other.append_metadata)
     );
     first.cluster.release("first").unwrap();
     assert_eq!([6, 4].map(|id| first.produce(id).unwrap()), [21, 15]);
@@ -321,8 +321,8 @@ fn what_is_no_stretch_of_this_log_is_refused_whole() {
     let mut topic = Topic::mirror(&broker.address, "t", "");
     topic.write(batch_range(0, 2, &[batch(0, 2, 0)]));
     let followed_by = |bad: Bytes| batch_range(2, 9, &[batch(2, 2, 0), bad]);
-    let with = |heritage| BatchRange {
-        heritage,
+    let with = |append_metadata| BatchRange {
+        append_metadata,
         ..followed_by(Bytes::new())
     };
     let mut control = BatchBuilder::new()
@@ -449,7 +449,7 @@ fn records_without_append_times_may_be_older_than_the_start_of_the_broker_that_c
         batch.append(THEN_MS + 1_000 * from, Some(&[from as u8]), Some(b"v"), &[]);
         let batches = [batch.build().unwrap().freeze()];
         topic.write(BatchRange {
-            heritage: None,
+            append_metadata: None,
             ..batch_range(from, from + 1, &batches)
         });
     };

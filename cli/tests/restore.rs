@@ -44,7 +44,7 @@ use crate::{OTTLA, free_port};
 const PARTITIONS: [(&str, i32); 4] = [("a", 0), ("a", 1), ("b", 0), ("b", 1)];
 const AUTHORIZER: &str = "super.users=User:ANONYMOUS
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A broker, and the working directory for commands. The archive is in its `archive` subdirectory.
 struct Site {
@@ -141,7 +141,7 @@ fn connect(address: &str, access: Access) -> Cluster {
     Cluster::connect(ClientOptions {
         bootstrap,
         client_id,
-        timeout: PATIENCE,
+        timeout: TIMEOUT,
         access,
         log_notice: |_| {},
     })
@@ -199,7 +199,7 @@ impl Writer {
 /// offset n + 1 for its group.
 fn load(site: &Site, id: &str, stop: &AtomicBool) {
     let (mut writer, began) = (Writer::new(site, id), Instant::now());
-    for n in (0..).take_while(|_| !stop.load(Ordering::Relaxed) && began.elapsed() < PATIENCE) {
+    for n in (0..).take_while(|_| !stop.load(Ordering::Relaxed) && began.elapsed() < TIMEOUT) {
         for (topic, partition) in PARTITIONS {
             writer.put(topic, partition, n, &format!("{id}:{n}"));
         }

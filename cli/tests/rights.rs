@@ -43,7 +43,7 @@ use ottla_testkit::dev::Broker;
 use crate::{OTTLA, free_port};
 use uuid::Uuid;
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 trait List<T> {
     fn grow(&mut self) -> &mut T;
@@ -177,7 +177,7 @@ impl Server {
     }
 
     fn admin(&self) -> Client {
-        Client::open(&self.broker.address, "test", PATIENCE, &Access::default()).unwrap()
+        Client::open(&self.broker.address, "test", TIMEOUT, &Access::default()).unwrap()
     }
 
     fn user(&self, name: &str) -> Client {
@@ -194,7 +194,7 @@ impl Server {
             login: Some(login),
             ..Access::default()
         };
-        Client::open(&self.for_users, "test", PATIENCE, &access).ok()
+        Client::open(&self.for_users, "test", TIMEOUT, &access).ok()
     }
 
     /// Adds an ACL. `rule` has the form `allow read topic open`, where the name is a prefix.

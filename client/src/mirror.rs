@@ -36,7 +36,7 @@ pub struct BatchRange {
     /// Whole batches. The first may begin before `from` if a log start offset lies inside it.
     pub batches: Bytes,
     /// The encoded append times and state window. Apache Kafka sends none.
-    pub heritage: Option<Bytes>,
+    pub append_metadata: Option<Bytes>,
     /// [`ottla_protocol::private_tags::REMOVALS_TAG`], encoded; a mirror does not take it.
     pub removals: Option<Bytes>,
     /// The mirror's log start offset advances to this offset, but not beyond `end`.
@@ -52,7 +52,7 @@ impl BatchRange {
     /// Returns the offset below which the source log was compacted, and the offset below which it
     /// may have removed tombstones and transaction markers. Apache Kafka reports neither.
     pub fn compaction(&self) -> Option<(i64, i64)> {
-        let below = AppendTimeMetadata::decode(self.heritage.as_ref()?)?
+        let below = AppendTimeMetadata::decode(self.append_metadata.as_ref()?)?
             .compaction
             .below;
         let removals = self.removals.as_deref().and_then(Removals::decode);

@@ -240,7 +240,7 @@ impl Producer {
                 }
             }
         }
-        Ok(delivery.into_fates())
+        Ok(delivery.into_results())
     }
 
     /// Waits until the topic exists and every partition has a leader. After the timeout, one

@@ -15,7 +15,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const SHORT_RETENTION: &[(&str, &str)] = &[("retention.ms", "1"), ("segment.ms", "200")];
 const EAGER_COMPACTION: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
@@ -163,7 +163,7 @@ fn send(producer: &Producer, stop: &AtomicBool) -> Result<i64> {
         sent += 1;
         std::thread::sleep(Duration::from_millis(40));
     }
-    producer.flush(PATIENCE)?;
+    producer.flush(TIMEOUT)?;
     ensure!(producer.deliveries.first_error().is_none());
     Ok(sent)
 }

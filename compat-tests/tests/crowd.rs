@@ -10,7 +10,7 @@ use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{self, Raw};
 use ottla_compat_tests::witness::{assert_serves, assert_serves_again, unharmed};
 use ottla_testkit::broker::{Broker, resident_bytes};
-use ottla_testkit::wait::PATIENCE;
+use ottla_testkit::wait::TIMEOUT;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -172,7 +172,7 @@ fn at_the_descriptor_limit_the_broker_waits_and_recovers() -> Result<()> {
 /// The time until the broker ends the connection, whatever it sends before.
 fn time_to_close(mut stream: TcpStream) -> Result<Duration> {
     let began = Instant::now();
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut buffer = [0; 4096];
     loop {
         match stream.read(&mut buffer) {
@@ -211,7 +211,7 @@ fn idle_slow_and_deaf_connections_are_each_cut_off_after_their_own_time() -> Res
         let began = Instant::now();
         let mut bytes = 10_000i32.to_be_bytes().into_iter();
         // A byte every 100 ms: it is never idle, and never done.
-        while began.elapsed() < PATIENCE {
+        while began.elapsed() < TIMEOUT {
             if slow.send(&[bytes.next().unwrap_or(0)]).is_err() {
                 return Ok(());
             }
@@ -228,7 +228,7 @@ fn idle_slow_and_deaf_connections_are_each_cut_off_after_their_own_time() -> Res
     let request = wire::api_versions_request(0).repeat(1000);
     let began = Instant::now();
     let (mut cut_off, mut at) = (false, 0);
-    while began.elapsed() < PATIENCE && !cut_off {
+    while began.elapsed() < TIMEOUT && !cut_off {
         match deaf.stream.write(&request[at..]) {
             Ok(count) => at = (at + count) % request.len(),
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {

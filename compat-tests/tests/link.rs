@@ -17,7 +17,7 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use serde_json::Value;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn attempt(at: &str, line: &str) -> Result<Output> {
     let mut command = Command::new(ottla_binary()?);
@@ -176,15 +176,15 @@ fn transactions(at: &str, topic: &str) -> Result<BaseProducer> {
         ("transaction.timeout.ms", "600000"),
     ];
     let producer: BaseProducer = client::config(at, &settings).create()?;
-    producer.init_transactions(PATIENCE)?;
+    producer.init_transactions(TIMEOUT)?;
     for value in ["committed", "aborted", "open"] {
         producer.begin_transaction()?;
         let record = BaseRecord::to(topic).key(value).payload(value);
         producer.send(record).map_err(|(error, _)| error)?;
-        producer.flush(PATIENCE)?;
+        producer.flush(TIMEOUT)?;
         match value {
-            "committed" => producer.commit_transaction(PATIENCE)?,
-            "aborted" => producer.abort_transaction(PATIENCE)?,
+            "committed" => producer.commit_transaction(TIMEOUT)?,
+            "aborted" => producer.abort_transaction(TIMEOUT)?,
             _ => {}
         }
     }
@@ -471,8 +471,8 @@ fn markers_and_tombstones_that_compaction_took_first_are_not_missed_silently() -
         soon_says(b, &format!("consume {topic} -e"), last)?;
     }
     let settings = copy.stop()?;
-    producer.abort_transaction(PATIENCE)?;
-    transactions(a, "deals")?.commit_transaction(PATIENCE)?;
+    producer.abort_transaction(TIMEOUT)?;
+    transactions(a, "deals")?.commit_transaction(TIMEOUT)?;
     client::change(a, "keys", 0, "gone")?;
     for (topic, offset) in [("deals", 5_i64), ("keys", 1), ("patient", 1)] {
         ottla(
@@ -551,7 +551,7 @@ fn a_copy_of_apache_kafka_has_whole_transactions_at_every_time_also_in_a_backup(
     soon_says(b, "topic list", "accounts")?;
     ottla(b, "topic config accounts --set ottla.state.window.ms=7d")?;
     let producer: BaseProducer = client::config(a, &[("transactional.id", "t")]).create()?;
-    producer.init_transactions(PATIENCE)?;
+    producer.init_transactions(TIMEOUT)?;
     for n in 1..=20 {
         producer.begin_transaction()?;
         for (partition, key, value) in [(0, "a", -n), (1, "b", n)] {
@@ -562,8 +562,8 @@ fn a_copy_of_apache_kafka_has_whole_transactions_at_every_time_also_in_a_backup(
                 .payload(&value);
             producer.send(record).map_err(|(error, _)| error)?;
         }
-        producer.flush(PATIENCE)?;
-        producer.commit_transaction(PATIENCE)?;
+        producer.flush(TIMEOUT)?;
+        producer.commit_transaction(TIMEOUT)?;
     }
     // The third partition stays empty.
     soon_says(b, "state get accounts b --raw --at 1ms", "20")?;
@@ -608,7 +608,7 @@ fn a_restore_may_end_inside_a_batch(a: &str, b: &str, vault: &str) -> Result<()>
             .send(record.timestamp(time_ms))
             .map_err(|(error, _)| error)?;
     }
-    producer.flush(PATIENCE)?;
+    producer.flush(TIMEOUT)?;
     soon_says(
         b,
         &format!("state get accounts late --at {}", now_ms + 200),
@@ -689,7 +689,7 @@ fn three_brokers_follow_three_while_one_of_each_is_killed() -> Result<()> {
             _ => {}
         }
     }
-    producer.flush(PATIENCE)?;
+    producer.flush(TIMEOUT)?;
     // Broker 1 was the one that makes topics.
     source.begin(1)?;
     source.wait_until_whole("orders")?;
@@ -807,7 +807,7 @@ fn a_transaction_that_commits_after_the_promotion_is_set_aside_whole() -> Result
         b,
         &format!("link create out --from {a} --topics t; link promote out"),
     )?;
-    producer.commit_transaction(PATIENCE)?;
+    producer.commit_transaction(TIMEOUT)?;
     soon_says(a, "consume t --read-committed -n 3", "open")?;
     ottla(
         a,

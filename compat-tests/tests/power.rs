@@ -8,7 +8,7 @@ use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::process::{threads_of, tracer_of};
 use ottla_testkit::require;
 use ottla_testkit::tier::quick_or_long;
-use ottla_testkit::wait::{PATIENCE, until_true};
+use ottla_testkit::wait::{TIMEOUT, until_true};
 use rand::{Rng as _, SeedableRng as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -228,7 +228,7 @@ fn produce_one_by_one(
     // The number of records at the first look after each sync.
     let (mut counted, mut after_syncs) = (metric(broker, SYNCS)?, Vec::new());
     while began.elapsed() < run_for || after_syncs.len() < syncs {
-        ensure!(began.elapsed() < PATIENCE, "{} syncs", after_syncs.len());
+        ensure!(began.elapsed() < TIMEOUT, "{} syncs", after_syncs.len());
         for _ in 0..17 {
             let value = acknowledged.to_string();
             let batch = ottla_compat_tests::wire::record_batch(&[value.as_bytes()]);

@@ -56,7 +56,7 @@ pub struct FetchPartitionResponse<'a> {
     /// From version 12.
     pub current_leader: Option<CurrentLeader>,
     /// See [`APPEND_TIMES_TAG`]; from version 12.
-    pub heritage: Option<&'a [u8]>,
+    pub append_metadata: Option<&'a [u8]>,
     /// See [`REMOVALS_TAG`]; from version 12.
     pub removals: Option<&'a [u8]>,
 }
@@ -74,7 +74,7 @@ impl FetchPartitionResponse<'_> {
             preferred_read_replica: BrokerId::NONE,
             diverging_epoch: None,
             current_leader: None,
-            heritage: None,
+            append_metadata: None,
             removals: None,
         }
     }
@@ -200,7 +200,7 @@ impl<B: Body> FetchWriter<B> {
     fn partition_tags(&mut self, partition: &FetchPartitionResponse<'_>) {
         let count = u8::from(partition.diverging_epoch.is_some())
             + u8::from(partition.current_leader.is_some())
-            + u8::from(partition.heritage.is_some())
+            + u8::from(partition.append_metadata.is_some())
             + u8::from(partition.removals.is_some());
         self.buf.put_u8(count);
         if let Some(diverging) = partition.diverging_epoch {
@@ -213,8 +213,8 @@ impl<B: Body> FetchWriter<B> {
         if let Some(leader) = partition.current_leader {
             put_current_leader(&mut self.buf, 1, leader);
         }
-        if let Some(heritage) = partition.heritage {
-            self.put_tag(APPEND_TIMES_TAG, heritage);
+        if let Some(append_metadata) = partition.append_metadata {
+            self.put_tag(APPEND_TIMES_TAG, append_metadata);
         }
         if let Some(removals) = partition.removals {
             self.put_tag(REMOVALS_TAG, removals);

@@ -66,7 +66,7 @@ pub struct Placement {
     pub high_watermark: Offset,
     /// This offset range had records, but they are lost.
     pub is_lost: bool,
-    pub heritage: Option<Bytes>,
+    pub append_metadata: Option<Bytes>,
 }
 
 const GET_END: u8 = 0;
@@ -85,9 +85,9 @@ impl Order {
             out.put_i64(offset.0);
         }
         out.put_u8(at.is_lost.into());
-        let heritage = at.heritage.as_deref().unwrap_or_default();
-        out.put_u32(heritage.len() as u32);
-        out.put_slice(heritage);
+        let append_metadata = at.append_metadata.as_deref().unwrap_or_default();
+        out.put_u32(append_metadata.len() as u32);
+        out.put_slice(append_metadata);
     }
 
     pub fn read(reader: &mut Reader<'_>) -> Option<Order> {
@@ -104,7 +104,7 @@ impl Order {
             log_start_offset: offset()?,
             high_watermark: offset()?,
             is_lost: reader.u8().ok()? != 0,
-            heritage: match usize::try_from(reader.i32().ok()?).ok()? {
+            append_metadata: match usize::try_from(reader.i32().ok()?).ok()? {
                 0 => None,
                 len => Some(Bytes::copy_from_slice(reader.take(len).ok()?)),
             },

@@ -178,7 +178,7 @@ fn give_away(
     partition.retire();
     let (place, replicas) = (partition.log_dir(), Arc::clone(replicas));
     let partition = Arc::clone(partition);
-    place.errand(move || remove_logs(&replicas, &[partition]));
+    place.run_on_disk_queue(move || remove_logs(&replicas, &[partition]));
 }
 
 /// Makes the replica leader or follower. If its disk is stalled, the change is queued; the
@@ -194,7 +194,7 @@ fn take_role(
         let later = Arc::clone(partition);
         let role = role.clone();
         let work = move || later.assign(role, now);
-        partition.log_dir().errands.push(work);
+        partition.log_dir().disk_queue.push(work);
     }
     finish_release(replicas, partition, &role);
     follow(replicas, partition, &role);
@@ -300,7 +300,7 @@ fn delete_topic(
         let here: Vec<_> = here.map(|(partition, _)| Arc::clone(partition)).collect();
         if !here.is_empty() {
             let replicas = Arc::clone(replicas);
-            dir.errand(move || remove_logs(&replicas, &here));
+            dir.run_on_disk_queue(move || remove_logs(&replicas, &here));
         }
     }
     Some((topic.name.to_string(), id))
@@ -317,7 +317,7 @@ fn forget_offsets(
         let listener = Arc::clone(listener);
         let place = Arc::clone(dir);
         let topics = topics.to_vec();
-        dir.errand(move || listener.topics_deleted(&place, &topics, now));
+        dir.run_on_disk_queue(move || listener.topics_deleted(&place, &topics, now));
     }
 }
 
@@ -327,7 +327,7 @@ fn remove_logs(replicas: &ReplicaManager, partitions: &[Arc<Partition>]) {
         let name = TopicPartition::new(Arc::clone(&partition.topic), partition.index);
         let place = partition.log_dir();
         remove_log(replicas, &place, &name);
-        place.errands.step();
+        place.disk_queue.step();
     }
 }
 
@@ -390,7 +390,7 @@ fn configure_topic(
         }
         // The disk is stalled. Apply the configuration that is current when it recovers.
         let (replicas, later) = (Arc::clone(replicas), Arc::clone(partition));
-        partition.log_dir().errands.push(move || {
+        partition.log_dir().disk_queue.push(move || {
             let configured = self::configured(&replicas, &replicas.metadata.image(), &later.topic);
             let due = later.set_config(configured, replicas.clock.now());
             replicas.flush.arrange(&later, due);

@@ -428,12 +428,12 @@ fn take(
     }
     followed.objection = None;
     let partition = &followed.partition;
-    let heritage = data.unknown_tagged_fields.remove(&APPEND_TIMES_TAG);
+    let append_metadata = data.unknown_tagged_fields.remove(&APPEND_TIMES_TAG);
     let removals = data.unknown_tagged_fields.remove(&REMOVALS_TAG);
     let leader = LeaderOffsets {
         high_watermark: Offset(data.high_watermark),
         log_start_offset: Offset(data.log_start_offset),
-        heritage: heritage.and_then(|bytes| AppendTimeMetadata::decode(&bytes)),
+        append_metadata: append_metadata.and_then(|bytes| AppendTimeMetadata::decode(&bytes)),
         removals: removals.and_then(|bytes| Removals::decode(&bytes)),
     };
     let batches = batches(data.records.unwrap_or_default())?;
@@ -618,7 +618,7 @@ mod tests {
         let marks = LeaderOffsets {
             high_watermark: Offset(400),
             log_start_offset: Offset(400),
-            heritage: None,
+            append_metadata: None,
             removals: None,
         };
         partition

@@ -6,7 +6,7 @@
 //! partitions. Files are handled by `ottla_storage`, and the directories are opened by the broker's
 //! startup code.
 
-mod errands;
+mod disk_queue;
 mod flag;
 mod hang;
 mod space;
@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use crate::dirty::DirtyBudget;
 use crate::incidents::Incidents;
 use crate::sync;
-use errands::{DiskTaskQueue, Late};
+use disk_queue::{DiskTaskQueue, Late};
 pub(crate) use flag::Flag;
 use hang::{DiskPermit, StallDetector};
 use space::Space;
@@ -73,7 +73,7 @@ pub struct LogDir {
     pub(crate) touched: Flag,
     pub space: Space,
     pub hang: StallDetector,
-    pub errands: DiskTaskQueue,
+    pub disk_queue: DiskTaskQueue,
     pub watchdog: Watchdog,
     /// Whether the directory contains the file [`ottla_storage::layout::SUSPECT_MARKER`].
     pub(crate) is_marked_suspect: AtomicBool,
@@ -115,7 +115,7 @@ impl LogDir {
             touched: Flag::default(),
             space: Space::default(),
             hang: StallDetector::default(),
-            errands: DiskTaskQueue::default(),
+            disk_queue: DiskTaskQueue::default(),
             watchdog: Watchdog::default(),
             is_marked_suspect: AtomicBool::new(false),
         }
@@ -216,15 +216,15 @@ impl LogDir {
 
     /// Runs `work` on the directory's thread and waits for the result. Returns `None` if the disk
     /// is stalled; the work then runs once the disk recovers.
-    pub fn errand<T: Send + 'static>(
+    pub fn run_on_disk_queue<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         self.submit_disk_task(work, (Late::CarryOut, drop))
     }
 
-    /// Like `errand`, but the work is dropped on a timeout. If it has started by then, `take_back`
-    /// undoes its result.
+    /// Like `run_on_disk_queue`, but the work is dropped on a timeout. If it has started by then,
+    /// `take_back` undoes its result.
     pub fn attempt<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -238,7 +238,7 @@ impl LogDir {
         work: impl FnOnce() -> T + Send + 'static,
         late: (Late, impl FnOnce(T) + Send + 'static),
     ) -> Option<T> {
-        let result = self.errands.send(work, late, self.hang.hangs());
+        let result = self.disk_queue.send(work, late, self.hang.hangs());
         if result.is_none() {
             self.found_hanging();
         }

@@ -285,7 +285,7 @@ impl<'a> Move<'a> {
         let from = copy.log_end_offset();
         let copied = copy.append_copies(&bytes, self.task.clock.wall_ms())?;
         let timeline = self.partition.timeline()?;
-        copy.inherit(&timeline.heritage(&(from..copy.log_end_offset())));
+        copy.inherit(&timeline.append_metadata(&(from..copy.log_end_offset())));
         copy.timeline().write()?;
         to.space.took(copied);
         Ok(copied)

@@ -31,7 +31,7 @@ impl ReplicaManager {
     pub fn disk_queue_task(&self, dir: &Arc<LogDir>) -> DiskQueueTask {
         DiskQueueTask {
             dir: Arc::clone(dir),
-            notifier: dir.errands.serve(),
+            notifier: dir.disk_queue.serve(),
         }
     }
 

@@ -13,7 +13,7 @@ use crate::handlers::testing::TestBroker;
 fn logs_that_were_made_at_last_are_not_taken_for_some_that_came_too_late() {
     let test = TestBroker::with_disks(2, &[]);
     let dirs: Vec<_> = test.replicas.log_dirs.iter().cloned().collect();
-    dirs.iter().for_each(|dir| drop(dir.errands.serve()));
+    dirs.iter().for_each(|dir| drop(dir.disk_queue.serve()));
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -24,14 +24,16 @@ fn logs_that_were_made_at_last_are_not_taken_for_some_that_came_too_late() {
             // queue.
             std::thread::sleep(Duration::from_millis(300));
             while !over.load(Ordering::SeqCst) {
-                dirs.iter().for_each(|dir| while dir.errands.run_one() {});
+                dirs.iter()
+                    .for_each(|dir| while dir.disk_queue.run_one() {});
                 std::thread::sleep(Duration::from_millis(10));
             }
         });
         test.create_topic("t", 2);
         over.store(true, Ordering::SeqCst);
     });
-    dirs.iter().for_each(|dir| while dir.errands.run_one() {});
+    dirs.iter()
+        .for_each(|dir| while dir.disk_queue.run_one() {});
     for index in 0..2 {
         test.append("t", index, &[b"value"]);
         test.sync("t", index);

@@ -48,7 +48,7 @@ impl Page {
             is_partial: false,
             aborted: Vec::new(),
             diverging: None,
-            heritage: None,
+            append_metadata: None,
             removals: None,
         }
     }

@@ -251,7 +251,7 @@ impl BatchRange {
             from,
             end,
             batches: records.slice(kept),
-            heritage: data.unknown_tagged_fields.remove(&APPEND_TIMES_TAG),
+            append_metadata: data.unknown_tagged_fields.remove(&APPEND_TIMES_TAG),
             removals: data.unknown_tagged_fields.remove(&REMOVALS_TAG),
             log_start_offset: data.log_start_offset.max(0),
             high_watermark: data.high_watermark,

@@ -182,7 +182,7 @@ fn append(batch_range: &BatchRange) -> (Order, Bytes) {
         log_start_offset: Offset(batch_range.log_start_offset),
         high_watermark: Offset(batch_range.high_watermark),
         is_lost: batch_range.is_lost,
-        heritage: batch_range.heritage.clone(),
+        append_metadata: batch_range.append_metadata.clone(),
     };
     (Order::Append(placement), batch_range.batches.clone())
 }

@@ -185,7 +185,7 @@ impl<'a> Delivery<'a> {
         false
     }
 
-    pub(super) fn into_fates(self) -> Vec<DeliveryResult> {
+    pub(super) fn into_results(self) -> Vec<DeliveryResult> {
         let known = |delivery_result: Option<DeliveryResult>| {
             delivery_result.expect("every record has a delivery result when it leaves its queue")
         };

@@ -279,7 +279,7 @@ fn our_response(
                 last_stable_offset: Offset(partition.offsets.1),
                 log_start_offset: Offset(partition.offsets.2),
                 aborted_transactions: aborted.as_deref(),
-                heritage: None,
+                append_metadata: None,
                 removals: None,
                 preferred_read_replica: BrokerId(partition.replica),
                 diverging_epoch: partition.diverging.map(|(epoch, end)| DivergingEpoch {

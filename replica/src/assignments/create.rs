@@ -88,7 +88,7 @@ pub(super) fn logs(
         };
         let (replicas, place) = (Arc::clone(replicas), Arc::clone(seat.dir()));
         let logs = move || share.carry_out(&replicas, &place);
-        let logs = seat.errands.send_and_wait(logs).into_iter().zip([seat]);
+        let logs = seat.disk_queue.send_and_wait(logs).into_iter().zip([seat]);
         made.extend(logs.map(|placed| (index, placed)));
     }
     made
@@ -138,7 +138,7 @@ impl Share {
             if place.disk.exists(&dir).unwrap_or(false) {
                 set_aside(replicas, place, &dir);
             }
-            place.errands.step();
+            place.disk_queue.step();
         }
         let LogParams {
             id,
@@ -147,7 +147,7 @@ impl Share {
         } = self.topic;
         let log = |name| {
             let log = new_log(replicas, place, name, (id, is_replicated), config.clone());
-            place.errands.step();
+            place.disk_queue.step();
             log
         };
         self.here.iter().map(log).collect()

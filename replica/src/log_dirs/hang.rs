@@ -25,7 +25,7 @@ const PIECE: Duration = Duration::from_millis(10);
 /// Whether this directory's disk is stalled, and how many threads are blocked on it.
 pub struct StallDetector {
     /// The timeout as a number of wait slices; 0 means no timeout.
-    patience: AtomicU32,
+    timeout: AtomicU32,
     inside: AtomicUsize,
     inside_max: AtomicUsize,
     hangs: AtomicBool,
@@ -38,7 +38,7 @@ pub struct StallDetector {
 impl Default for StallDetector {
     fn default() -> StallDetector {
         StallDetector {
-            patience: AtomicU32::new(0),
+            timeout: AtomicU32::new(0),
             inside: AtomicUsize::new(0),
             inside_max: AtomicUsize::new(usize::MAX),
             hangs: AtomicBool::new(false),
@@ -54,16 +54,16 @@ pub struct DiskPermit<'a>(Option<&'a StallDetector>);
 
 impl StallDetector {
     /// Sets how many threads may block on the disk at once, and the timeout for the others.
-    pub fn bound(&self, inside_max: usize, patience: Duration) {
-        let pieces = patience.as_millis() / PIECE.as_millis();
+    pub fn bound(&self, inside_max: usize, timeout: Duration) {
+        let pieces = timeout.as_millis() / PIECE.as_millis();
         self.inside_max.store(inside_max.max(1), SeqCst);
-        self.patience
+        self.timeout
             .store(u32::try_from(pieces.max(1)).unwrap_or(u32::MAX), SeqCst);
     }
 
     /// Whether a timeout is set.
     pub fn is_bounded(&self) -> bool {
-        self.patience.load(SeqCst) > 0
+        self.timeout.load(SeqCst) > 0
     }
 
     /// Whether the disk was found stalled and has not responded since.
@@ -116,7 +116,7 @@ impl StallDetector {
         self.waiting.fetch_add(1, SeqCst);
         let (mut entered, mut pieces) = (None, 0);
         let mut door = self.door.lock();
-        while pieces < self.patience.load(SeqCst) {
+        while pieces < self.timeout.load(SeqCst) {
             entered = self.enter_through(&mut door);
             if entered.is_some() || self.hangs() {
                 break;
@@ -163,11 +163,11 @@ impl StallDetector {
                 return Some(guard);
             }
         }
-        let patience = self.patience.load(SeqCst);
-        if patience == 0 {
+        let timeout = self.timeout.load(SeqCst);
+        if timeout == 0 {
             return Some(mutex.lock());
         }
-        (0..patience)
+        (0..timeout)
             .take_while(|_| !self.hangs())
             .find_map(|_| mutex.try_lock_for(PIECE))
     }
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
     use crate::sync::explored::explore;
 
-    const PATIENCE: Duration = Duration::from_millis(40);
+    const TIMEOUT: Duration = Duration::from_millis(40);
 
     #[test]
     fn without_a_bound_everybody_waits_as_long_as_it_takes() {
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn who_comes_when_all_places_are_taken_gives_up_in_time() {
         let hang = StallDetector::default();
-        hang.bound(2, PATIENCE);
+        hang.bound(2, TIMEOUT);
         let (first, second) = (hang.enter().unwrap(), hang.enter().unwrap());
         assert!(hang.enter().is_none());
         drop(first);
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn a_lock_whose_holder_does_not_come_back_is_given_up() {
         let hang = StallDetector::default();
-        hang.bound(1, PATIENCE);
+        hang.bound(1, TIMEOUT);
         let lock = Mutex::new(());
         let held = lock.lock();
         assert!(hang.lock(&lock).is_none());

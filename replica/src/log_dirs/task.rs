@@ -17,7 +17,7 @@ pub struct DiskQueueTask {
 
 impl Task for DiskQueueTask {
     fn run(&mut self, _: &dyn Executor) -> Option<Instant> {
-        while self.dir.errands.run_one() {}
+        while self.dir.disk_queue.run_one() {}
         None
     }
 

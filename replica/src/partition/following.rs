@@ -33,7 +33,7 @@ pub struct LeaderOffsets {
     pub high_watermark: Offset,
     pub log_start_offset: Offset,
     /// The append-time metadata of the fetched batches. A leader of an earlier release sends none.
-    pub heritage: Option<AppendTimeMetadata>,
+    pub append_metadata: Option<AppendTimeMetadata>,
     pub removals: Option<Removals>,
 }
 
@@ -41,8 +41,8 @@ impl LeaderOffsets {
     /// Returns how far the leader has compacted the batches after `end`. If the leader sends no
     /// such metadata, it is inferred from gaps in the offsets.
     pub(super) fn compaction(&self, mut end: Offset, batches: &[RecordBatch], now_ms: i64) -> Edge {
-        if let Some(heritage) = &self.heritage {
-            return heritage.compaction;
+        if let Some(append_metadata) = &self.append_metadata {
+            return append_metadata.compaction;
         }
         let is_dense = batches.iter().map(RecordBatch::header).all(|header| {
             let from = std::mem::replace(&mut end, header.last_offset().next());
@@ -116,10 +116,10 @@ impl Partition {
             let mut done = Replicated::default();
             let appended = self.append_copies((inner, effects), batches, (now, now_ms), &mut done);
             // Take over the metadata even if only some batches were written.
-            if let Some(heritage) = &leader.heritage {
+            if let Some(append_metadata) = &leader.append_metadata {
                 let log = inner.log_mut()?;
-                log.inherit_times(heritage);
-                log.inherit_starts(heritage.deletion, leader.removals.as_ref());
+                log.inherit_times(append_metadata);
+                log.inherit_starts(append_metadata.deletion, leader.removals.as_ref());
                 inner.seat.marks_moved.raise();
             }
             if let Err(error) = appended {
@@ -221,7 +221,10 @@ impl Partition {
         leader: &LeaderOffsets,
         now_ms: i64,
     ) -> Result<bool, PartitionError> {
-        let compacted_to = leader.heritage.as_ref().map(|one| one.compaction.below);
+        let compacted_to = leader
+            .append_metadata
+            .as_ref()
+            .map(|one| one.compaction.below);
         let marks = self.marks()?;
         let end = marks.log_end_offset;
         // A mirror inherits its source's compaction point before it has the records.

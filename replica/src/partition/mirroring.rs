@@ -28,7 +28,7 @@ impl Partition {
         BatchRange {
             at,
             batches,
-            heritage,
+            append_metadata,
         }: BatchRange,
         arrange: impl Fn(Replicated),
         times: (Instant, i64),
@@ -41,7 +41,7 @@ impl Partition {
         let source = LeaderOffsets {
             high_watermark: at.high_watermark.max(at.end),
             log_start_offset: at.log_start_offset,
-            heritage,
+            append_metadata,
             removals: None,
         };
         // No local replica has ever had the tombstones that the source has removed.
@@ -56,8 +56,8 @@ impl Partition {
                     .seat
                     .admit(step.iter().map(|batch| batch.size_bytes() as u64).sum())?;
                 let appended = self.lead_with((inner, effects), step, times, &mut done);
-                match &source.heritage {
-                    Some(heritage) => inner.log_mut()?.inherit_times(heritage),
+                match &source.append_metadata {
+                    Some(append_metadata) => inner.log_mut()?.inherit_times(append_metadata),
                     None => inner.log_mut()?.note_untimed_copies(),
                 }
                 appended.and(Ok(inner.log()?.log_end_offset()))
@@ -70,7 +70,8 @@ impl Partition {
         }
         self.with_lock_timeout(|inner, effects| {
             inner.check_mirrors(epoch, end)?;
-            let has_risen = self.follow_start(inner, &at, source.heritage.as_ref(), effects)?;
+            let has_risen =
+                self.follow_start(inner, &at, source.append_metadata.as_ref(), effects)?;
             let mut appended = inner.end_with_condition()?;
             appended.slow = inner.is_to_be_slowed(Origin::Client);
             if appended.slow && inner.state.hurry() {
@@ -119,7 +120,7 @@ impl Partition {
         &self,
         inner: &mut Inner,
         at: &Placement,
-        heritage: Option<&AppendTimeMetadata>,
+        append_metadata: Option<&AppendTimeMetadata>,
         effects: &mut Effects,
     ) -> Result<bool, PartitionError> {
         let start = at.log_start_offset.min(inner.state.high_watermark());
@@ -132,10 +133,11 @@ impl Partition {
         let start = log.log_start_offset();
         if keeps && rises {
             self.note_expiry(inner);
-        } else if let Some(heritage) = heritage.filter(|it| it.deletion.below == start)
+        } else if let Some(append_metadata) =
+            append_metadata.filter(|it| it.deletion.below == start)
             && log.window_start() == start
         {
-            log.inherit(heritage);
+            log.inherit(append_metadata);
             self.place.load().marks_moved.raise();
         }
         if rises {

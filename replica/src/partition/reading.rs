@@ -109,7 +109,7 @@ pub struct PartitionRead {
     /// Set if the reader's log diverges from this one: it must truncate to this epoch and offset.
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// For a follower or a verbatim copy: the [`AppendTimeMetadata`] of the records, encoded.
-    pub heritage: Option<Bytes>,
+    pub append_metadata: Option<Bytes>,
     /// Sent with the append-time metadata: the encoded [`ottla_storage::log::Removals`], if there
     /// are any. Boxed because it is rare, and a fetch moves this struct for each partition.
     pub removals: Option<Box<Bytes>>,
@@ -142,7 +142,7 @@ enum ColdWork {
 #[derive(Debug)]
 pub struct Warmed {
     read: Result<Option<LogRead>, ReadError>,
-    heritage: Option<Bytes>,
+    append_metadata: Option<Bytes>,
     stamp: Stamp,
 }
 
@@ -168,7 +168,7 @@ impl PartitionRead {
             is_partial: false,
             aborted: Vec::new(),
             diverging,
-            heritage: None,
+            append_metadata: None,
             removals: None,
         }
     }
@@ -210,10 +210,10 @@ impl Partition {
         let work = match work {
             ColdWork::Log(work) => work,
             ColdWork::Times(timeline, offsets, stamp) => {
-                let heritage = Some(timeline.heritage(&offsets).encode());
+                let append_metadata = Some(timeline.append_metadata(&offsets).encode());
                 return Warmed {
                     read: Ok(found),
-                    heritage,
+                    append_metadata,
                     stamp,
                 };
             }
@@ -225,7 +225,7 @@ impl Partition {
         let read = read.map(|read| read.or(found));
         Warmed {
             read,
-            heritage: None,
+            append_metadata: None,
             stamp,
         }
     }
@@ -311,7 +311,7 @@ impl Partition {
         if from.offset >= upper {
             inner.log()?.note_caught_up(0);
             let mut nothing = PartitionRead::nothing(marks, from.offset, None);
-            nothing.heritage = heritage(inner.log()?, from, from.offset);
+            nothing.append_metadata = append_metadata(inner.log()?, from, from.offset);
             nothing.removals = removals(inner.log()?, from);
             return Ok(Ok(nothing));
         }
@@ -323,7 +323,7 @@ impl Partition {
         {
             log.note_caught_up(read.size_bytes);
         }
-        Ok(found.map(|(read, aborted, heritage)| PartitionRead {
+        Ok(found.map(|(read, aborted, append_metadata)| PartitionRead {
             marks,
             size_bytes: u64::from(read.size_bytes),
             data: read.data,
@@ -331,7 +331,7 @@ impl Partition {
             is_partial: read.is_partial,
             aborted,
             diverging: None,
-            heritage,
+            append_metadata,
             removals: removals(log, from),
         }))
     }
@@ -506,9 +506,9 @@ type Records = (LogRead, Vec<AbortedTransaction>, Option<Bytes>);
 
 /// Returns the encoded append-time metadata for the records up to `end`, if the reader needs it.
 /// Does no disk I/O for an empty range.
-fn heritage(log: &Log, from: &ReadFrom, end: Offset) -> Option<Bytes> {
+fn append_metadata(log: &Log, from: &ReadFrom, end: Offset) -> Option<Bytes> {
     matches!(from.isolation, Isolation::Follower(_) | Isolation::Verbatim)
-        .then(|| log.timeline().heritage(&(from.offset..end)).encode())
+        .then(|| log.timeline().append_metadata(&(from.offset..end)).encode())
 }
 
 #[inline]
@@ -536,7 +536,7 @@ fn with_append_times(
             .map(AppendTimeMetadata::encode)
     };
     match warmed.or_else(resident) {
-        Some(heritage) => Ok((read, Vec::new(), Some(heritage))),
+        Some(append_metadata) => Ok((read, Vec::new(), Some(append_metadata))),
         None => Err(ColdPart {
             work: ColdWork::Times(Arc::clone(timeline), offsets, log.stamp()),
             found: Some(read),
@@ -561,8 +561,8 @@ fn found_by_waiting(log: &Log, from: &ReadFrom, upper: Offset) -> Result<Records
         }
         _ => Vec::new(),
     };
-    let heritage = heritage(log, from, read.next_offset);
-    Ok((read, aborted, heritage))
+    let append_metadata = append_metadata(log, from, read.next_offset);
+    Ok((read, aborted, append_metadata))
 }
 
 fn found_in_memory(
@@ -583,13 +583,15 @@ fn found_in_memory(
     let for_client = !raw;
     // If the log has changed, discard the loaded result, including an error.
     let warmed = warmed.filter(|warmed| log.is_at(&warmed.stamp));
-    let heritage = warmed.as_ref().and_then(|warmed| warmed.heritage.clone());
+    let append_metadata = warmed
+        .as_ref()
+        .and_then(|warmed| warmed.append_metadata.clone());
     let warmed = warmed.map_or(Ok(None), |warmed| warmed.read)?;
     let fits = |read: &LogRead| {
         read.next_offset <= upper && (read.size_bytes <= max_bytes || from.at_least_one)
     };
-    let (read, heritage) = match warmed.filter(fits) {
-        Some(read) => (read, heritage),
+    let (read, append_metadata) = match warmed.filter(fits) {
+        Some(read) => (read, append_metadata),
         None => match log.read_resident(offset, max_bytes, upper, from.at_least_one, for_client)? {
             Resident::Found(read) => (read, None),
             Resident::Cold(work) => {
@@ -601,7 +603,7 @@ fn found_in_memory(
         },
     };
     if let Isolation::Follower(_) | Isolation::Verbatim = from.isolation {
-        return Ok(with_append_times(log, offset, read, heritage));
+        return Ok(with_append_times(log, offset, read, append_metadata));
     }
     if from.isolation != Isolation::ReadCommitted {
         return Ok(Ok((read, Vec::new(), None)));

@@ -37,7 +37,7 @@ fn pieces() -> impl Strategy<Value = Vec<Piece>> {
             Piece {
                 offsets,
                 log_start: gap,
-                heritage: has_times.then(|| AppendTimeMetadata {
+                append_metadata: has_times.then(|| AppendTimeMetadata {
                     spans,
                     ..AppendTimeMetadata::default()
                 }),

@@ -134,7 +134,7 @@ impl Log {
         });
         Piece {
             offsets: from..end,
-            heritage: Some(AppendTimeMetadata {
+            append_metadata: Some(AppendTimeMetadata {
                 compaction: self.compaction,
                 spans: spans.collect(),
                 ..AppendTimeMetadata::default()

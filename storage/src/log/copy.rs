@@ -97,7 +97,7 @@ impl Log {
             self.roll(end, now_ms)?;
         }
         self.config = original.config.clone();
-        self.inherit(&original.timeline().heritage(&(end..end)));
+        self.inherit(&original.timeline().append_metadata(&(end..end)));
         let past = original.timeline();
         self.timeline()
             .note_compaction(past.compaction(), past.purged_below())?;

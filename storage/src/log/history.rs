@@ -127,10 +127,12 @@ impl Log {
 
     /// Applies the append-time metadata of another log's batches after they were appended. Its
     /// compaction edge must be applied beforehand, with [`Timeline::note_compaction`].
-    pub fn inherit(&mut self, heritage: &AppendTimeMetadata) {
-        self.inherit_times(heritage);
+    pub fn inherit(&mut self, append_metadata: &AppendTimeMetadata) {
+        self.inherit_times(append_metadata);
         let mut memory = self.timeline().memory.lock();
-        if std::mem::replace(&mut memory.deletion, heritage.deletion) != heritage.deletion {
+        if std::mem::replace(&mut memory.deletion, append_metadata.deletion)
+            != append_metadata.deletion
+        {
             memory.earlier.clear();
         }
     }
@@ -144,11 +146,11 @@ impl Log {
     }
 
     /// Like [`Log::inherit`], for a mirror, whose log start offset may differ from its source's.
-    pub fn inherit_times(&mut self, heritage: &AppendTimeMetadata) {
+    pub fn inherit_times(&mut self, append_metadata: &AppendTimeMetadata) {
         let mut memory = self.timeline().memory.lock();
-        memory.copied(&heritage.spans, self.log_end_offset);
+        memory.copied(&append_metadata.spans, self.log_end_offset);
         memory.copied_untimed(self.log_end_offset);
-        memory.marker_skew_ms = memory.marker_skew_ms.max(heritage.marker_skew_ms);
+        memory.marker_skew_ms = memory.marker_skew_ms.max(append_metadata.marker_skew_ms);
     }
 
     /// Loads the window before recovery, which deletes the segments below it. `names` lists the

@@ -43,7 +43,7 @@ pub enum BadBatchRange {
 pub struct BatchRange {
     pub at: Placement,
     pub batches: Vec<RecordBatch>,
-    pub heritage: Option<AppendTimeMetadata>,
+    pub append_metadata: Option<AppendTimeMetadata>,
 }
 
 impl BatchRange {
@@ -68,12 +68,12 @@ impl BatchRange {
             let batch = RecordBatch::from_bytes(bytes.split_to(size_bytes))?;
             batches.extend((end > at.from).then_some(batch));
         }
-        let heritage = at
-            .heritage
+        let append_metadata = at
+            .append_metadata
             .as_deref()
-            .map(|bytes| heritage(bytes, &at, now_ms));
+            .map(|bytes| append_metadata(bytes, &at, now_ms));
         Ok(BatchRange {
-            heritage: heritage.transpose()?,
+            append_metadata: append_metadata.transpose()?,
             at,
             batches,
         })
@@ -105,20 +105,20 @@ fn fault_of(view: RecordBatchView<'_>, least: Offset, end: Offset) -> Option<&'s
     })
 }
 
-fn heritage(
+fn append_metadata(
     bytes: &[u8],
     at: &Placement,
     now_ms: i64,
 ) -> Result<AppendTimeMetadata, BadBatchRange> {
-    let mut heritage = AppendTimeMetadata::decode(bytes).ok_or(BadBatchRange::Times)?;
-    heritage.spans.retain(|span| span.from < at.end);
-    let last_ms = heritage.spans.last().map(|span| span.time_ms);
+    let mut append_metadata = AppendTimeMetadata::decode(bytes).ok_or(BadBatchRange::Times)?;
+    append_metadata.spans.retain(|span| span.from < at.end);
+    let last_ms = append_metadata.spans.last().map(|span| span.time_ms);
     let latest_ms = last_ms
-        .max(heritage.deletion.time_ms)
-        .max(heritage.compaction.time_ms);
+        .max(append_metadata.deletion.time_ms)
+        .max(append_metadata.compaction.time_ms);
     match latest_ms > Some(now_ms.saturating_add(AHEAD_MAX_MS)) {
         true => Err(BadBatchRange::TimesAhead),
-        false => Ok(heritage),
+        false => Ok(append_metadata),
     }
 }
 

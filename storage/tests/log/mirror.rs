@@ -172,7 +172,7 @@ fn after_a_crash_anywhere_a_mirror_goes_on_and_its_release_frees_all_producer_id
 #[test]
 fn a_damaged_stretch_is_refused_or_leaves_a_log_that_opens_whole() {
     let (from, end) = (Offset::ZERO, Offset(20));
-    let heritage = AppendTimeMetadata {
+    let append_metadata = AppendTimeMetadata {
         spans: vec![Span {
             from,
             end,
@@ -180,10 +180,10 @@ fn a_damaged_stretch_is_refused_or_leaves_a_log_that_opens_whole() {
         }],
         ..AppendTimeMetadata::default()
     };
-    let (mut sound, heritage) = (BytesMut::new(), Some(heritage.encode()));
+    let (mut sound, append_metadata) = (BytesMut::new(), Some(append_metadata.encode()));
     Order::Append(Placement {
         end,
-        heritage,
+        append_metadata,
         ..Placement::default()
     })
     .put(&mut sound);
@@ -212,7 +212,7 @@ fn a_damaged_stretch_is_refused_or_leaves_a_log_that_opens_whole() {
         let mut log = open(&disk);
         let batches = log.fit(&stretch.at, stretch.batches, MIRROR).unwrap();
         append(&mut log, batches).unwrap();
-        log.inherit_times(&stretch.heritage.unwrap_or_default());
+        log.inherit_times(&stretch.append_metadata.unwrap_or_default());
         log.sync_everything().unwrap();
         disk.crash(Crash::PowerLossOfAllUnsynced);
         assert_eq!(open(&disk).log_end_offset(), stretch.at.end, "seed {seed}");

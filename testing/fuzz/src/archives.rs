@@ -13,7 +13,7 @@ const OFFSETS: std::ops::Range<i64> = 0..2;
 fn piece(batches: &[u8]) -> Piece {
     Piece {
         offsets: OFFSETS,
-        heritage: Some(Default::default()),
+        append_metadata: Some(Default::default()),
         batches: Bytes::copy_from_slice(batches),
         ..Piece::default()
     }

@@ -421,7 +421,7 @@ impl World {
             } else if self.seats[at].probe_disks() {
                 self.work(at);
                 self.follow(at)?;
-                self.run_errands(at)?;
+                self.send_to_other_brokers(at)?;
             }
         }
         self.greet();
@@ -530,7 +530,7 @@ impl World {
     }
 
     /// Sends this broker's inter-broker requests for transactions.
-    fn run_errands(&mut self, at: usize) -> Result<(), Violation> {
+    fn send_to_other_brokers(&mut self, at: usize) -> Result<(), Violation> {
         let (id, defect) = (self.seats[at].id, self.defect);
         let Some(mut carrier) = self.seats[at]
             .up_mut()

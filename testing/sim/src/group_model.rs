@@ -20,13 +20,13 @@ pub(crate) type Key = (String, i32);
 pub(crate) struct GroupModel {
     offsets: BTreeMap<Key, Offsets>,
     groups: BTreeMap<String, Generations>,
-    crew: BTreeMap<String, Owner>,
+    members: BTreeMap<String, Owner>,
     /// For each partition of the KIP-848 group, the assignment with the highest epoch.
     newest: BTreeMap<i32, Given>,
     /// The number of responses with an assignment so far.
     answers: u64,
     /// The highest epoch that any member of the KIP-848 group has received.
-    crew_epoch: i32,
+    group_epoch: i32,
     acknowledged: u64,
     joins: u64,
     handovers: u64,
@@ -55,7 +55,7 @@ struct Given {
 pub(crate) struct ModelSnapshot {
     thrown_out: bool,
     answers: u64,
-    crew_epoch: i32,
+    group_epoch: i32,
     member_epoch: i32,
 }
 
@@ -203,7 +203,7 @@ impl GroupModel {
         member_epoch: i32,
         owned: &BTreeSet<i32>,
     ) -> ModelSnapshot {
-        let known = self.crew.entry(member.to_owned()).or_default();
+        let known = self.members.entry(member.to_owned()).or_default();
         known.holds.retain(|partition| owned.contains(partition));
         if member_epoch <= 0 {
             known.thrown_out = false;
@@ -211,16 +211,19 @@ impl GroupModel {
         ModelSnapshot {
             thrown_out: known.thrown_out,
             answers: self.answers,
-            crew_epoch: self.crew_epoch,
+            group_epoch: self.group_epoch,
             member_epoch,
         }
     }
 
     pub(crate) fn heard_by_now(&self, member: &str) -> ModelSnapshot {
         ModelSnapshot {
-            thrown_out: self.crew.get(member).is_some_and(|known| known.thrown_out),
+            thrown_out: self
+                .members
+                .get(member)
+                .is_some_and(|known| known.thrown_out),
             answers: self.answers,
-            crew_epoch: self.crew_epoch,
+            group_epoch: self.group_epoch,
             member_epoch: 0,
         }
     }
@@ -244,7 +247,7 @@ impl GroupModel {
         self.is_a_member(member, heard)?;
         let least = match heard.member_epoch {
             // A joining member must get at least the newest known epoch.
-            0 => heard.crew_epoch,
+            0 => heard.group_epoch,
             epoch => epoch,
         };
         if epoch < least {
@@ -255,7 +258,7 @@ impl GroupModel {
                 to: epoch.into(),
             });
         }
-        self.crew_epoch = self.crew_epoch.max(epoch);
+        self.group_epoch = self.group_epoch.max(epoch);
         Ok(())
     }
 
@@ -270,7 +273,7 @@ impl GroupModel {
         if self.overtaken(member, epoch, given, heard)? {
             // Another member got one of these partitions later, before this response arrived, so
             // this member must have been removed.
-            let known = self.crew.entry(member.to_owned()).or_default();
+            let known = self.members.entry(member.to_owned()).or_default();
             known.thrown_out = true;
             known.holds.clear();
             return Ok(());
@@ -284,13 +287,13 @@ impl GroupModel {
             };
             self.newest.insert(*partition, newest);
         }
-        for (other, known) in &mut self.crew {
+        for (other, known) in &mut self.members {
             if other != member && !known.holds.is_disjoint(given) {
                 known.thrown_out = true;
                 known.holds.clear();
             }
         }
-        let known = self.crew.entry(member.to_owned()).or_default();
+        let known = self.members.entry(member.to_owned()).or_default();
         self.handovers += given.difference(&known.holds).count() as u64;
         known.holds.extend(given);
         Ok(())

@@ -170,8 +170,8 @@ impl World {
             // topic.
             clients.push(Role::Member(Member::loner("loner-of-the-crew")));
         }
-        let crew = (0..plan.consumer_members).map(ConsumerMember::new);
-        clients.extend(crew.map(Role::ConsumerMember));
+        let consumer_members = (0..plan.consumer_members).map(ConsumerMember::new);
+        clients.extend(consumer_members.map(Role::ConsumerMember));
         let mut world = World {
             config: Arc::new(config(seed)),
             clock: Arc::new(SimClock::default()),

@@ -6,7 +6,7 @@
 
 use crate::ports::free_port;
 use crate::process::{self, root};
-use crate::wait::PATIENCE;
+use crate::wait::TIMEOUT;
 use anyhow::{Context as _, Result, bail};
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -216,7 +216,7 @@ impl Broker {
     /// Sends an ApiVersions request and waits for the first bytes of the answer.
     fn ping(&self) -> std::io::Result<()> {
         let mut stream = TcpStream::connect(&self.bootstrap)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0])?;
         stream.read_exact(&mut [0; 8])
     }
@@ -328,16 +328,13 @@ impl Broker {
     }
 
     fn wait_until(&mut self, ready: impl Fn(&Broker) -> bool) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !ready(self) {
             if let Some(status) = self.exit_status() {
                 bail!("the broker ended ({status}):\n{}", self.settings.log_tail());
             }
             if Instant::now() > deadline {
-                bail!(
-                    "not ready after {PATIENCE:?}:\n{}",
-                    self.settings.log_tail()
-                );
+                bail!("not ready after {TIMEOUT:?}:\n{}", self.settings.log_tail());
             }
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -379,7 +376,7 @@ impl Broker {
             Ok(child.try_wait()?.is_some() || process::handles_sigterm(child.id())?)
         })?;
         process::terminate(&child)?;
-        match process::wait(&mut child, PATIENCE) {
+        match process::wait(&mut child, TIMEOUT) {
             Some(status) if status.success() => Ok(self.settings.clone()),
             Some(status) => bail!("shut down with {status}:\n{}", self.settings.log_tail()),
             None => {

@@ -6,7 +6,7 @@
 use anyhow::{Result, ensure};
 use std::time::{Duration, Instant};
 
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Retries until the result is `Some` or the timeout expires. The pause grows to 100 ms, because
 /// many attempts start a process.
@@ -14,7 +14,7 @@ fn poll<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
     let (began, mut pause) = (Instant::now(), Duration::from_millis(5));
     loop {
         let found = attempt();
-        if found.is_some() || began.elapsed() > PATIENCE {
+        if found.is_some() || began.elapsed() > TIMEOUT {
             return found;
         }
         std::thread::sleep(pause);

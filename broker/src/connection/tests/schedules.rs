@@ -30,12 +30,12 @@ const SCHEDULES: usize = 150;
 
 /// A notifier that wakes one thread.
 #[derive(Default)]
-struct Bell {
+struct Wakeup {
     rung: Mutex<bool>,
     changed: Condvar,
 }
 
-impl Bell {
+impl Wakeup {
     fn ring(&self) {
         *self.rung.lock().unwrap() = true;
         self.changed.notify_one();
@@ -52,15 +52,15 @@ impl Bell {
 
 /// A broker worker thread. It runs each time it is notified, until it is stopped.
 struct Worker {
-    bell: Arc<Notifier>,
+    wakeup: Arc<Notifier>,
     stop: Arc<AtomicBool>,
     thread: thread::JoinHandle<()>,
 }
 
 impl Worker {
-    fn start(bell: Arc<Notifier>, work: impl Fn() + Send + 'static) -> Worker {
+    fn start(wakeup: Arc<Notifier>, work: impl Fn() + Send + 'static) -> Worker {
         let stop = Arc::new(AtomicBool::new(false));
-        let (rung, ended) = (Arc::clone(&bell), Arc::clone(&stop));
+        let (rung, ended) = (Arc::clone(&wakeup), Arc::clone(&stop));
         let thread = thread::spawn(move || {
             while !ended.load(SeqCst) {
                 work();
@@ -68,7 +68,11 @@ impl Worker {
                 rung.wait_until(std::time::Instant::now());
             }
         });
-        Worker { bell, stop, thread }
+        Worker {
+            wakeup,
+            stop,
+            thread,
+        }
     }
 
     fn flusher(world: &Arc<TestBroker>) -> Worker {
@@ -84,7 +88,7 @@ impl Worker {
 
     fn end(self) {
         self.stop.store(true, SeqCst);
-        self.bell.notify();
+        self.wakeup.notify();
         self.thread.join().unwrap();
     }
 }
@@ -92,22 +96,22 @@ impl Worker {
 /// A client that runs on its own thread.
 struct Client {
     wire: Wire,
-    bell: Arc<Bell>,
+    wakeup: Arc<Wakeup>,
 }
 
 impl Client {
     fn new(world: &Arc<TestBroker>) -> Client {
-        let bell = Arc::new(Bell::default());
-        let rung = Arc::clone(&bell);
+        let wakeup = Arc::new(Wakeup::default());
+        let rung = Arc::clone(&wakeup);
         let signal = ConnectionSignal::new(move || rung.ring());
         let wire = wire_to(world, signal);
-        Client { wire, bell }
+        Client { wire, wakeup }
     }
 
     /// Like a network session, alternates between processing and waiting to be woken.
     fn answer<R: Response>(&mut self, id: i32, version: i16) -> R {
         while self.wire.received.is_empty() {
-            self.bell.wait();
+            self.wakeup.wait();
             self.wire.work();
         }
         self.wire.answer(id, version)

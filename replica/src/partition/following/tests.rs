@@ -115,8 +115,8 @@ fn follow(leader: &Partition, follower: &Partition) -> bool {
     let marks = LeaderOffsets {
         high_watermark: read.marks.high_watermark,
         log_start_offset: read.marks.log_start_offset,
-        heritage: read
-            .heritage
+        append_metadata: read
+            .append_metadata
             .and_then(|bytes| AppendTimeMetadata::decode(&bytes)),
         removals: read.removals.and_then(|bytes| Removals::decode(&bytes)),
     };
@@ -260,11 +260,11 @@ fn record(offset: i64, timestamp: i64) -> RecordBatch {
 }
 
 /// Replicates batches without append-time metadata, as a leader of an earlier release sends them.
-fn without_heritage(follower: &Partition, batches: Vec<RecordBatch>) {
+fn without_append_metadata(follower: &Partition, batches: Vec<RecordBatch>) {
     let marks = LeaderOffsets {
         high_watermark: Offset(9),
         log_start_offset: Offset::ZERO,
-        heritage: None,
+        append_metadata: None,
         removals: None,
     };
     follower
@@ -291,14 +291,14 @@ fn a_new_replica_gets_old_times_and_no_thread_of_the_network_reads_them() {
         current_leader_epoch: LeaderEpoch(1),
         last_fetched_epoch: LeaderEpoch::NONE,
     };
-    let wanted = leader.read(&from).unwrap().heritage;
+    let wanted = leader.read(&from).unwrap().append_metadata;
     let Reading::Cold(cold) = leader.read_resident(&from, None).unwrap() else {
         panic!("the times are in their file only");
     };
     let again = leader
         .read_resident(&from, Some(leader.warm(cold)))
         .unwrap();
-    assert!(matches!(again, Reading::Found(read) if read.heritage == wanted));
+    assert!(matches!(again, Reading::Found(read) if read.append_metadata == wanted));
     while follow(&leader, &follower) {}
     // The new leader's clock is behind.
     follower.assign(role(2, 2, 2), now);
@@ -312,7 +312,7 @@ fn timestamps_serve_only_between_the_times_that_are_known() {
     let (leader, follower, now) = (replica(1), replica(2), Instant::now());
     leader.append(record(0, 9_000), (now, 100), None).unwrap();
     follow(&leader, &follower);
-    without_heritage(
+    without_append_metadata(
         &follower,
         vec![record(1, 5), record(2, 150), record(3, 9_000)],
     );
@@ -326,9 +326,9 @@ fn timestamps_serve_only_between_the_times_that_are_known() {
 #[test]
 fn offsets_that_a_leader_of_an_earlier_release_leaves_out_move_the_window() {
     let follower = replica(2);
-    without_heritage(&follower, vec![record(0, 1), record(1, 1)]);
+    without_append_metadata(&follower, vec![record(0, 1), record(1, 1)]);
     assert_eq!(follower.history(0).unwrap().window_ms, None);
-    without_heritage(&follower, vec![record(3, 1)]);
+    without_append_metadata(&follower, vec![record(3, 1)]);
     let history = follower.history(0).unwrap();
     assert_eq!(
         (history.window_offset, history.window_ms),
@@ -483,7 +483,7 @@ fn batches_before_one_that_cannot_be_appended_get_their_flush() {
     let marks = LeaderOffsets {
         high_watermark: Offset::ZERO,
         log_start_offset: Offset::ZERO,
-        heritage: None,
+        append_metadata: None,
         removals: None,
     };
     let (batches, times) = (vec![record(0, 1), of_older_epoch], (Instant::now(), 1));

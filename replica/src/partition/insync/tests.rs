@@ -27,7 +27,7 @@ struct World {
     high_watermark: Position,
 }
 
-const PATIENCE: LagLimits = LagLimits {
+const TIMEOUT: LagLimits = LagLimits {
     silent: Duration::from_secs(2),
     behind: Duration::from_secs(30),
 };
@@ -89,7 +89,7 @@ impl World {
             0,
             marks,
             &registered,
-            PATIENCE,
+            TIMEOUT,
             self.now,
         )?;
         Some(change.isr.iter().map(|(id, _)| id.0).collect())

@@ -74,7 +74,9 @@ impl ObjectCache {
     pub(super) fn pieces(&self, object: &Object) -> Outcome<Arc<Vec<Piece>>> {
         self.objects.get(key(object), || {
             let mut pieces = self.catalog.read(object)?;
-            pieces.iter_mut().for_each(|piece| piece.heritage = None);
+            pieces
+                .iter_mut()
+                .for_each(|piece| piece.append_metadata = None);
             Ok((object.size_bytes as usize, pieces))
         })
     }
@@ -90,7 +92,7 @@ impl ObjectCache {
             let mut summary = Summary::default();
             for piece in self.catalog.outline(object)? {
                 let edge = piece
-                    .heritage
+                    .append_metadata
                     .as_ref()
                     .map(|one| one.compaction)
                     .unwrap_or_default();
@@ -113,8 +115,8 @@ impl ObjectCache {
 fn own_spans(mut piece: Piece) -> Vec<Span> {
     piece.trim(&piece.offsets.clone());
     piece
-        .heritage
-        .map(|heritage| heritage.spans)
+        .append_metadata
+        .map(|append_metadata| append_metadata.spans)
         .unwrap_or_default()
 }
 

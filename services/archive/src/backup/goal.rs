@@ -122,7 +122,7 @@ impl Goal {
             let marks = &mut partitions[partition as usize];
             if let Some(told) = stretch
                 .ok()
-                .and_then(|it| AppendTimeMetadata::decode(&it.heritage?))
+                .and_then(|it| AppendTimeMetadata::decode(&it.append_metadata?))
                 && told.deletion.below.0 == marks.start
             {
                 marks.deletion = told.deletion;

@@ -99,11 +99,11 @@ impl<'a> PartitionCopier<'a> {
         let Gap {
             offsets, boundary, ..
         } = self.plan.gaps[0].clone();
-        let heritage = stretch
-            .heritage
+        let append_metadata = stretch
+            .append_metadata
             .as_deref()
             .and_then(AppendTimeMetadata::decode);
-        let compaction = heritage
+        let compaction = append_metadata
             .as_ref()
             .map(|it| it.compaction)
             .unwrap_or_default();
@@ -113,7 +113,7 @@ impl<'a> PartitionCopier<'a> {
         let mut piece = Piece {
             offsets: stretch.from..stretch.end,
             log_start: stretch.log_start_offset,
-            heritage,
+            append_metadata,
             batches: stretch.batches,
         };
         piece.trim(&offsets);

@@ -27,7 +27,7 @@ impl Boundary {
             .map(|last| *last.header())
             .or(self.batch);
         let below = piece
-            .heritage
+            .append_metadata
             .as_ref()
             .map_or(0, |told| told.compaction.below.0);
         self.compacted_below = Some(self.compacted_below.map_or(below, |known| known.min(below)));

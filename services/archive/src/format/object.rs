@@ -24,7 +24,7 @@ pub struct Piece {
     /// The log start offset at the time of the read. Negative if unknown.
     pub log_start: i64,
     /// The append times of the batches, and the state window at the time of the read.
-    pub heritage: Option<AppendTimeMetadata>,
+    pub append_metadata: Option<AppendTimeMetadata>,
     pub batches: Bytes,
 }
 
@@ -42,7 +42,7 @@ impl Piece {
             }
         }
         self.batches = self.batches.slice(skipped..kept);
-        if let Some(AppendTimeMetadata { spans, .. }) = &mut self.heritage {
+        if let Some(AppendTimeMetadata { spans, .. }) = &mut self.append_metadata {
             spans.retain(|span| (span.from >= from || span.end > from) && span.from < end);
             for span in spans {
                 (span.from, span.end) = (span.from.max(from), span.end.min(end));
@@ -55,7 +55,10 @@ impl Piece {
             from: self.offsets.start,
             end: self.offsets.end,
             batches: self.batches,
-            heritage: self.heritage.as_ref().map(AppendTimeMetadata::encode),
+            append_metadata: self
+                .append_metadata
+                .as_ref()
+                .map(AppendTimeMetadata::encode),
             ..BatchRange::default()
         }
     }
@@ -101,8 +104,8 @@ impl Draft {
         self.offsets
             .get_or_insert_with(|| piece.offsets.clone())
             .end = piece.offsets.end;
-        let heritage = piece
-            .heritage
+        let append_metadata = piece
+            .append_metadata
             .as_ref()
             .map(AppendTimeMetadata::encode)
             .unwrap_or_default();
@@ -110,8 +113,8 @@ impl Draft {
         self.entries.put_i64(piece.log_start);
         self.entries.put_u32(piece.batches.len() as u32);
         self.entries.put_u64(checksum(&piece.batches));
-        self.entries.put_u32(heritage.len() as u32);
-        self.entries.put_slice(&heritage);
+        self.entries.put_u32(append_metadata.len() as u32);
+        self.entries.put_slice(&append_metadata);
         if let Some(last) = batches(&piece.batches).last() {
             self.last_header = last.bytes().first_chunk().copied();
         }
@@ -200,14 +203,14 @@ fn entry(head: &mut &[u8], from: i64) -> Option<Entry> {
     let end = head.try_get_i64().ok().filter(|end| *end > from)?;
     let log_start = head.try_get_i64().ok()?;
     let (size_bytes, checksum) = (head.try_get_u32().ok()? as usize, head.try_get_u64().ok()?);
-    let heritage = match head.try_get_u32().ok()? as usize {
+    let append_metadata = match head.try_get_u32().ok()? as usize {
         0 => None,
         len => Some(AppendTimeMetadata::decode(head.split_off(..len)?)?),
     };
     let piece = Piece {
         offsets: from..end,
         log_start,
-        heritage,
+        append_metadata,
         batches: Bytes::new(),
     };
     Some(Entry {

@@ -231,10 +231,10 @@ impl Job<'_> {
         let Log { offsets, torn, .. } = self.log;
         // The records that the source had deleted by the time of the copy are restored here, so the
         // deletion does not apply.
-        if let Some(heritage) = &mut piece.heritage
-            && heritage.deletion.below > Offset(offsets.start)
+        if let Some(append_metadata) = &mut piece.append_metadata
+            && append_metadata.deletion.below > Offset(offsets.start)
         {
-            heritage.deletion = Edge::default();
+            append_metadata.deletion = Edge::default();
         }
         if torn
             .iter_from(piece.offsets.start)

@@ -176,7 +176,7 @@ impl Story {
         let copy = Timeline::new(Arc::new(MemoryDisk::new()), "copy");
         let middle = Offset(rng.random_range(start..=end));
         for part in [Offset(start)..middle, middle..Offset(end)] {
-            let sent = self.log.timeline().heritage(&part).encode();
+            let sent = self.log.timeline().append_metadata(&part).encode();
             copy.memory
                 .lock()
                 .copied(&AppendTimeMetadata::decode(&sent).unwrap().spans, part.end);
@@ -286,16 +286,16 @@ fn any_bytes_are_refused_or_are_times_in_order() {
         let at = rng.random_range(0..bytes.len());
         bytes[at] = rng.random();
         assert!(format::decode_page(&bytes).is_empty() && format::decode_edges(&bytes).is_none());
-        if let Some(heritage) = AppendTimeMetadata::decode(&bytes) {
+        if let Some(append_metadata) = AppendTimeMetadata::decode(&bytes) {
             accepted += 1;
             assert!(
-                heritage
+                append_metadata
                     .spans
                     .is_sorted_by(|a, b| a.end <= b.from && a.time_ms <= b.time_ms)
             );
             assert_eq!(
-                AppendTimeMetadata::decode(&heritage.encode()),
-                Some(heritage)
+                AppendTimeMetadata::decode(&append_metadata.encode()),
+                Some(append_metadata)
             );
         }
     }

@@ -28,7 +28,7 @@ const KEPT_MAX: usize = 256;
 /// The minimum number of spans read from the file at a time.
 const STEP_COUNT: usize = 1 << 10;
 /// The approximate maximum number of spans that accompany one read of batches.
-const HERITAGE_MAX: usize = 1 << 20;
+const APPEND_METADATA_MAX: usize = 1 << 20;
 
 /// The log end offset at some point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -173,7 +173,7 @@ impl Memory {
         self.recent.shrink_to(2 * self.recent.len());
     }
 
-    fn heritage(&self, offsets: &Range<Offset>, spans: &[Span]) -> AppendTimeMetadata {
+    fn append_metadata(&self, offsets: &Range<Offset>, spans: &[Span]) -> AppendTimeMetadata {
         let is_compacted = !offsets.is_empty() && offsets.start < self.compaction.below;
         let spans = &spans[spans.partition_point(|span| is_below(span, offsets.start))..];
         AppendTimeMetadata {
@@ -458,26 +458,26 @@ impl Timeline {
     pub fn append_times_resident(&self, offsets: &Range<Offset>) -> Option<AppendTimeMetadata> {
         let memory = self.memory.lock();
         (offsets.is_empty() || memory.before.end <= offsets.start)
-            .then(|| memory.heritage(offsets, &memory.recent))
+            .then(|| memory.append_metadata(offsets, &memory.recent))
     }
 
     /// Returns the append-time metadata for these offsets, blocking on disk I/O if necessary. Call
     /// it after reading the batches. Unreadable times are omitted, so that the records can still be
     /// copied.
-    pub fn heritage(&self, offsets: &Range<Offset>) -> AppendTimeMetadata {
-        if let Some(heritage) = self.append_times_resident(offsets) {
-            return heritage;
+    pub fn append_metadata(&self, offsets: &Range<Offset>) -> AppendTimeMetadata {
+        if let Some(append_metadata) = self.append_times_resident(offsets) {
+            return append_metadata;
         }
         let (mut spans, mut next) = (Vec::new(), offsets.start);
         while next < offsets.end
-            && spans.len() < HERITAGE_MAX
+            && spans.len() < APPEND_METADATA_MAX
             && let Ok((_, more)) = self.around(|span| is_below(span, next))
             && let Some(last) = more.last().filter(|last| last.end > next)
         {
             next = last.end;
             spans.extend(more);
         }
-        self.memory.lock().heritage(offsets, &spans)
+        self.memory.lock().append_metadata(offsets, &spans)
     }
 }
 

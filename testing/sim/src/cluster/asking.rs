@@ -14,7 +14,7 @@ use super::seat::Machine;
 use super::{World, machine_of};
 use crate::link::Link;
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An in-flight request on a dedicated connection.
 pub(super) struct Sent {
@@ -41,7 +41,7 @@ impl Sent {
             link,
             broker,
             process: seat.number,
-            until: world.clock.elapsed() + PATIENCE,
+            until: world.clock.elapsed() + TIMEOUT,
         })
     }
 

@@ -33,7 +33,7 @@ use books::Books;
 use teller::Teller;
 
 const STORM: Duration = Duration::from_secs(20);
-const PATIENCE_MS: i64 = 1_000;
+const TIMEOUT_MS: i64 = 1_000;
 const TOPICS: [&str; 2] = ["checking", "savings"];
 const PARTITIONS_MAX: usize = 5;
 const TELLERS: u8 = 4;
@@ -288,6 +288,6 @@ impl Brokers for Bank {
     }
 
     fn progress(&mut self, _: u64, _: u64) -> bool {
-        self.world.clock.wall_ms() < self.asked_ms + PATIENCE_MS
+        self.world.clock.wall_ms() < self.asked_ms + TIMEOUT_MS
     }
 }

@@ -19,8 +19,8 @@ use crate::producer::encode;
 
 type Line = (BrokerId, Channel);
 
-const COURIERS_FROM: u16 = 25_000;
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const SENDERS_FROM: u16 = 25_000;
+const TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The delay after which a request on an abandoned connection may still be read.
 const LATE: Duration = Duration::from_millis(100);
 /// One in this many requests is duplicated, so that the receiver handles it twice.
@@ -60,7 +60,7 @@ impl SimTxnSender {
         };
         self.hear_ghosts(line, &other, now);
         let is_over = |one: &mut Running| {
-            one.process != other.process || now.saturating_duration_since(one.asked_at) > PATIENCE
+            one.process != other.process || now.saturating_duration_since(one.asked_at) > TIMEOUT
         };
         if self.running.get_mut(&line).is_some_and(is_over)
             && let Some(given_up) = self.running.remove(&line)
@@ -116,7 +116,7 @@ fn send(
     defect: Option<Defect>,
 ) -> Option<(Running, Link)> {
     let call = me.inter_broker.take(|to, channel| (to, channel) == line)?;
-    let number = COURIERS_FROM + u16::try_from(me.node_id.0).unwrap_or_default();
+    let number = SENDERS_FROM + u16::try_from(me.node_id.0).unwrap_or_default();
     let open = || Link::open(other.broker, number, ListenerName::new("PLAINTEXT"));
     let (mut link, mut again) = (open(), open());
     let frame = match (call.channel, defect) {

@@ -22,7 +22,7 @@ use crate::producer::{decode, encode};
 /// The first connection number of the range reserved for followers.
 const FOLLOWERS_FROM: u16 = 20_000;
 /// The request timeout, after which the connection is closed.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 enum Awaited {
     Records,
@@ -82,7 +82,7 @@ impl SimFetcher {
         let now = me.clock.now();
         if let Some(line) = &self.line {
             let asked_at = line.awaited.as_ref().map(|(_, at)| *at);
-            let is_late = asked_at.is_some_and(|at| now.saturating_duration_since(at) > PATIENCE);
+            let is_late = asked_at.is_some_and(|at| now.saturating_duration_since(at) > TIMEOUT);
             if line.process != leader.process || is_late {
                 self.hang_up();
             }
@@ -186,14 +186,14 @@ fn spoil(response: &mut FetchResponse, defect: Defect, now_ms: i64) {
         .iter_mut()
         .flat_map(|topic| &mut topic.partitions);
     for bytes in partitions.filter_map(|one| one.unknown_tagged_fields.get_mut(&APPEND_TIMES_TAG)) {
-        let mut heritage = AppendTimeMetadata::decode(bytes).unwrap_or_default();
+        let mut append_metadata = AppendTimeMetadata::decode(bytes).unwrap_or_default();
         match defect {
-            Defect::FollowersKeepTheirOwnTimes => heritage
+            Defect::FollowersKeepTheirOwnTimes => append_metadata
                 .spans
                 .iter_mut()
                 .for_each(|span| span.time_ms = now_ms),
             _ => return,
         }
-        *bytes = heritage.encode();
+        *bytes = append_metadata.encode();
     }
 }

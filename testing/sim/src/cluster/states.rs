@@ -31,7 +31,7 @@ use truth::ReferenceModel;
 use writer::Writer;
 
 const STORM: Duration = Duration::from_secs(25);
-const PATIENCE_MS: i64 = 1_000;
+const TIMEOUT_MS: i64 = 1_000;
 const HEAL_MAX: Duration = Duration::from_secs(120);
 const TOPICS: [&str; 2] = ["accounts", "orders"];
 /// The number of partitions per topic.
@@ -357,6 +357,6 @@ impl Brokers for States {
     /// Limits the wait for a query during the fault phase, which is too short to wait for every
     /// result.
     fn progress(&mut self, _: u64, _: u64) -> bool {
-        !self.is_stormy || self.world.clock.wall_ms() < self.asked_ms + PATIENCE_MS
+        !self.is_stormy || self.world.clock.wall_ms() < self.asked_ms + TIMEOUT_MS
     }
 }

@@ -119,7 +119,7 @@ impl Writer {
                 self.count(target, &read);
                 let aborted: Vec<AbortedTransaction> = read.aborted.iter().map(aborted).collect();
                 let response = FetchPartitionResponse {
-                    heritage: read.heritage.as_deref(),
+                    append_metadata: read.append_metadata.as_deref(),
                     removals: read.removals.as_deref().map(|bytes| &bytes[..]),
                     ..self.read_response(target, &read, &aborted)
                 };

@@ -14,7 +14,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::task::Notifier;
 
 /// A working disk completes a directory operation within this time.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of progress checks within the timeout.
 const PIECES: u32 = 10;
 
@@ -27,7 +27,7 @@ pub struct DiskTaskQueue {
     /// Counts completed tasks and steps within them. It keeps increasing on a disk that is merely
     /// slow.
     steps: AtomicU64,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Default for DiskTaskQueue {
@@ -37,7 +37,7 @@ impl Default for DiskTaskQueue {
             is_served: AtomicBool::new(false),
             notifier: Arc::default(),
             steps: AtomicU64::new(0),
-            patience: PATIENCE,
+            timeout: TIMEOUT,
         }
     }
 }
@@ -156,12 +156,12 @@ impl<T> Awaited<T> {
         self.done.notify_one();
     }
 
-    fn wait(&self, errands: &DiskTaskQueue) -> Option<T> {
+    fn wait(&self, disk_queue: &DiskTaskQueue) -> Option<T> {
         let mut state = self.state.lock();
-        let (mut steps, mut idle) = (errands.steps.load(Ordering::Relaxed), 0);
+        let (mut steps, mut idle) = (disk_queue.steps.load(Ordering::Relaxed), 0);
         let waits = |state: &mut State<T>| matches!(state, State::Waiting);
         while idle < PIECES {
-            let piece = errands.patience / PIECES;
+            let piece = disk_queue.timeout / PIECES;
             if !self
                 .done
                 .wait_while_for(&mut state, waits, piece)
@@ -169,7 +169,7 @@ impl<T> Awaited<T> {
             {
                 break;
             }
-            let before = std::mem::replace(&mut steps, errands.steps.load(Ordering::Relaxed));
+            let before = std::mem::replace(&mut steps, disk_queue.steps.load(Ordering::Relaxed));
             idle = if before == steps { idle + 1 } else { 0 };
         }
         match std::mem::replace(&mut *state, State::GivenUp) {
@@ -197,58 +197,58 @@ mod tests {
 
     #[test]
     fn an_errand_that_nobody_serves_is_done_at_once() {
-        let errands = DiskTaskQueue::default();
-        let done = errands.send(|| 7, (Late::Drop, |_| {}), false);
-        assert_eq!((done, errands.send_and_wait(|| 8)), (Some(7), 8));
-        assert!(!errands.run_one());
+        let disk_queue = DiskTaskQueue::default();
+        let done = disk_queue.send(|| 7, (Late::Drop, |_| {}), false);
+        assert_eq!((done, disk_queue.send_and_wait(|| 8)), (Some(7), 8));
+        assert!(!disk_queue.run_one());
     }
 
     #[test]
     fn a_result_that_comes_too_late_is_somebody_elses_business() {
-        let errands = Arc::new(DiskTaskQueue::default());
-        errands.serve();
+        let disk_queue = Arc::new(DiskTaskQueue::default());
+        disk_queue.serve();
         let late = Arc::new(AtomicUsize::new(0));
         let told = Arc::clone(&late);
         let tell = move |result| told.store(result, Ordering::SeqCst);
-        assert_eq!(errands.send(|| 7, (Late::CarryOut, tell), true), None);
+        assert_eq!(disk_queue.send(|| 7, (Late::CarryOut, tell), true), None);
         assert_eq!(late.load(Ordering::SeqCst), 0);
-        assert!(errands.run_one());
+        assert!(disk_queue.run_one());
         assert_eq!(late.load(Ordering::SeqCst), 7);
-        let serving = Arc::clone(&errands);
+        let serving = Arc::clone(&disk_queue);
         std::thread::scope(|scope| {
             scope.spawn(move || while !serving.run_one() {});
-            let done = errands.send(|| 8, (Late::CarryOut, |_| {}), false);
+            let done = disk_queue.send(|| 8, (Late::CarryOut, |_| {}), false);
             assert_eq!(done, Some(8));
         });
     }
 
     fn impatient() -> Arc<DiskTaskQueue> {
-        let errands = DiskTaskQueue {
-            patience: Duration::from_millis(400),
+        let disk_queue = DiskTaskQueue {
+            timeout: Duration::from_millis(400),
             ..DiskTaskQueue::default()
         };
-        errands.serve();
-        Arc::new(errands)
+        disk_queue.serve();
+        Arc::new(disk_queue)
     }
 
     #[test]
     fn an_errand_that_nobody_waits_for_any_more_is_not_begun_unless_it_is_needed_anyway() {
-        let errands = impatient();
+        let disk_queue = impatient();
         let begun = Arc::new(AtomicUsize::new(0));
         for when_late in [Late::Drop, Late::CarryOut] {
             let begun = Arc::clone(&begun);
             let work = move || begun.fetch_add(1, Ordering::SeqCst);
-            assert_eq!(errands.send(work, (when_late, drop), false), None);
+            assert_eq!(disk_queue.send(work, (when_late, drop), false), None);
         }
-        while errands.run_one() {}
+        while disk_queue.run_one() {}
         assert_eq!(begun.load(Ordering::SeqCst), 1);
     }
 
     /// Executes up to `left` tasks as they arrive.
     #[allow(clippy::disallowed_methods)] // simulates the directory's thread
-    fn serve(errands: &DiskTaskQueue, mut left: u32) {
+    fn serve(disk_queue: &DiskTaskQueue, mut left: u32) {
         for _ in 0..1_000 {
-            left -= u32::from(left > 0 && errands.run_one());
+            left -= u32::from(left > 0 && disk_queue.run_one());
             std::thread::sleep(Duration::from_millis(5));
             if left == 0 {
                 return;
@@ -257,13 +257,13 @@ mod tests {
     }
 
     #[allow(clippy::disallowed_methods)] // simulates a slow disk
-    fn slow(errands: &Arc<DiskTaskQueue>, steps: bool) -> impl FnOnce() + Send + 'static {
-        let errands = Arc::clone(errands);
+    fn slow(disk_queue: &Arc<DiskTaskQueue>, steps: bool) -> impl FnOnce() + Send + 'static {
+        let disk_queue = Arc::clone(disk_queue);
         move || {
             for _ in 0..8 {
                 std::thread::sleep(Duration::from_millis(100));
                 if steps {
-                    errands.step();
+                    disk_queue.step();
                 }
             }
         }
@@ -271,15 +271,15 @@ mod tests {
 
     #[test]
     fn a_disk_that_is_only_slow_is_waited_for_and_one_that_does_nothing_is_not() {
-        let errands = impatient();
+        let disk_queue = impatient();
         std::thread::scope(|scope| {
-            scope.spawn(|| serve(&errands, 4));
-            let done = errands.send(slow(&errands, true), (Late::Drop, drop), false);
+            scope.spawn(|| serve(&disk_queue, 4));
+            let done = disk_queue.send(slow(&disk_queue, true), (Late::Drop, drop), false);
             assert_eq!(done, Some(()), "one that is carried out");
-            errands.push(slow(&errands, true));
-            let done = errands.send(|| 7, (Late::Drop, drop), false);
+            disk_queue.push(slow(&disk_queue, true));
+            let done = disk_queue.send(|| 7, (Late::Drop, drop), false);
             assert_eq!(done, Some(7), "one behind it");
-            let done = errands.send(slow(&errands, false), (Late::Drop, drop), false);
+            let done = disk_queue.send(slow(&disk_queue, false), (Late::Drop, drop), false);
             assert_eq!(done, None);
         });
     }
