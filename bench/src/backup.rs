@@ -1,5 +1,5 @@
-//! A backup into a directory, its restore and a link, beside `cp` and `sync` of the same bytes on
-//! the same disk. Each begins with nothing in the page cache.
+//! Benchmarks a backup to a directory, its restore and a link, against `cp` and `sync` of the same
+//! bytes on the same disk. Each run starts with an empty page cache.
 
 use std::path::Path;
 use std::process::Command;

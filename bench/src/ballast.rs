@@ -1,9 +1,9 @@
-//! Warm memory for a measured write.
+//! Keeps memory warm for a measured write.
 //!
-//! A virtual machine gives free pages back to its host within seconds, and whoever touches them
-//! next pays several times the cost of the write. Memory that is freed all at once before a run
-//! would be cold again before the slower broker needs it. So a file holds the pages, and lets go of
-//! as many as the page cache has grown by.
+//! A virtual machine returns free pages to its host within seconds, and the next access to them
+//! costs several times as much as the write itself. Memory that is freed all at once before a run
+//! would be cold again before the slower broker needs it. A ballast file therefore holds the pages,
+//! and releases them at the rate at which the page cache grows.
 
 use anyhow::Result;
 use std::fs::File;
@@ -15,16 +15,16 @@ use std::time::Duration;
 use crate::process::machine_bytes;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// More than a broker writes between two looks.
+/// More than a broker writes between two polls.
 const AHEAD_BYTES: u64 = 96 << 20;
-/// The largest page of the page cache: a cut inside one would split it.
+/// The largest page size of the page cache. Truncating inside such a page would split it.
 const STEP_BYTES: u64 = 2 << 20;
 
-/// Runs `work`, which is expected to write so many bytes.
+/// Runs `work`, which is expected to write `bytes` bytes.
 pub fn during<T>(folder: &Path, bytes: u64, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let held = bytes.min(machine_bytes("MemAvailable:")? / 2);
     let mut file = tempfile::tempfile_in(folder)?;
-    // Holes that are read fill the page cache, and leave the disk nothing to write.
+    // Reading a sparse file fills the page cache without any disk writes.
     file.set_len(held + held.min(AHEAD_BYTES))?;
     let mut chunk = vec![0; 256 << 10];
     while file.read(&mut chunk)? > 0 {}

@@ -1,7 +1,8 @@
-//! A consumer that catches up on data which only the disk has, while a producer goes on.
+//! Benchmarks a consumer that catches up on data that is only on disk, while a producer keeps
+//! running.
 //!
-//! The page cache is emptied of the old data by telling the kernel so for each file, after a sync;
-//! what the broker then reads from the disk is counted, as the proof that it was cold.
+//! The old data is evicted from the page cache by syncing each file and calling `fadvise`. The
+//! broker's disk reads are then counted, to prove that the data was cold.
 
 use anyhow::{Context as _, Result};
 use std::fs::{self, File};
@@ -14,7 +15,7 @@ use crate::{drain, paced, process, replay, stored};
 
 const BATCH_BYTES: usize = 262_144;
 
-/// `live` is the producer's bytes a second, and how long it is measured alone.
+/// `live` is the producer's rate in bytes per second, and how long the producer is measured alone.
 pub fn measure(
     target: &Target,
     bytes: u64,
@@ -52,7 +53,7 @@ pub fn measure(
     Ok(())
 }
 
-/// Leaves nothing of a folder's files in memory.
+/// Evicts all files below `folder` from the page cache.
 pub(crate) fn chill(folder: &Path) -> Result<()> {
     for entry in fs::read_dir(folder).with_context(|| folder.display().to_string())? {
         let path = entry?.path();

@@ -1,8 +1,8 @@
-//! Offset commits: OffsetCommit requests, pipelined over many connections.
+//! Benchmarks OffsetCommit requests, pipelined over many connections.
 //!
-//! Each connection speaks for a group of its own and commits growing offsets.
-//! The request is encoded once; only its numbers change, so that the generator costs little.
-//! At the end the broker is asked what it has, which must be what it acknowledged last.
+//! Each connection commits increasing offsets for its own group. The request is encoded once and
+//! only its numbers are patched, which keeps the generator cheap. At the end the committed offsets
+//! are fetched, and must equal the last acknowledged ones.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::{BufMut as _, BytesMut};
@@ -22,24 +22,24 @@ use crate::wire::Client;
 const OFFSET_COMMIT: i16 = 8;
 const OFFSET_COMMIT_VERSION: i16 = 7;
 
-/// What is sent.
+/// The parameters of the load.
 #[derive(Clone, Debug)]
 pub struct Load {
     pub bootstrap: String,
-    /// Each has a connection.
+    /// The groups, with one connection each.
     pub groups: Vec<String>,
     pub topic: String,
-    /// In each request.
+    /// The number of partitions in each request.
     pub partitions: i32,
-    /// Requests on the way per connection.
+    /// In-flight requests per connection.
     pub in_flight: usize,
-    /// Requests, over all connections.
+    /// The total number of requests over all connections.
     pub commits: u64,
     /// The first offset that is committed; every later one is larger.
     pub first_offset: i64,
 }
 
-/// What came of it.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
     pub commits: u64,
@@ -49,7 +49,8 @@ pub struct Outcome {
 }
 
 impl Load {
-    /// A topic, and groups whose first commit has worked; one offset in each request.
+    /// Creates a topic, and groups whose first commit has succeeded. Each request of the load
+    /// commits one offset.
     pub fn prepare(target: &Target, groups: usize) -> Result<Load> {
         let topic = target.topic(10, &[])?;
         let groups: Vec<_> = (0..groups).map(|_| target.group()).collect();
@@ -69,7 +70,7 @@ impl Load {
         })
     }
 
-    /// Sends so many commits that do not count; returns how many were taken in a second.
+    /// Sends `commits` unmeasured commits, and returns their rate per second.
     pub fn warm_up(&mut self, commits: u64) -> Result<f64> {
         let done = send(&Load {
             commits,
@@ -80,7 +81,7 @@ impl Load {
     }
 }
 
-/// A request whose numbers are filled in before each sending.
+/// An encoded request whose numbers are patched before each send.
 struct Template {
     frame: BytesMut,
     offsets_at: Vec<usize>,
@@ -130,7 +131,7 @@ impl Template {
     }
 }
 
-/// Fails on any error code of an answer, which comes without its length.
+/// Fails if a response, given without its length prefix, has any error code.
 fn accepted(answer: &[u8]) -> Result<()> {
     // Correlation id, throttle time, one topic with its name; index and code of each partition.
     let name_bytes = usize::from(*answer.get(13).context("a short answer")?);
@@ -144,7 +145,7 @@ fn accepted(answer: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// Takes whole answers off the front of `received`; returns how many.
+/// Removes the complete responses from the front of `received`, and returns their number.
 fn take_answers(received: &mut Vec<u8>) -> Result<usize> {
     let (mut at, mut count) = (0, 0);
     while let Some(length) = received[at..].first_chunk::<4>() {
@@ -237,7 +238,7 @@ fn send(load: &Load) -> Result<Outcome> {
     })
 }
 
-/// Commits one offset for each of so many groups, pipelined over one connection.
+/// Commits one offset for each of `groups` groups, pipelined over one connection.
 pub fn one_each(target: &Target, groups: usize) -> Result<()> {
     let topic = Load::prepare(target, 1)?.topic;
     let mut stream = TcpStream::connect(&target.bootstrap)?;
@@ -262,7 +263,7 @@ pub fn one_each(target: &Target, groups: usize) -> Result<()> {
     Ok(())
 }
 
-/// Every group has what was acknowledged to it last.
+/// Checks that every group's committed offset is the last acknowledged one.
 fn check(load: &Load, last: i64) -> Result<()> {
     let mut client = Client::connect(&load.bootstrap)?;
     for group in &load.groups {

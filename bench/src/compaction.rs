@@ -1,8 +1,9 @@
-//! Compaction: how fast a log with many superseded records is gone through, at what cost, and what
-//! a producer on another topic notices of it.
+//! Benchmarks compaction of a log with many superseded records: its speed, its cost, and its effect
+//! on a producer of another topic.
 //!
-//! The log is written while a lag forbids its compaction; then the lag is taken away. It is over
-//! when the broker's `cleaner-offset-checkpoint` (Kafka's file, on both) names the partition.
+//! The log is written while a minimum compaction lag prevents compaction, and then the lag is
+//! removed. Compaction is complete when the partition appears in `cleaner-offset-checkpoint`, which
+//! both brokers write.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_protocol::batch::BatchBuilder;
@@ -30,7 +31,7 @@ pub struct Plan {
     /// How often a key is written, on average
     #[arg(long, default_value_t = 10)]
     versions: u64,
-    /// Of both sides
+    /// Durability class of both brokers
     #[arg(long, default_value = "memory")]
     durability: Durability,
 }
@@ -54,14 +55,15 @@ pub fn run(plan: &Plan) -> Result<()> {
         })
 }
 
-/// Returns the topic, and for each key the number of its last record, with which its value begins.
+/// Returns the topic, and for each key the number of its last record. A record's value starts with
+/// its number.
 pub fn measure(
     target: &Target,
     (bytes, versions): (u64, u64),
     alone: Duration,
     report: &mut Report,
 ) -> Result<(String, HashMap<u64, u64>)> {
-    // The last segment is never compacted, so a small log needs small ones.
+    // The active segment is never compacted, so a small log needs small segments.
     let segment_bytes = (bytes / 8).clamp(1 << 20, SEGMENT_BYTES);
     let settings = [
         ("cleanup.policy", "compact"),
@@ -92,7 +94,7 @@ pub fn measure(
             work,
         )
     })?;
-    // A log so small that its cost drowns in the producer's gives no figure.
+    // Report no figure if the log is so small that the producer's cost masks the compaction's.
     let cpu = if cpu > of_producer {
         cpu - of_producer
     } else {
@@ -115,7 +117,7 @@ pub fn measure(
     Ok((topic.clone(), last))
 }
 
-/// Random keys, so that most records have a later one of their key.
+/// Writes random keys, so that most records are superseded by a later one.
 fn fill(target: &Target, topic: &str, records: u64, keys: u64) -> Result<HashMap<u64, u64>> {
     let mut last = HashMap::new();
     let mut rng = rand::rngs::StdRng::seed_from_u64(1);
@@ -154,7 +156,7 @@ fn wait_until_compacted(target: &Target, topic: &str) -> Result<()> {
         let text = fs::read_to_string(&file).unwrap_or_default();
         let line = text.lines().find_map(|line| line.strip_prefix(topic));
         let offset = line.and_then(|rest| rest.split(' ').nth(2)?.parse::<i64>().ok());
-        // Ottla names a log as soon as its first segments are rewritten, with the offset 1.
+        // Ottla lists a log, with offset 1, as soon as its first segments are rewritten.
         if offset.is_some_and(|offset| offset > 1) {
             return Ok(());
         }
@@ -163,7 +165,7 @@ fn wait_until_compacted(target: &Target, topic: &str) -> Result<()> {
     }
 }
 
-/// Segments that are part of the log.
+/// Returns the total size of the log's live segments.
 fn log_bytes(target: &Target, topic: &str) -> Result<u64> {
     let folder = target.log_dir()?.join(format!("{topic}-0"));
     let mut sum = 0;

@@ -1,4 +1,4 @@
-//! What the machine itself costs: blocking threads that do the least a broker must do.
+//! Baselines for the machine's own cost: blocking threads that do the minimum work of a broker.
 
 use anyhow::{Result, ensure};
 use rustix::event::{PollFd, PollFlags, poll};
@@ -15,19 +15,21 @@ use crate::process::thread_cpu_seconds;
 use crate::{ballast, joined, replay};
 
 const FETCH_BYTES: usize = 1 << 20;
-/// A synced file is written before it is measured, and then round and round: it never grows.
+/// The size of a synced file. It is written before the measurement and then overwritten as a ring,
+/// so it never grows.
 const RING_BYTES: u64 = 32 << 20;
-/// What [`durable`] receives and writes with one call, and the most that it writes between syncs.
+/// The bytes that [`durable`] receives and writes per call. `UNSYNCED_BYTES` is the most that it
+/// writes between syncs.
 const PIECE_BYTES: usize = 1 << 20;
 const UNSYNCED_BYTES: u64 = 8 << 20;
-/// A length, and zeros where the error code is looked for.
+/// A minimal response: a length prefix, and zeros where the client reads the error code.
 const ANSWER: [u8; 60] = {
     let mut answer = [0; 60];
     answer[3] = 56;
     answer
 };
 
-/// CPU-s/GB to receive requests, take their checksum, append them to a file and answer.
+/// Returns the CPU-s/GB to receive requests, checksum them, append them to a file and respond.
 pub fn produce(folder: &Path, batch_bytes: usize, bytes: u64) -> Result<f64> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?.to_string();
@@ -56,8 +58,8 @@ pub fn produce(folder: &Path, batch_bytes: usize, bytes: u64) -> Result<f64> {
     })
 }
 
-/// The loop of [`produce`] with a sync before each answer, which takes `sync_delay` longer. Each
-/// connection of the load has a thread and a file. Also returns the CPU-seconds of those threads.
+/// The loop of [`produce`] with a sync before each response; each sync is extended by `sync_delay`.
+/// Each connection has its own thread and file. Also returns the CPU-seconds of those threads.
 pub fn durable(
     folder: &Path,
     load: &replay::Load,
@@ -83,7 +85,8 @@ pub fn durable(
     })
 }
 
-/// One sync serves all requests that have come. Returns its CPU-seconds when the socket is closed.
+/// Covers all requests received so far with one sync. Returns the thread's CPU-seconds when the
+/// socket closes.
 fn append_durably(
     mut socket: TcpStream,
     mut file: &File,
@@ -121,8 +124,8 @@ fn append_durably(
     }
 }
 
-/// Records a second that a thread for each partition answers, when it takes the requests that have
-/// come, writes them with one call and syncs. `load` names the one that is sent to an address.
+/// Returns the records per second achieved by one thread per partition that reads the pending
+/// requests, writes them with one call and syncs. `load` builds the load for a given address.
 pub fn synced(folder: &Path, load: impl FnOnce(&str) -> replay::Load) -> Result<f64> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let load = load(&listener.local_addr()?.to_string());
@@ -131,7 +134,7 @@ pub fn synced(folder: &Path, load: impl FnOnce(&str) -> replay::Load) -> Result<
     let mut partitions = Vec::new();
     for _ in 0..load.partitions {
         let mut file = tempfile::tempfile_in(folder)?;
-        // Page by page: a sync writes the whole of a larger one.
+        // Write page by page, because a sync writes back the whole of a larger page.
         (0..RING_BYTES / 4096).try_for_each(|_| file.write_all(&[0; 4096]))?;
         file.sync_all()?;
         partitions.push((file, Vec::new()));
@@ -151,7 +154,7 @@ pub fn synced(folder: &Path, load: impl FnOnce(&str) -> replay::Load) -> Result<
     })
 }
 
-/// Until all sockets are closed.
+/// Runs the write and sync loop until all sockets are closed.
 fn commit(file: &File, mut sockets: Vec<TcpStream>, request_bytes: usize) -> Result<()> {
     let (mut requests, mut position) = (vec![0; sockets.len() * request_bytes], 0);
     while !sockets.is_empty() {
@@ -178,7 +181,8 @@ fn commit(file: &File, mut sockets: Vec<TcpStream>, request_bytes: usize) -> Res
     Ok(())
 }
 
-/// CPU-s/GB to answer each request with a megabyte of the page cache, by `sendfile`.
+/// Returns the CPU-s/GB to answer each request with a megabyte from the page cache, using
+/// `sendfile`.
 pub fn fetch(folder: &Path, bytes: u64) -> Result<f64> {
     let mut file = tempfile::tempfile_in(folder)?;
     let mut chunk = vec![1; FETCH_BYTES];

@@ -1,7 +1,8 @@
-//! Ottla and Apache Kafka as they come, at few and many partitions, on one broker and on three.
+//! Compares Ottla and Apache Kafka with their default settings, with few and many partitions, on
+//! one broker and on three.
 //!
-//! The sides take turns. Each starts its brokers once for all rows with that number of brokers. A
-//! row that fails has no figures, and the run goes on.
+//! The sides run alternately. Each side starts its brokers once for all rows with that broker
+//! count. A failed row has no figures, and the run continues.
 
 mod aims;
 mod loads;
@@ -23,27 +24,27 @@ use rows::{Row, Rows, Shape, Side};
 pub struct Plan {
     #[command(flatten)]
     common: Common,
-    /// Only these, with commas [default: all]
+    /// Run only these rows, comma-separated [default: all]
     #[arg(long, value_delimiter = ',')]
     rows: Vec<Shape>,
-    /// Only so many brokers [default: both]
+    /// Run only with this number of brokers [default: both]
     #[arg(long, value_parser = ["1", "3"])]
     brokers: Option<String>,
-    /// Only these, with commas [default: all]
+    /// Run only these sides, comma-separated [default: all]
     #[arg(long, value_delimiter = ',', conflicts_with = "only")]
     sides: Vec<Side>,
-    /// Of each open loop; the peak lasts half as long
+    /// Duration of each open loop; the peak load lasts half as long
     #[arg(long, default_value_t = 5.0, value_parser = seconds)]
     seconds: f64,
-    /// Seconds for which a new Kafka broker gets load before it counts; three get twice that
+    /// Warm-up seconds for a new Kafka broker; twice as long for three brokers
     #[arg(long, default_value_t = 20)]
     warm_up: u32,
     /// A further setting of Ottla's brokers; may be given several times
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Folder of the results and their page; rows that are not measured again stay there
-    /// [default: docs/benchmarks; with --only, --rows, --brokers, --sides or --set that of the
-    /// data, where no rows stay]
+    /// Directory of the results and their page, where rows that are not measured again are kept
+    /// [default: docs/benchmarks; with --only, --rows, --brokers, --sides or --set the data
+    /// directory, where no rows are kept]
     #[arg(long)]
     out: Option<PathBuf>,
     /// Measure nothing: write the pages again from the saved results
@@ -86,11 +87,11 @@ pub fn run(plan: &Plan) -> Result<()> {
     Ok(())
 }
 
-/// The brokers of one side, while they run.
+/// The running brokers of one side.
 struct Turn<'a> {
     side: Side,
     target: &'a Target,
-    /// Of an open loop.
+    /// The duration of an open loop.
     span: Duration,
 }
 
@@ -100,7 +101,8 @@ impl Plan {
         all_sides && self.rows.is_empty() && self.brokers.is_none() && self.set.is_empty()
     }
 
-    /// What is to be measured: brokers, side, and the rows that they share.
+    /// Returns the runs to measure: the broker count, the side, and the rows that share those
+    /// brokers.
     fn turns(&self) -> Vec<(usize, Side, Vec<Shape>)> {
         let mut turns = Vec::new();
         for brokers in [1, 3] {
@@ -121,7 +123,7 @@ impl Plan {
         turns
     }
 
-    /// Saves the results after each row. Returns what has failed.
+    /// Measures all rows, saving the results after each. Returns the failures.
     fn measure(&self, places: &Places, rows: &mut Rows, out: &Path) -> Result<Vec<String>> {
         let turns = self.turns();
         ensure!(
@@ -173,7 +175,7 @@ impl Plan {
             sync_delay: side.sync_delay(),
             ..places.clone()
         };
-        // The files of one row must be gone before the next.
+        // One row's files must be deleted before the next row starts.
         let mut settings = vec!["log.segment.delete.delay.ms=100".to_owned()];
         match side.kind() {
             Kind::Ottla => settings.extend_from_slice(&self.set),
@@ -195,7 +197,7 @@ impl Plan {
         Duration::from_secs(u64::from(self.warm_up) * factor)
     }
 
-    /// How the rows of a side are measured, as sentences of the page.
+    /// Describes how a side's rows are measured, as sentences for the page.
     fn conditions(&self, side: Side, places: &Places) -> Result<Vec<String>> {
         let (_, client) = rdkafka::util::get_rdkafka_version();
         let (machine, seconds) = (process::machine()?, self.seconds);

@@ -1,8 +1,8 @@
-//! Very many partitions on one broker: to create them, to write to each, to hold them idle, to
-//! start again with them.
+//! Benchmarks very many partitions on one broker: creating them, writing to each, idling, and
+//! restarting.
 //!
-//! The broker writes its checkpoints every few seconds here, on both sides, so that the idle
-//! figures are those of a broker that was left alone for minutes.
+//! Both brokers are configured to write their checkpoints every few seconds, so that the idle
+//! figures match those of a broker that has been idle for minutes.
 
 use anyhow::{Result, ensure};
 use std::time::{Duration, Instant};
@@ -13,14 +13,14 @@ use crate::spread::{self, Topics};
 use crate::target::Durability;
 use crate::{process, replay, stored};
 
-/// What one broker is put through.
+/// The parameters of the load on one broker.
 pub struct Load {
     pub topics: Topics,
     /// Passes of one batch to each partition, after the first.
     pub rounds: u32,
-    /// How long a broker is left alone before it is looked at.
+    /// How long the broker idles before it is measured.
     pub settle: Duration,
-    /// How long its idle CPU time is counted.
+    /// How long the broker's idle CPU time is measured.
     pub idle: Duration,
     pub durability: Durability,
 }
@@ -29,16 +29,16 @@ const RECORD_BYTES: usize = 100;
 const SETTINGS: [&str; 1] = ["log.flush.offset.checkpoint.interval.ms=10000"];
 const MB: f64 = 1e6;
 
-/// What one broker is asked for, and the figures of it.
+/// One broker's run: its load and its figures.
 struct Turn<'a> {
     load: &'a Load,
     peer: Peer,
     report: &'a mut Report,
-    /// Passes that were written to each partition so far: its log end.
+    /// The passes written so far, which equals each partition's log end offset.
     written: i64,
 }
 
-/// Returns the broker, ended, with its files.
+/// Runs the benchmark on one broker, and returns the stopped broker with its files.
 pub fn turn(load: &Load, kind: Kind, places: &Places, report: &mut Report) -> Result<Peer> {
     let mut turn = Turn {
         load,
@@ -54,7 +54,8 @@ pub fn turn(load: &Load, kind: Kind, places: &Places, report: &mut Report) -> Re
     turn.idle(base)?;
     turn.clean_restart()?;
     let records = turn.written as u64 * load.topics.partitions as u64;
-    // All ends were checked. To read every partition would take Kafka another minute or more.
+    // All end offsets have been checked. Reading every partition would take Kafka another minute or
+    // more.
     let step = if kind == Kind::Ottla { 1 } else { 10 };
     for topic in load.topics.names().into_iter().step_by(step) {
         stored::check(&turn.peer.bootstrap, &topic, records)?;
@@ -72,7 +73,7 @@ impl Turn<'_> {
         Ok(process::resident_bytes(self.peer.pid())? as f64 / MB)
     }
 
-    /// In one request if the broker takes it, else in as few as halving finds.
+    /// Creates all topics in one request, halving the request until the broker accepts it.
     fn create(&mut self) -> Result<()> {
         let configs = self.load.durability.of_topic(self.peer.kind);
         let mut client = self.peer.client()?;
@@ -99,7 +100,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// A first batch to each, right after the creation, then some more.
+    /// Writes a first batch to each partition right after creation, and then several more.
     fn write(&mut self) -> Result<()> {
         let first = self.pass()?;
         self.add("first write to each, s", first.0);
@@ -118,7 +119,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Seconds, refusals, CPU-seconds of the broker.
+    /// Writes one pass, and returns its seconds, its rejected writes and the broker's CPU-seconds.
     fn pass(&mut self) -> Result<(f64, f64, f64)> {
         let (batch, _) = replay::batch(RECORD_BYTES, RECORD_BYTES)?;
         let work = || spread::write_each(&self.peer.bootstrap, &self.load.topics, &batch);
@@ -157,7 +158,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Until every partition is served; each must have all of its records.
+    /// Restarts the broker and waits until every partition is served. Each must have all its
+    /// records.
     fn start_again(&mut self) -> Result<()> {
         let began = Instant::now();
         let ready = self.peer.start_again()?.as_secs_f64();

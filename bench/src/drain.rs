@@ -1,8 +1,8 @@
-//! The drain: fetches a partition and lets the kernel throw the records away.
+//! A fetch load generator that lets the kernel discard the records.
 //!
-//! The answer's header is read; the records are received with `MSG_TRUNC`, which counts bytes
-//! without copying them. So it must know how the log is built: equal batches, as [`crate::replay`]
-//! made them.
+//! Only the response header is read. The records are received with `MSG_TRUNC`, which counts bytes
+//! without copying them. The generator must therefore know the log's layout: equal batches, as
+//! written by [`crate::replay`].
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -19,15 +19,15 @@ const FETCH: i16 = 1;
 const FETCH_VERSION: i16 = 11;
 const MAX_WAIT_MS: i32 = 500;
 
-/// What is fetched.
+/// The parameters of the load.
 #[derive(Clone, Debug)]
 pub struct Load {
     pub bootstrap: String,
     pub topic: String,
     pub partition: i32,
-    /// The most that one answer brings.
+    /// The maximum size of one response.
     pub fetch_bytes: i32,
-    /// Stop after this much, starting again at the beginning as often as needed.
+    /// The bytes to fetch in total, restarting at the beginning of the log as often as needed.
     pub total_bytes: u64,
     /// The log is made of batches of this size and number of records, from offset 0 to the end.
     pub batch_bytes: usize,
@@ -36,7 +36,8 @@ pub struct Load {
 }
 
 impl Load {
-    /// All that the replayer has written to an empty partition, once, in fetches of 1 MB.
+    /// Returns a load that reads once, in fetches of 1 MB, all that the replayer wrote to an empty
+    /// partition.
     pub fn of(load: &replay::Load, written: &replay::Outcome) -> Result<Load> {
         let (batch, batch_records) = replay::batch(load.batch_bytes, load.record_bytes)?;
         Ok(Load {
@@ -52,7 +53,7 @@ impl Load {
     }
 }
 
-/// What came of it.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
     pub bytes: u64,
@@ -118,14 +119,14 @@ fn frame(load: &Load, offset: i64) -> Result<Bytes> {
     buf.put_i64(offset);
     buf.put_i64(-1); // log start offset: followers only
     buf.put_i32(load.fetch_bytes);
-    buf.put_i32(0); // nothing forgotten
+    buf.put_i32(0); // no forgotten topics
     buf.put_i16(0); // no rack
     let length = i32::try_from(buf.len() - 4)?;
     buf[..4].copy_from_slice(&length.to_be_bytes());
     Ok(buf.freeze())
 }
 
-/// Reads one answer: its header, then its records unseen. Returns how many bytes of records.
+/// Reads one response's header and discards its records. Returns the size of the records in bytes.
 fn receive(stream: &mut Stream, topic: &str) -> Result<u64> {
     // Length, correlation id, throttle time, error code, session id, one topic, its name, one
     // partition, its index; then what is looked at: error code, three offsets, aborted

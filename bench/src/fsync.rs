@@ -15,18 +15,18 @@ pub struct Plan {
     common: Common,
     #[arg(long, default_value_t = 3)]
     pairs: u32,
-    /// One connection each, one record on the way
+    /// Number of producers, each with one connection and one record in flight
     #[arg(long, default_value_t = 50)]
     producers: usize,
     #[arg(long, default_value_t = 4)]
     partitions: i32,
-    /// How long each turn is measured, about
+    /// Approximate duration of each measurement
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
 }
 
 const RECORD_BYTES: usize = 1000;
-/// Records of each producer that tell how many fit into the time.
+/// The records per producer in the trial run that estimates how many fit into the duration.
 const TRIAL: u64 = 50;
 const BARE_RECORDS_PER_SECOND: f64 = 20_000.0;
 
@@ -34,7 +34,7 @@ pub fn run(plan: &Plan) -> Result<()> {
     let shape = (plan.producers, plan.partitions);
     plan.common
         .loading(plan.pairs, &[], Durability::Commit, |target, report| {
-            // A JVM compiles while it warms up.
+            // An unmeasured run warms up the JVM's JIT compiler.
             measure(target, shape, plan.seconds, &mut Report::default())?;
             measure(target, shape, plan.seconds, report)
         })
@@ -71,7 +71,7 @@ pub fn measure(
         cpu / done.records as f64 * 1000.0,
     );
     if let Some(folder) = &target.scratch {
-        // As many for both sides, which takes about as long as Ottla's turn.
+        // Use the same amount for both sides. It takes about as long as Ottla's run.
         let bytes = (seconds * BARE_RECORDS_PER_SECOND) as u64 * RECORD_BYTES as u64;
         let bare = control::synced(folder, |address| Load {
             bootstrap: address.to_owned(),

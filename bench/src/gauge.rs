@@ -1,4 +1,4 @@
-//! What the brokers, the machine's CPUs and the disk of the data did during a load.
+//! Measures the usage of the brokers, the machine's CPUs and the data disk during a load.
 
 use anyhow::Result;
 use std::fs;
@@ -11,13 +11,13 @@ use crate::target::Target;
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
     pub seconds: f64,
-    /// Of the brokers, as a [`Meter`] counts them.
+    /// The brokers' CPU time, as a [`Meter`] counts it.
     pub cpu_seconds: f64,
-    /// The share of the time of all CPUs in which they were not idle, whoever used them.
+    /// The share of total CPU time that was not idle, over all processes.
     pub busy_percent: f64,
-    /// The share of it that the brokers' compiler threads took.
+    /// The share of total CPU time that the brokers' JIT compiler threads used.
     pub compiling_percent: f64,
-    /// Completed flush requests and writes a second, whoever asked for them.
+    /// Completed flush requests and writes per second, over all processes.
     pub disk: Option<[f64; 2]>,
 }
 
@@ -59,7 +59,8 @@ impl Gauge<'_> {
     }
 }
 
-/// Nothing if no block device holds the folder, as with tmpfs.
+/// Returns the disk's flush and write counts, or `None` if the directory is not on a block device,
+/// as with tmpfs.
 fn disk_counts(folder: &Path) -> Option<[f64; 2]> {
     let device = rustix::fs::stat(folder).ok()?.st_dev;
     let device = [rustix::fs::major(device), rustix::fs::minor(device)];

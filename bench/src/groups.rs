@@ -1,5 +1,5 @@
-//! Large groups and many of them: how long until a thousand members are stable, again after a tenth
-//! of them left, and what a hundred thousand groups cost.
+//! Benchmarks large groups and many groups: the time until a thousand members are stable, the time
+//! to rebalance after a tenth have left, and the cost of a hundred thousand groups.
 
 use anyhow::{Context as _, Result, ensure};
 use std::time::{Duration, Instant};
@@ -25,9 +25,9 @@ pub struct Plan {
     groups: usize,
 }
 
-/// Kafka's listen queue holds 50.
+/// The number of concurrent connection attempts. Kafka's listen backlog is 50.
 const CONNECTING: usize = 32;
-/// A rebalance that takes longer than this does not end.
+/// A rebalance that takes longer than this is considered stuck.
 const LIMIT: Duration = Duration::from_secs(180);
 
 pub fn run(plan: &Plan) -> Result<()> {
@@ -38,12 +38,12 @@ pub fn run(plan: &Plan) -> Result<()> {
 
 /// The members of one group, oldest first.
 pub struct Crowd {
-    /// Of those that join next.
+    /// The settings for the members that join next.
     pub membership: Membership,
     connections: Vec<Connection>,
     members: Vec<(watch::Receiver<Standing>, watch::Sender<Wish>)>,
     generation: i32,
-    /// When the first member came or went since the group was stable.
+    /// The time of the first join or leave since the group was last stable.
     changed: Option<Instant>,
     tasks: JoinSet<Result<()>>,
     runtime: Runtime,
@@ -57,8 +57,8 @@ pub struct Rebalance {
 }
 
 impl Crowd {
-    /// Connects for all who will ever join, a few at a time: all at once would overflow the
-    /// listen queue, and the kernel's retries would pass for a slow coordinator.
+    /// Opens the connections for all future members, a few at a time. Opening all at once would
+    /// overflow the listen backlog, and the kernel's retries would look like a slow coordinator.
     pub fn connect(target: &Target, topic: &str, partitions: i32, members: usize) -> Result<Crowd> {
         let (runtime, group) = (Runtime::new()?, target.group());
         target.client()?.find_coordinator(&group)?;
@@ -104,7 +104,7 @@ impl Crowd {
         self
     }
 
-    /// Of the oldest.
+    /// Ends the oldest `members` members.
     pub fn end(&mut self, members: usize, how: Wish) -> &mut Crowd {
         self.changed.get_or_insert_with(Instant::now);
         for (_, wish) in self.members.drain(..members) {
@@ -113,7 +113,7 @@ impl Crowd {
         self
     }
 
-    /// Waits until all are in one new generation and share all partitions evenly.
+    /// Waits until all members are in the same new generation and share the partitions evenly.
     pub fn stable(&mut self) -> Result<Rebalance> {
         let began = self.changed.take().context("nobody came or went")?;
         let (all, mut rebalance) = (self.membership.partitions as usize, Rebalance::default());
@@ -150,7 +150,7 @@ impl Crowd {
         }
     }
 
-    /// All leave, so that the group can be deleted.
+    /// Makes all members leave, so that the group can be deleted.
     pub fn disperse(mut self) -> Result<()> {
         self.end(self.members.len(), Wish::Leave);
         let all = async { timeout(LIMIT, self.tasks.join_all()).await };
@@ -162,13 +162,13 @@ impl Crowd {
     }
 }
 
-/// One offset for each of many groups, and then all of them are listed.
+/// Commits one offset for each of many groups, and then lists all groups.
 fn many_groups(plan: &Plan, target: &Target, report: &mut Report) -> Result<()> {
     let before = process::resident_bytes(target.pids[0])?;
     commits::one_each(target, plan.groups)?;
     let after = process::resident_bytes(target.pids[0])?;
     let mut client = target.client()?;
-    // Once for whoever compiles; the second is counted.
+    // The first call warms up the JVM; the second is measured.
     client.list_groups()?;
     let started = Instant::now();
     let listed = client.list_groups()?;

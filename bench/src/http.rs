@@ -1,5 +1,5 @@
-//! Ottla's HTTP: single records from many clients, the console with many topics, and what scrapes
-//! of many partitions do to a producer. Apache Kafka has nothing to put beside it.
+//! Benchmarks Ottla's HTTP API: single records from many clients, the console with many topics, and
+//! the effect on a producer of scraping many partitions. Apache Kafka has no equivalent.
 
 use anyhow::{Context as _, Result, ensure};
 use std::io::{Read as _, Write as _};
@@ -16,7 +16,7 @@ use crate::spread::{self, Topics};
 const TOPIC: &str = "live";
 const CONNECTIONS: &str = "128";
 const SPAN: Duration = Duration::from_secs(5);
-/// Times with and without scrapes take turns, so that both meet the same neighbours.
+/// Periods with and without scrapes alternate, so that both see the same background load.
 const TURNS: u32 = 5;
 
 pub fn run(places: &Places, scrapes: u32) -> Result<Report> {
@@ -59,7 +59,7 @@ pub(crate) fn printed(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// The three commands of a newcomer, without the time to type them.
+/// Times a new user's first three commands, excluding typing.
 fn first_message(places: &Places, report: &mut Report) -> Result<()> {
     let began = Instant::now();
     let mut peer = Peer::start(Kind::Ottla, places)?;
@@ -84,11 +84,11 @@ fn first_message(places: &Places, report: &mut Report) -> Result<()> {
 pub(crate) struct Pressed {
     pub(crate) requests: f64,
     pub(crate) seconds: f64,
-    /// Seconds of the broker's.
+    /// The broker's CPU-seconds.
     pub(crate) cpu: f64,
 }
 
-/// The whole broker on one core, wrk on another.
+/// Runs wrk on one core against the broker, which is pinned to another.
 pub(crate) fn press(peer: &Peer, path: &str, options: &[&str]) -> Result<Pressed> {
     printed(Command::new("taskset").args(["-apc", "0", &peer.pid().to_string()]))?;
     let mut wrk = Command::new("taskset");

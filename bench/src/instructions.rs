@@ -1,9 +1,9 @@
-//! What one request of each hot path executes in a real broker, counted and not timed, so that
-//! `bench/tests/instructions.rs` can hold it against a record on a busy machine.
+//! Counts the work of one request on each hot path in a real broker. Unlike timings, counts can be
+//! compared with recorded values on a busy machine, which `bench/tests/instructions.rs` does.
 //!
-//! One network thread gets one request at a time. What still depends on time (a timer that rings, a
-//! request that comes in two reads) only adds work, so the cheapest of several rounds counts.
-//! Answers fit into the socket's buffer, or the work would depend on how fast the client reads.
+//! One network thread gets one request at a time. The remaining timing effects (a timer that fires,
+//! a request that arrives in two reads) only add work, so the cheapest of several rounds is used.
+//! Responses fit into the socket buffer, or the work would depend on how fast the client reads.
 
 use anyhow::{Context as _, Result};
 use rustix::io::{ReadWriteFlags, preadv2};
@@ -18,10 +18,10 @@ use crate::scale::work::{KB_16, SMALL, Step, Topic};
 const ROUNDS: usize = 5;
 const STEPS: usize = 10;
 
-/// What is counted of each path.
+/// The counters for each path.
 pub const COLUMNS: [&str; 3] = ["instructions", "atomic instructions", "allocations"];
 
-/// Its name, the partitions and the class of its topic, and its requests.
+/// A path's name, its topic's partition count and durability class, and its requests.
 type HotPath = (
     &'static str,
     i32,
@@ -61,13 +61,13 @@ pub fn count(places: &Places) -> Result<Vec<(&'static str, [f64; 3])>> {
     Ok(rows)
 }
 
-/// All that counts depend on besides the source.
+/// Describes everything other than the source code that the counts depend on.
 pub fn conditions(places: &Places) -> Result<String> {
     let compiler = output(Command::new("rustc").arg("--version"))?;
-    // valgrind shows one and the same processor to a program on every x86 machine with AVX2.
+    // valgrind presents the same virtual processor on every x86 machine with AVX2.
     let has_avx2 = std::fs::read_to_string("/proc/cpuinfo")?.contains(" avx2");
     let vectors = if has_avx2 { " with AVX2" } else { "" };
-    // Where a file system cannot tell what is in memory, every fetch takes the way of cold reads.
+    // If the file system does not support `RWF_NOWAIT`, every fetch takes the cold read path.
     let mut file = tempfile::tempfile_in(&places.data)?;
     file.write_all(b"x")?;
     let read = preadv2(

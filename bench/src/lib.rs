@@ -1,13 +1,13 @@
-//! Load generators and the benchmarks made of them.
+//! Load generators and the benchmarks built from them.
 //!
-//! Everything here speaks TCP and reads `/proc`, and does not know whom it measures, so each figure
-//! can be taken from another broker with the same program. The generators are as cheap as they can
-//! be: [`replay`] sends one batch that was encoded once, again and again, and [`drain`] lets the
-//! kernel throw away what it fetches; two cores are enough to load a broker to its limit.
-//! [`commits`] and [`groups`] are the load of consumer groups, [`spread`] that of many partitions,
-//! [`paced`] that of a producer with a schedule. The others are rows of the comparison with Apache
-//! Kafka: they start brokers from nothing and end those that they started. `scenarios` runs them
-//! from one table and writes their page; `defaults` compares both brokers as they come.
+//! All code here uses TCP and `/proc` and is independent of the broker under test, so the same
+//! program can measure another broker. The generators are as cheap as possible: [`replay`] resends
+//! one pre-encoded batch, and [`drain`] lets the kernel discard the fetched records. Two cores are
+//! enough to saturate a broker. [`commits`] and [`groups`] generate consumer group load, [`spread`]
+//! writes to many partitions, and [`paced`] is a producer with a fixed schedule. The other modules
+//! are rows of the comparison with Apache Kafka; they start fresh brokers and stop them afterwards.
+//! `scenarios` runs them from one table and writes their page; `defaults` compares both brokers
+//! with default settings.
 
 pub mod backup;
 pub mod ballast;
@@ -56,14 +56,14 @@ pub mod transactions;
 pub mod views;
 pub mod wire;
 
-/// What a thread has returned.
+/// Joins a thread and returns its result, propagating a panic.
 fn joined<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
     thread
         .join()
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Doing nothing, as work to be measured.
+/// Sleeps. Used as the work of an idle measurement.
 fn nap(span: std::time::Duration) -> anyhow::Result<()> {
     std::thread::sleep(span);
     Ok(())

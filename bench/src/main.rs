@@ -9,7 +9,7 @@ use ottla_bench::{
 };
 use std::path::PathBuf;
 
-/// Load generators, and Ottla beside Apache Kafka.
+/// Load generators, and comparisons of Ottla with Apache Kafka.
 #[derive(Parser)]
 #[command(name = "ottla-bench", version)]
 struct Cli {
@@ -19,41 +19,42 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Ottla and Apache Kafka with their defaults, at 1 to 1,000 partitions, into the first tables
+    /// Compare Ottla and Apache Kafka with their defaults, at 1 to 1,000 partitions, and write the
+    /// main tables
     #[cfg(feature = "librdkafka")]
     Defaults(ottla_bench::defaults::Plan),
-    /// The scenarios S1 to S16, beside Apache Kafka or another build, or on a running broker
+    /// Run scenarios S1 to S16, against Apache Kafka or another build, or on a running broker
     #[cfg(feature = "librdkafka")]
     Scenarios(ottla_bench::scenarios::Plan),
-    /// The least that every release must reach; fails if one is not met
+    /// Check the minimum performance required of every release; fails if a limit is missed
     #[cfg(feature = "librdkafka")]
     Floors(ottla_bench::scenarios::floors::Plan),
-    /// Start both brokers from nothing in turns and compare what they use
+    /// Start both brokers fresh, alternately, and compare their resource usage
     SideBySide(side_by_side::Plan),
-    /// Produce and fetch over TLS, beside Apache Kafka and beside plain text
+    /// Produce and fetch over TLS, compared with Apache Kafka and with plain text
     Tls(tls::Plan),
-    /// Three brokers that copy everything, beside three of Apache Kafka
+    /// Compare three fully replicating brokers with three of Apache Kafka
     Replicas(replicas::Plan),
     /// Many producers of small records, each synced before its acknowledgement
     Fsync(fsync::Plan),
-    /// What a sync costs on this disk, after appends to files that grow or were written before
+    /// Measure the cost of a sync on this disk, for growing and for prewritten files
     Sync(Sync),
-    /// What it costs to look at a file in memory, mapped and copied
+    /// Measure the cost of reading a cached file, mapped and copied
     Views(Views),
     /// Single records over HTTP, the console and scrapes; needs wrk and chromium
     Http(Http),
     /// Lookups in the schema registry on one core; needs wrk
     Schemas(Common),
-    /// What more cores add and what grows with the load, into its page; needs perf and valgrind
+    /// Measure scaling with cores and with load, and write its page; needs perf and valgrind
     Scale(Common),
-    /// Backup, restore and a link, beside `cp`; needs room for twice the data
+    /// Compare backup, restore and a link with `cp`; needs space for twice the data
     Backup {
         #[command(flatten)]
         common: Common,
         #[arg(long, default_value_t = 10.0)]
         gigabytes: f64,
     },
-    /// Rebuild the state of a large topic, beside a consumer that fills a map
+    /// Rebuild the state of a large topic, compared with a consumer that fills a map
     #[cfg(feature = "librdkafka")]
     State {
         #[command(flatten)]
@@ -64,15 +65,15 @@ enum Command {
         /// Records of 200 bytes for each key, on average
         #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
         versions: u64,
-        /// Only the figures from the log: no producer beside it, no snapshot, no index
+        /// Measure only reading from the log: no concurrent producer, snapshot or index
         #[arg(long)]
         log_only: bool,
     },
-    /// Differences and reverts of ten times the keys, and one key beside many partitions
+    /// Measure diffs and reverts with ten times the keys, and key lookups with many partitions
     StateScaling(Common),
     /// Compact a log while a producer writes to another
     Compaction(compaction::Plan),
-    /// What many groups with one offset each cost
+    /// Measure the cost of many groups with one offset each
     Groups(groups::Plan),
     /// Send pre-encoded batches to a running broker
     Produce(single::Produce),

@@ -1,8 +1,8 @@
-//! One member of a consumer group, as little of a client as takes part. In the classic protocol it
-//! joins, assigns if it is the leader, syncs, and heartbeats until it is told to rejoin; in that of
-//! KIP-848 it heartbeats, and confirms each assignment at once.
+//! A minimal consumer group member. With the classic protocol it joins, assigns partitions if it is
+//! the leader, syncs, and sends heartbeats until it must rejoin. With KIP-848 it sends heartbeats
+//! and acknowledges each assignment immediately.
 //!
-//! Many of them run in one tokio runtime, each with a connection of its own.
+//! Many members run in one tokio runtime, each with its own connection.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -29,31 +29,32 @@ const UNKNOWN_MEMBER_ID: i16 = 25;
 const FENCED_MEMBER_EPOCH: i16 = 110;
 const PROTOCOL: &str = "range";
 
-/// What all members of a group have in common.
+/// The settings shared by all members of a group.
 #[derive(Clone, Debug)]
 pub struct Membership {
     pub group: String,
     pub topic: String,
     pub partitions: i32,
-    /// Otherwise the broker assigns, and sets the two times.
+    /// Whether to use the classic protocol. Otherwise the broker assigns partitions and sets the
+    /// heartbeat interval and session timeout.
     pub classic: bool,
     pub heartbeat_every: Duration,
     pub session_timeout_ms: i32,
 }
 
-/// Where a member stands; the generation is that of its last assignment.
+/// A member's state. The generation is that of its last assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     Joining,
     Assigned { generation: i32, partitions: usize },
 }
 
-/// What a member is told to do next.
+/// A command to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wish {
     Stay,
     Leave,
-    /// End without a word.
+    /// Exit without leaving the group.
     Die,
 }
 
@@ -62,7 +63,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Returns once the broker has accepted it.
+    /// Connects, and returns once the broker has accepted the connection.
     pub async fn open(bootstrap: &str) -> Result<Connection> {
         let stream = TcpStream::connect(bootstrap).await?;
         stream.set_nodelay(true)?;
@@ -83,7 +84,7 @@ impl Connection {
     }
 }
 
-/// One member from its first request to its end.
+/// Runs one member from its first request until it exits.
 pub async fn run(
     connection: Connection,
     membership: Membership,
@@ -141,7 +142,7 @@ impl Member {
         GroupId(text(&self.membership.group))
     }
 
-    /// Its whole life in the protocol of KIP-848, where the generation is its epoch.
+    /// Runs the member with the KIP-848 protocol. The member epoch serves as the generation.
     async fn follow(
         &mut self,
         standing: watch::Sender<Standing>,
@@ -199,7 +200,7 @@ impl Member {
         }
     }
 
-    /// Joins and syncs until a generation is complete; how many partitions it got.
+    /// Joins and syncs until a generation completes. Returns the number of assigned partitions.
     async fn join(&mut self) -> Result<usize> {
         loop {
             let joined = self.send_join().await?;
@@ -214,7 +215,7 @@ impl Member {
                     continue;
                 }
                 REBALANCE_IN_PROGRESS => continue,
-                // Its coordinator is still being loaded.
+                // The coordinator is still loading.
                 14..=16 => {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                     continue;

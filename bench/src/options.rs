@@ -1,4 +1,5 @@
-//! The flags that all benchmarks have which start brokers, and the turns that follow from them.
+//! The flags shared by all benchmarks that start brokers, and the alternating runs that they
+//! configure.
 
 use anyhow::{Context as _, Result};
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use crate::target::{Durability, Target};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Common {
-    /// Only one of them
+    /// Measure only this broker
     #[arg(long)]
     pub only: Option<Kind>,
     /// The binary to measure [default: the one beside this program]
@@ -41,7 +42,8 @@ impl Common {
         })
     }
 
-    /// Runs each kind in turn and prints the figures. A turn that fails makes its pair the last.
+    /// Runs the brokers alternately and prints the figures. After a failed run, no further pair
+    /// starts.
     pub fn in_turns(
         &self,
         pairs: u32,
@@ -67,7 +69,7 @@ impl Common {
         Ok(())
     }
 
-    /// The same for a load on one fresh broker with these settings.
+    /// Like `in_turns`, for a load on one fresh broker with these settings.
     pub fn loading(
         &self,
         pairs: u32,
@@ -114,7 +116,8 @@ impl Common {
     }
 }
 
-/// scripts/bench runs in the root of the clone; this program may have been built for another.
+/// Resolves a path in the clone. scripts/bench runs in the clone's root, but this program may have
+/// been built in another clone.
 pub fn in_clone(path: &str) -> PathBuf {
     if Path::new("scripts/kafka-server").exists() {
         return path.into();

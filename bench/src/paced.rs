@@ -1,5 +1,6 @@
-//! An open loop: batches leave by a fixed schedule, and an answer is late from the moment its batch
-//! was due, not from when it could be sent. So a broker that stalls is charged for all that waited.
+//! An open-loop producer. Batches are sent on a fixed schedule, and latency is measured from when a
+//! batch was due, not from when it could be sent. A broker stall therefore counts against every
+//! batch that waited.
 
 use anyhow::{Result, anyhow};
 use hdrhistogram::Histogram;
@@ -13,7 +14,7 @@ use crate::report::Report;
 use crate::target::Target;
 use crate::{nap, replay, stored};
 
-/// What is sent, to partition 0.
+/// The parameters of the load, which goes to partition 0.
 #[derive(Clone, Debug)]
 pub struct Load {
     pub bootstrap: String,
@@ -23,7 +24,7 @@ pub struct Load {
     pub bytes_per_second: f64,
 }
 
-/// A producer that runs until it is told to end.
+/// A producer that runs until `finish` is called.
 pub struct Paced {
     stop: Arc<OnceLock<Instant>>,
     sender: JoinHandle<Result<()>>,
@@ -44,7 +45,8 @@ impl Paced {
         let stopped = Arc::clone(&stop);
         let mut next = Instant::now();
         let sender = std::thread::spawn(move || -> Result<()> {
-            // What was due before the end is still sent: it has waited longest.
+            // Batches that were due before the stop are still sent, because they have waited
+            // longest.
             while stopped.get().is_none_or(|end| next <= *end) {
                 std::thread::sleep(next.saturating_duration_since(Instant::now()));
                 stream.write_all(&frame)?;
@@ -70,7 +72,7 @@ impl Paced {
         })
     }
 
-    /// Microseconds from when each batch was due to its answer.
+    /// Stops the producer, and returns the microseconds from each batch's due time to its response.
     pub fn finish(self) -> Result<Histogram<u64>> {
         self.stop.get_or_init(Instant::now);
         let panicked = |_| anyhow!("the paced producer panicked");
@@ -78,7 +80,7 @@ impl Paced {
         self.receiver.join().map_err(panicked)?
     }
 
-    /// Runs for a while, or as long as `work` does.
+    /// Runs the producer for the duration of `work`.
     pub fn during<T>(load: &Load, work: impl FnOnce() -> Result<T>) -> Result<(T, Histogram<u64>)> {
         let paced = Paced::start(load)?;
         let result = work();
@@ -87,8 +89,9 @@ impl Paced {
     }
 }
 
-/// Runs `work` beside a producer on a topic of its own, and reports what that notices. Returns the
-/// brokers' CPU-seconds meanwhile, and how many of them the producer would have taken alone.
+/// Runs `work` alongside a producer on a separate topic, and reports the effect on that producer.
+/// Returns the brokers' CPU-seconds during `work`, and how many of them the producer alone would
+/// have used.
 pub(crate) fn beside<T>(
     target: &Target,
     (bytes_per_second, span): (f64, Duration),
@@ -102,7 +105,7 @@ pub(crate) fn beside<T>(
         batch_bytes: 16_384,
         bytes_per_second,
     };
-    // Not counted: code that runs for the first time.
+    // An unmeasured run warms up code that runs for the first time.
     let ((), first) = Paced::during(&live, || nap(span / 2))?;
     let (percent, alone) = Paced::during(&live, || target.idle_percent(span))?;
     let began = Instant::now();

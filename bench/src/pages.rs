@@ -1,4 +1,4 @@
-//! Writing pages of results: tables, the parts of a page that a command owns, and whole files.
+//! Writes result pages: tables, the generated sections of a page, and whole files.
 
 use anyhow::{Context as _, Result};
 use std::fs;
@@ -21,7 +21,7 @@ pub(crate) fn with_part(page: &str, name: &str, part: &str) -> Result<String> {
     Ok(format!("{before}{begin}\n\n{part}\n{end}{after}"))
 }
 
-/// Whole or not at all: a run may be interrupted.
+/// Writes a file atomically, because a run may be interrupted.
 pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
     let partial = path.with_extension("partial");
     let written = fs::write(&partial, text).and_then(|()| fs::rename(&partial, path));

@@ -1,4 +1,4 @@
-//! Brokers that are started for a measurement, from nothing, and ended after it.
+//! Brokers that are started fresh for a measurement and stopped after it.
 
 use crate::process::Meter;
 use crate::wire::Client;
@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Whom to start.
+/// The broker implementation to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Kind {
     Ottla,
@@ -29,21 +29,21 @@ impl Kind {
     }
 }
 
-/// Where things are.
+/// The paths and settings needed to start brokers.
 #[derive(Clone, Debug)]
 pub struct Places {
     /// The built `ottla`.
     pub ottla: PathBuf,
     /// `scripts/kafka-server` of the clone.
     pub kafka_server: PathBuf,
-    /// Folders of the brokers are made here; it should be on a real disk.
+    /// The parent of the brokers' data directories. It should be on a real disk.
     pub data: PathBuf,
     /// How much longer each sync of Ottla takes. Unless it is zero, Ottla runs under `strace`.
     pub sync_delay: Duration,
 }
 
 impl Places {
-    /// By the name of its jar.
+    /// Returns Kafka's version, taken from the name of its jar.
     pub fn kafka_version(&self) -> Result<String> {
         let script = self.kafka_server.with_file_name("kafka-jars");
         let said = Command::new(script)
@@ -71,15 +71,15 @@ impl Places {
 pub struct Peer {
     pub kind: Kind,
     pub bootstrap: String,
-    /// From the start of the process until it serves everything.
+    /// The time from the process start until all partitions were served.
     pub ready: Duration,
     child: Child,
     port: u16,
-    /// Of its HTTP, or of Kafka's controller.
+    /// Ottla's HTTP port, or Kafka's controller port.
     second_port: u16,
     folder: TempDir,
     places: Places,
-    /// Settings of the broker besides what it needs.
+    /// Broker settings in addition to the required ones.
     settings: Vec<String>,
 }
 
@@ -89,13 +89,13 @@ impl Peer {
         Peer::start_with(kind, places, &[])
     }
 
-    /// The same with lines of `server.properties`.
+    /// Like `start`, with additional lines of `server.properties`.
     pub fn start_with(kind: Kind, places: &Places, settings: &[&str]) -> Result<Peer> {
         let settings = settings.iter().map(|line| (*line).to_owned()).collect();
         Peer::start_at(kind, places, (free_port()?, free_port()?), settings)
     }
 
-    /// The same on ports that others know already.
+    /// Like `start_with`, on ports that were chosen in advance.
     pub fn start_at(
         kind: Kind,
         places: &Places,
@@ -139,7 +139,8 @@ impl Peer {
     fn wait_until_ready(&mut self, mut started: Instant) -> Result<Duration> {
         let deadline = started + Duration::from_secs(300);
         loop {
-            // Kafka's script formats the folder and then becomes the JVM: its start begins there.
+            // Kafka's script formats the directory and then execs the JVM. The startup time is
+            // measured from there.
             if self.kind == Kind::ApacheKafka
                 && fs::read(format!("/proc/{}/comm", self.pid()))? != b"java\n"
             {
@@ -157,12 +158,12 @@ impl Peer {
                 );
             }
             ensure!(Instant::now() < deadline, "not ready:\n{}", self.log_tail());
-            // To ask takes time from a broker that starts for seconds.
+            // Back off, because polling takes CPU time from a broker that needs seconds to start.
             std::thread::sleep(Duration::from_millis(1).max(started.elapsed() / 200));
         }
     }
 
-    /// Ottla answers clients before all its logs are open, Kafka only then.
+    /// Whether all logs are open. Ottla responds to clients before that, Kafka only afterwards.
     fn serves_everything(&self) -> bool {
         if self.kind == Kind::ApacheKafka {
             return true;
@@ -177,7 +178,7 @@ impl Peer {
         ask().unwrap_or(false)
     }
 
-    /// Where Ottla answers HTTP.
+    /// Returns Ottla's HTTP address.
     pub fn http(&self) -> String {
         format!("127.0.0.1:{}", self.second_port)
     }
@@ -190,7 +191,7 @@ impl Peer {
         Client::connect(&self.bootstrap)
     }
 
-    /// Where it keeps its data.
+    /// Returns the directory that holds the broker's data.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -241,7 +242,8 @@ impl Drop for Peer {
     }
 }
 
-/// With `-D` the broker stays the child, and the tracer ends with it.
+/// Builds the command for Ottla, under strace if syncs are delayed. With `-D` the broker remains
+/// our child, and the tracer exits with it.
 fn ottla_command(places: &Places) -> Command {
     const SYNCS: &str = "fdatasync,fsync,syncfs";
     if places.sync_delay.is_zero() {

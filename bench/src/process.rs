@@ -1,4 +1,4 @@
-//! What a process has used, from `/proc`.
+//! Reads a process's resource usage from `/proc`.
 
 use anyhow::{Context as _, Result};
 use std::collections::BTreeMap;
@@ -24,8 +24,9 @@ pub fn cpu_seconds(pid: u32) -> Result<f64> {
     Ok((user + system) / TICKS_PER_SECOND)
 }
 
-/// CPU time of processes from a moment on, by the scheduler's nanoseconds for each thread. A JVM's
-/// compiler threads are left out: a broker that has run for days no longer pays for them.
+/// Measures the CPU time of processes since its creation, from the scheduler's per-thread
+/// nanoseconds. A JVM's JIT compiler threads are excluded, because a long-running broker no longer
+/// pays for them.
 pub struct Meter {
     pids: Vec<u32>,
     by_thread: BTreeMap<PathBuf, f64>,
@@ -38,7 +39,7 @@ impl Meter {
         for pid in pids {
             by_ticks += cpu_seconds(*pid).with_context(|| format!("there is no process {pid}"))?;
             for thread in fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
-                // A thread may end while it is looked at.
+                // A thread may exit while it is being read.
                 if let Ok(seconds) = scheduled_seconds(&thread.path()) {
                     by_thread.insert(thread.path(), seconds);
                 }
@@ -51,12 +52,12 @@ impl Meter {
         })
     }
 
-    /// Not a number without a process.
+    /// Returns the CPU-seconds since the start, or NaN if there are no processes.
     pub fn seconds(&self) -> Result<f64> {
         Ok(self.working_and_compiling()?.0)
     }
 
-    /// Those seconds, and the ones of the compiler threads.
+    /// Returns the same as `seconds`, and the CPU-seconds of the JIT compiler threads.
     pub fn working_and_compiling(&self) -> Result<(f64, f64)> {
         if self.pids.is_empty() {
             return Ok((f64::NAN, f64::NAN));
@@ -64,7 +65,7 @@ impl Meter {
         let now = Meter::start(&self.pids)?;
         let since = |(thread, seconds)| seconds - self.by_thread.get(thread).unwrap_or(&0.0);
         let exact: f64 = now.by_thread.iter().map(since).sum();
-        // Only the ticks have the time of threads that ended. User and system time are each
+        // Only the tick counts include threads that have exited. User and system time are each
         // rounded down, so a difference of more than two ticks is the work of such threads.
         let coarse = now.by_ticks - self.by_ticks;
         let rounding = 2.0 * self.pids.len() as f64 / TICKS_PER_SECOND;
@@ -89,12 +90,12 @@ fn scheduled_seconds(thread: &Path) -> Result<f64> {
 
 /// CPU time of the calling thread so far.
 pub fn thread_cpu_seconds() -> Result<f64> {
-    // The scheduler adds up a thread's time when it leaves the core.
+    // Sleep briefly, because the scheduler updates a thread's time when it leaves the core.
     std::thread::sleep(std::time::Duration::from_micros(1));
     scheduled_seconds(Path::new("/proc/thread-self"))
 }
 
-/// Processors, memory and kernel, in words.
+/// Describes the machine's processors, memory and kernel.
 pub fn machine() -> Result<String> {
     let processors = fs::read_to_string("/proc/cpuinfo")?;
     let model = processors
@@ -110,7 +111,8 @@ pub fn machine() -> Result<String> {
     ))
 }
 
-/// Thousands of members have a connection each, and shells often allow 1,024.
+/// Raises the descriptor limit to its maximum. Thousands of members need a connection each, and
+/// shells often allow only 1,024.
 pub fn allow_all_descriptors() -> Result<()> {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
@@ -151,7 +153,7 @@ fn bytes_in(file: &str, key: &str) -> Result<u64> {
     Ok(kib * 1024)
 }
 
-/// Bytes that the process has had the disk read for it, `sendfile` included.
+/// Returns the bytes read from disk on behalf of the process, including by `sendfile`.
 pub fn read_bytes(pid: u32) -> Result<u64> {
     let io = fs::read_to_string(format!("/proc/{pid}/io"))?;
     let line = io
@@ -176,12 +178,12 @@ pub fn threads(pid: u32) -> Result<usize> {
     Ok(fs::read_dir(format!("/proc/{pid}/task"))?.count())
 }
 
-/// What the files below a folder take of the disk, reserved space included.
+/// Returns the disk space allocated to the files below `folder`, including preallocated space.
 pub fn allocated_bytes(folder: &Path) -> Result<u64> {
     let mut sum = 0;
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        // A file may go while it is looked at.
+        // A file may be deleted while it is being read.
         let Ok(metadata) = entry.metadata() else {
             continue;
         };
@@ -193,15 +195,15 @@ pub fn allocated_bytes(folder: &Path) -> Result<u64> {
     Ok(sum)
 }
 
-/// The times of all CPUs: user, nice, system, idle, waiting for a disk, two of interrupts, stolen.
+/// Returns the ticks of all CPUs: user, nice, system, idle, iowait, irq, softirq and steal.
 pub fn machine_ticks() -> Vec<f64> {
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
     let columns = text.split_whitespace().skip(1).take(8);
     columns.filter_map(|ticks| ticks.parse().ok()).collect()
 }
 
-/// How much of this machine's CPU time its host gives to others, from now on. Beyond a few percent
-/// the 99th percentile of a latency is the host's.
+/// Measures CPU steal time since its creation. Above a few percent, the 99th percentile of a
+/// latency reflects the host instead of the broker.
 pub struct Steal([f64; 2]);
 
 impl Steal {
@@ -217,7 +219,8 @@ impl Steal {
     }
 }
 
-/// Idle CPUs do not halt while the file is open. A busy host takes milliseconds to wake one.
+/// Keeps idle CPUs from halting while the returned file is open. A busy host takes milliseconds to
+/// wake a halted CPU.
 pub fn keep_cpus_awake() -> Result<fs::File> {
     const PATH: &str = "/dev/cpu_dma_latency";
     let mut file = fs::File::options().write(true).open(PATH).context(PATH)?;
@@ -225,7 +228,7 @@ pub fn keep_cpus_awake() -> Result<fs::File> {
     Ok(file)
 }
 
-/// The load average of the last minute: the company that a figure was taken in.
+/// Returns the one-minute load average, which shows the background load during a measurement.
 pub fn load_average() -> f64 {
     let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split(' ')

@@ -32,7 +32,7 @@ impl ProducerContext for Counts {
     }
 }
 
-/// A message for each key; one without goes to partition 0.
+/// Produces one message for each key. A message without a key goes to partition 0.
 pub fn produce_keys(
     bootstrap: &str,
     topic: &str,
@@ -76,7 +76,7 @@ pub fn produce_keys(
     Ok(elapsed)
 }
 
-/// Key and value of every message that the topic has.
+/// Calls `visit` with the key and value of every message in the topic.
 pub fn consume(
     bootstrap: &str,
     topic: &str,
@@ -115,7 +115,7 @@ pub(crate) fn consumer(
         .set("enable.auto.offset.store", "false")
         .set("enable.partition.eof", tells_ends.to_string())
         .set("socket.nagle.disable", "true")
-        // By default it sleeps for a second whenever its queue is full.
+        // By default librdkafka sleeps for a second whenever its queue is full.
         .set("fetch.queue.backoff.ms", "5")
         .create()?;
     let mut all = TopicPartitionList::new();
@@ -158,7 +158,7 @@ impl Group {
         Ok(group)
     }
 
-    /// How many of so many records each member got.
+    /// Reads `records` records, and returns how many each member got.
     pub fn read(self, records: u64) -> Result<Vec<u64>> {
         let mut read = vec![0; self.0.len()];
         crate::wire::patiently(|| {
@@ -174,7 +174,8 @@ impl Group {
             );
             Ok(())
         })?;
-        // Each takes a while to leave, and those who stay would rebalance meanwhile.
+        // Close the members concurrently: each takes a while to leave, and the remaining ones would
+        // rebalance meanwhile.
         std::thread::scope(|scope| {
             for member in self.0 {
                 scope.spawn(move || drop(member));

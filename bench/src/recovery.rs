@@ -1,4 +1,4 @@
-//! How long a broker is away: at a first start, and after `kill -9`.
+//! Measures a broker's startup time, at its first start and after `kill -9`.
 
 use crate::peer::{Kind, Peer, Places};
 use crate::report::Report;
@@ -77,6 +77,6 @@ pub fn killed(
         "start after kill -9 to the first acknowledged record, s",
         away,
     );
-    // Also without a sync: a kill alone does not empty the page cache.
+    // No record may be lost even without a sync, because a kill does not empty the page cache.
     stored::check(&peer.bootstrap, &topic, written.records + next.records)
 }

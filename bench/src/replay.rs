@@ -1,7 +1,7 @@
-//! The raw replayer: one Produce request, encoded once, sent again and again over blocking sockets.
+//! The raw replayer: it encodes one Produce request and sends it repeatedly over blocking sockets.
 //!
-//! It costs about a tenth of a CPU-second per GB, so that a broker reaches its limit first. Without
-//! idempotence nothing in the request changes from one to the next; the broker gives the offsets.
+//! It costs about 0.1 CPU-seconds per GB, so the broker saturates first. Without idempotence every
+//! request is identical; the broker assigns the offsets.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -22,30 +22,31 @@ use crate::wire::text;
 const PRODUCE: i16 = 0;
 const PRODUCE_VERSION: i16 = 8;
 
-/// What is sent.
+/// The parameters of the load.
 #[derive(Clone, Debug, Default)]
 pub struct Load {
     pub bootstrap: String,
     pub topic: String,
-    /// One connection each; connection i writes to partition i modulo this topic's partitions.
+    /// The number of connections. Connection i writes to partition i modulo `partitions`.
     pub connections: usize,
     pub partitions: i32,
     pub record_bytes: usize,
     pub batch_bytes: usize,
-    /// Requests on the way per connection.
+    /// In-flight requests per connection.
     pub in_flight: usize,
     /// In total, over all connections.
     pub total_bytes: u64,
     /// 1, or -1 for all.
     pub acks: i16,
-    /// Compressed, a batch holds text; its sizes, and the bytes that are counted, are those before.
+    /// A compressed batch contains text. Sizes and byte counts refer to the uncompressed data.
     pub codec: Compression,
-    /// The software, and its version, that each connection says it is.
+    /// The client software name and version that each connection reports.
     pub software: Option<(String, String)>,
 }
 
 impl Load {
-    /// Records of 1,000 bytes to partition 0 with `acks=1`, five requests on the way.
+    /// Returns a load of 1,000-byte records to partition 0, with `acks=1` and five requests in
+    /// flight.
     pub fn new(bootstrap: &str, topic: &str, batch_bytes: usize, total_bytes: u64) -> Load {
         Load {
             bootstrap: bootstrap.to_owned(),
@@ -62,7 +63,7 @@ impl Load {
     }
 }
 
-/// What came of it.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
     pub bytes: u64,
@@ -77,7 +78,7 @@ pub fn batch(batch_bytes: usize, record_bytes: usize) -> Result<(Bytes, u32)> {
     batch_in(Compression::None, batch_bytes, record_bytes)
 }
 
-/// The same in a codec.
+/// Like `batch`, compressed with `codec`.
 pub(crate) fn batch_in(
     codec: Compression,
     batch_bytes: usize,
@@ -103,7 +104,7 @@ pub(crate) fn batch_in(
     Ok((builder.build()?.freeze(), count))
 }
 
-/// Words of eight letters, each one of a thousand.
+/// Fills `text` with eight-letter words from a vocabulary of a thousand.
 fn write_text(text: &mut [u8], rng: &mut impl RngCore) {
     for word in text.chunks_mut(8) {
         let seed = u64::from(rng.next_u32() % 1_000);
@@ -137,7 +138,7 @@ pub(crate) fn frame(topic: &str, partition: i32, acks: i16, batch: &[u8]) -> Res
     Ok(buf.freeze())
 }
 
-/// From a microsecond to a minute.
+/// Returns a latency histogram with a range from one microsecond to one minute.
 pub(crate) fn histogram() -> Result<Histogram<u64>> {
     Ok(Histogram::new_with_bounds(1, 60_000_000, 3)?)
 }
@@ -220,7 +221,7 @@ fn send(
     Ok(latency_us)
 }
 
-/// Says which software this is.
+/// Sends the client software name and version in an ApiVersions request.
 fn introduce(stream: &mut Stream, name: &str, version: &str) -> Result<()> {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text(name))

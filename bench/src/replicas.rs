@@ -1,5 +1,5 @@
-//! Three brokers on this machine that copy a topic among them, and one producer that waits for all:
-//! what a gigabyte costs the cluster. Each turn starts a cluster from nothing and warms it up.
+//! Measures the cluster's cost per gigabyte with three brokers on this machine that replicate a
+//! topic, and a producer with acks=all. Each run starts a fresh cluster and warms it up.
 
 use crate::options::Common;
 use crate::peer::{Kind, Peer, Places, free_port};
@@ -17,14 +17,14 @@ pub struct Plan {
     /// GB that each measured row moves
     #[arg(long, default_value_t = 1.0)]
     gigabytes: f64,
-    /// Of both sides
+    /// Durability class of both clusters
     #[arg(long, default_value = "memory")]
     durability: Durability,
 }
 
 const GB: f64 = 1e9;
 
-/// What producers send: batches of a size on so many connections, and the part of the gigabytes.
+/// The loads: name, batch size, number of connections, and fraction of `--gigabytes`.
 const LOADS: [(&str, usize, usize, f64); 3] = [
     ("1 KB from 32 producers", 1_000, 32, 0.2),
     ("16 KB", 16_384, 1, 1.0),
@@ -73,9 +73,9 @@ fn settings(kind: Kind) -> Result<Vec<Settings>> {
     Ok(settings.collect())
 }
 
-/// A cluster of three, from nothing, with further lines of `server.properties`.
+/// Starts a fresh cluster of three, with additional lines of `server.properties`.
 pub fn start(kind: Kind, places: &Places, further: &[String]) -> Result<Vec<Peer>> {
-    // None is ready before a majority runs.
+    // Start the brokers concurrently, because none is ready until a majority is running.
     std::thread::scope(|scope| {
         let start = |(ports, lines): Settings| {
             Peer::start_at(kind, places, ports, [&lines, further].concat())

@@ -1,4 +1,4 @@
-//! Figures by row and broker: medians, ratios, and a table for people.
+//! Collects figures by row and broker, and reports medians and ratios in a readable table.
 
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -83,7 +83,8 @@ impl Report {
     }
 }
 
-/// Three significant digits are more than these figures are good for.
+/// Formats a figure briefly. The measurements are not accurate to more than three significant
+/// digits.
 pub(crate) fn short(value: f64) -> String {
     match value.abs() {
         size if size >= 100.0 || size.fract() == 0.0 => format!("{value:.0}"),

@@ -1,5 +1,5 @@
-//! What more cores would add, and what grows with ten times the load: Ottla alone, a new broker for
-//! each row. The tables are written into their page, between comments that name them.
+//! Measures how Ottla scales with more cores and with ten times the load, using a new broker for
+//! each row. The tables are written into their page between named marker comments.
 
 pub(crate) mod callgrind;
 mod cores;
@@ -19,7 +19,7 @@ use crate::peer::{Kind, Peer, Places};
 use crate::process;
 use work::Step;
 
-/// Of one measurement; there are over a hundred.
+/// The duration of one measurement. There are over a hundred.
 const DURATION: Duration = Duration::from_millis(400);
 
 type Part = fn(&Places) -> Result<String>;
@@ -29,7 +29,7 @@ pub fn run(places: &Places) -> Result<()> {
     let page = in_clone("docs/benchmarks/scale.md");
     let mut text = fs::read_to_string(&page).with_context(|| page.display().to_string())?;
     process::allow_all_descriptors()?;
-    // What needs tools and rights comes first, so that their lack costs no minute.
+    // Run the parts that need tools and privileges first, so that a missing one fails early.
     let parts: [(&str, Part); 4] = [
         ("machine", |_| machine()),
         ("threads", cores::threads),
@@ -52,7 +52,7 @@ fn machine() -> Result<String> {
     ))
 }
 
-/// A broker with so many network threads, and one coordinator for all groups.
+/// Starts a broker with `threads` network threads and one coordinator for all groups.
 fn start(places: &Places, threads: usize) -> Result<Peer> {
     let threads = format!("ottla.worker.threads={threads}");
     let settings = [
@@ -63,7 +63,7 @@ fn start(places: &Places, threads: usize) -> Result<Peer> {
     Peer::start_with(Kind::Ottla, places, &settings)
 }
 
-/// What a tool prints, if it succeeds.
+/// Runs a tool and returns its output if it succeeds.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let done = command
         .output()
@@ -76,7 +76,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 struct Timed {
     requests: f64,
     per_second: f64,
-    /// Of the whole broker, the kernel's work for it included, per request.
+    /// The whole broker's CPU time per request, including kernel time.
     cpu_us: f64,
 }
 

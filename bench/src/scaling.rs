@@ -1,5 +1,6 @@
-//! Whether the cost of a question grows only with what it is about: a difference and a revert of
-//! ten times the keys, and one key at a time beside unrelated partitions. Commands are timed whole.
+//! Checks that a state query's cost depends only on the data that it covers: a diff and a revert
+//! with ten times the keys, and single-key lookups alongside unrelated partitions. Whole commands
+//! are timed.
 
 use std::fmt::Write as _;
 use std::process::{Command, Stdio};
@@ -54,7 +55,7 @@ pub fn run(places: &Places) -> Result<Report> {
     Ok(report)
 }
 
-/// Between what was written and what will be.
+/// Returns a time strictly after all earlier writes and before all later ones.
 fn now_ms() -> Result<i64> {
     let pause = || crate::nap(std::time::Duration::from_millis(20));
     pause()?;
@@ -63,7 +64,7 @@ fn now_ms() -> Result<i64> {
 }
 
 impl Run<'_> {
-    /// Answers the seconds that it took.
+    /// Runs a CLI command and returns its duration in seconds.
     fn ottla(&self, line: &str) -> Result<f64> {
         self.reading(line, Stdio::null())
     }
@@ -82,7 +83,7 @@ impl Run<'_> {
         Ok(began.elapsed().as_secs_f64())
     }
 
-    /// Every key gets a value of 100 bytes, in an order of its own.
+    /// Writes a 100-byte value for every key, in an order that depends on `version`.
     fn fill(&self, topic: &str, keys: usize, version: u64) -> Result<()> {
         let (mut order, mut lines) = (Vec::from_iter(0..keys), String::new());
         order.shuffle(&mut rand::rngs::StdRng::seed_from_u64(version));
@@ -109,7 +110,7 @@ impl Run<'_> {
         Ok([diff, revert])
     }
 
-    /// The median, in seconds.
+    /// Returns the median duration of a single-key lookup, in seconds.
     fn one_key(&self, time_ms: i64) -> Result<f64> {
         let get = |_| self.ottla(&format!("state get accounts a --at {time_ms}"));
         let mut all = (0..GETS).map(get).collect::<Result<Vec<_>>>()?;

@@ -1,7 +1,7 @@
-//! Runs the rows of a table of scenarios on one or two sides, in turns.
+//! Runs a table of scenarios on one side, or alternately on two.
 //!
-//! Scenarios that only send load share one warm broker for each side, and delete their topics after
-//! each turn. A turn that fails gives no figures; its broker is replaced, and the run goes on.
+//! Scenarios that only send load share one warm broker per side, and delete their topics after each
+//! run. A failed run gives no figures; its broker is replaced, and the benchmark continues.
 
 mod cluster;
 pub mod floors;
@@ -24,7 +24,8 @@ use crate::wire::Client;
 use results::{Measured, Results};
 use table::{Book, Needs, Scenario, Syncs, Work};
 
-/// Of shared brokers, on both sides: files go soon, and groups do not wait for long timers.
+/// The settings of shared brokers on both sides: files are deleted promptly, and groups use short
+/// timers.
 const SETTINGS: [&str; 7] = [
     "log.retention.check.interval.ms=1000",
     "log.segment.delete.delay.ms=100",
@@ -35,21 +36,21 @@ const SETTINGS: [&str; 7] = [
     "group.consumer.session.timeout.ms=6000",
 ];
 
-/// A JVM that has just started is warmed up for so many times as long.
+/// The factor by which the warm-up is longer for a newly started JVM.
 const COLD_FACTOR: u32 = 4;
 
-/// What `scenarios` and `floors` both take.
+/// The options shared by `scenarios` and `floors`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Choice {
-    /// Which to run, in this order [default: all]
+    /// Scenarios to run, in this order [default: all]
     ids: Vec<String>,
     #[command(flatten)]
     common: Common,
-    /// Factor on bytes and durations; below 0.1, partitions and members get fewer, too
+    /// Scale factor for bytes and durations; below 0.1 it also reduces partitions and members
     #[arg(long, default_value_t = 1.0, value_parser = factor)]
     scale: f64,
-    /// Folder of the results and their page [default: docs/benchmarks; with --only, --against or
-    /// --bootstrap that of the data]
+    /// Directory of the results and their page [default: docs/benchmarks; with --only, --against or
+    /// --bootstrap the data directory]
     #[arg(long)]
     out: Option<PathBuf>,
     /// Measure nothing: write the page again from the saved results
@@ -61,23 +62,22 @@ pub struct Choice {
 pub struct Plan {
     #[command(flatten)]
     choice: Choice,
-    /// Turns of each side
+    /// Number of runs of each side
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pairs: u32,
-    /// Seconds for which a JVM gets a scenario's load before it counts; four times that after its
-    /// start
+    /// Warm-up seconds of a JVM for each scenario; four times as long after it starts
     #[arg(long, default_value_t = 30)]
     warm_up: u32,
-    /// Of the records on both sides, where the scenario does not fix it
+    /// Durability class on both sides, unless the scenario sets it
     #[arg(long, default_value = "memory")]
     durability: Durability,
-    /// Another binary of Ottla, in the place of Apache Kafka
+    /// Compare with another Ottla binary instead of Apache Kafka
     #[arg(long, value_name = "PATH", conflicts_with_all = ["only", "bootstrap"])]
     against: Option<PathBuf>,
-    /// Measure a broker that runs already, of any make, without TLS or login
+    /// Measure a running Kafka-compatible broker, without TLS or authentication
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "only")]
     bootstrap: Option<String>,
-    /// Its process, to count CPU time; for a cluster several, with commas
+    /// The broker's process ID, to measure CPU time; comma-separated for a cluster
     #[arg(long, requires = "bootstrap", value_delimiter = ',')]
     pid: Vec<u32>,
     #[arg(skip)]
@@ -90,7 +90,7 @@ fn factor(text: &str) -> Result<f64> {
     Ok(factor)
 }
 
-/// What a scenario is told, and where it leaves its figures.
+/// The parameters of one run of a scenario, and the report for its figures.
 struct Turn<'a> {
     kind: Kind,
     places: &'a Places,
@@ -99,11 +99,11 @@ struct Turn<'a> {
     /// Zero for Ottla.
     warm_up: Duration,
     sustain: Duration,
-    /// Its figures are thrown away.
+    /// Whether this is a warm-up run, whose figures are discarded.
     warming: bool,
     report: Report,
-    /// A broker whose many files go only after the last turn: ext4 makes new files slowly
-    /// right after thousands were deleted.
+    /// A stopped broker whose many files are deleted only after the last run, because ext4 creates
+    /// files slowly right after thousands were deleted.
     ended: Option<Peer>,
 }
 
@@ -112,12 +112,12 @@ impl Turn<'_> {
         self.report.add(self.kind, figure, value);
     }
 
-    /// Of bytes or records.
+    /// Scales a number of bytes or records.
     fn amount(&self, full: f64) -> u64 {
         (full * self.scale).ceil() as u64
     }
 
-    /// Of partitions, members or groups.
+    /// Scales a number of partitions, members or groups.
     fn count(&self, full: usize) -> usize {
         (full as f64 * (self.scale * 10.0).min(1.0)).ceil() as usize
     }
@@ -126,7 +126,7 @@ impl Turn<'_> {
         Duration::from_secs_f64(full_seconds * self.scale)
     }
 
-    /// Small turns that do not count: one, and more until the time is over.
+    /// Runs small unmeasured loads, at least once and until the warm-up time has passed.
     fn warm(&self, mut work: impl FnMut(&mut Turn<'_>) -> Result<()>) -> Result<()> {
         let began = Instant::now();
         loop {
@@ -153,9 +153,9 @@ struct Side {
     places: Places,
     ended: Vec<Peer>,
     shared: Option<Peer>,
-    /// What that broker was started with, besides [`SETTINGS`].
+    /// The settings that the shared broker was started with, in addition to [`SETTINGS`].
     settings: &'static [&'static str],
-    /// The scenario that it has been warmed up for.
+    /// The scenario that the shared broker has been warmed up for.
     warm_for: Option<&'static str>,
 }
 
@@ -202,7 +202,7 @@ impl Side {
     fn target(&mut self, plan: &Plan, durability: Durability) -> Result<Target> {
         if let Some(bootstrap) = &plan.bootstrap {
             let mut target = Target::running(self.kind, bootstrap, &plan.pid, durability);
-            // Only a process says that the broker is on this machine.
+            // Only a process ID shows that the broker is on this machine.
             target.scratch = plan.pid.first().map(|_| self.places.data.clone());
             return Ok(target);
         }
@@ -211,7 +211,7 @@ impl Side {
         }
         let mut settings = [&SETTINGS, self.settings].concat();
         if self.kind == Kind::ApacheKafka {
-            // Or it deletes no file in its first half minute.
+            // Otherwise Kafka deletes no files in its first 30 seconds.
             settings.push("log.initial.task.delay.ms=100");
         }
         let peer = Peer::start_with(self.kind, &self.places, &settings)?;
@@ -319,7 +319,7 @@ impl Plan {
             Work::Starts(_) => Some("it must start or kill the broker"),
             Work::Loads(Needs::Files(_), _) => Some("it needs the broker's files"),
             Work::Loads(Needs::OneBroker, _) => {
-                // A broker that does not answer fails the turn.
+                // If the broker does not respond, the scenario is not skipped, and its run fails.
                 let brokers = Client::connect(bootstrap).ok()?.brokers().ok()?;
                 (brokers.len() > 1).then_some("its client speaks to one broker, not to a cluster")
             }
@@ -339,7 +339,7 @@ impl Plan {
         sides.iter_mut().for_each(|side| side.prepare(scenario));
         let steal = Steal::begin();
         for pair in 0..self.pairs as usize {
-            // Who goes first changes from pair to pair.
+            // Alternate which side runs first.
             for place in 0..sides.len() {
                 let column = (pair + place) % sides.len();
                 let (side, began) = (&mut sides[column], Instant::now());

@@ -1,4 +1,5 @@
-//! The schema registry: lookups among a thousand versions, beside the cheapest route that there is.
+//! Benchmarks schema registry lookups among a thousand versions, compared with the cheapest HTTP
+//! route.
 
 use std::process::Command;
 

@@ -1,9 +1,9 @@
-//! Ottla and Apache Kafka from nothing, in turns, under the same load.
+//! Runs fresh Ottla and Apache Kafka brokers alternately under the same load.
 //!
-//! Each turn starts a broker on an empty folder, warms it up with load that is not counted (a JVM
-//! compiles while it warms up), and then takes every figure. Pairs of turns give ratios; the result
-//! is the median over the pairs. The main figure is CPU-seconds of the broker per GB, because wall
-//! time on a shared machine says more about the neighbours.
+//! Each run starts a broker on an empty directory, warms it up with unmeasured load (for the JVM's
+//! JIT compiler), and then measures every figure. Each pair of runs gives a ratio, and the result
+//! is the median over the pairs. The main figure is the broker's CPU-seconds per GB, because wall
+//! time on a shared machine mostly reflects other workloads.
 
 use ottla_client::blocking::Access;
 use ottla_protocol::batch::{Compression, RecordBatchView};
@@ -29,7 +29,7 @@ pub struct Plan {
     /// GB moved before each row, not counted
     #[arg(long, default_value_t = 0.5)]
     pub warm_up: f64,
-    /// Of both sides
+    /// Durability class of both brokers
     #[arg(long, default_value = "memory")]
     pub durability: Durability,
 }
@@ -54,10 +54,10 @@ impl Way {
 
 const GB: f64 = 1e9;
 const RECORD_BYTES: usize = 1000;
-/// CPU-seconds after which a figure that needs no broker is good enough.
+/// The CPU-seconds for which an in-process measurement runs to be accurate enough.
 const WALKED_SECONDS: f64 = 0.3;
 
-/// The two sizes of batches: what a client sends when hurried, and when allowed to wait.
+/// The two batch sizes: typical of a client tuned for latency, and of one tuned for throughput.
 const BATCHES: [(&str, usize); 2] = [("16 KB", 16_384), ("1 MB", 1_000_000)];
 
 pub fn run(plan: &Plan) -> Result<()> {
@@ -71,7 +71,8 @@ pub fn run(plan: &Plan) -> Result<()> {
     })
 }
 
-/// What looking at all records of a batch costs by itself: in this process, by the broker's code.
+/// Measures the cost of iterating over a batch's records alone, with the broker's code in this
+/// process.
 fn walk(report: &mut Report) -> Result<()> {
     let own = std::process::id();
     for codec in Compression::ALL {
@@ -100,7 +101,7 @@ fn walk(report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// One broker's turn: start, idle figures, warm-up, every row, end.
+/// One broker's run: start, idle figures, warm-up, all rows, and stop.
 fn turn(plan: &Plan, kind: Kind, places: &Places, report: &mut Report) -> Result<()> {
     let mut peer = Peer::start(kind, places)?;
     report.add(
@@ -176,8 +177,8 @@ fn batches(
     Ok(())
 }
 
-/// What it costs to look into batches of 16 KB in each codec, and what is left where the broker
-/// knows that it need not.
+/// Measures the cost of validating 16 KB batches in each codec, and the remaining cost for a known
+/// client whose batches the broker does not decompress.
 fn compressed(plan: &Plan, peer: &Peer, report: &mut Report) -> Result<()> {
     let known = Some(("apache-kafka-java".to_owned(), "4.4.0".to_owned()));
     for codec in &Compression::ALL[1..] {

@@ -1,4 +1,4 @@
-//! The replayer by itself, on a broker that runs: the load for a profile.
+//! Runs the replayer alone against a running broker, as load for profiling.
 
 use anyhow::{Context as _, Result};
 use ottla_protocol::batch::Compression;
@@ -31,7 +31,7 @@ pub struct Produce {
     /// gzip, snappy, lz4 or zstd: batches hold text, and bytes are counted before compression
     #[arg(long, default_value = "none")]
     codec: String,
-    /// NAME/VERSION that the connections say they are, such as apache-kafka-java/4.4.0
+    /// Client software that the connections report as NAME/VERSION, such as apache-kafka-java/4.4.0
     #[arg(long)]
     software: Option<String>,
     /// The broker's process, to count its CPU time
@@ -39,7 +39,7 @@ pub struct Produce {
     pid: Option<u32>,
 }
 
-/// Of the broker and of this process.
+/// Returns CPU meters for the broker and for this process.
 fn meters(pid: Option<u32>) -> Result<[Meter; 2]> {
     Ok([
         Meter::start(pid.as_slice())?,

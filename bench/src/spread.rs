@@ -1,7 +1,8 @@
-//! One connection that writes a batch to each of very many partitions, in requests of many.
+//! Writes a batch to each of very many partitions over one connection, with many partitions per
+//! request.
 //!
-//! What a partition refuses is sent again until it is taken, and counted: a broker may have
-//! acknowledged a topic before it can serve it.
+//! Rejected writes are counted and retried until they succeed, because a broker may acknowledge a
+//! topic's creation before it can serve the topic.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
@@ -16,7 +17,7 @@ const PRODUCE_VERSION: i16 = 8;
 const LIMIT: Duration = Duration::from_secs(300);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// Topics `NAME-0` to `NAME-(topics - 1)` of so many partitions each.
+/// The topics `NAME-0` to `NAME-(topics - 1)`, each with `partitions` partitions.
 #[derive(Clone, Debug)]
 pub struct Topics {
     pub name: String,
@@ -31,7 +32,7 @@ impl Topics {
     }
 }
 
-/// What came of a pass over all partitions.
+/// The result of a pass over all partitions.
 #[derive(Debug)]
 pub struct Outcome {
     pub elapsed: Duration,
@@ -39,7 +40,7 @@ pub struct Outcome {
     pub refused: u64,
 }
 
-/// Writes one batch to each partition, one request per topic, one request on the way.
+/// Writes one batch to each partition, with one request per topic and one request in flight.
 pub fn write_each(bootstrap: &str, topics: &Topics, batch: &[u8]) -> Result<Outcome> {
     let mut stream = TcpStream::connect(bootstrap)?;
     stream.set_nodelay(true)?;
@@ -95,7 +96,7 @@ fn frame(topic: &str, partitions: &[i32], batch: &[u8]) -> Result<Bytes> {
     Ok(buf.freeze())
 }
 
-/// Reads one answer; the partitions in it that did not take their batch.
+/// Reads one response, and returns the partitions that rejected their batch.
 fn refusals(stream: &mut TcpStream) -> Result<Vec<i32>> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;

@@ -1,5 +1,5 @@
-//! State reconstruction beside what people do without it: a librdkafka consumer that fills a map.
-//! The log is in the page cache. Apache Kafka has nothing to put beside it.
+//! Compares state reconstruction with the usual alternative, a librdkafka consumer that fills a
+//! map. The log is in the page cache. Apache Kafka has no equivalent.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_client::cluster::{Access, ClientOptions, Cluster};
@@ -35,12 +35,13 @@ const PARTITIONS: i32 = 8;
 const VALUE_BYTES: usize = 174;
 /// Records between the snapshot and the cut.
 const BEHIND_SNAPSHOT: u64 = 10_000;
-/// So many ask at once beside the producer.
+/// The number of concurrent readers that run alongside the producer.
 const READERS: usize = 4;
-/// The producer is alone and beside them in turns, so that both meet the same machine.
+/// The producer runs alternately alone and with the readers, so that both cases see the same
+/// machine conditions.
 const ROUNDS: usize = 9;
 const TURN: Duration = Duration::from_secs(3);
-/// Readers have begun by then, or the broker has noticed that they are gone.
+/// The time for the readers to start, or for the broker to notice that they have gone.
 const SETTLE: Duration = Duration::from_secs(4);
 
 struct Run {
@@ -109,7 +110,7 @@ fn connect(bootstrap: &str) -> Result<Cluster> {
     })?)
 }
 
-/// With the seconds that it took, those for connecting included.
+/// Runs a query, and returns its result and its duration in seconds, including connecting.
 fn ask<T>(
     bootstrap: &str,
     work: impl FnOnce(&mut Remote<'_>) -> Result<T, StateError>,
@@ -128,7 +129,8 @@ fn digest(brokers: &mut Remote<'_>) -> Result<Vec<Digest>, StateError> {
     latest(brokers)?.digest(brokers)
 }
 
-/// What it costs a producer that one core is busy, whatever with. The loop is as nice as a pass.
+/// Runs `work` alongside a busy loop, as a baseline for the effect of any busy core on a producer.
+/// The loop has the same nice value as a state pass.
 fn beside_a_loop<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -145,7 +147,7 @@ fn beside_a_loop<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     })
 }
 
-/// Readers ask for digests, one after the other, as long as `work` takes.
+/// Runs `work` while readers request digests continuously.
 fn beside_digests<T>(bootstrap: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let is_over = AtomicBool::new(false);
     let reader = || {
@@ -167,7 +169,7 @@ fn beside_digests<T>(bootstrap: &str, work: impl FnOnce() -> Result<T>) -> Resul
     })
 }
 
-/// Key and value of each record; answers how many.
+/// Calls `visit` with the key and value of each record, and returns the record count.
 fn read_state(
     brokers: &mut Remote<'_>,
     mut visit: impl FnMut(&[u8], &[u8]),
@@ -201,7 +203,8 @@ impl Run {
         Ok((found, seconds))
     }
 
-    /// Each key once, then keys by chance: the last records lie all over the log.
+    /// Writes each key once and then random keys, so that the latest records are spread over the
+    /// log.
     fn write(&self, numbers: Range<u64>) -> Result<()> {
         let mut chance = rand::rngs::StdRng::seed_from_u64(numbers.end);
         let in_turn = if numbers.end >= self.keys {
@@ -225,7 +228,7 @@ impl Run {
         Ok(())
     }
 
-    /// The limit: one core reads the segments and hashes them, without looking for records.
+    /// Measures the baseline: one core reads and hashes the segments without parsing records.
     fn beside_the_limit(&mut self) -> Result<()> {
         let (began, mut size_bytes) = (Instant::now(), 0);
         let (mut buffer, mut hashed) = (vec![0; 256 << 10], Digest::default());
@@ -337,7 +340,8 @@ impl Run {
         Ok(())
     }
 
-    /// It is done when the broker is idle; the proof shows that it is there.
+    /// Enables the index and waits until the broker is idle, which means that the index is built.
+    /// The proof confirms that it exists.
     fn build_index(&mut self) -> Result<()> {
         let began = Instant::now();
         self.peer.client()?.set_topic(

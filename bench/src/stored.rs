@@ -1,5 +1,6 @@
-//! What a topic holds, held against what was acknowledged: a broker that loses records is not fast.
-//! Records are counted by their batches' headers, and aborted ones dropped as clients do.
+//! Checks a topic's contents against the acknowledgements, because the speed of a broker that loses
+//! records is meaningless. Records are counted from the batch headers, and aborted ones are dropped
+//! as clients do.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_protocol::batch::RecordBatchView;
@@ -12,16 +13,16 @@ use std::time::Instant;
 use crate::wire::{Client, EARLIEST, LATEST, LIMIT, patiently, text};
 
 const FETCH_VERSION: i16 = 11;
-/// What clients ask of one partition by default.
+/// The clients' default fetch size per partition.
 const FETCH_BYTES: i32 = 1 << 20;
 
 #[derive(Debug, Default)]
 pub struct Count {
-    /// Those that an application would get.
+    /// The records that an application would receive.
     pub records: u64,
     pub batches: u64,
     pub bytes: u64,
-    /// Offsets before the starts of the logs.
+    /// The number of offsets below the log start offsets.
     pub deleted: u64,
 }
 
@@ -37,7 +38,7 @@ pub fn ends(bootstrap: &str, topic: &str) -> Result<u64> {
     })
 }
 
-/// Reads all of a topic; again, if retention or a new leader came between.
+/// Reads and counts a whole topic, retrying if retention or a leader change interferes.
 pub fn count(bootstrap: &str, topic: &str) -> Result<Count> {
     patiently(|| {
         let mut count = Count::default();
@@ -54,7 +55,7 @@ pub fn count(bootstrap: &str, topic: &str) -> Result<Count> {
     })
 }
 
-/// Fails unless the end offsets, and the records that can be read, are those acknowledged.
+/// Fails unless both the end offsets and the readable records match the acknowledged count.
 pub fn check(bootstrap: &str, topic: &str, acknowledged: u64) -> Result<()> {
     agree(
         bootstrap,
@@ -64,7 +65,7 @@ pub fn check(bootstrap: &str, topic: &str, acknowledged: u64) -> Result<()> {
     )
 }
 
-/// The same for whoever has read them already.
+/// Like `check`, for a caller that has already read the records.
 pub fn agree(bootstrap: &str, topic: &str, acknowledged: u64, read: u64) -> Result<()> {
     let ends = ends(bootstrap, topic)?;
     ensure!(
@@ -74,7 +75,7 @@ pub fn agree(bootstrap: &str, topic: &str, acknowledged: u64, read: u64) -> Resu
     Ok(())
 }
 
-/// The same after a load that was cut off: records without an answer may be stored or not.
+/// Like `agree`, after a load that was cut off: unacknowledged records may or may not be stored.
 pub fn between(bootstrap: &str, topic: &str, sent: RangeInclusive<u64>, read: u64) -> Result<()> {
     let ends = ends(bootstrap, topic)?;
     ensure!(
@@ -84,7 +85,7 @@ pub fn between(bootstrap: &str, topic: &str, sent: RangeInclusive<u64>, read: u6
     Ok(())
 }
 
-/// Adds what a partition has at these offsets, in an isolation level, to `count`.
+/// Adds a partition's records in `offsets`, at isolation level `level`, to `count`.
 pub fn read(
     client: &mut Client,
     from: (&str, i32),

@@ -1,8 +1,8 @@
-//! What a sync costs on this disk, without any broker: after an append to a file that grows, to
-//! one whose space is reserved, and to one that was written before.
+//! Measures the cost of a sync on this disk, without a broker, after an append to a growing file,
+//! to a preallocated file and to a prewritten file.
 //!
-//! The three take turns within each round, so that a busy machine is as unkind to all. The third
-//! is what small syncs of class `commit` get; ADR 12 says why larger ones do not.
+//! The three alternate within each round, so that background load affects all equally. Small syncs
+//! of class `commit` use a prewritten file; ADR 12 explains why larger ones do not.
 
 use anyhow::{Context as _, Result};
 use hdrhistogram::Histogram;

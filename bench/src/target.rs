@@ -1,5 +1,5 @@
-//! The brokers that a load is aimed at, whoever started them. Topics and groups that are made here
-//! have names that nobody else has, and only those are deleted.
+//! The brokers that receive a load, whether or not this program started them. Topics and groups
+//! created here have unique names, and only those are deleted.
 
 use anyhow::{Context as _, Result, ensure};
 use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
@@ -12,7 +12,7 @@ use crate::process::Meter;
 use crate::wire::{Client, owned, patiently};
 use crate::{ballast, replay, stored};
 
-/// What an acknowledgement promises, on both sides.
+/// The durability that an acknowledgement guarantees, on both sides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Durability {
     /// No sync, as Kafka by default
@@ -35,7 +35,7 @@ impl Durability {
         }
     }
 
-    /// The settings of a topic that make this promise.
+    /// Returns the topic settings that give this guarantee.
     pub fn of_topic(self, kind: Kind) -> Vec<(String, String)> {
         owned(self.setting(kind).as_slice())
     }
@@ -54,13 +54,13 @@ impl Durability {
 }
 
 pub struct Target {
-    /// Whose settings it takes: whatever is not Ottla gets Kafka's.
+    /// Selects the settings to use. Any broker other than Ottla gets Kafka's.
     pub kind: Kind,
     pub bootstrap: String,
-    /// Without any, CPU time is not a number.
+    /// The brokers' process IDs. If there are none, CPU time is NaN.
     pub pids: Vec<u32>,
     pub durability: Durability,
-    /// Where memory is warmed and bare loops write; without it, neither happens.
+    /// The directory for memory ballast and for the bare loops. Without it, both are skipped.
     pub scratch: Option<PathBuf>,
     log_dir: Option<PathBuf>,
     replicas: i16,
@@ -91,7 +91,7 @@ impl Target {
         }
     }
 
-    /// Topics have a replica on each of them.
+    /// Returns a target whose topics have a replica on each of `peers`.
     pub fn of_all(peers: &[Peer], durability: Durability) -> Target {
         Target {
             pids: peers.iter().map(Peer::pid).collect(),
@@ -108,7 +108,7 @@ impl Target {
         self.log_dir.as_deref().context("its files are not known")
     }
 
-    /// Creates a topic, waits until all its replicas are at work, and returns its name.
+    /// Creates a topic, waits until all its replicas are in sync, and returns its name.
     pub fn topic(&self, partitions: i32, settings: &[(&str, &str)]) -> Result<String> {
         let (name, replicas) = (unique_name(), self.replicas as usize);
         let mut client = self.client()?;
@@ -126,7 +126,7 @@ impl Target {
         Ok(name)
     }
 
-    /// For the replayer: a new topic of one partition, at its leader.
+    /// Creates a topic with one partition, and returns a replayer load for its leader.
     pub fn replay(&self, batch_bytes: usize, bytes: u64) -> Result<replay::Load> {
         let topic = self.topic(1, &[])?;
         let leader = self.client()?.leaders(&topic, 1)?.into_keys().next();
@@ -134,7 +134,7 @@ impl Target {
         Ok(replay::Load::new(&leader, &topic, batch_bytes, bytes))
     }
 
-    /// Cleans also after work that has failed, whose error comes first.
+    /// Cleans up even if `work` has failed. The error of `work` takes precedence.
     pub fn cleaned_after(&self, work: Result<()>) -> Result<()> {
         let cleaned = self.clean();
         work.and(cleaned)
@@ -153,12 +153,12 @@ impl Target {
         Ok((work()?, meter.seconds()?))
     }
 
-    /// Percent of a core that they use while nothing is asked of them.
+    /// Returns the percentage of a core that the brokers use while this thread sleeps for `span`.
     pub fn idle_percent(&self, span: Duration) -> Result<f64> {
         Ok(self.cpu_of(|| crate::nap(span))?.1 * 100.0 / span.as_secs_f64())
     }
 
-    /// Runs `work` with warm memory for so many bytes on each replica.
+    /// Runs `work` with enough warm memory for `bytes` bytes on each replica.
     pub fn writing<T>(&self, bytes: u64, work: impl FnOnce() -> Result<T>) -> Result<T> {
         match &self.scratch {
             Some(folder) => ballast::during(folder, bytes * self.replicas as u64, work),
@@ -166,7 +166,7 @@ impl Target {
         }
     }
 
-    /// Deletes what was made here.
+    /// Deletes the topics and groups that were created here.
     pub fn clean(&self) -> Result<()> {
         let (topics, groups) = (self.topics.take(), self.groups.take());
         let deleted = self
@@ -175,7 +175,8 @@ impl Target {
         deleted.with_context(|| format!("these topics may be left: {topics:?}"))
     }
 
-    /// Gives them a few seconds to end deleting and compiling, which the next turn would feel.
+    /// Gives the brokers a few seconds to finish deleting files and JIT compiling, which would
+    /// disturb the next run.
     pub fn settle(&self) -> Result<()> {
         for _ in 0..20 {
             let percent = self.idle_percent(Duration::from_millis(200))?;

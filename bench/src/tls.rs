@@ -19,7 +19,7 @@ pub struct Plan {
     common: Common,
     #[arg(long, default_value_t = 1)]
     pairs: u32,
-    /// GB that each measured row moves, after as much that is not counted
+    /// GB moved in each measured row, after an equal warm-up
     #[arg(long, default_value_t = 0.5)]
     gigabytes: f64,
 }

@@ -1,9 +1,9 @@
-//! librdkafka's producers on a new topic, and its consumers at the tail.
+//! Runs librdkafka producers on a new topic, and consumers at the log end.
 //!
-//! With a rate the loop is open: record n is due n / rate after the start, and is late from then
-//! on, whenever it could be sent. A first record to each partition makes the connections, before
-//! any clock runs. A run fails unless all that was sent is acknowledged, stored and read;
-//! only a load with a [`Load::cutoff`] may end without some answers.
+//! With a rate the load is an open loop: record n is due n / rate after the start, and its latency
+//! is measured from then, whenever it could be sent. A first record to each partition opens the
+//! connections before timing starts. A run fails unless every sent record is acknowledged, stored
+//! and read; only a load with a [`Load::cutoff`] may end with unacknowledged records.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use hdrhistogram::Histogram;
@@ -23,24 +23,24 @@ use crate::target::Target;
 use crate::wire::{LIMIT, patiently};
 use crate::{joined, real_client, stored};
 
-/// The number of the records that make the connections.
+/// The record number given to the first records, which open the connections.
 const FIRST: usize = usize::MAX;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Load<'a> {
     pub partitions: i32,
     pub producers: usize,
-    /// Each reads everything.
+    /// The number of consumers. Each reads all records.
     pub consumers: usize,
     pub records: u64,
     pub record_bytes: usize,
-    /// Records a second over all producers; without it, as many as are taken.
+    /// Records per second over all producers. Without a rate they send as fast as possible.
     pub rate: Option<f64>,
     /// Only for [`append`], and without consumers.
     pub cutoff: Option<Cutoff>,
-    /// At most so many partitions get a first record.
+    /// The maximum number of partitions that get a first record.
     pub first_partitions: i32,
-    /// Without keys, records go to the partitions in turns.
+    /// Whether records have keys. Without keys they go to the partitions round-robin.
     pub keyed: bool,
     /// Values are JSON, not random bytes.
     pub json: bool,
@@ -48,16 +48,18 @@ pub struct Load<'a> {
     pub expires: bool,
     /// Keeps two times for each record, for [`Outcome::lag_us`].
     pub lag: bool,
-    /// Of the producers, over those of [`producer`].
+    /// Producer settings that override those of [`producer`].
     pub settings: &'a [(&'a str, &'a str)],
 }
 
-/// Ends a load that a broker does not keep up with. Both times count from its start.
+/// Limits a load that the broker cannot keep up with. Both times are measured from the load's
+/// start.
 #[derive(Clone, Copy, Debug)]
 pub struct Cutoff {
-    /// No record is sent later.
+    /// No record is sent after this time.
     pub sending: Duration,
-    /// No answer counts later. A record of an open loop without one is as late as it is by then.
+    /// Responses after this time are ignored. In an open loop, an unacknowledged record gets the
+    /// latency that it has reached by then.
     pub waiting: Duration,
 }
 
@@ -92,39 +94,39 @@ impl Load<'_> {
         self.records * self.record_bytes as u64
     }
 
-    /// Those that make the connections.
+    /// Returns the number of first records, which open the connections.
     pub fn first_records(&self) -> u64 {
         self.producers as u64 * self.partitions.min(self.first_partitions) as u64
     }
 
-    /// What the topic has in the end.
+    /// Returns the number of records that the topic has at the end.
     pub fn all_records(&self) -> u64 {
         self.records + self.first_records()
     }
 }
 
 pub struct Outcome {
-    /// From the first record until all have arrived.
+    /// The resource usage from the first record until all have arrived.
     pub used: Usage,
-    /// The first records included.
+    /// The acknowledged records, including the first records.
     pub acknowledged: u64,
-    /// Those that were sent and had no answer at the cutoff. They may be stored.
+    /// The records that were sent but unacknowledged at the cutoff. They may have been stored.
     pub unanswered: u64,
-    /// Nothing after [`append`].
+    /// The stored records. Empty after [`append`].
     pub stored: stored::Count,
     /// From when a record was due to its acknowledgement.
     pub produce_us: Histogram<u64>,
-    /// From when it was due until a consumer had it.
+    /// From when a record was due until a consumer received it.
     pub end_to_end_us: Histogram<u64>,
-    /// From the one to the other.
+    /// From a record's acknowledgement until a consumer received it.
     pub lag_us: Histogram<u64>,
 }
 
-/// The records that have come to one point of their way.
+/// The records that have reached one stage: acknowledged, or consumed.
 struct Arrivals {
     count: AtomicU64,
     late_us: Mutex<Histogram<u64>>,
-    /// Zero until the record has come.
+    /// Each record's latency, or zero until it has arrived.
     each_late_us: Vec<AtomicU64>,
 }
 
@@ -144,12 +146,12 @@ impl Arrivals {
     }
 }
 
-/// What the threads of a run share.
+/// The state shared by the threads of a run.
 struct Run {
     rate: Option<f64>,
     cutoff: Option<Cutoff>,
     began: OnceLock<Instant>,
-    /// The first one ends all threads.
+    /// The first failure, which stops all threads.
     failure: OnceLock<String>,
     acknowledged: Arrivals,
     consumed: Vec<Arrivals>,
@@ -181,7 +183,7 @@ impl Run {
         self.is_past(|cutoff| cutoff.waiting)
     }
 
-    /// Records that have no answer, also those that were never sent, are late until now.
+    /// Records the latency up to now for all unacknowledged records, including those never sent.
     fn count_the_unanswered(&self) {
         let at = &self.acknowledged;
         for (number, slot) in at.each_late_us.iter().enumerate() {
@@ -236,7 +238,7 @@ impl ProducerContext for Deliveries {
 
 type Producer = BaseProducer<Deliveries>;
 
-/// On a topic of its own.
+/// Runs the load on a new topic.
 pub fn run(target: &Target, load: &Load<'_>) -> Result<Outcome> {
     run_on(
         target,
@@ -246,7 +248,7 @@ pub fn run(target: &Target, load: &Load<'_>) -> Result<Outcome> {
     )
 }
 
-/// On an empty topic; `meanwhile` is called when the clock has started.
+/// Runs the load on an empty topic. `meanwhile` is called once timing has started.
 pub fn run_on(
     target: &Target,
     topic: &str,
@@ -260,8 +262,8 @@ pub fn run_on(
     Ok(done)
 }
 
-/// The same without a look at what is stored, which is left to the caller. A load without
-/// consumers may so go to a topic that has records.
+/// Like `run_on`, but leaves checking the stored records to the caller. A load without consumers
+/// can therefore use a non-empty topic.
 pub fn append(
     target: &Target,
     topic: &str,
@@ -287,7 +289,7 @@ pub fn append(
     run.goes_on()?;
     let acknowledged = run.acknowledged.count.load(SeqCst);
     if acknowledged < sent {
-        // A producer sends on until its polling thread has dropped it.
+        // A producer keeps sending until its polling thread has dropped it.
         patiently(|| {
             ensure!(Arc::strong_count(run) == 1, "a producer does not end");
             Ok(())
@@ -312,7 +314,7 @@ pub fn append(
     })
 }
 
-/// What was used until everything had arrived, and how many records were sent.
+/// Returns the resource usage until all records had arrived, and the number of records sent.
 fn produce(
     target: &Target,
     topic: &str,
@@ -324,7 +326,7 @@ fn produce(
     let producers = producers.collect::<Result<Vec<_>>>()?;
     run.wait_for(load.first_records())?;
     let values = &values(load);
-    // Keys and the frames of records take room, too.
+    // Allow for keys and record framing too.
     target.writing(load.bytes() + load.records * 20, || {
         let gauge = Gauge::start(target)?;
         run.began.get_or_init(Instant::now);
@@ -343,7 +345,7 @@ fn produce(
     })
 }
 
-/// A producer whose first records are on their way.
+/// Creates a producer and sends its first records.
 fn producer(
     bootstrap: &str,
     topic: &str,
@@ -382,7 +384,7 @@ fn producer(
     Ok(producer)
 }
 
-/// More than a batch of 16 KB holds, so that a codec finds none twice.
+/// Generates more distinct values than fit into a 16 KB batch, so that a codec finds no repeats.
 fn values(load: &Load<'_>) -> Vec<Vec<u8>> {
     let mut rng = StdRng::seed_from_u64(1);
     let value = |_| {
@@ -464,6 +466,7 @@ fn consume(bootstrap: &str, topic: &str, load: &Load<'_>, run: &Run, at: &Arriva
             usize::from_be_bytes(*number.context("a record of somebody else")?),
         );
     }
-    // To end a client is work, which the last records of the other consumers would wait for.
+    // Wait before closing the client, because closing would delay the other consumers' last
+    // records.
     run.wait_for(load.all_records())
 }

@@ -1,7 +1,8 @@
-//! Transactions of several producers at once: a few records over three partitions each, and the
-//! commit. Both brokers are spoken to as current clients do (KIP-890): partitions join as they are
-//! written to, and each transaction has an epoch of its own. Afterwards the logs must have all of
-//! them. Then both brokers get an equal log with aborted transactions in it, for `reading.rs`.
+//! Benchmarks concurrent transactional producers. Each transaction writes a few records to three
+//! partitions and commits. Both brokers get the protocol of current clients (KIP-890): partitions
+//! are added implicitly, and each transaction has its own epoch. Afterwards the logs must contain
+//! all transactions. Both brokers then get an identical log with aborted transactions, for
+//! `reading.rs`.
 
 mod reading;
 
@@ -23,15 +24,16 @@ use crate::stored;
 use crate::target::{Target, unique_name};
 use crate::wire::{LIMIT, patiently, text};
 
-/// Of the transactions in the topic that is read, one in so many is aborted.
+/// One in this many transactions is aborted in the topic that is read.
 const ABORT_EVERY: usize = 10;
 const PARTITIONS: i32 = 3;
 const RECORDS: i32 = 10;
 const PRODUCE_VERSION: i16 = 12;
 const END_VERSION: i16 = 5;
-/// The last transaction is still ending, or its coordinator is not ready: clients ask again.
+/// The error codes that clients retry: the previous transaction is still completing, or the
+/// coordinator is not ready.
 const AGAIN: [i16; 6] = [14, 15, 16, 19, 51, 3];
-/// Less than any client waits before it does.
+/// The retry backoff, shorter than any real client's.
 const PAUSE: Duration = Duration::from_millis(1);
 
 struct Producer {
@@ -40,7 +42,7 @@ struct Producer {
     producer: (i64, i16),
 }
 
-/// Asks until the answer is no longer "later".
+/// Retries a request while it gets a retriable error.
 fn settled<T>(mut ask: impl FnMut() -> Result<(i16, T)>) -> Result<T> {
     let deadline = Instant::now() + LIMIT;
     loop {
@@ -82,7 +84,7 @@ impl Producer {
         })
     }
 
-    /// One request to all partitions, then the commit or the abort.
+    /// Sends one Produce request to all partitions, and then commits or aborts.
     fn transaction(&mut self, topic: &str, commits: bool) -> Result<()> {
         let (id, epoch) = self.producer;
         let partitions = (0..PARTITIONS).map(|index| {
@@ -131,7 +133,7 @@ impl Producer {
     }
 }
 
-/// Transactions of all producers, and how long each took.
+/// Runs transactions on all producers for `duration`, and returns their latencies.
 fn commit_for(
     producers: &mut [Producer],
     topic: &str,
@@ -158,7 +160,7 @@ fn commit_for(
     })
 }
 
-/// Commits for so long; then a log of `to_read` transactions is read.
+/// Commits transactions for `duration`, and then reads a log of `to_read` transactions.
 pub fn measure(
     target: &Target,
     producers: usize,
@@ -166,12 +168,12 @@ pub fn measure(
     to_read: usize,
     report: &mut Report,
 ) -> Result<()> {
-    // The records carry a time long ago.
+    // Disable retention, because the records have timestamps far in the past.
     let new_topic = || target.topic(PARTITIONS, &[("retention.ms", "-1")]);
     let topic = new_topic()?;
     let producers = (0..producers).map(|_| Producer::start(&target.bootstrap));
     let mut producers = producers.collect::<Result<Vec<_>>>()?;
-    // A JVM compiles while it warms up.
+    // An unmeasured run warms up the JVM's JIT compiler.
     let before = commit_for(&mut producers, &topic, duration / 2)?.len();
     let began = Instant::now();
     let (took_us, cpu) = target.cpu_of(|| commit_for(&mut producers, &topic, duration))?;
@@ -218,6 +220,6 @@ fn check(target: &Target, topic: &str, transactions: u64) -> Result<()> {
     let markers = transactions * PARTITIONS as u64;
     let offsets = transactions * RECORDS as u64 + markers;
     let read = stored::count(&target.bootstrap, topic)?.records;
-    // Kafka answers before the last markers are written.
+    // Kafka responds before the last transaction markers are written.
     patiently(|| stored::agree(&target.bootstrap, topic, offsets, read + markers))
 }

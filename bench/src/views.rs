@@ -1,9 +1,10 @@
-//! What it costs to look at a file in our own memory, without any broker: mapped, and copied into a
-//! buffer. ADR 3 says what follows from it.
+//! Measures the cost of reading a file into this process, without a broker: memory-mapped, and
+//! copied into a buffer. ADR 3 draws the conclusions.
 //!
-//! They take turns over the same stretches, so that a busy machine is as unkind to all; CPU time
-//! counts, and the best of some rounds. A copy costs several times more where the buffer begins a
-//! few bytes behind a page, as large ones of the C library do, so both places are measured.
+//! The methods alternate over the same ranges, so that background load affects all equally. The
+//! result is the lowest CPU time of several rounds. A copy costs several times more if the buffer
+//! starts a few bytes after a page boundary, as the C library's large allocations do, so both
+//! alignments are measured.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_storage::disk::{Budget, Disk, DiskFile, RealDisk};
@@ -13,29 +14,29 @@ use std::path::Path;
 const SIZES_BYTES: [u64; 3] = [64 << 10, 256 << 10, 1 << 20];
 const ROUNDS: usize = 5;
 
-/// How a file is gone through.
+/// The access pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pass {
-    /// One stretch after another, every byte.
+    /// Sequential ranges, reading every byte.
     Walk,
-    /// The same, and only the first bytes of each stretch.
+    /// Sequential ranges, reading only the first bytes of each.
     Headers,
-    /// Every byte of a walk that begins on the disk.
+    /// Like `Walk`, with the file not in the page cache.
     Cold,
-    /// Stretches that have nothing to do with one another.
+    /// Independent ranges.
     Single,
 }
 
 const PASSES: [Pass; 4] = [Pass::Walk, Pass::Headers, Pass::Cold, Pass::Single];
 
-/// Of this thread, in nanoseconds.
+/// Returns this thread's CPU time in nanoseconds.
 fn cpu_time() -> Result<u64> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat")?;
     let first = text.split(' ').next().context("an empty schedstat")?;
     Ok(first.parse()?)
 }
 
-/// As a walk does it, which checks the CRC of each batch.
+/// Checksums the bytes, like a log scan that verifies each batch's CRC.
 fn look(pass: Pass, bytes: &[u8]) -> u32 {
     crc32c::crc32c(match pass {
         Pass::Headers => &bytes[..64],
@@ -43,10 +44,10 @@ fn look(pass: Pass, bytes: &[u8]) -> u32 {
     })
 }
 
-/// How its bytes come into sight.
+/// How the file's bytes are accessed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
-    /// Into a buffer that begins so many bytes behind a page.
+    /// Read into a buffer that starts this many bytes after a page boundary.
     Read(usize),
     Mapped,
 }
@@ -54,7 +55,7 @@ enum Way {
 const WAYS: [Way; 3] = [Way::Read(0), Way::Read(16), Way::Mapped];
 const PAGE_BYTES: usize = 4 << 10;
 
-/// CPU seconds for a GB, and what was seen.
+/// Returns the CPU-seconds per GB, and a checksum of the bytes read.
 fn go_through(
     file: &dyn DiskFile,
     (pass, size, len_bytes): (Pass, u64, u64),
@@ -73,7 +74,7 @@ fn go_through(
                 if pass == Pass::Single {
                     view = None;
                 }
-                // The one before is let go afterwards, as in a walk.
+                // The previous mapping is released after the new one is made, as in a log scan.
                 look(pass, view.insert(file.view(position..position + size)?))
             }
             Way::Read(behind) => {
@@ -90,7 +91,7 @@ fn go_through(
     Ok((nanoseconds as f64 / len_bytes as f64, sum))
 }
 
-/// Writes a file of so many MiB into the folder and prints a table.
+/// Writes a file of `mebibytes` MiB into `folder`, and prints a table of the measurements.
 pub fn run(folder: &Path, mebibytes: u64) -> Result<()> {
     let folder = tempfile::tempdir_in(folder)?;
     let disk = RealDisk::open(folder.path(), &Budget::for_process())?;

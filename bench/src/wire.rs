@@ -1,4 +1,5 @@
-//! The few calls that a benchmark makes besides its load: topics, leaders, offsets, groups.
+//! The admin requests that benchmarks make in addition to their load: topics, leaders, offsets and
+//! groups.
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use ottla_client::blocking;
@@ -16,9 +17,9 @@ use std::time::{Duration, Instant};
 use crate::peer::Kind;
 
 const CLIENT_ID: &str = "ottla-bench";
-/// Nothing takes longer than this on a broker that works.
+/// The timeout for any operation on a healthy broker.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
-/// The times that stand for the end and the start of a log.
+/// The special ListOffsets timestamps for the end and the start of a log.
 pub(crate) const LATEST: i64 = -1;
 pub(crate) const EARLIEST: i64 = -2;
 
@@ -39,7 +40,7 @@ impl Client {
         Ok(self.0.call(version, request)?)
     }
 
-    /// The broker answers at all.
+    /// Sends ApiVersions, to check that the broker responds.
     pub fn api_versions(&mut self) -> Result<ApiVersionsResponse> {
         self.call(0, &ApiVersionsRequest::default())
     }
@@ -58,7 +59,8 @@ impl Client {
         self.wait_for_ends(topic, partitions).map(drop)
     }
 
-    /// Asks for topics of one shape in one request; which were refused, and why.
+    /// Creates identically configured topics in one request. Returns the rejected ones with their
+    /// errors.
     pub fn create_topics(
         &mut self,
         names: &[String],
@@ -68,7 +70,7 @@ impl Client {
         self.create_replicated(names, (partitions, 1), configs)
     }
 
-    /// The same with so many replicas of each partition.
+    /// Like `create_topics`, with a replication factor.
     pub fn create_replicated(
         &mut self,
         names: &[String],
@@ -118,7 +120,7 @@ impl Client {
         Ok(response.brokers.iter().map(|one| one.node_id.0).collect())
     }
 
-    /// Ottla is known by a key that only it has.
+    /// Detects the broker implementation from a configuration key that only Ottla has.
     pub fn kind(&mut self) -> Result<Kind> {
         const KEY: &str = "ottla.durability";
         let broker = |id: i32| {
@@ -137,7 +139,8 @@ impl Client {
         })
     }
 
-    /// Partitions by their leader's address; fails unless each has so many replicas in sync.
+    /// Returns the partitions by their leader's address. Fails unless each has `in_sync` replicas
+    /// in its ISR.
     pub fn leaders(&mut self, topic: &str, in_sync: usize) -> Result<BTreeMap<String, Vec<i32>>> {
         let wanted = messages::metadata_request::MetadataRequestTopic::default()
             .with_name(Some(topic_name(topic)));
@@ -164,7 +167,8 @@ impl Client {
         Ok(leaders)
     }
 
-    /// A group that is refused, because it still has members, expires by itself.
+    /// Deletes topics and groups. A group that cannot be deleted because it still has members
+    /// expires later.
     pub fn delete(&mut self, topics: &[String], groups: &[String]) -> Result<()> {
         if !groups.is_empty() {
             let mut request = messages::DeleteGroupsRequest::default();
@@ -318,16 +322,17 @@ impl Client {
     }
 }
 
-/// The kind of a topic among the things that are configured.
+/// The config resource type of a topic.
 const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 
-/// Tries until it works, for as long as a broker that works may take.
+/// Retries `attempt` until it succeeds or `LIMIT` has passed.
 pub(crate) fn patiently<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     let began = Instant::now();
     loop {
         match attempt() {
-            // Short waits are measured, and long ones must not keep the broker busy.
+            // Back off in proportion to the elapsed time: short waits are being measured, and long
+            // ones must not load the broker.
             Err(_) if began.elapsed() < LIMIT => std::thread::sleep(began.elapsed() / 10),
             other => return other,
         }
@@ -339,7 +344,7 @@ pub(crate) fn owned(settings: &[(&str, &str)]) -> Vec<(String, String)> {
     settings.iter().map(pair).collect()
 }
 
-/// Calls until the answer is no longer that coordinators are on their way.
+/// Retries a call while the coordinator is not yet available.
 fn until_ready(mut call: impl FnMut() -> Result<i16>) -> Result<()> {
     let deadline = Instant::now() + LIMIT;
     loop {

@@ -1,4 +1,4 @@
-//! The comparison of defaults at its smallest, on a real broker.
+//! Runs the comparison of defaults at minimal scale against a real broker.
 #![cfg(feature = "librdkafka")]
 
 use ottla_bench::peer::{Kind, Peer, Places};

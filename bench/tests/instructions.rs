@@ -1,5 +1,6 @@
-//! The guard of speed: what a request of each hot path executes is what `instructions.tsv` says.
-//! `UPDATE=1` rewrites the file. Less fails as well, or the next loss could hide in the gain.
+//! The performance guard: the work that a request on each hot path executes must match
+//! `instructions.tsv`. `UPDATE=1` rewrites the file. A lower count fails too, or a later regression
+//! could hide in the improvement.
 
 use ottla_bench::instructions::{self, COLUMNS};
 use ottla_bench::peer::Places;
@@ -8,9 +9,9 @@ use ottla_testkit::require;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-/// A count may differ by this share, or by one if that is more.
+/// A count may differ by this fraction, or by one if that is more.
 const TOLERANCE: [f64; 3] = [0.05; 3];
-/// A sync may end before its request has begun to wait for it, which saves the waiting.
+/// A sync may finish before its request starts to wait for it, which saves the cost of waiting.
 const TOLERANCE_SYNCED: [f64; 3] = [0.1, 0.25, 0.25];
 const UPDATE: &str = "UPDATE=1 scripts/test -- instructions::";
 

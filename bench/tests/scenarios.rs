@@ -1,4 +1,4 @@
-//! The scenarios at their smallest, on a real broker. No figure is held against a time.
+//! Runs the scenarios at minimal scale against a real broker. No timing is asserted.
 #![cfg(feature = "librdkafka")]
 
 use ottla_bench::peer::{Kind, Peer, Places};
@@ -28,7 +28,7 @@ fn broker(folder: &Path, settings: &[&str]) -> (Peer, Client) {
     (peer, client)
 }
 
-/// What it has printed, and the page.
+/// Runs the scenarios, and returns the command's output and the generated page.
 fn scenarios(folder: &Path, words: &str, succeeds: bool) -> (String, String) {
     let words = format!("scenarios --scale 0.001 --pairs 1 {words} --data");
     let output = Command::new(BENCH)
@@ -48,7 +48,7 @@ fn scenarios(folder: &Path, words: &str, succeeds: bool) -> (String, String) {
 fn a_failed_turn_is_named_and_takes_no_other_figures_with_it() {
     let folder = tempfile::tempdir().unwrap();
     let (_, earlier) = scenarios(folder.path(), "S13 --only ottla", true);
-    // Too little for the requests of S2b.
+    // This limit is too small for the requests of S2b.
     let (peer, mut client) = broker(folder.path(), &["message.max.bytes=100000"]);
     peer.client()
         .unwrap()

@@ -1,13 +1,13 @@
-//! Record batches made and read by hand, field by field, and the requests that carry them.
+//! Builds and parses record batches field by field, with the requests that carry them.
 //!
-//! What a client would never send can be built here; what a broker has stored is taken apart
-//! without its help. Non-flexible versions only: Produce 8, Fetch 10.
+//! Tests can build batches that no client would send, and inspect stored batches without the
+//! broker's code. Only non-flexible versions are used: Produce 8 and Fetch 10.
 
 use crate::wire::{Bytes, Raw, header};
 use anyhow::{Context as _, Result, bail, ensure};
 use std::io::Write as _;
 
-/// Kafka's numbers of the codecs, with the names of `compression.type`.
+/// Kafka's codec IDs, with their `compression.type` names.
 pub const CODECS: [(i16, &str); 5] = [
     (0, "uncompressed"),
     (1, "gzip"),
@@ -23,11 +23,11 @@ pub struct Rec {
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
     pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// Instead of its place in the batch.
+    /// Overrides the offset delta, which defaults to the record's index in the batch.
     pub offset_delta: Option<i64>,
 }
 
-/// Everything that a batch says.
+/// All fields of a record batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     pub base_offset: i64,
@@ -41,7 +41,7 @@ pub struct Batch {
     pub producer_epoch: i16,
     pub base_sequence: i32,
     pub count: i32,
-    /// As they lie in the batch: compressed if it is.
+    /// The encoded records, compressed if the batch is.
     pub records: Vec<u8>,
 }
 
@@ -52,7 +52,7 @@ fn field(bytes: Bytes, value: Option<&[u8]>) -> Bytes {
     }
 }
 
-/// The records one after another, not compressed.
+/// Encodes the records consecutively, without compression.
 pub fn encode(records: &[Rec]) -> Vec<u8> {
     let mut all = Bytes::default();
     for (index, record) in records.iter().enumerate() {
@@ -72,7 +72,7 @@ pub fn encode(records: &[Rec]) -> Vec<u8> {
     all.0
 }
 
-/// In the form that clients give a codec.
+/// Compresses `plain` in the format that clients use for the codec.
 pub fn compress(codec: i16, plain: &[u8]) -> Result<Vec<u8>> {
     Ok(match codec {
         0 => plain.to_vec(),
@@ -102,7 +102,7 @@ pub fn compress(codec: i16, plain: &[u8]) -> Result<Vec<u8>> {
 }
 
 impl Batch {
-    /// As a producer without idempotence sends it, an hour old.
+    /// Builds a batch as a non-idempotent producer would, with timestamps of an hour ago.
     pub fn new(codec: i16, records: &[Rec]) -> Result<Batch> {
         let base_timestamp = crate::rust_client::an_hour_ago_ms();
         let deltas = records.iter().map(|record| record.timestamp_delta);
@@ -123,7 +123,7 @@ impl Batch {
         })
     }
 
-    /// With the right length and checksum.
+    /// Encodes the batch with the correct length and checksum.
     pub fn bytes(&self) -> Vec<u8> {
         let after_crc = Bytes::default()
             .i16(self.attributes)
@@ -146,7 +146,7 @@ impl Batch {
             .0
     }
 
-    /// The batches that lie one after another in `bytes`, each with a right checksum.
+    /// Parses the consecutive batches in `bytes`. Each must have a valid checksum.
     pub fn parse_all(bytes: &[u8]) -> Result<Vec<Batch>> {
         let mut reader = Reader(bytes);
         let mut batches = Vec::new();
@@ -179,18 +179,18 @@ impl Batch {
     }
 }
 
-/// What a broker answers about one partition of a Produce.
+/// The result for one partition in a Produce response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Produced {
     pub error: i16,
     pub base_offset: i64,
     pub log_append_time_ms: i64,
-    /// The places of the records at fault.
+    /// The batch indexes of the rejected records.
     pub bad_records: Vec<i32>,
     pub message: Option<String>,
 }
 
-/// Produces bytes, whatever they are, to partition 0 with acks=all.
+/// Produces arbitrary bytes to partition 0 with acks=all.
 pub fn produce(connection: &mut Raw, topic: &str, batch: &[u8]) -> Result<Produced> {
     let request = header(0, 8, 1).i16(-1).i16(-1).i32(30_000);
     let request = request.i32(1).string(topic).i32(1).i32(0);
@@ -217,7 +217,7 @@ pub fn produce(connection: &mut Raw, topic: &str, batch: &[u8]) -> Result<Produc
     })
 }
 
-/// The bytes of partition 0 from `offset` on, as they are stored.
+/// Fetches the stored bytes of partition 0 from `offset` on.
 pub fn fetch(connection: &mut Raw, topic: &str, offset: i64) -> Result<Vec<u8>> {
     let request = header(1, 10, 1).i32(-1).i32(1_000).i32(1).i32(64 << 20);
     let request = request.i8(0).i32(0).i32(-1);
@@ -237,7 +237,7 @@ pub fn fetch(connection: &mut Raw, topic: &str, offset: i64) -> Result<Vec<u8>> 
     Ok(reader.take(length)?.to_vec())
 }
 
-/// Big-endian fields, front to back.
+/// Reads big-endian fields sequentially.
 struct Reader<'a>(&'a [u8]);
 
 macro_rules! integers {

@@ -1,4 +1,4 @@
-//! The clients: the rows of the matrix, how to tell whether one is installed, and how it is run.
+//! The clients in the compatibility matrix: one per row, with its prerequisites and how to run it.
 
 mod java;
 mod kcat;
@@ -12,10 +12,10 @@ use ottla_testkit::needs::{
     GO_CLIENTS, JAVA, JAVA_2_8, KCAT, NODE_20, NODE_CLIENTS, Need, PYTHON_CLIENTS,
 };
 
-/// What a scenario is run against.
+/// The broker and topic prefix that a scenario uses.
 pub struct Target<'a> {
     pub bootstrap: &'a str,
-    /// Starts the names of topics, so that runs and clients do not meet.
+    /// The prefix of topic names, so that runs and clients do not collide.
     pub prefix: &'a str,
 }
 
@@ -28,16 +28,16 @@ impl Target<'_> {
 /// One client family.
 pub struct Client {
     pub name: &'static str,
-    /// Name and version, as on the page.
+    /// The name and version shown on the generated page.
     pub title: &'static str,
-    /// How it is run, for the page.
+    /// A description of how the client is run, for the generated page.
     pub how: &'static str,
     pub scenarios: &'static [Scenario],
     pub needs: &'static [Need],
     pub run: fn(Scenario, &Target<'_>) -> Result<()>,
 }
 
-/// Everything except what needs an admin client or transactions.
+/// All scenarios except those that need an admin client or transactions.
 const WITHOUT_ADMIN: &[Scenario] = &[
     Metadata,
     ProduceConsume,

@@ -1,4 +1,4 @@
-//! Brokers that are a cluster: each a process with ports and a folder of its own.
+//! A test cluster. Each broker is a process with its own ports and directory.
 
 use crate::rust_client as client;
 use anyhow::{Context as _, Result, ensure};
@@ -9,17 +9,17 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const METADATA_MAX: Duration = Duration::from_secs(10);
-/// How long a cluster may take to be whole again.
+/// The timeout for all replicas to get back in sync.
 const HEAL_MAX: Duration = Duration::from_secs(60);
 
-/// The brokers; `None`: not running.
+/// The brokers of a cluster. A broker that is not running is `None`.
 pub struct Cluster {
     brokers: Vec<Option<Broker>>,
     settings: Vec<Settings>,
     pub bootstrap: String,
 }
 
-/// Where a partition is.
+/// A partition's leader and ISR.
 #[derive(Clone, Debug)]
 pub struct Place {
     pub leader: i32,
@@ -27,12 +27,12 @@ pub struct Place {
 }
 
 impl Cluster {
-    /// The settings of brokers 1 to `count`, of which nothing runs yet.
+    /// Prepares the settings of brokers 1 to `count` without starting them.
     pub fn planned(folder: &Path, count: usize) -> Result<Cluster> {
         Cluster::planned_on(folder, count, Ok)
     }
 
-    /// The same, with a place for each that `place` chooses.
+    /// Like `planned`, but passes each broker's settings through `place`.
     pub fn planned_on(
         folder: &Path,
         count: usize,
@@ -77,7 +77,7 @@ impl Cluster {
         })
     }
 
-    /// All of them, once they serve.
+    /// Starts all brokers and waits until they are ready.
     pub fn start(folder: &Path, count: usize) -> Result<Cluster> {
         let mut cluster = Cluster::planned(folder, count)?;
         (1..=count as i32).try_for_each(|number| cluster.begin(number))?;
@@ -94,7 +94,7 @@ impl Cluster {
         &mut self.settings[number as usize - 1]
     }
 
-    /// Starts one without waiting for it.
+    /// Starts one broker without waiting until it is ready.
     pub fn begin(&mut self, number: i32) -> Result<()> {
         let broker = Broker::begin(self.settings(number).clone())?;
         self.brokers[number as usize - 1] = Some(broker);
@@ -144,7 +144,7 @@ impl Cluster {
         Ok(topic.partitions().iter().map(place).collect())
     }
 
-    /// Until every partition of the topic has all its brokers in sync.
+    /// Waits until all brokers are in the ISR of every partition of the topic.
     pub fn wait_until_whole(&self, topic: &str) -> Result<()> {
         let give_up_at = Instant::now() + HEAL_MAX;
         loop {
@@ -173,7 +173,7 @@ impl Cluster {
             .join("\n")
     }
 
-    /// The bytes of a partition's log as each broker has them, once all of them have ended.
+    /// Checks that all brokers have byte-identical logs. Call it after all brokers have stopped.
     pub fn check_replicas(&self, topic: &str, partitions: i32) -> Result<()> {
         for partition in 0..partitions {
             let mut first: Option<Vec<u8>> = None;
@@ -197,7 +197,7 @@ impl Cluster {
     }
 }
 
-/// All segments, one after another, without the space that is reserved behind the last.
+/// Returns all segments concatenated, without the preallocated space at the end.
 fn log_bytes(folder: &Path) -> Result<Vec<u8>> {
     let entries = std::fs::read_dir(folder)?.collect::<std::io::Result<Vec<_>>>()?;
     let mut segments: Vec<_> = entries.into_iter().map(|entry| entry.path()).collect();

@@ -1,6 +1,8 @@
-//! Requests of the classic group protocol made by hand, and their answers: what no client would do.
+//! Hand-built requests and responses of the classic group protocol, for cases that no client
+//! produces.
 //!
-//! One old, non-flexible version each (the last before tagged fields), served by every broker.
+//! Each API uses one non-flexible version (the last before tagged fields), which every broker
+//! serves.
 
 use crate::wire::{Bytes, Raw, header};
 use anyhow::{Context as _, Result, ensure};
@@ -13,7 +15,7 @@ pub const SYNC_GROUP: i16 = 14;
 pub const DESCRIBE_GROUPS: i16 = 15;
 pub const OFFSET_DELETE: i16 = 47;
 
-/// Reads an answer field by field; never past its end.
+/// Reads a response field by field, with bounds checks.
 pub struct Answer {
     bytes: Vec<u8>,
     at: usize,
@@ -36,7 +38,7 @@ impl Answer {
         Ok(i32::from_be_bytes(self.take(4)?.try_into()?))
     }
 
-    /// A string; null is empty.
+    /// Reads a string. A null string is returned as empty.
     pub fn string(&mut self) -> Result<String> {
         let length = usize::try_from(self.i16()?).unwrap_or(0);
         Ok(String::from_utf8_lossy(self.take(length)?).into_owned())
@@ -61,7 +63,7 @@ impl Bytes {
     }
 }
 
-/// Sends a request and reads its answer past the correlation id.
+/// Sends a request and returns its response, positioned after the correlation ID.
 pub fn call(raw: &mut Raw, request: &Bytes) -> Result<Answer> {
     let bytes = raw.call(&request.framed())?;
     let mut answer = Answer { bytes, at: 0 };
@@ -69,7 +71,7 @@ pub fn call(raw: &mut Raw, request: &Bytes) -> Result<Answer> {
     Ok(answer)
 }
 
-/// Reads the answer to a request that was sent before.
+/// Reads the response to a request that was sent earlier.
 pub fn receive(raw: &mut Raw) -> Result<Answer> {
     let bytes = raw.receive()?;
     let mut answer = Answer { bytes, at: 0 };
@@ -79,7 +81,7 @@ pub fn receive(raw: &mut Raw) -> Result<Answer> {
 
 const CORRELATION_ID: i32 = 7;
 
-/// Who asks: a member in a generation of a group, or somebody who pretends to be.
+/// The identity in a request: group, member and generation, whether genuine or not.
 #[derive(Clone, Debug)]
 pub struct Who {
     pub group: String,
@@ -89,7 +91,7 @@ pub struct Who {
 }
 
 impl Who {
-    /// Nobody yet.
+    /// Returns an identity that has no member ID yet.
     pub fn in_group(group: &str) -> Who {
         Who {
             group: group.to_owned(),
@@ -123,7 +125,7 @@ impl Who {
     }
 }
 
-/// What a member asks for when it joins.
+/// The parameters of a JoinGroup request.
 #[derive(Clone, Debug)]
 pub struct Join {
     pub session_ms: i32,
@@ -143,7 +145,7 @@ impl Default for Join {
     }
 }
 
-/// Joined: the error code, and what comes with it.
+/// A JoinGroup response.
 #[derive(Debug)]
 pub struct Joined {
     pub code: i16,
@@ -151,7 +153,7 @@ pub struct Joined {
     pub protocol: String,
     pub leader: String,
     pub member: String,
-    /// Ids and metadata, for the leader.
+    /// Member IDs and metadata. Only the group leader gets them.
     pub members: Vec<(String, Vec<u8>)>,
 }
 
@@ -193,14 +195,14 @@ pub fn joined(mut answer: Answer) -> Result<Joined> {
     Ok(joined)
 }
 
-/// One JoinGroup, whatever comes of it.
+/// Sends one JoinGroup request and returns the response, even if it has an error code.
 pub fn join_once(raw: &mut Raw, who: &Who, join: &Join) -> Result<Joined> {
     joined(call(raw, &join_request(who, join))?)
 }
 
 pub const MEMBER_ID_REQUIRED: i16 = 79;
 
-/// Joins as a client does: a second time with the id that it was given.
+/// Joins like a client: after MEMBER_ID_REQUIRED, retries with the assigned member ID.
 pub fn join(raw: &mut Raw, who: &Who, wanted: &Join) -> Result<Joined> {
     let first = join_once(raw, who, wanted)?;
     if first.code != MEMBER_ID_REQUIRED {
@@ -217,7 +219,7 @@ pub fn sync_request(who: &Who, assignments: &[(&str, &[u8])]) -> Bytes {
     request
 }
 
-/// The code and the assignment.
+/// Parses a SyncGroup response into the error code and the assignment.
 pub fn synced(mut answer: Answer) -> Result<(i16, Vec<u8>)> {
     answer.i32()?;
     Ok((answer.i16()?, answer.bytes()?))
@@ -227,7 +229,7 @@ pub fn sync(raw: &mut Raw, who: &Who, assignments: &[(&str, &[u8])]) -> Result<(
     synced(call(raw, &sync_request(who, assignments))?)
 }
 
-/// The only member of a new group, joined and synced.
+/// Joins and syncs as the only member of a new group.
 pub fn alone(raw: &mut Raw, who: &Who, wanted: &Join) -> Result<Who> {
     let joined = join(raw, who, wanted)?;
     ensure!(joined.code == 0, "join: {joined:?}");
@@ -246,7 +248,7 @@ pub fn heartbeat(raw: &mut Raw, who: &Who) -> Result<i16> {
     answer.i16()
 }
 
-/// The code of the group and the code of the member.
+/// Sends LeaveGroup, and returns the error codes of the group and of the member.
 pub fn leave(raw: &mut Raw, who: &Who) -> Result<(i16, Option<i16>)> {
     let request = header(LEAVE_GROUP, 3, CORRELATION_ID)
         .string(&who.group)
@@ -281,7 +283,7 @@ pub fn commit(raw: &mut Raw, who: &Who, topic: &str, metadata: &str) -> Result<i
     only_partition(&mut answer)
 }
 
-/// The code of the one partition of the one topic.
+/// Reads the error code from a response with one topic and one partition.
 fn only_partition(answer: &mut Answer) -> Result<i16> {
     ensure!(answer.i32()? == 1, "one topic");
     answer.string()?;
@@ -290,7 +292,8 @@ fn only_partition(answer: &mut Answer) -> Result<i16> {
     answer.i16()
 }
 
-/// Deletes the offset of partition 0: the code of the group, and of the partition.
+/// Deletes the offset of partition 0, and returns the error codes of the group and of the
+/// partition.
 pub fn delete_offset(raw: &mut Raw, group: &str, topic: &str) -> Result<(i16, Option<i16>)> {
     let request = header(OFFSET_DELETE, 0, CORRELATION_ID)
         .string(group)
@@ -305,7 +308,7 @@ pub fn delete_offset(raw: &mut Raw, group: &str, topic: &str) -> Result<(i16, Op
     Ok((code, of_partition.transpose()?))
 }
 
-/// The code, the state and the number of members of a group (DescribeGroups version 0).
+/// Returns a group's error code, state and member count (DescribeGroups version 0).
 pub fn describe(raw: &mut Raw, group: &str) -> Result<(i16, String, i32)> {
     let request = header(DESCRIBE_GROUPS, 0, CORRELATION_ID)
         .i32(1)

@@ -1,9 +1,9 @@
-//! Group members in processes of their own, told what to do, and the log of what they report.
+//! Runs group members as separate processes, sends them commands and logs their events.
 //!
-//! A member is a small program of `compat-tests/clients/` around an unmodified client: it prints a
-//! line of JSON for everything that happens to it and obeys lines on its standard input. All
-//! judgement is here: the scenarios ([`scenarios`]) are the same for every client ([`clients`]).
-//! Nothing here knows a protocol; what the broker has is asked through the Rust client.
+//! A member is a small program in `compat-tests/clients/` that wraps an unmodified client. It
+//! prints one line of JSON per event and reads commands from its standard input. All assertions are
+//! made here, so the scenarios ([`scenarios`]) are the same for every client ([`clients`]). This
+//! module is independent of the group protocol, and queries the broker through the Rust client.
 
 pub mod clients;
 mod load;
@@ -28,12 +28,12 @@ use std::time::Duration;
 /// A rebalance of a healthy broker takes a fraction of this, even on a busy machine.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
-/// The session timeout of members where nobody dies for good: longer than a JVM takes to come back
-/// on a machine that has much else to do.
+/// The session timeout for scenarios in which no member dies permanently. It is longer than a JVM
+/// takes to restart on a busy machine.
 const SESSION_MS: &str = "60000";
 const HEARTBEAT_MS: &str = "400";
 
-/// One scenario under way: a topic, the members that were started, and what they said.
+/// A running scenario: its topic, the members that were started, and their events.
 pub struct Stage<'a> {
     pub client: &'static GroupClient,
     pub bootstrap: &'a str,
@@ -50,7 +50,8 @@ struct Member {
 }
 
 impl<'a> Stage<'a> {
-    /// A stage with a new topic of `partitions`; `name` keeps it apart from other scenarios.
+    /// Creates a stage with a new topic of `partitions`. `name` distinguishes it from other
+    /// scenarios.
     pub fn new(
         client: &'static GroupClient,
         bootstrap: &'a str,
@@ -60,7 +61,7 @@ impl<'a> Stage<'a> {
         let prefix = format!("{}-{name}-{}", client.name, std::process::id());
         let topic = format!("{prefix}-topic");
         client::create_topic(bootstrap, &topic, partitions, &[])?;
-        // Some clients take "not yet" for "never".
+        // Some clients treat a topic that is not visible yet as a permanent error.
         client::wait_for_topic(bootstrap, &topic)?;
         Ok(Stage {
             client,
@@ -72,7 +73,7 @@ impl<'a> Stage<'a> {
         })
     }
 
-    /// A stage with a topic that is there already.
+    /// Creates a stage for an existing topic.
     pub fn on_topic(client: &'static GroupClient, bootstrap: &'a str, topic: &str) -> Stage<'a> {
         Stage {
             client,
@@ -84,7 +85,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Starts a member with options (`reset=earliest`), which win over the usual ones.
+    /// Starts a member. `options`, such as `reset=earliest`, override the defaults.
     pub fn start(&mut self, options: &[(&str, &str)]) -> Result<usize> {
         let mut all = BTreeMap::from([
             ("bootstrap", self.bootstrap),
@@ -103,24 +104,24 @@ impl<'a> Stage<'a> {
         Ok(self.members.len() - 1)
     }
 
-    /// Tells a member something; it answers with an event.
+    /// Sends a command to a member, which responds with an event.
     pub fn tell(&mut self, member: usize, command: &str) -> Result<()> {
         let stdin = self.members[member].stdin.as_mut();
         let stdin = stdin.context("the member was ended before")?;
         writeln!(stdin, "{command}").with_context(|| format!("member {member} is gone"))
     }
 
-    /// Waits until `found` finds something in what has been said.
+    /// Waits until `found` returns `Some` for the event log.
     pub fn wait<T>(&self, what: &str, found: impl Fn(&[Entry]) -> Option<T>) -> Result<T> {
         self.log.wait(what, LIMIT, found)
     }
 
-    /// How many events there have been: a place to look from.
+    /// Returns the number of events so far, as a position to search from later.
     pub fn now(&self) -> usize {
         self.log.len()
     }
 
-    /// The member leaves as its client does at the end of a program.
+    /// Closes a member gracefully, as its client does at the end of a program.
     pub fn close(&mut self, member: usize) -> Result<()> {
         if self.client.closes_by_signal {
             process::terminate(&self.members[member].child)?;
@@ -138,19 +139,19 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// `kill -9`: it leaves no word.
+    /// Kills a member with SIGKILL, so that it does not leave the group.
     pub fn kill(&mut self, member: usize) -> Result<()> {
         self.members[member].kill();
         self.log.add(member, Event::of(Kind::Killed));
         Ok(())
     }
 
-    /// What is committed in the group, with metadata, as another client sees it.
+    /// Returns the group's committed offsets and their metadata, as another client sees them.
     pub fn committed(&self) -> Result<BTreeMap<i32, (i64, String)>> {
         client::committed(self.bootstrap, &self.group, &self.topic)
     }
 
-    /// Waits until the broker says that `offset` of partition 0 is committed.
+    /// Waits until the broker reports `offset` as committed for partition 0.
     pub fn wait_committed(&self, offset: i64) -> Result<String> {
         self.wait_committed_in(offset..=offset)
     }
@@ -168,7 +169,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Appends records to partition 0, `count` of them.
+    /// Appends `count` records to partition 0.
     pub fn produce(&self, count: usize) -> Result<()> {
         let records = vec![client::value_record(b"value"); count];
         client::produce(self.bootstrap, &self.topic, 0, &records, &[])?;

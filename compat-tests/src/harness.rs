@@ -1,7 +1,8 @@
-//! What the two test binaries with a matrix have in common: a test per cell, made at run time.
+//! The harness of the two matrix test binaries, which creates one test per cell at run time.
 //!
-//! cargo-nextest runs each cell in a process of its own, with its own broker. Under `cargo test`
-//! the cells share one. At the end the page is compared, or rewritten under `UPDATE=1`.
+//! cargo-nextest runs each cell in its own process with its own broker. Under `cargo test` the
+//! cells share one broker. At the end the generated page is compared, or rewritten if `UPDATE=1` is
+//! set.
 
 use crate::matrix::{Results, page, page_path};
 use anyhow::Result;
@@ -11,10 +12,10 @@ use ottla_testkit::needs::{Need, have_for};
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
-/// Does it against a broker.
+/// Runs a cell against the broker at the given address.
 pub type Run = Box<dyn FnOnce(&str) -> Result<()> + Send>;
 
-/// One cell of a matrix: who does what, and how.
+/// One cell of a matrix: a client, a scenario and the function that runs it.
 pub struct Cell {
     pub client: &'static str,
     pub scenario: &'static str,
@@ -74,7 +75,7 @@ fn trials(cells: Vec<Cell>, bootstrap: &str, results: &Arc<Mutex<Results>>) -> V
     trials.collect()
 }
 
-/// Writes or compares docs/reference/clients.md; a run that failed or checked nothing says nothing.
+/// Writes or compares docs/reference/clients.md, unless the run failed or checked nothing.
 fn check_page(results: &Mutex<Results>, conclusion: &Conclusion) -> bool {
     let results = results.lock().expect("all tests have ended");
     let path = page_path();

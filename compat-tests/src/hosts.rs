@@ -1,5 +1,6 @@
-//! Machines in one: network namespaces with an address each, joined by a bridge in another one, in
-//! which the test itself runs. A cable can be pulled without anybody being told. Needs root.
+//! Simulates several hosts on one machine: network namespaces with one address each, joined by a
+//! bridge in another namespace, in which the test runs. A host can be disconnected without any
+//! process being notified. Needs root.
 
 use std::process::Command;
 
@@ -45,7 +46,7 @@ impl Hosts {
         Ok(hosts)
     }
 
-    /// Runs a program where it reaches all of them.
+    /// Runs a program in the bridge's namespace, from which all hosts are reachable.
     pub fn run(&self, command: &[String]) -> Result<bool> {
         let mut inside = Command::new("ip");
         inside.args(["netns", "exec", HUB]).args(command);
@@ -62,7 +63,7 @@ impl Drop for Hosts {
     }
 }
 
-/// A broker in the namespace that has the number of its folder.
+/// Places a broker in the namespace with the same number as its directory.
 pub fn on_host(mut settings: Settings) -> Result<Settings> {
     let number = settings.folder.file_name().and_then(|name| name.to_str());
     let number = number.context("a folder with a number")?;
@@ -72,7 +73,7 @@ pub fn on_host(mut settings: Settings) -> Result<Settings> {
     Ok(settings)
 }
 
-/// From now on nothing reaches the host or comes from it, and no connection ends.
+/// Silently drops all traffic to and from the host. No connection is closed.
 pub fn pull_out(number: usize) -> Result<()> {
     ip(&format!("-n {HUB} link set port{number} nomaster"))
 }

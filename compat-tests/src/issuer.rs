@@ -23,7 +23,7 @@ impl Issuer {
         Ok(run_ok(&mut command, input.as_bytes())?.stdout)
     }
 
-    /// What openssl prints as `NAME=HEX`.
+    /// Runs openssl, and returns the value of its `NAME=HEX` output in Base64.
     fn base64_of(&self, arguments: &str, input: &str) -> Result<String> {
         let printed = self.openssl(arguments, input)?;
         let hex = printed.split_once('=').context("NAME=HEX")?.1.trim();
@@ -33,7 +33,7 @@ impl Issuer {
         Ok(BASE64.encode(bytes.collect::<Result<Vec<_>, _>>()?))
     }
 
-    /// Its JWKS document. The shared key in it must count for nothing.
+    /// Returns the issuer's JWKS document. The broker must ignore the symmetric key in it.
     pub fn keys(&self) -> Result<String> {
         let modulus = self.base64_of("rsa -in key -noout -modulus", "")?;
         let public = json!({"kty": "RSA", "kid": "1", "n": modulus, "e": "AQAB"});
@@ -41,7 +41,8 @@ impl Issuer {
         Ok(json!({"keys": [{"kty": "new"}, shared, public]}).to_string())
     }
 
-    /// For alice, from `issuer` to `ottla`, but for `changes`.
+    /// Returns a token for alice with issuer `issuer` and audience `ottla`. `changes` overrides
+    /// claims.
     pub fn token(&self, algorithm: &str, changes: &Value) -> Result<String> {
         let end = std::time::UNIX_EPOCH.elapsed()?.as_secs() + 3600;
         let mut claims = json!({"sub": "alice", "iss": "issuer", "aud": "ottla", "exp": end});

@@ -1,10 +1,10 @@
 //! Black-box tests: unmodified clients against the built binary, over TCP and HTTP only.
 //!
-//! This library starts clusters of brokers ([`cluster`]), knows the clients and what each of them
-//! can do ([`clients`], and as members of groups [`groups`]), and keeps the page with the result
-//! ([`matrix`]). [`wire`] and [`group_wire`] speak just enough of the protocol by hand to send what
-//! no client would. It ends only processes that it started, and uses no crate of the product:
-//! what it finds is what a user would find.
+//! This library starts clusters of brokers ([`cluster`]), describes the clients and their
+//! capabilities ([`clients`], and as group members [`groups`]), and generates the page with the
+//! results ([`matrix`]). [`wire`] and [`group_wire`] implement just enough of the protocol to send
+//! requests that no client would. The library terminates only processes that it started. It uses no
+//! crate of the product, so it sees the behaviour that a user would see.
 
 pub mod batch;
 pub mod clients;

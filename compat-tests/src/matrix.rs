@@ -1,7 +1,7 @@
-//! The page with the client x scenario matrix: what it should say, and whether it does.
+//! Generates and checks the page with the matrix of clients and scenarios.
 //!
-//! The page is made from the results of a run. A cell that the run did not reach keeps what the
-//! page said before, so that running one client, or a machine without Java, changes nothing else.
+//! The page is built from the results of a run. A cell that was not run keeps its previous content,
+//! so running a single client, or running without Java, changes no other cell.
 
 use crate::clients::CLIENTS;
 use crate::groups::clients::GROUP_CLIENTS;
@@ -15,7 +15,7 @@ const WORKS: &str = "yes";
 const CANNOT: &str = "-";
 const UNKNOWN: &str = "not checked";
 
-/// The cells that were run and hold, by client and scenario.
+/// The cells that ran and passed, by client and scenario.
 #[derive(Default)]
 pub struct Results {
     works: BTreeSet<(&'static str, &'static str)>,
@@ -31,7 +31,7 @@ impl Results {
     }
 }
 
-/// One row of a matrix: a client, and what it can do.
+/// One row of a matrix: a client and the scenarios that it supports.
 struct Row {
     name: &'static str,
     title: &'static str,
@@ -39,7 +39,8 @@ struct Row {
     can: Vec<&'static str>,
 }
 
-/// A matrix: what its clients are called, its rows, and its columns with what is checked.
+/// A matrix: the heading of its client column, its rows, and its scenario columns with their
+/// descriptions.
 struct Table {
     corner: &'static str,
     rows: Vec<Row>,
@@ -80,7 +81,7 @@ pub fn page_path() -> PathBuf {
     root().join("docs/reference/clients.md")
 }
 
-/// The page after this run; `before` is the page as it is.
+/// Returns the page updated with this run's results. `before` is the current page.
 pub fn page(results: &Results, before: &str) -> String {
     let [clients, members] = [clients(), members()];
     let mut page = String::from(HEAD);
@@ -126,7 +127,7 @@ impl Table {
             .into()
     }
 
-    /// What the page says about a cell now, if it has that table, row and column.
+    /// Returns a cell's content in the current page, if the page has that table, row and column.
     fn earlier_cell<'a>(&self, page: &'a str, title: &str, scenario: &str) -> Option<&'a str> {
         let cells = |line: &'a str| line.split('|').map(str::trim).collect::<Vec<_>>();
         let mut lines = page.lines();

@@ -1,5 +1,5 @@
-//! The numbers 0, 1, 2, ... as records: whatever happens to brokers meanwhile, what was
-//! acknowledged is where the broker said, nothing is there twice, and the order is kept.
+//! A workload of the numbers 0, 1, 2, ... as records. Under any broker fault, each acknowledged
+//! record must be at its acknowledged offset, without duplicates and in order.
 
 use crate::rust_client::{self as client, Delivery, Producer};
 use anyhow::{Context as _, Result, ensure};
@@ -22,7 +22,7 @@ pub fn send(producer: &Producer, next: &AtomicU64, stop: &AtomicBool) -> Result<
     Ok(())
 }
 
-/// Everything that is in the log now: each partition dense, in order, nothing twice.
+/// Reads all partitions, and checks that each is in order and has no gaps or duplicates.
 pub fn read(bootstrap: &str) -> Result<Vec<Vec<u64>>> {
     let mut partitions = Vec::new();
     for partition in 0..PARTITIONS {
@@ -50,12 +50,12 @@ pub fn read(bootstrap: &str) -> Result<Vec<Vec<u64>>> {
     Ok(partitions)
 }
 
-/// Every acknowledged number is where the broker said it is.
+/// Checks that every acknowledged number is at its acknowledged offset.
 pub fn check(deliveries: &[Delivery], partitions: &[Vec<u64>]) -> Result<usize> {
     for delivery in deliveries {
         let number: u64 = std::str::from_utf8(&delivery.value)?.parse()?;
         let offset = match delivery.offset {
-            // A retry that the broker knew already: librdkafka does not learn the offset.
+            // librdkafka reports no offset for a retry that the broker recognised as a duplicate.
             Ok(offset) if offset < 0 => (number / PARTITIONS as u64) as i64,
             Ok(offset) => offset,
             Err(code) => anyhow::bail!("{number} was given up: {code}"),

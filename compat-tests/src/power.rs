@@ -1,9 +1,8 @@
-//! Power cuts on the real file system: an ext4 image, mounted through a loop device, whose file
-//! system is shut down without writing its journal. What was not synced is gone afterwards, as
-//! after a power cut or a crash of the kernel. And a disk that hangs: the same, frozen.
+//! Simulates power failures on a real file system: an ext4 image on a loop device is shut down
+//! without writing its journal. Unsynced data is then lost, as after a power failure or a kernel
+//! crash. Freezing the file system simulates a stalled disk.
 //!
-//! Needs root, and a kernel that mounts images; see [`MOUNTS`]. The
-//! image is unmounted when its value is dropped.
+//! Needs root and a kernel that can mount images; see [`MOUNTS`]. The image is unmounted on drop.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::needs::Need;
@@ -12,10 +11,10 @@ use std::process::Command;
 
 const IMAGE_BYTES: u64 = 400 << 20;
 
-/// Tells the kernel to shut down the file system that a directory is on: `EXT4_IOC_SHUTDOWN`
-/// without a flush of the journal. The processes named after it are frozen first: none may see how
-/// its calls end, because an `fdatasync` that the shutdown overtakes can return 0 (the extents it
-/// waits for are not converted any more, and nobody tells it), which no power cut could do.
+/// A C program that shuts down the file system of a directory with `EXT4_IOC_SHUTDOWN`, without
+/// flushing the journal. It first freezes the processes given as further arguments, so that they
+/// cannot see their system calls return. An `fdatasync` that races with the shutdown can return 0
+/// although its extents were never converted, which no real power failure could cause.
 const SHUTDOWN: &str = r#"
 #include <dirent.h>
 #include <fcntl.h>
@@ -61,7 +60,7 @@ int main(int count, char **words) {
 }
 "#;
 
-/// What a test with a [`Disk`] needs.
+/// The prerequisite of a test that uses a [`Disk`].
 pub const MOUNTS: Need = Need {
     if_missing: "file system images cannot be mounted (this needs root, loop devices and mkfs.ext4)",
     is_met: || try_a_power_cut().is_ok(),
@@ -86,7 +85,7 @@ fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// A file system that can lose its power.
+/// A file system on which a power failure can be simulated.
 pub struct Disk {
     image: PathBuf,
     mount: PathBuf,
@@ -95,7 +94,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Makes one in `folder` and mounts it.
+    /// Creates a file system image in `folder` and mounts it.
     pub fn new(folder: &Path) -> Result<Disk> {
         let mut disk = Disk {
             image: folder.join("disk.img"),
@@ -118,7 +117,7 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub fn path(&self) -> &Path {
         &self.mount
     }
@@ -130,8 +129,8 @@ impl Disk {
         Ok(())
     }
 
-    /// From now on nothing reaches the disk. These processes are frozen in that moment, as in a
-    /// power cut; they can only be killed.
+    /// Cuts the power: no more writes reach the disk. The processes in `frozen` are frozen at the
+    /// same moment, and can afterwards only be killed.
     pub fn cut(&self, frozen: impl IntoIterator<Item = u32>) -> Result<()> {
         let mut shutdown = Command::new(&self.shutdown);
         shutdown.arg(&self.mount);
@@ -139,14 +138,13 @@ impl Disk {
         run(&mut shutdown)
     }
 
-    /// From now on every write and sync of the file system waits, until the value is dropped, as
-    /// on a disk that hangs.
+    /// Blocks all writes and syncs, like a stalled disk, until the returned guard is dropped.
     pub fn freeze(&self) -> Result<Frozen> {
         run(Command::new("fsfreeze").arg("-f").arg(&self.mount))?;
         Ok(Frozen(self.mount.clone()))
     }
 
-    /// The power is back; nobody may have a file open.
+    /// Restores the power by remounting the file system. No process may have a file open on it.
     pub fn restore(&mut self) -> Result<()> {
         run(Command::new("umount").arg(&self.mount))?;
         self.mounted = false;
@@ -154,7 +152,7 @@ impl Disk {
     }
 }
 
-/// A file system that keeps its writers waiting.
+/// A guard that thaws a frozen file system on drop.
 pub struct Frozen(PathBuf);
 
 impl Drop for Frozen {

@@ -1,5 +1,5 @@
-//! The Rust client (librdkafka), as far as the tests need it: admin calls, a producer that
-//! remembers what was acknowledged, and a reader of one partition.
+//! Test helpers around the Rust client (librdkafka): admin calls, a producer that records its
+//! acknowledgements, and a single-partition reader.
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
@@ -28,7 +28,7 @@ pub fn config(bootstrap: &str, settings: &[(&str, &str)]) -> ClientConfig {
     config
 }
 
-/// Waits for one of librdkafka's futures; its own thread does the work.
+/// Blocks on a librdkafka future. librdkafka's own thread does the work.
 pub fn wait<F: Future>(future: F) -> Result<F::Output> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -46,11 +46,11 @@ pub fn options() -> AdminOptions {
         .request_timeout(Some(TIMEOUT))
 }
 
-/// What librdkafka says about each thing that an admin call was about.
+/// The per-resource results of an admin call.
 pub type AdminResults<T, N> =
     Result<Vec<std::result::Result<T, (N, RDKafkaErrorCode)>>, KafkaError>;
 
-/// The one result of an admin call about one thing, with its Kafka error code.
+/// Returns the result of an admin call for a single resource, or its Kafka error code.
 pub fn only_result<T, N>(results: AdminResults<T, N>) -> std::result::Result<T, RDKafkaErrorCode> {
     match results.map(|mut results| results.pop()) {
         Ok(Some(Ok(value))) => Ok(value),
@@ -62,14 +62,14 @@ pub fn only_result<T, N>(results: AdminResults<T, N>) -> std::result::Result<T, 
     }
 }
 
-/// A time for records that retention lets be: an hour ago, in whole seconds.
+/// Returns a record timestamp that is within retention: an hour ago, in whole seconds.
 pub fn an_hour_ago_ms() -> i64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let seconds = now.map_or(0, |now| now.as_secs());
     i64::try_from(seconds).unwrap_or_default() * 1000 - 3_600_000
 }
 
-/// With as many replicas as the broker's configuration says.
+/// Creates a topic with the broker's default replication factor.
 pub fn create_topic(
     bootstrap: &str,
     topic: &str,
@@ -85,8 +85,8 @@ pub fn create_topic(
     Ok(())
 }
 
-/// Waits until the broker tells clients about a topic; Apache Kafka does so a moment after it has
-/// said that the topic is created.
+/// Waits until a topic appears in the metadata. In Apache Kafka that happens shortly after the
+/// CreateTopics response.
 pub fn wait_for_topic(bootstrap: &str, topic: &str) -> Result<()> {
     let consumer = consumer(bootstrap, &[])?;
     let deadline = Instant::now() + TIMEOUT;
@@ -137,7 +137,7 @@ impl Record {
     }
 }
 
-/// A consumer that reads partitions it chooses and never talks about groups.
+/// Returns a consumer for manual partition assignment, which does not join a group.
 pub fn consumer(bootstrap: &str, settings: &[(&str, &str)]) -> Result<BaseConsumer> {
     let mut config = config(
         bootstrap,
@@ -163,7 +163,7 @@ pub fn consume(
     consume_with(bootstrap, topic, partition, offset, count, &[])
 }
 
-/// As [`consume`], with settings of the consumer.
+/// Like [`consume`], with additional consumer settings.
 pub fn consume_with(
     bootstrap: &str,
     topic: &str,
@@ -184,7 +184,7 @@ pub fn consume_with(
                 records.push(Record::from_message(&message));
                 deadline = Instant::now() + TIMEOUT;
             }
-            // A connection that broke is made again by the client.
+            // The client reconnects by itself.
             Some(Err(error)) if is_transient(&error) => {}
             Some(Err(error)) => return Err(error).context(format!("{topic} from {offset}")),
             None => {}
@@ -210,7 +210,7 @@ pub fn is_transient(error: &KafkaError) -> bool {
     )
 }
 
-/// Everything in a partition from its first offset to its end, whatever offsets are missing.
+/// Reads a partition from its log start offset to its end, allowing gaps in the offsets.
 pub fn read_to_end(
     bootstrap: &str,
     topic: &str,
@@ -241,12 +241,12 @@ pub fn read_to_end(
     }
 }
 
-/// The first offset and the end of a partition.
+/// Returns a partition's start and end offsets.
 pub fn watermarks(bootstrap: &str, topic: &str, partition: i32) -> Result<(i64, i64)> {
     Ok(consumer(bootstrap, &[])?.fetch_watermarks(topic, partition, TIMEOUT)?)
 }
 
-/// Everything in a partition now.
+/// Reads all records that a partition currently has.
 pub fn read_all(bootstrap: &str, topic: &str, partition: i32) -> Result<Vec<Record>> {
     let (start, end) = watermarks(bootstrap, topic, partition)?;
     consume(
@@ -258,11 +258,11 @@ pub fn read_all(bootstrap: &str, topic: &str, partition: i32) -> Result<Vec<Reco
     )
 }
 
-/// What became of one message.
+/// The delivery report of one message.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     pub partition: i32,
-    /// The offset the broker gave, or why it was not delivered.
+    /// The offset assigned by the broker, or the delivery error.
     pub offset: std::result::Result<i64, RDKafkaErrorCode>,
     pub value: Vec<u8>,
 }
@@ -327,7 +327,7 @@ impl ProducerContext for Deliveries {
     }
 }
 
-/// A producer that remembers its deliveries.
+/// A producer that records its delivery reports.
 pub struct Producer {
     inner: ThreadedProducer<Deliveries>,
     pub deliveries: Deliveries,
@@ -340,7 +340,7 @@ impl Producer {
         Ok(Producer { inner, deliveries })
     }
 
-    /// An idempotent one with acks=all that waits for a broker that comes and goes.
+    /// Returns an idempotent producer with acks=all that keeps retrying across broker restarts.
     pub fn patient(bootstrap: &str) -> Result<Producer> {
         let settings = [
             ("enable.idempotence", "true"),
@@ -381,18 +381,18 @@ impl Producer {
         }
     }
 
-    /// Queues a message that is only a value.
+    /// Queues a message that has only a value.
     pub fn send_value(&self, topic: &str, partition: i32, value: &[u8]) -> Result<()> {
         self.send(topic, partition, &value_record(value))
     }
 
-    /// Waits until everything was delivered or failed.
+    /// Waits until every queued message is delivered or has failed.
     pub fn flush(&self, limit: Duration) -> Result<()> {
         Ok(self.inner.flush(limit)?)
     }
 }
 
-/// A record that is only a value.
+/// Returns a record that has only a value.
 pub fn value_record(value: &[u8]) -> Record {
     Record {
         offset: -1,
@@ -422,7 +422,8 @@ pub fn produce(
     }
 }
 
-/// Produces `a=1 b`: a value for one key, and a tombstone for another.
+/// Produces the changes in a string such as `a=1 b`: the value 1 for key a, and a tombstone for key
+/// b.
 pub fn change(bootstrap: &str, topic: &str, partition: i32, changes: &str) -> Result<()> {
     let records = changes.split_whitespace().map(|change| {
         let mut parts = change.split('=').map(|part| part.as_bytes().to_vec());
@@ -435,7 +436,7 @@ pub fn change(bootstrap: &str, topic: &str, partition: i32, changes: &str) -> Re
     produce(bootstrap, topic, partition, &Vec::from_iter(records), &[]).map(drop)
 }
 
-/// As RFC 3339, a time after all that has happened and before all that follows.
+/// Returns an RFC 3339 time that is strictly after all earlier events and before all later ones.
 pub fn time_between() -> String {
     let pause = || std::thread::sleep(Duration::from_millis(5));
     pause();
@@ -444,7 +445,7 @@ pub fn time_between() -> String {
     time.to_string()
 }
 
-/// What a group has committed for a topic, with metadata; the group is not joined.
+/// Returns a group's committed offsets and metadata for a topic, without joining the group.
 pub fn committed(
     bootstrap: &str,
     group: &str,
@@ -468,7 +469,7 @@ pub fn committed(
     Ok(there.collect())
 }
 
-/// Deletes a group; Kafka's error code.
+/// Deletes a group and returns Kafka's error code.
 pub fn delete_group(bootstrap: &str, group: &str) -> Result<i32> {
     let results = wait(admin(bootstrap)?.delete_groups(&[group], &options()))?;
     Ok(match only_result(results) {
@@ -477,7 +478,7 @@ pub fn delete_group(bootstrap: &str, group: &str) -> Result<i32> {
     })
 }
 
-/// Sets keys of a topic one by one; the others stay.
+/// Sets the given topic configuration keys and leaves the others unchanged.
 pub fn alter_topic(bootstrap: &str, topic: &str, settings: &[(&str, &str)]) -> Result<()> {
     let settings = settings
         .iter()

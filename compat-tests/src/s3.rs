@@ -17,12 +17,12 @@ pub struct S3 {
     pub port: u16,
     child: Child,
     folder: tempfile::TempDir,
-    /// No flag moves them into the folder.
+    /// The server's socket files, which no flag can move into the temporary directory.
     sockets: Vec<String>,
 }
 
 impl S3 {
-    /// It serves after [`S3::wait_until_ready`].
+    /// Starts the server. Call [`S3::wait_until_ready`] before using it.
     pub fn begin() -> Result<S3> {
         let weed = cache().join("seaweedfs/bin/weed");
         let (folder, port) = (tempfile::tempdir()?, free_port()?);
@@ -60,7 +60,7 @@ impl S3 {
         })
     }
 
-    /// Until the bucket is there and has taken an object.
+    /// Waits until the bucket exists and has accepted an object.
     pub fn wait_until_ready(&self) -> Result<()> {
         let began = Instant::now();
         for (path, body) in [("", ""), ("/ready", "yes")] {

@@ -1,6 +1,6 @@
-//! The small real things that every client is asked to do; the columns of the matrix.
+//! The scenarios that every client runs, which are the columns of the matrix.
 
-/// One scenario. Each client does it in its own way and checks what it gets.
+/// One scenario. Each client implements it in its own way and checks its results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scenario {
     Metadata,
@@ -31,7 +31,7 @@ impl Scenario {
         Scenario::Transactions,
     ];
 
-    /// The name in test names and in the scripts of the clients.
+    /// Returns the name used in test names and in the clients' scripts.
     pub fn name(self) -> &'static str {
         match self {
             Scenario::Metadata => "metadata",
@@ -48,7 +48,7 @@ impl Scenario {
         }
     }
 
-    /// What is done and checked, for the page.
+    /// Describes the scenario's steps and checks, for the generated page.
     pub fn description(self) -> &'static str {
         match self {
             Scenario::Metadata => "cluster, brokers, controller, topics and their partitions",

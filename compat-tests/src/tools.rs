@@ -1,5 +1,5 @@
-//! Kafka's own command line tools, called again and again in one JVM, because each start costs
-//! seconds (`compat-tests/clients/ToolScript.java`).
+//! Runs Kafka's own command line tools repeatedly in one JVM, because each JVM start takes seconds
+//! (`compat-tests/clients/ToolScript.java`).
 
 use anyhow::{Context as _, Result, bail};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use ottla_testkit::process::cache;
 
-/// The JVM, and the broker that its tools talk to.
+/// The JVM, and the address of the broker that its tools connect to.
 pub struct Tools {
     child: Child,
     stdin: ChildStdin,
@@ -20,7 +20,7 @@ impl Tools {
         let folder = cache().join("clients/java");
         let mut command = Command::new("java");
         command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m"]);
-        // Times on the command line and in the output are in the zone of the machine.
+        // The tools parse and print times in the JVM's time zone.
         command.arg("-Duser.timezone=UTC");
         command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
         let jars = cache().join("kafka/cp");
@@ -39,7 +39,7 @@ impl Tools {
         })
     }
 
-    /// Calls a tool by its name in `ToolScript.java`; what it printed, as it was.
+    /// Calls a tool by its name in `ToolScript.java`, and returns its output unchanged.
     pub fn call(&mut self, tool: &str, arguments: &str) -> Result<String> {
         let bootstrap = &self.bootstrap;
         writeln!(

@@ -1,4 +1,5 @@
-//! `ottla cluster upgrade` as tests use it, and the levels of the files in a data directory.
+//! Test helpers for `ottla cluster upgrade`, and for the feature levels of the files in a data
+//! directory.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::broker::ottla_binary;

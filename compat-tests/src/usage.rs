@@ -1,17 +1,17 @@
-//! What a process holds of the machine: memory, descriptors, maps, threads and CPU time, as
-//! `/proc` says.
+//! Reads a process's resource usage from `/proc`: memory, file descriptors, memory maps, threads
+//! and CPU time.
 
 use anyhow::{Context as _, Result};
 use std::time::Duration;
 
-/// What one process holds at a moment.
+/// A snapshot of one process's resource usage.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
     pub resident_bytes: u64,
     pub descriptors: usize,
     pub maps: usize,
     pub threads: usize,
-    /// Of the whole life of the process.
+    /// The CPU time since the process started.
     pub cpu: Duration,
 }
 
@@ -29,7 +29,7 @@ impl std::fmt::Display for Usage {
     }
 }
 
-/// Of a process that runs.
+/// Returns the resource usage of a running process.
 pub fn of(pid: u32) -> Result<Usage> {
     let status = read(pid, "status")?;
     let field = |name: &str| -> Result<u64> {
@@ -53,7 +53,7 @@ pub fn descriptors(pid: u32) -> Result<usize> {
 /// User and system time, in the kernel's ticks of 10 ms.
 fn cpu(pid: u32) -> Result<Duration> {
     let stat = read(pid, "stat")?;
-    // The name of the program may contain anything, but ends at the last parenthesis.
+    // The program name may contain any character, but ends at the last parenthesis.
     let (_, fields) = stat.rsplit_once(") ").context("no name in stat")?;
     let ticks: u64 = fields
         .split(' ')
@@ -64,7 +64,8 @@ fn cpu(pid: u32) -> Result<Duration> {
     Ok(Duration::from_millis(ticks * 10))
 }
 
-/// How often the threads of a process have gone to sleep, and whether all of them sleep now.
+/// Returns the number of voluntary context switches of a process's threads, and whether all threads
+/// are sleeping.
 pub fn sleeps(pid: u32) -> Result<(u64, bool)> {
     let (mut count, mut all_sleep) = (0, true);
     for thread in ottla_testkit::process::threads_of(pid)? {

@@ -1,6 +1,6 @@
-//! Requests made by hand, byte by byte: what no client would send, and the few it would.
+//! Hand-built requests: mostly ones that no client would send, and a few ordinary ones.
 //!
-//! Old, non-flexible versions only; they are short and every broker serves them.
+//! Only old, non-flexible versions are used, because they are short and every broker serves them.
 
 use anyhow::{Context as _, Result, ensure};
 use std::io::{Read as _, Write as _};
@@ -11,7 +11,7 @@ const PRODUCE: i16 = 0;
 const METADATA: i16 = 3;
 const API_VERSIONS: i16 = 18;
 
-/// No answer takes longer than this from a broker that is alive.
+/// The read timeout. A live broker always responds within this time.
 pub const READ_LIMIT: Duration = Duration::from_secs(20);
 
 /// A connection that sends and receives whole frames.
@@ -32,7 +32,7 @@ impl Raw {
         Ok(self.stream.write_all(bytes)?)
     }
 
-    /// The next answer without its length.
+    /// Returns the next response without its length prefix.
     pub fn receive(&mut self) -> Result<Vec<u8>> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
@@ -51,7 +51,7 @@ impl Raw {
     /// Whether the broker closes this connection instead of answering.
     pub fn is_closed_by_peer(&mut self) -> bool {
         let mut byte = [0; 1];
-        // A reset is a close, too; only a timeout is none.
+        // A connection reset counts as closed; only a timeout does not.
         match self.stream.read(&mut byte) {
             Ok(count) => count == 0,
             Err(error) => !matches!(
@@ -62,7 +62,7 @@ impl Raw {
     }
 }
 
-/// Bytes with Kafka's big-endian types.
+/// A byte buffer with builder methods for Kafka's big-endian types.
 #[derive(Clone, Default)]
 pub struct Bytes(pub Vec<u8>);
 
@@ -107,7 +107,7 @@ impl Bytes {
         self
     }
 
-    /// The bytes with their length in front.
+    /// Returns the bytes with a length prefix.
     pub fn framed(&self) -> Vec<u8> {
         Bytes::default().i32(self.0.len() as i32).raw(&self.0).0
     }
@@ -127,16 +127,17 @@ pub fn api_versions_request(version: i16) -> Vec<u8> {
     if version < 3 {
         return header.framed();
     }
-    // Flexible: tagged fields end the header; a name and a version of the client, tagged fields.
+    // A flexible version: the header's tagged fields, the client's name and version, then the
+    // body's tagged fields.
     header.i8(0).i8(2).raw(b"n").i8(2).raw(b"v").i8(0).framed()
 }
 
-/// Metadata v1 about nothing: brokers and controller only.
+/// Builds a Metadata v1 request for no topics, which returns only the brokers and the controller.
 pub fn metadata_request(correlation_id: i32) -> Vec<u8> {
     header(METADATA, 1, correlation_id).i32(0).framed()
 }
 
-/// Metadata v1 whose array claims `count` topics and brings none.
+/// Builds a Metadata v1 request whose array length is `count` but which contains no topics.
 pub fn metadata_request_claiming(count: i32) -> Vec<u8> {
     header(METADATA, 1, 7).i32(count).framed()
 }
@@ -147,7 +148,7 @@ pub fn api_versions(bootstrap: &str) -> Result<Vec<(i16, i16, i16)>> {
     parse_api_versions(&body)
 }
 
-/// Reads an ApiVersions v0 answer; the error code is not looked at.
+/// Parses an ApiVersions v0 response, ignoring its error code.
 pub fn parse_api_versions(body: &[u8]) -> Result<Vec<(i16, i16, i16)>> {
     let rows = body.get(10..).context("a short answer")?;
     let i16_at = |row: &[u8], at: usize| i16::from_be_bytes([row[at], row[at + 1]]);

@@ -1,5 +1,5 @@
-//! Who notices when a broker is attacked: a well-behaved neighbour on a connection of its own, and
-//! a newcomer afterwards.
+//! Checks that hostile requests do not affect other clients: a well-behaved bystander connection
+//! during the attack, and a new connection afterwards.
 
 use crate::rust_client as client;
 use crate::wire::{self, Raw};
@@ -8,14 +8,14 @@ use ottla_testkit::broker::Broker;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long the neighbour's answers took while the attack went on.
+/// The bystander's response times during the attack.
 #[derive(Debug)]
 pub struct Latencies {
     sorted: Vec<Duration>,
 }
 
 impl Latencies {
-    /// Of a hundred answers, so many came within the time that is returned.
+    /// Returns the given percentile of the response times.
     fn percentile(&self, percent: usize) -> Duration {
         let last = self.sorted.len().saturating_sub(1);
         let at = last.min(self.sorted.len() * percent / 100);
@@ -34,7 +34,7 @@ impl std::fmt::Display for Latencies {
     }
 }
 
-/// The broker serves a newcomer: metadata, one record in, the same record out.
+/// Checks that the broker serves a new connection: metadata, and one record produced and read back.
 pub fn assert_serves(bootstrap: &str, topic: &str) -> Result<()> {
     let mut raw = Raw::connect(bootstrap)?;
     let body = raw.call(&wire::metadata_request(4711))?;
@@ -51,7 +51,7 @@ pub fn assert_serves(bootstrap: &str, topic: &str) -> Result<()> {
     Ok(())
 }
 
-/// After a crowd has left there is room for newcomers again, soon.
+/// Checks that the broker soon serves new connections again after a connection flood has ended.
 pub fn assert_serves_again(broker: &mut Broker, topic: &str) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(30);
     while let Err(error) = assert_serves(broker.bootstrap(), topic) {
@@ -64,7 +64,7 @@ pub fn assert_serves_again(broker: &mut Broker, topic: &str) -> Result<()> {
     broker.assert_alive()
 }
 
-/// A well-behaved connection that goes on all the time; counts its answers and their time.
+/// Sends well-formed requests continuously on one connection, and counts and times the responses.
 fn neighbour(bootstrap: &str, stop: &AtomicBool, answers: &AtomicU64) -> Result<Latencies> {
     let mut raw = Raw::connect(bootstrap)?;
     let mut took = Vec::new();
@@ -86,13 +86,14 @@ fn neighbour(bootstrap: &str, stop: &AtomicBool, answers: &AtomicU64) -> Result<
     Ok(Latencies { sorted: took })
 }
 
-/// Runs `attack` beside a neighbour, who must not notice, and checks the broker afterwards.
+/// Runs `attack` alongside a bystander connection, which must be unaffected, and then checks the
+/// broker.
 pub fn unharmed(broker: &mut Broker, attack: impl FnOnce(&str) -> Result<()>) -> Result<Latencies> {
     let bootstrap = broker.bootstrap().to_owned();
     let (stop, answers) = (AtomicBool::new(false), AtomicU64::new(0));
     let latencies = std::thread::scope(|scope| {
         let neighbour = scope.spawn(|| neighbour(&bootstrap, &stop, &answers));
-        // It was there first: wait for its first answer.
+        // Wait for the bystander's first response, so that it is connected before the attack.
         while answers.load(Ordering::Relaxed) == 0 && !neighbour.is_finished() {
             std::thread::sleep(Duration::from_millis(1));
         }

@@ -1,4 +1,4 @@
-//! `kafka-configs` and `kafka-features` on this broker, and on Apache Kafka 4.4 beside it.
+//! Compares `kafka-configs` and `kafka-features` on this broker and on Apache Kafka 4.4.
 
 use anyhow::{Result, ensure};
 use ottla_compat_tests::tools::Tools;
@@ -8,11 +8,11 @@ use ottla_testkit::require;
 const OF_ONE: &str = "--entity-type brokers --entity-name 1";
 const OF_ALL: &str = "--entity-type brokers --entity-default";
 
-/// What a tool printed, without what is said of things that only Apache Kafka has.
+/// Returns a tool's output, without the lines about features that only Apache Kafka has.
 fn said(tools: &mut Tools, tool: &str, arguments: &str) -> Result<Vec<String>> {
     let text = tools.call(tool, arguments)?;
     let kafkas_alone = [
-        // It is set where eligible leader replicas are on.
+        // Kafka sets this key when eligible leader replicas are enabled.
         "min.insync.replicas",
         "eligible.leader.replicas.version",
         "share.version",
@@ -22,14 +22,14 @@ fn said(tools: &mut Tools, tool: &str, arguments: &str) -> Result<Vec<String>> {
         .lines()
         .filter(|line| !line.contains("ottla.version"))
         .filter(|line| !kafkas_alone.iter().any(|name| line.contains(name)));
-    // Epochs count the changes of the metadata, which are others.
+    // Drop the epochs: they count metadata changes, which differ between the brokers.
     let lines = lines.map(|line| line.split("Epoch:").next().unwrap_or_default().trim());
     let mut lines: Vec<String> = lines.map(str::to_owned).collect();
     lines.sort();
     Ok(lines)
 }
 
-/// The same calls against either broker.
+/// Runs the same sequence of calls against either broker.
 fn carry_out(bootstrap: &str) -> Result<Vec<(String, Vec<String>)>> {
     let mut tools = Tools::start(bootstrap)?;
     let unknown = "a.plugins.key=secret,retention.ms=5";

@@ -1,13 +1,14 @@
-//! Data directories change hands between Apache Kafka 4.4 and us, and nobody's clients notice.
+//! Moves data directories between Apache Kafka 4.4 and Ottla, and checks that clients see no
+//! difference.
 //!
-//! One node of Kafka gets everything that lies on its disk in the end: several segments, every
-//! codec, an idempotent producer, transactions that were committed and aborted, a compacted topic,
-//! deleted records, committed offsets. It is stopped, or killed, `ottla storage adopt` takes its
-//! directory, and our server answers what Kafka answered, with the leader epochs of all of Kafka's
-//! starts; what Kafka had made from the log is damaged before. The other way round a folder of ours
-//! is put into Kafka's directory.
+//! A Kafka node is given every kind of on-disk data: several segments, every codec, an idempotent
+//! producer, committed and aborted transactions, a compacted topic, deleted records and committed
+//! offsets. The node is stopped or killed, the files that Kafka derives from the log are damaged,
+//! and `ottla storage adopt` takes over the directory. Ottla must then give the same responses as
+//! Kafka, including the leader epochs of all of Kafka's starts. In the other direction, Ottla's
+//! partition directories are put into Kafka's log directory.
 //!
-//! Needs Java and Kafka's jars (`scripts/kafka-jars`); says loudly when they are missing.
+//! Needs Java and Kafka's jars (`scripts/kafka-jars`), and reports when they are missing.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_compat_tests::rust_client::{self as client, Producer, Record};
@@ -35,7 +36,7 @@ const PARTITIONS: [(&str, i32); 5] = [
     ("codecs", 0),
 ];
 
-/// What a client can see of a broker's partitions.
+/// The client-visible state of a broker's partitions.
 #[derive(Debug, PartialEq)]
 struct Seen {
     watermarks: BTreeMap<(&'static str, i32), (i64, i64)>,
@@ -103,7 +104,7 @@ fn produce(
     Ok(())
 }
 
-/// Everything but transactions, which only one of the two serves.
+/// Writes all test data except transactions, which are written only to Kafka.
 fn fill(bootstrap: &str) -> Result<()> {
     client::create_topic(bootstrap, "many", 2, &[("segment.bytes", "1048576")])?;
     let idempotent = [("enable.idempotence", "true"), ("batch.size", "20000")];
@@ -140,7 +141,7 @@ fn fill(bootstrap: &str) -> Result<()> {
     Ok(())
 }
 
-/// Forty rounds over the same keys, until compaction has taken most of them.
+/// Writes the same keys forty times, and waits until compaction has removed most of the records.
 fn fill_compacted(bootstrap: &str, compact: impl Fn() -> Result<()>) -> Result<()> {
     let settings = [
         ("cleanup.policy", "compact"),
@@ -215,7 +216,7 @@ fn ottla_on(arguments: &[&str], dirs: &[PathBuf]) -> Result<Output> {
     )
 }
 
-/// What the newest producer snapshot of a partition says.
+/// Returns the contents of a partition's newest producer snapshot.
 fn producers(dir: &Path) -> Result<Vec<serde_json::Value>> {
     let newest = std::fs::read_dir(dir)?.filter_map(|entry| Some(entry.ok()?.path()));
     let newest = newest
@@ -229,7 +230,8 @@ fn producers(dir: &Path) -> Result<Vec<serde_json::Value>> {
     let mut lines = Vec::new();
     for line in said.stdout.lines() {
         let mut producer: serde_json::Value = serde_json::from_str(line)?;
-        // Kafka keeps one batch for each producer, we five; files have other names.
+        // Ignore the fields that differ: Kafka keeps one batch per producer and Ottla five, and the
+        // file names differ.
         let fields = producer.as_object_mut().context("an object")?;
         fields.retain(|name, _| name != "batches" && name != "file");
         lines.push(producer);
@@ -243,7 +245,7 @@ fn kafka_properties() -> Vec<(String, String)> {
         ("offsets.topic.num.partitions", "3"),
         ("transaction.state.log.num.partitions", "2"),
         ("log.segment.delete.delay.ms", "100"),
-        // Else a Kafka that is killed forgets for a minute which records were deleted.
+        // Otherwise a killed Kafka loses up to a minute of log start offset changes.
         ("log.flush.start.offset.checkpoint.interval.ms", "200"),
         ("log.initial.task.delay.ms", "500"),
     ];
@@ -252,7 +254,7 @@ fn kafka_properties() -> Vec<(String, String)> {
         .to_vec()
 }
 
-/// Where a partition lies.
+/// Returns a partition's directory.
 fn folder_of(dirs: &[PathBuf], name: &str) -> Result<PathBuf> {
     let mut folders = dirs.iter().map(|dir| dir.join(name));
     folders
@@ -269,7 +271,7 @@ fn topic_ids(dirs: &[PathBuf]) -> Result<BTreeMap<String, String>> {
     Ok(ids)
 }
 
-/// Leader epochs and the offsets where they began, as the file in a partition's folder has them.
+/// Reads the leader epochs and their start offsets from a partition's checkpoint file.
 fn epochs(dir: &Path) -> Result<Vec<(i32, i64)>> {
     let text = std::fs::read_to_string(dir.join("leader-epoch-checkpoint"))?;
     let entries = text.lines().skip(2).map(|line| {
@@ -279,7 +281,8 @@ fn epochs(dir: &Path) -> Result<Vec<(i32, i64)>> {
     entries.collect()
 }
 
-/// Where each epoch ends, as OffsetForLeaderEpoch tells: what consumers find truncation by.
+/// Returns an epoch's end offset from OffsetForLeaderEpoch, which consumers use to detect
+/// truncation.
 fn told_epoch_end(bootstrap: &str, (topic, partition): (&str, i32), epoch: i32) -> Result<i64> {
     let request = header(23, 3, 1)
         .i32(-1)
@@ -295,7 +298,7 @@ fn told_epoch_end(bootstrap: &str, (topic, partition): (&str, i32), epoch: i32) 
     Ok(i64::from_be_bytes(*end))
 }
 
-/// What can be made again from the log is lost or wrong.
+/// Deletes or corrupts the files that can be rebuilt from the log.
 fn damage_what_is_derived(partition: &Path) -> Result<()> {
     let mut damaged = 0;
     for entry in std::fs::read_dir(partition)? {
@@ -312,7 +315,7 @@ fn damage_what_is_derived(partition: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Kafka writes, is stopped or killed, and we take over in the same place and on the same port.
+/// Writes data to Kafka, stops or kills it, and starts Ottla on the same directories and port.
 fn hand_over(killed: bool, more_dirs: &[&str]) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut settings = Settings::new(folder.path())?;
@@ -328,7 +331,7 @@ fn hand_over(killed: bool, more_dirs: &[&str]) -> Result<()> {
     let bootstrap = kafka.bootstrap().to_owned();
     fill(&bootstrap)?;
     fill_compacted(&bootstrap, || Ok(()))?;
-    // Each start has an epoch of its own.
+    // Restart Kafka: each start creates a new leader epoch.
     let _ = kafka.stop();
     let kafka = Broker::start_apache_kafka_in(settings.clone(), &properties)?;
     fill_transactions(&bootstrap)?;
@@ -358,7 +361,7 @@ fn hand_over(killed: bool, more_dirs: &[&str]) -> Result<()> {
             None
         }
         false => {
-            // 143: ended by the signal, after a clean shutdown.
+            // Ignore the exit status 143, which means a clean shutdown after SIGTERM.
             let _ = kafka.stop();
             for dir in &dirs {
                 let marker = dir.join(".kafka_cleanshutdown");
@@ -391,7 +394,8 @@ fn hand_over(killed: bool, more_dirs: &[&str]) -> Result<()> {
         let end = told_epoch_end(&bootstrap, ("many", 0), pair[0].0)?;
         ensure!(end == pair[1].1, "{end} {kafkas_epochs:?}");
     }
-    // The same producer goes on with its next sequence number, and a new one gets a new id.
+    // The existing producer continues with its next sequence number, and a new producer gets a new
+    // ID.
     going_on.send("codecs", 0, &record(2, 10))?;
     going_on.flush(LIMIT)?;
     ensure!(
@@ -413,7 +417,7 @@ fn hand_over(killed: bool, more_dirs: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Takes over the directories of a node that has ended; the first has its metadata.
+/// Adopts the directories of a stopped node. The first one holds its metadata.
 fn adopt(dirs: &[PathBuf]) -> Result<()> {
     let dry = ottla_on(&["storage", "adopt", "--dry-run"], dirs)?;
     let is_stamped = |dir: &PathBuf| dir.join("ottla.format").exists();
@@ -436,7 +440,8 @@ fn adopt(dirs: &[PathBuf]) -> Result<()> {
     Ok(())
 }
 
-/// Neither directory is taken over alone, and a call that was interrupted is in nobody's way.
+/// Checks that neither directory can be adopted alone, and that an interrupted adoption does not
+/// block a later one.
 fn adopt_in_part(first: &Path, second: &Path) -> Result<()> {
     let alone = ottla(&["storage", "adopt"], first)?;
     ensure!(
@@ -517,7 +522,7 @@ fn a_directory_of_apache_kafka_4_3_is_adopted_with_everything_in_it() -> Result<
         unpack.arg("-xJf").arg(archive).arg("-C").arg(folder.path()),
         b"",
     )?;
-    // Its offsets were committed on the day it was made.
+    // The sample's offsets were committed when it was created, and must not expire.
     let settings = Settings::new(folder.path())?.with("offsets.retention.minutes", i32::MAX);
     let dry = ottla(&["storage", "adopt", "--dry-run"], &settings.data())?.all();
     ensure!(!dry.contains("is left out"), "{dry}");
@@ -548,13 +553,13 @@ fn partitions_of_a_broker_of_ours_that_was_killed_are_recovered_and_served_by_ka
     serve_by_kafka(true)
 }
 
-/// How many zeros a file ends with.
+/// Returns the number of trailing zero bytes of a file.
 fn zeros_at_the_end(file: &Path) -> Result<usize> {
     let bytes = std::fs::read(file)?;
     Ok(bytes.iter().rev().take_while(|byte| **byte == 0).count())
 }
 
-/// The folders of our partitions are put in the place of Kafka's.
+/// Replaces Kafka's partition directories with those that Ottla wrote.
 fn serve_by_kafka(killed: bool) -> Result<()> {
     let partitions = [("many", 0), ("many", 1), ("keyed", 0), ("codecs", 0)];
     // Zeros are written ahead only without a journal.
@@ -569,7 +574,7 @@ fn serve_by_kafka(killed: bool) -> Result<()> {
         ensure!(status == 202, "{status} {body}");
         Ok(())
     })?;
-    // One by one, so that zeros are written ahead of their syncs.
+    // Produce records one at a time, so that zeros are written ahead of their syncs.
     for number in 0..30 {
         let one = std::iter::once(record(number, 5_000));
         produce(ours.bootstrap(), ("codecs", 0), &[], one)?;
@@ -578,7 +583,8 @@ fn serve_by_kafka(killed: bool) -> Result<()> {
     let source = tempfile::tempdir()?;
     let from = source.path().join("ours");
     let data = ours.settings().data();
-    // The folder goes with the broker: it is copied while it is stopped, and still there.
+    // Dropping the broker deletes its directory, so stop the process and copy the directory before
+    // the drop.
     let (pid, settings) = (ours.pid()?, ours.settings().clone());
     let last = "codecs-0/00000000000000000000.log";
     match killed {
@@ -618,10 +624,11 @@ fn serve_by_kafka(killed: bool) -> Result<()> {
     }
     let kafka = Broker::start_apache_kafka_in(settings.clone(), &kafka_properties())?;
     let after = look(&bootstrap, &partitions)?;
-    // Its groups' log is another one.
+    // Kafka has its own `__consumer_offsets` log, so do not compare committed offsets.
     before.offsets.clone_from(&after.offsets);
     compare(&before, &after)?;
-    // Not idempotent: producer ids are the cluster's, and Kafka's next one may be in our log.
+    // Disable idempotence: producer IDs are per cluster, and Kafka's next ID may already be in
+    // Ottla's log.
     produce(
         &bootstrap,
         ("many", 0),

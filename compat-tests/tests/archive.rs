@@ -1,5 +1,6 @@
-//! Continuous archiving against a real S3 server that is made to fail, and into directories that
-//! are not shared or vanish: logs keep what the archive lacks, and what is lost is named.
+//! Tests continuous archiving against a real S3 server with injected faults, and into directories
+//! that are not shared or that disappear. Logs must retain unarchived records, and any loss must be
+//! reported.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
@@ -65,7 +66,7 @@ fn says(broker: &Settings, words: &str) -> Result<()> {
     until_true(words, || Ok(broker.log_text().contains(words))).with_context(|| broker.log_tail())
 }
 
-/// The sum over its labels.
+/// Returns a metric's sum over all label values.
 fn metric(broker: &Settings, name: &str) -> Result<f64> {
     let (status, page) =
         ottla_testkit::http::get(&format!("127.0.0.1:{}", broker.http_port), "/metrics")?;
@@ -76,7 +77,8 @@ fn metric(broker: &Settings, name: &str) -> Result<f64> {
         .sum())
 }
 
-/// Time for retention and compaction to look several times, counted by the broker itself.
+/// Waits for five more failures in the broker's metric, which gives retention and compaction time
+/// to run several times.
 fn keeps_failing(broker: &Settings) -> Result<()> {
     let before = metric(broker, FAILURES)?;
     until_true("failures", || Ok(metric(broker, FAILURES)? >= before + 5.0))
@@ -89,7 +91,7 @@ fn begins_at(bootstrap: &str, topic: &str, offset: i64) -> Result<()> {
     })
 }
 
-/// One partition with short retention; the first of `replicas` leads.
+/// Creates a topic with one partition and a short retention. The first of `replicas` is the leader.
 fn create_on(bootstrap: &str, topic: &str, replicas: &[i32]) -> Result<()> {
     use rdkafka::admin::{NewTopic, TopicReplication};
     let assignment = [replicas];
@@ -149,7 +151,7 @@ fn a_faulty_bucket_and_a_killed_broker_lose_nothing_acknowledged() -> Result<()>
     check_strangers(s3.port)
 }
 
-/// The numbers from 0 to each partition; answers how many, all of them acknowledged.
+/// Sends the numbers from 0 to each partition. Returns their count after all are acknowledged.
 fn send(producer: &Producer, stop: &AtomicBool) -> Result<i64> {
     let mut sent = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -191,11 +193,11 @@ fn strike(cluster: &mut Cluster, proxy: &Proxy) -> Result<()> {
     plan.always = None;
     drop(plan);
     until_true("most has gone wrong", || Ok(proxy.plan().once.len() < 2))?;
-    // It writes the manifests, besides its share of the copies.
+    // Broker 1 writes the manifests, in addition to copying its share of the partitions.
     cluster.take(1)?.kill()?;
     proxy.plan().once.push_back((manifests, LoseAnswer));
     until_true("another writes them", || Ok(proxy.plan().once.is_empty()))?;
-    // It comes back with no way to learn what is archived.
+    // The broker restarts while it cannot find out what is already archived.
     proxy.plan().always = Some(Status(507));
     cluster.begin(1)?;
     cluster.wait_until_ready()?;
@@ -261,7 +263,7 @@ fn a_store_that_hangs_delays_no_start_producer_or_stop() -> Result<()> {
     })?;
     ensure!(client::watermarks(b, "freeze", 0)? == (0, 2));
     ensure!(metric(broker.settings(), LAG)? == 2.0);
-    // What is below the log start, as also on a follower, goes without an alarm.
+    // Segments below the log start offset are deleted without an alarm, as they are on a follower.
     ottla(&format!("topic trim freeze --before end --yes -b {b}"))?;
     until_true("its segment has gone", || {
         Ok(broker

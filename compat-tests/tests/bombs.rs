@@ -1,5 +1,5 @@
-//! Small batches that expand to gigabytes: refused as invalid records, in bounded memory, while
-//! others are served.
+//! Decompression bombs, small batches that expand to gigabytes, are rejected as invalid records in
+//! bounded memory while other clients are served.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::batch::{self, Batch, Rec};
@@ -8,13 +8,13 @@ use ottla_compat_tests::wire::{Bytes, Raw};
 use ottla_testkit::broker::Broker;
 use std::io::Write as _;
 
-/// What a batch may have at most, less its header and a little.
+/// The maximum batch size, minus the header and a small margin.
 const BATCH_BYTES: usize = (1 << 20) - 100;
-/// What the process may take with all the bombs.
+/// The limit on the broker's resident memory while it handles all the bombs.
 const RESIDENT_BYTES_MAX: u64 = 100 << 20;
 const SENDERS: usize = 4;
 
-/// The beginning of a record whose value is as long as a length can say.
+/// Returns the start of a record that claims nearly the maximum value length.
 fn endless_record() -> Vec<u8> {
     let length = i64::from(i32::MAX) - 100;
     let head = Bytes::default().varint(length).i8(0).varint(0).varint(0);
@@ -72,7 +72,7 @@ fn lz4() -> Result<(Vec<u8>, u64)> {
     Ok((encoder.finish()?, plain))
 }
 
-/// Blocks that repeat one byte, in a frame that asks for the largest window.
+/// Builds run-length blocks in a frame that requests the largest window.
 fn zstd() -> Result<(Vec<u8>, u64)> {
     const BLOCK_BYTES: u32 = 128 << 10;
     const WINDOW_OF_128_MIB: u8 = 17 << 3;
@@ -90,7 +90,7 @@ fn zstd() -> Result<(Vec<u8>, u64)> {
     Ok((stream, plain))
 }
 
-/// The most memory the process ever had.
+/// Returns the process's peak resident memory.
 fn peak_bytes(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find(|line| line.starts_with("VmHWM:"));
@@ -126,13 +126,14 @@ fn bombs_of_every_codec_are_refused_in_bounded_memory() -> Result<()> {
                         let mut connection = Raw::connect(&bootstrap)?;
                         for (topic, (key, _)) in topics {
                             if codec == 3 && topic == "to-lz4" || codec == 1 && topic == "to-gzip" {
-                                continue; // stored as it is, and never opened
+                                continue; // stored unchanged and never decompressed
                             }
                             if codec == 4 && topic == "to-zstd" {
                                 continue;
                             }
                             let answer = batch::produce(&mut connection, topic, &bytes)?;
-                            // It is too large for its topic long before it is too large to open.
+                            // The batch exceeds the topic's size limit long before it exceeds the
+                            // decompression limit.
                             let expected = if topic == "to-plain" { 10 } else { 87 };
                             let what = format!("{codec} to {topic} ({key}): {answer:?}");
                             ensure!(answer.error == expected, what);

@@ -1,7 +1,7 @@
-//! Every client does every scenario that it can: one test per cell of the first matrix.
+//! Runs every scenario with every client that supports it: one test per cell of the first matrix.
 //!
-//! The tests are made at run time, hence a harness of its own; it prints what cargo's prints. What
-//! happens to clients that are not installed, and to the page, is in `compat-tests/src/harness.rs`.
+//! The tests are created at run time, so this binary has its own harness, with the same output as
+//! cargo's. `compat-tests/src/harness.rs` handles missing clients and the generated page.
 
 use libtest_mimic::Arguments;
 use ottla_compat_tests::clients::{CLIENTS, Client, Target};

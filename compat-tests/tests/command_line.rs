@@ -1,5 +1,5 @@
-//! The stand-ins for Kafka's scripts beside the real tools, and `ottla`'s own commands against
-//! Apache Kafka.
+//! Compares Ottla's replacements for Kafka's scripts with the real tools, and runs `ottla`'s own
+//! commands against Apache Kafka.
 
 use ottla_testkit::require;
 use std::process::Command;
@@ -10,7 +10,8 @@ use ottla_testkit::broker::{Broker, ottla_binary};
 use ottla_testkit::process::{run, run_ok};
 
 const INPUT: &str = "h:1,g:2\ta\tone\nh:N\tb\tN\nx:y\td\tthree\tand more\n";
-/// By the tools' names in `ToolScript.java`. They leave the broker as they found it.
+/// The calls to compare, with the tool names of `ToolScript.java`. Together they leave the broker
+/// unchanged.
 const CALLS: &str = "\
 topics --list --exclude-internal
 topics --create --topic orders --config retention.ms=-1 --config segment.ms=9000000 \
@@ -60,7 +61,7 @@ groups --delete --group g
 versions
 topics --delete --topic orders,a-.*
 topics --delete --topic orders --if-exists";
-/// How the warnings and stack traces of the Java tools begin.
+/// The prefixes of the Java tools' warnings and stack traces.
 const TALK: [&str; 8] = [
     "[",
     "WARN",
@@ -84,7 +85,8 @@ fn script(tool: &str) -> &'static str {
     }
 }
 
-/// Letter by letter, but for ids, times, empty lines and requests that the broker does not serve.
+/// Normalises output for an exact comparison by removing IDs, times, empty lines and APIs that the
+/// broker does not serve.
 fn comparable(text: &str) -> Vec<String> {
     let lines = text
         .lines()

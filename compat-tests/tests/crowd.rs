@@ -1,9 +1,9 @@
-//! Crowds of connections that say nothing, little, or nothing for long: as many as the descriptor
-//! limit allows. Others are served meanwhile, memory is bounded, and each kind of slowness ends at
-//! its own limit.
+//! Floods the broker with silent, slow and idle connections, up to the descriptor limit. Other
+//! clients must still be served, memory must stay bounded, and each kind of slow connection must be
+//! closed by its own timeout.
 //!
-//! `OTTLA_LONG=1 cargo test -p ottla-compat-tests --test it crowd:: -- --nocapture` prints what was
-//! measured.
+//! `OTTLA_LONG=1 cargo test -p ottla-compat-tests --test it crowd:: -- --nocapture` prints the
+//! measurements.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_compat_tests::rust_client as client;
@@ -15,10 +15,10 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// Resident memory of the broker for each connection of the crowd.
+/// The limit on the broker's resident memory per connection.
 const CONNECTION_BYTES_MAX: u64 = 12 << 10;
 
-/// How many connections this process can open beside what it has.
+/// Returns how many more connections this process can open.
 fn own_descriptor_limit() -> usize {
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let line = limits
@@ -28,18 +28,18 @@ fn own_descriptor_limit() -> usize {
         .unwrap_or(1024)
 }
 
-/// What one of the crowd does.
+/// The behaviour of one connection in the flood.
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
-    /// Connected, and not a byte since.
+    /// Connects and sends nothing.
     Silent,
-    /// Half a length.
+    /// Sends half of a length prefix.
     HalfLength,
-    /// A request without its last byte.
+    /// Sends a request without its last byte.
     HalfRequest,
-    /// Was answered once.
+    /// Completes one request.
     Served,
-    /// A byte of its request now and then.
+    /// Sends its request one byte at a time.
     Trickle,
 }
 
@@ -81,7 +81,7 @@ fn gather(bootstrap: &str, size: usize) -> Result<Vec<Member>> {
     Ok(crowd)
 }
 
-/// One more byte from each of the slow ones.
+/// Sends one more byte on each trickling connection.
 fn trickle(crowd: &mut [Member], frame: &[u8]) -> Result<()> {
     for member in crowd.iter_mut().filter(|m| m.kind == Kind::Trickle) {
         if let Some(byte) = frame.get(member.sent..member.sent + 1) {
@@ -97,7 +97,8 @@ fn a_crowd_of_silent_and_slow_connections_leaves_the_others_alone() -> Result<()
     let mut broker =
         Broker::start_fresh(|settings| settings.with("ottla.slow.sender.timeout.ms", 3_600_000))?;
     client::create_topic(broker.bootstrap(), "t", 1, &[])?;
-    // As many as this process may hold beside the other tests; the broker's limit is the same.
+    // Open as many connections as this process can alongside the other tests. The broker has the
+    // same limit.
     let limit = own_descriptor_limit().min(ottla_testkit::tier::quick_or_long(8_000, 20_000));
     let size = limit.saturating_sub(limit / 14).max(100);
     let pid = broker.pid()?;
@@ -120,12 +121,13 @@ fn a_crowd_of_silent_and_slow_connections_leaves_the_others_alone() -> Result<()
             grown < CONNECTION_BYTES_MAX,
             "{grown} bytes for each connection of the crowd"
         );
-        // Nobody of the crowd goes on meanwhile, so a request that waited for one would not end.
+        // The flood makes no progress meanwhile, so a request that waited for one of its
+        // connections would hang.
         assert_serves(bootstrap, "t").context("a newcomer beside the crowd")?;
         for number in 0..100 {
             Raw::connect(bootstrap)?.call(&wire::metadata_request(number))?;
         }
-        // The slow ones finish their request at last, and are answered; nobody was thrown out.
+        // The slow connections finish their requests and get responses, so none of them was closed.
         for (index, member) in crowd.iter_mut().enumerate().step_by(7) {
             member.raw.send(&frame[member.sent % frame.len()..])?;
             let answer = member.raw.receive();
@@ -144,7 +146,7 @@ fn at_the_descriptor_limit_the_broker_waits_and_recovers() -> Result<()> {
         settings
     })?;
     let bootstrap = broker.bootstrap().to_owned();
-    // More partitions than files may stay open beside the crowd.
+    // Create more partitions than the broker can keep files open for during the flood.
     client::create_topic(&bootstrap, "t", 300, &[])?;
     let batch = wire::record_batch(&[b"full house"]);
     let mut served = Raw::connect(&bootstrap)?;
@@ -158,7 +160,8 @@ fn at_the_descriptor_limit_the_broker_waits_and_recovers() -> Result<()> {
         Ok(())
     };
     produce_everywhere("alone")?;
-    // More than the process has descriptors for: some are refused, or wait in the kernel's queue.
+    // Open more connections than the broker has descriptors. Some are refused or wait in the accept
+    // queue.
     let crowd: Vec<_> = (0..1500)
         .filter_map(|_| TcpStream::connect(&bootstrap).ok())
         .collect();
@@ -169,7 +172,7 @@ fn at_the_descriptor_limit_the_broker_waits_and_recovers() -> Result<()> {
     assert_serves_again(&mut broker, "t")
 }
 
-/// The time until the broker ends the connection, whatever it sends before.
+/// Returns the time until the broker closes the connection, discarding any data that it sends.
 fn time_to_close(mut stream: TcpStream) -> Result<Duration> {
     let began = Instant::now();
     stream.set_read_timeout(Some(TIMEOUT))?;
@@ -210,7 +213,8 @@ fn idle_slow_and_deaf_connections_are_each_cut_off_after_their_own_time() -> Res
         let mut slow = Raw::connect(bootstrap)?;
         let began = Instant::now();
         let mut bytes = 10_000i32.to_be_bytes().into_iter();
-        // A byte every 100 ms: it is never idle, and never done.
+        // Send one byte every 100 ms, so the connection is never idle and the request never
+        // completes.
         while began.elapsed() < TIMEOUT {
             if slow.send(&[bytes.next().unwrap_or(0)]).is_err() {
                 return Ok(());
@@ -224,7 +228,7 @@ fn idle_slow_and_deaf_connections_are_each_cut_off_after_their_own_time() -> Res
     let bootstrap = broker.bootstrap().to_owned();
     let mut deaf = Raw::connect(&bootstrap)?;
     deaf.stream.set_nonblocking(true)?;
-    // Requests for long answers, none of which is read, until the broker takes no more.
+    // Request large responses without reading any, until the broker stops accepting requests.
     let request = wire::api_versions_request(0).repeat(1000);
     let began = Instant::now();
     let (mut cut_off, mut at) = (false, 0);

@@ -1,6 +1,6 @@
-//! A data folder that is full, read-only, taken, or somebody else's; a port that is in use. Each is
-//! a clear error on the way up, or Kafka's error code later; nobody else is harmed, nothing is
-//! lost.
+//! Tests a data directory that is full, read-only, locked or another node's, and a port that is in
+//! use. Each must cause a clear startup error, or Kafka's error code at run time, without affecting
+//! other clients or losing data.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_compat_tests::power;
@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Starts a broker that must not come up, and returns what it said.
+/// Starts a broker that must fail to start, and returns its log output.
 fn expect_refusal(settings: &Settings) -> Result<String> {
     let before = settings.log_tail();
     let mut child = settings.spawn()?;
@@ -121,7 +121,7 @@ fn a_damaged_file_of_identity_is_refused_with_its_name() -> Result<()> {
     assert_says(&expect_refusal(&settings)?, &["meta.properties"])
 }
 
-/// A small file system of its own; only root can mount one.
+/// A small dedicated file system. Mounting it needs root.
 struct Mount<'a>(&'a Path);
 
 impl Drop for Mount<'_> {
@@ -143,7 +143,7 @@ fn mount<'a>(at: &'a Path, options: &str) -> Result<Option<Mount<'a>>> {
     Ok(mounted.then_some(Mount(at)))
 }
 
-/// An ext4 of so many MiB in a file of `folder`, mounted; only root can.
+/// Creates and mounts an ext4 image of `mib` MiB in `folder`. Needs root.
 fn mount_ext4<'a>(folder: &Path, at: &'a Path, mib: u32) -> Result<Option<Mount<'a>>> {
     std::fs::create_dir_all(at)?;
     let image = folder.join("disk.img");
@@ -165,7 +165,7 @@ fn mount_ext4<'a>(folder: &Path, at: &'a Path, mib: u32) -> Result<Option<Mount<
     Ok(mounted.then_some(Mount(at)))
 }
 
-/// Produces until the disk is full; answers what was acknowledged.
+/// Produces until the disk is full, and returns the acknowledged records.
 fn fill(bootstrap: &str, topic: &str, mib: u32) -> Result<Vec<(i64, Vec<u8>)>> {
     let producer = Producer::new(
         bootstrap,
@@ -230,7 +230,7 @@ fn a_full_ext4_serves_readers_and_takes_records_again_without_a_restart() -> Res
         acknowledged.len()
     );
     broker.assert_alive()?;
-    // Reads go on, and offsets of groups are committed from the allotment.
+    // Reads still work, and offset commits use the reserved space.
     let found = client::read_all(&bootstrap, "large", 0)?;
     for (offset, value) in &acknowledged {
         let record = found.iter().find(|record| record.offset == *offset);
@@ -243,7 +243,7 @@ fn a_full_ext4_serves_readers_and_takes_records_again_without_a_restart() -> Res
     reader.commit(&read, CommitMode::Sync)?;
     let committed = client::committed(&bootstrap, "reader", "kept")?;
     ensure!(committed[&0].0 == 1, "{committed:?}");
-    // What makes room is enough: nobody starts anything again.
+    // Freeing space is enough to recover; no restart is needed.
     client::delete_topic(&bootstrap, "large")?;
     wait_for_state(&broker, &["online"])?;
     client::produce(&bootstrap, "kept", 0, &[value_record(b"after")], &[])?;
@@ -266,7 +266,7 @@ fn an_ext4_that_runs_full_without_marks_refuses_records_and_poisons_nothing() ->
     };
     let mut broker = Broker::start(settings)?;
     let bootstrap = broker.bootstrap().to_owned();
-    // So that what makes room later is not the ballast alone.
+    // Add a ballast file, so that space can be freed later.
     let ballast = data.join("ballast");
     std::fs::write(&ballast, vec![1u8; 8 << 20])?;
     client::create_topic(&bootstrap, "t", 1, &[])?;
@@ -286,7 +286,7 @@ fn an_ext4_that_runs_full_without_marks_refuses_records_and_poisons_nothing() ->
     Ok(())
 }
 
-/// Takes all that is left of a file system, until it is removed.
+/// Fills the rest of a file system with a ballast file, and returns the file's path.
 fn take_all(at: &Path) -> Result<PathBuf> {
     let ballast = at.join("ballast");
     let mut file = std::fs::File::create(&ballast)?;
@@ -311,7 +311,7 @@ fn changes_of_the_metadata_wait_for_room_on_its_disk_and_records_go_on() -> Resu
     let bootstrap = broker.bootstrap().to_owned();
     client::create_topic(&bootstrap, "t", 1, &[])?;
     let ballast = take_all(&metadata)?;
-    // Some may still fit into what the log has of its last block.
+    // Some of these may still fit into the last allocated block of the metadata log.
     let creating: Vec<_> = (0..30)
         .map(|number| {
             let bootstrap = bootstrap.clone();
@@ -347,7 +347,7 @@ fn changes_of_the_metadata_wait_for_room_on_its_disk_and_records_go_on() -> Resu
     Ok(())
 }
 
-/// The kernel finds an error in the file system, and from now on only lets it be read.
+/// Triggers a file system error, after which the kernel remounts it read-only.
 fn make_read_only(mounted: &Path) -> Result<()> {
     let mounts = std::fs::read_to_string("/proc/self/mounts")?;
     let at = mounted.canonicalize()?.display().to_string();
@@ -385,7 +385,7 @@ fn an_ext4_that_becomes_read_only_serves_readers_and_refuses_records() -> Result
     ensure!(client::create_topic(&bootstrap, "new", 1, &[]).is_err());
     broker.assert_alive()?;
     wait_for_state(&broker, &["read-only"])?;
-    // A consumer asks for its coordinator, which wants the topic of the offsets to be made.
+    // A consumer's FindCoordinator request makes the broker try to create the offsets topic.
     for _ in 0..2 {
         let found = client::read_all(&bootstrap, "t", 0)?;
         ensure!(found.len() == 1 && found[0].value.as_deref() == Some(b"before"));
@@ -397,7 +397,7 @@ fn an_ext4_that_becomes_read_only_serves_readers_and_refuses_records() -> Result
     assert_says(&expect_refusal(&settings)?, &["ead-only"])
 }
 
-/// From now on every access of the file system fails with EIO, as when its disk is pulled out.
+/// Makes every access to the file system fail with EIO, as if its disk were removed.
 fn pull_out(mounted: &Path) -> Result<()> {
     let ioctl = "import fcntl, os, struct, sys\n\
         fd = os.open(sys.argv[1], os.O_RDONLY)\n\
@@ -476,7 +476,7 @@ fn a_folder_without_permission_to_write_is_a_clear_error() -> Result<()> {
     std::fs::create_dir_all(&data)?;
     let allow = |mode| std::fs::set_permissions(&data, Permissions::from_mode(mode));
     allow(0o555)?;
-    // Permissions bind root only if it gives up the capability that overrides them.
+    // File permissions apply to root only if it drops the capability that overrides them.
     if std::fs::write(data.join("probe"), b"").is_ok() {
         std::fs::remove_file(data.join("probe"))?;
         let starter = ["setpriv", "--bounding-set=-dac_override", "--inh-caps=-all"];
@@ -536,7 +536,8 @@ fn a_full_disk_refuses_records_and_keeps_what_it_acknowledged() -> Result<()> {
     );
     ensure!(acknowledged.len() < 120, "60 MB fitted into 48 MB");
     broker.assert_alive()?;
-    // What was acknowledged is there, now and after room was made and the broker started again.
+    // All acknowledged records must be readable, both now and after space is freed and the broker
+    // restarts.
     let check = |bootstrap: &str| -> Result<()> {
         let found = client::read_all(bootstrap, "t", 0)?;
         for (offset, delivery) in &acknowledged {

@@ -1,9 +1,9 @@
-//! Ten thousand partitions on one broker cost what `docs/benchmarks.md` says: memory, descriptors,
-//! maps, threads and wake-ups stay small when they are there, when each was written to, and after a
-//! start.
+//! Checks that ten thousand partitions on one broker cost what `docs/benchmarks.md` states. Memory,
+//! descriptors, memory maps, threads and wake-ups must stay low after creation, after a write to
+//! each partition, and after a restart.
 //!
-//! `cargo test -p ottla-compat-tests --test it density:: -- --nocapture` prints what was measured.
-//! Times are printed and not asserted; `scripts/bench scenarios S7` measures the idle CPU time.
+//! `cargo test -p ottla-compat-tests --test it density:: -- --nocapture` prints the measurements.
+//! Times are printed but not asserted; `scripts/bench scenarios S7` measures the idle CPU time.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, Producer};
@@ -24,12 +24,12 @@ const TOTAL: usize = TOPICS * PARTITIONS as usize;
 const RESIDENT_BEYOND_BASE_MAX: u64 = 64 << 20;
 const DESCRIPTORS_MAX: usize = 1_024;
 const MAPS_MAX: usize = 2_000;
-/// A broker has some two dozen threads, whatever it holds.
+/// A broker has about two dozen threads, regardless of its partition count.
 const THREADS_MAX: usize = 64;
 /// An idle broker is watched for this long. A slow machine can only lower the count of wake-ups.
 const IDLE: Duration = Duration::from_secs(1);
 const IDLE_WAKE_UPS_MAX: u64 = 100;
-/// Connections, listeners, the metadata log.
+/// The allowance for connections, listeners and the metadata log.
 const DESCRIPTORS_BESIDE_FILES: usize = 512;
 
 fn topic(index: usize) -> String {
@@ -40,7 +40,7 @@ fn value(topic: usize, partition: i32) -> String {
     format!("{topic}/{partition}")
 }
 
-/// All of them in one request.
+/// Creates all topics in one request.
 fn create_all(bootstrap: &str) -> Result<()> {
     let names: Vec<String> = (0..TOPICS).map(topic).collect();
     let wanted: Vec<NewTopic<'_>> = names
@@ -55,7 +55,7 @@ fn create_all(bootstrap: &str) -> Result<()> {
     Ok(())
 }
 
-/// One batch to each partition; every one is acknowledged.
+/// Writes one batch to each partition, and checks that all are acknowledged.
 fn write_all(bootstrap: &str) -> Result<()> {
     let settings = [("acks", "all"), ("message.timeout.ms", "120000")];
     let producer = Producer::new(bootstrap, &settings)?;
@@ -73,7 +73,7 @@ fn write_all(bootstrap: &str) -> Result<()> {
     Ok(())
 }
 
-/// Two partitions of each topic have their first record.
+/// Checks the first record of two partitions of each topic.
 fn read_sample(bootstrap: &str) -> Result<()> {
     let consumer = client::consumer(bootstrap, &[])?;
     let (mut assignment, mut wanted) = (TopicPartitionList::new(), BTreeSet::new());
@@ -107,7 +107,7 @@ fn read_sample(bootstrap: &str) -> Result<()> {
     Ok(())
 }
 
-/// How many partitions have a leader, as clients are told.
+/// Returns the number of partitions that have a leader in the Metadata response.
 fn count(bootstrap: &str) -> Result<usize> {
     let consumer = client::consumer(bootstrap, &[])?;
     let metadata = consumer.fetch_metadata(None, client::TIMEOUT)?;
@@ -143,7 +143,7 @@ fn timed<T>(what: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
     Ok(done)
 }
 
-/// Started, and until `/ready` says that every partition is served.
+/// Starts a broker and waits until `/ready` reports that every partition is served.
 fn start(what: &str, settings: Settings) -> Result<Broker> {
     timed(what, || {
         let broker = Broker::start(settings)?;
@@ -156,13 +156,14 @@ fn start(what: &str, settings: Settings) -> Result<Broker> {
     })
 }
 
-/// In memory where there is such a place: a disk may need minutes to remove 60,000 small files.
+/// Returns a temporary directory, in memory if possible: a disk may need minutes to remove 60,000
+/// small files.
 fn folder() -> Result<tempfile::TempDir> {
     let in_memory = tempfile::Builder::new().tempdir_in("/dev/shm");
     Ok(in_memory.or_else(|_| tempfile::tempdir())?)
 }
 
-/// Once what was just done is written, no thread spins and few wake up.
+/// Checks that, once pending writes have finished, no thread spins and few wake up.
 fn assert_idle(what: &str, pid: u32) -> Result<()> {
     eventually(|| {
         let (before, slept) = usage::sleeps(pid)?;
@@ -176,8 +177,9 @@ fn assert_idle(what: &str, pid: u32) -> Result<()> {
     })
 }
 
-/// Descriptors that are written through stay open for a few seconds, as far as the budget of files
-/// allows: half of the limit, which is this process's own.
+/// Returns the limit on open descriptors during writes. Written files stay open for a few seconds,
+/// within the file budget: half of the descriptor limit, which the broker inherits from this
+/// process.
 fn descriptors_in_use_max() -> Result<usize> {
     let limits = std::fs::read_to_string("/proc/self/limits")?;
     let line = limits
@@ -188,7 +190,8 @@ fn descriptors_in_use_max() -> Result<usize> {
     Ok(hard / 2 + DESCRIPTORS_BESIDE_FILES)
 }
 
-/// Files that were written to are closed when nobody used them for a while.
+/// Waits until the broker has closed the written files, which it does after they have been unused
+/// for a while.
 fn wait_for_few_descriptors(pid: u32) -> Result<()> {
     until_true("few descriptors are open", || {
         Ok(usage::descriptors(pid)? < DESCRIPTORS_MAX)
@@ -225,7 +228,7 @@ fn ten_thousand_partitions_are_small_when_idle_written_and_started_again() -> Re
     check_again("after kill -9", &base, &broker)
 }
 
-/// Everything is there, and as small as before.
+/// Checks that all data is present and that resource usage is still low.
 fn check_again(what: &str, base: &Usage, broker: &Broker) -> Result<()> {
     ensure!(count(broker.bootstrap())? == TOTAL);
     timed("sample", || read_sample(broker.bootstrap()))?;

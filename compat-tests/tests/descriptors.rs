@@ -1,6 +1,7 @@
-//! A broker with very few descriptors (`ulimit -n`), many partitions, and a crowd of connections
-//! that wants them all: nothing acknowledged is lost, what is refused is refused in words that
-//! clients understand, and when the crowd has left everything works, also after a start.
+//! Tests a broker with very few file descriptors (`ulimit -n`), many partitions, and a connection
+//! flood that exhausts the descriptors. No acknowledged record may be lost, rejections must use
+//! error codes that clients understand, and everything must work after the flood, and after a
+//! restart.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client as client;
@@ -13,18 +14,18 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 const TOPIC: &str = "t";
-/// More than there are descriptors.
+/// More partitions than the broker has descriptors.
 const PARTITIONS: i32 = 300;
 const CROWD: usize = 500;
-/// Kafka's error code that clients answer by trying again.
+/// A retriable Kafka error code.
 const KAFKA_STORAGE_ERROR: i16 = 56;
 
-/// What was acknowledged: of each partition the values by their offsets.
+/// The acknowledged values, by partition and offset.
 #[derive(Default)]
 struct Acknowledged(BTreeMap<i32, BTreeMap<i64, Vec<u8>>>);
 
 impl Acknowledged {
-    /// Sends a record to each partition; how many were refused.
+    /// Sends a record to each partition, and returns how many were rejected.
     fn produce_everywhere(&mut self, raw: &mut Raw, what: &str) -> Result<usize> {
         let mut refused = 0;
         for partition in 0..PARTITIONS {
@@ -43,8 +44,8 @@ impl Acknowledged {
         Ok(refused)
     }
 
-    /// Every acknowledged record is where the broker said it is; partitions are read in turn, so
-    /// that one client does not need a connection for each.
+    /// Checks that acknowledged records are at their offsets. Partitions are read one at a time, so
+    /// that the client does not need a connection for each.
     fn check(&self, bootstrap: &str) -> Result<()> {
         for (partition, records) in self.0.iter().step_by(23) {
             let found = client::read_all(bootstrap, TOPIC, *partition)?;
@@ -79,7 +80,7 @@ fn survives(limit: u32) -> Result<()> {
     let crowded = usage::descriptors(broker.pid()?)?;
     let refused = acknowledged.produce_everywhere(&mut known, "in the crowd")?;
     println!("limit {limit}: {alone} alone, {crowded} in the crowd, {refused} refused then");
-    // Idle files of logs give their descriptors.
+    // The broker closes idle log files to free descriptors.
     ensure!(refused <= PARTITIONS as usize / 10, "{refused} refused");
     broker.assert_alive()?;
     drop(crowd);

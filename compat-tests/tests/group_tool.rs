@@ -1,10 +1,9 @@
-//! `kafka-consumer-groups` prints the same against this broker as against Apache Kafka, and so do
-//! Kafka's own readers of `__consumer_offsets`.
+//! Checks that `kafka-consumer-groups`, and Kafka's own formatters for `__consumer_offsets`, print
+//! the same against this broker as against Apache Kafka.
 //!
-//! One script of calls and of things that happen between them is carried out against both brokers,
-//! side by side, and what the tool printed is compared call by call. Ids of members, ports and the
-//! padding of columns are taken out first, and the lines of one call are sorted, because the tool
-//! itself prints them in the order of its hash maps.
+//! One script of tool calls and client actions runs against both brokers, and the output is
+//! compared call by call. Member IDs, ports and column padding are removed first. The lines of each
+//! call are sorted, because the tool prints them in hash map order.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::groups::clients::{GROUP_CLIENTS, GroupClient};
@@ -15,16 +14,16 @@ use ottla_testkit::broker::Broker;
 use ottla_testkit::require;
 use std::time::{Duration, Instant};
 
-/// The records' own time: one second apart, long ago.
+/// The timestamp of the first record, far in the past. Records are one second apart.
 const BASE_MS: i64 = 1_700_000_000_000;
-/// The records are old, and retention would take them.
+/// Disables retention, which would delete these old records.
 const KEPT: [(&str, &str); 1] = [("retention.ms", "-1")];
 
-/// The tools on one broker, and what they said.
+/// The tools for one broker, and their recorded output.
 struct Tool {
     tools: Tools,
     port: String,
-    /// Every call and what it printed.
+    /// Every call with its output.
     said: Vec<(String, Vec<String>)>,
 }
 
@@ -54,7 +53,7 @@ impl Tool {
     }
 }
 
-/// Words with one space between, and ids that a client has made up taken out.
+/// Collapses whitespace and removes client-generated IDs.
 fn normal(line: &str) -> String {
     let is_uuid = |word: &str| {
         let dashes = word.bytes().filter(|byte| *byte == b'-').count();
@@ -72,7 +71,7 @@ fn normal(line: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Members of the new protocol call themselves so. In two of a hundred there is no digit.
+/// Recognises a KIP-848 member ID. About 2% of them contain no digit.
 fn is_base64_of_sixteen_bytes(word: &str) -> bool {
     let is_sign = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     word.len() == 22 && word.bytes().all(is_sign) && word.ends_with(['A', 'Q', 'g', 'w'])
@@ -84,7 +83,7 @@ fn ids_that_a_client_made_up_are_taken_out_whatever_they_are_made_of() {
     assert_eq!(normal(line), "modern orders 0 ID ID CURRENT-OFFSET");
 }
 
-/// What Kafka's own formatters read in `__consumer_offsets` about the groups of the script.
+/// Records the output of Kafka's `__consumer_offsets` formatters for the script's groups.
 fn records(tool: &mut Tool) -> Result<()> {
     for formatter in ["OffsetsMessageFormatter", "GroupMetadataMessageFormatter"] {
         let arguments = format!(
@@ -92,12 +91,12 @@ fn records(tool: &mut Tool) -> Result<()> {
              --formatter org.apache.kafka.tools.consumer.{formatter}"
         );
         let text = tool.tools.call("console", &arguments)?;
-        // One object after the other, without an end of the line.
+        // The JSON objects are not separated by newlines.
         let objects = text.split("{\"key\":").filter(|object| {
             let ours = |group: &str| object.contains(&format!("\"group\":\"{group}\""));
             ours("idle") || ours("active")
         });
-        // Kafka also writes a group down that has no generation yet.
+        // Ignore generation 0: Kafka also writes a record for a group that has no generation yet.
         let objects = objects.filter(|object| !object.contains("\"generation\":0"));
         let mut lines: Vec<String> = objects.map(without_chance).collect();
         ensure!(!lines.is_empty(), "{formatter} sees nothing:\n{text}");
@@ -107,10 +106,11 @@ fn records(tool: &mut Tool) -> Result<()> {
     Ok(())
 }
 
-/// A record without what is new each time: times, ids of topics and members, Base64 of these.
+/// Removes the parts of a record that vary between runs: times, topic and member IDs, and their
+/// Base64 encodings.
 fn without_chance(object: &str) -> String {
     let object = object.split('\n').next().unwrap_or_default();
-    // The console consumer's complaint about its timeout follows without a new line.
+    // The console consumer's timeout message follows on the same line.
     let object = object.split("[main] ").next().unwrap_or_default();
     let by_chance = [
         "\"commitTimestamp\":",
@@ -126,7 +126,7 @@ fn without_chance(object: &str) -> String {
     fields.collect::<Vec<_>>().join(",")
 }
 
-/// The client of a row of the matrix.
+/// Returns the client of the matrix row with this name.
 fn client_of(name: &str) -> &'static GroupClient {
     let mut clients = GROUP_CLIENTS.iter();
     clients
@@ -134,9 +134,9 @@ fn client_of(name: &str) -> &'static GroupClient {
         .expect("a row of this name")
 }
 
-/// Three partitions with 10, 20 and 30 records, and another topic.
+/// Creates a topic whose three partitions have 10, 20 and 30 records, and a second topic.
 fn fill(bootstrap: &str) -> Result<()> {
-    // Apache Kafka answers a moment before it can create anything.
+    // Apache Kafka accepts requests shortly before it can create topics.
     let deadline = Instant::now() + Duration::from_secs(60);
     while let Err(error) = client::create_topic(bootstrap, "orders", 3, &KEPT) {
         ensure!(Instant::now() < deadline, "{error:#}");
@@ -199,7 +199,7 @@ const DESCRIBE: &[&str] = &[
     "--describe --group nobody --state",
 ];
 
-/// Each is followed by a look at the group.
+/// Offset reset calls. The group is described after each one.
 const RESET: &[&str] = &[
     "--group idle --topic orders --to-earliest",
     "--group idle --topic orders --to-earliest --dry-run",
@@ -250,7 +250,7 @@ const DELETE: &[&str] = &[
     "--delete --all-groups",
 ];
 
-/// The whole script against one broker.
+/// Runs the whole script against one broker.
 fn carry_out(bootstrap: &str) -> Result<Vec<(String, Vec<String>)>> {
     fill(bootstrap)?;
     let mut tool = Tool::start(bootstrap)?;
@@ -310,12 +310,12 @@ fn carry_out(bootstrap: &str) -> Result<Vec<(String, Vec<String>)>> {
     // A static member stays in the group until its session ends.
     tool.call("--describe --group active --members")?;
     tool.call("--delete --group active")?;
-    // At the end, because the reader is a group, too.
+    // Do this last, because the console consumer creates a group of its own.
     records(&mut tool)?;
     Ok(std::mem::take(&mut tool.said))
 }
 
-/// A plan in a file: what was exported, and one that names groups.
+/// Resets offsets from plan files: one in the export format, and one that names groups.
 fn from_file(tool: &mut Tool) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let plan = folder.path().join("plan.csv");

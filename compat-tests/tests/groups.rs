@@ -1,8 +1,8 @@
-//! Every client is a member of consumer groups: one test per cell of the second matrix.
+//! Runs every client as a consumer group member: one test per cell of the second matrix.
 //!
-//! A scenario mostly waits (for a rebalance, a session to end), so many run at once, each with a
-//! topic and groups of its own. What happens to clients that are not installed, and to the page, is
-//! in `compat-tests/src/harness.rs`.
+//! A scenario mostly waits, for a rebalance or a session timeout, so many run concurrently, each
+//! with its own topic and groups. `compat-tests/src/harness.rs` handles missing clients and the
+//! generated page.
 
 use libtest_mimic::Arguments;
 use ottla_compat_tests::groups::Stage;
@@ -23,7 +23,7 @@ fn main() -> ExitCode {
         Broker::from_environment(|settings| {
             settings
                 .with("group.initial.rebalance.delay.ms", 0)
-                // Members of the new protocol have the broker's times.
+                // With the KIP-848 protocol the broker sets the members' timeouts.
                 .with("group.consumer.min.session.timeout.ms", session_ms)
                 .with("group.consumer.session.timeout.ms", session_ms)
                 .with("group.consumer.min.heartbeat.interval.ms", 400)
@@ -41,7 +41,8 @@ fn cells() -> Vec<Cell> {
         let scenarios = client.scenarios.iter().filter(runs);
         cells.extend(scenarios.map(|scenario| cell(client, *scenario)));
     }
-    // The slow scenarios of all clients side by side, not one after the other at the end.
+    // Sort by scenario, so that the slow scenarios of all clients run concurrently instead of
+    // serially at the end.
     cells.sort_by_key(|cell| cell.scenario);
     cells
 }

@@ -1,4 +1,5 @@
-//! An unwell cluster says so: on the command line, in `/health`, in its metrics and in its log.
+//! Checks that an unhealthy cluster reports its problems in the CLI, in `/health`, in its metrics
+//! and in its log.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
@@ -7,7 +8,7 @@ use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::wait::eventually;
 use std::process::Command;
 
-/// Runs the command line, and fails unless it ends with `code` and says all of `words`.
+/// Runs a CLI command, and fails unless it exits with `code` and prints all of `words`.
 fn says(broker: &Broker, line: &str, code: i32, words: &[&str]) -> Result<()> {
     let mut command = Command::new(ottla_binary()?);
     command.args(["-b", broker.bootstrap()]);

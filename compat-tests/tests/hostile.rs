@@ -1,5 +1,6 @@
-//! What no client sends: broken frames, claims that are lies, wrong checksums. Each is refused or
-//! closed; nobody else notices, and memory stays where it was. Crowds are in `crowd.rs`.
+//! Sends malformed input: broken frames, false lengths and wrong checksums. The broker must reject
+//! each request or close its connection, without affecting other clients or growing in memory.
+//! Connection floods are tested in `crowd.rs`.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client as client;
@@ -125,7 +126,7 @@ fn a_length_that_lies_allocates_nothing() -> Result<()> {
             expect_close(bootstrap, &format!("{count} topics claimed"), &frame)?;
         }
         for count in [-2, i32::MIN] {
-            // Kafka reads any negative length as null; closing is as good an answer.
+            // Kafka reads any negative length as null. Closing the connection is acceptable too.
             let mut raw = Raw::connect(bootstrap)?;
             raw.send(&wire::metadata_request_claiming(count))?;
             ensure!(
@@ -133,7 +134,8 @@ fn a_length_that_lies_allocates_nothing() -> Result<()> {
                 "{count}: silence"
             );
         }
-        // Frames that announce 90 MB and never bring them must not be paid for in advance.
+        // A frame that announces 90 MB but never delivers them must not allocate that memory up
+        // front.
         let mut waiting = Vec::new();
         for _ in 0..200 {
             let mut raw = Raw::connect(bootstrap)?;
@@ -216,7 +218,8 @@ fn thousands_of_damaged_requests_are_survived() -> Result<()> {
                     1 => 0xff,
                     _ => rng.random_range(0..4u8),
                 }));
-            // An answer, a close and silence (acks=0, or a wait) are all fine.
+            // A response, a closed connection and no response (acks=0, or a delayed request) are
+            // all acceptable.
             if raw.send(&body.framed()).is_err() || !drain(&mut raw) {
                 raw = Raw::connect(bootstrap)?;
             }
@@ -229,12 +232,12 @@ fn thousands_of_damaged_requests_are_survived() -> Result<()> {
         grown < 100 << 20,
         "resident memory grew by {grown} bytes, seed {seed}"
     );
-    // A damaged request may by chance have been a good one that deletes the topic.
+    // A mutated request may happen to be a valid one that deletes the topic.
     let _ = client::create_topic(broker.bootstrap(), &topic, 1, &[]);
     assert_serves(broker.bootstrap(), &topic).with_context(|| format!("seed {seed}"))
 }
 
-/// Reads what has arrived without waiting; false when the connection is gone.
+/// Reads the available bytes without blocking. Returns false if the connection is closed.
 fn drain(raw: &mut Raw) -> bool {
     let mut buffer = [0; 4096];
     if raw.stream.set_nonblocking(true).is_err() {

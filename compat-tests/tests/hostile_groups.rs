@@ -1,7 +1,9 @@
-//! Group requests that no client sends: Kafka's error codes, and nobody else notices.
+//! Sends invalid group requests, which must get Kafka's error codes and must not affect other
+//! clients.
 //!
-//! The codes are Apache Kafka's: `OTTLA_COMPAT_BROKER=kafka` runs the same expectations there, in a
-//! broker per test; `OTTLA_COMPAT_BROKER=host:port` in one that runs.
+//! The expected codes are Apache Kafka's. `OTTLA_COMPAT_BROKER=kafka` runs the same tests against
+//! Kafka, with one broker per test; `OTTLA_COMPAT_BROKER=host:port` runs them against a running
+//! broker.
 
 use anyhow::{Result, ensure};
 use ottla_compat_tests::group_wire::{self as group, Join, Who};
@@ -28,7 +30,7 @@ const GROUP_SUBSCRIBED_TO_TOPIC: i16 = 86;
 fn started() -> Result<Broker> {
     let broker =
         Broker::from_environment(|settings| settings.with("group.initial.rebalance.delay.ms", 0))?;
-    // A broker that is not ours may have it from the test before.
+    // An external broker may still have the topic from an earlier test.
     let _ = client::create_topic(broker.bootstrap(), "t", 1, &[]);
     client::wait_for_topic(broker.bootstrap(), "t")?;
     Ok(broker)
@@ -38,7 +40,7 @@ fn is_kafka() -> bool {
     std::env::var_os(OTHER_BROKER).is_some()
 }
 
-/// Collects what is not as expected, so that one run shows all of it.
+/// Collects mismatches, so that one run reports all of them.
 #[derive(Default)]
 struct Findings(Vec<String>);
 
@@ -174,7 +176,7 @@ fn generations(bootstrap: &str, findings: &mut Findings) -> Result<()> {
     Ok(())
 }
 
-/// A static member comes back; who it was before is fenced.
+/// When a static member rejoins, its previous member ID is fenced.
 fn fenced(bootstrap: &str, findings: &mut Findings) -> Result<()> {
     let mut raw = Raw::connect(bootstrap)?;
     let raw = &mut raw;
@@ -344,7 +346,7 @@ fn bytes_that_mean_nothing_are_kept_and_given_back_and_break_nothing() -> Result
                 [&group::subscription("t")[..], b"more"].concat(),
             ),
         ];
-        // Apache Kafka 4.4 throws an exception over these and never answers the join.
+        // Apache Kafka 4.4 throws an exception on these inputs and never responds to the JoinGroup.
         if !is_kafka() {
             all.push(("negative", vec![0xff; 64]));
             all.push(("lying", [&[0, 0][..], &i32::MAX.to_be_bytes()].concat()));
@@ -371,7 +373,7 @@ fn bytes_that_mean_nothing_are_kept_and_given_back_and_break_nothing() -> Result
                 group::commit(raw, &who, "t", "")?,
                 0,
             );
-            // What cannot be read may be a subscription to everything.
+            // An unparsable subscription is treated as a subscription to all topics.
             findings.expect(
                 &format!("{name}: delete an offset"),
                 group::delete_offset(raw, &group_id, "t")?,
@@ -406,7 +408,7 @@ fn metadata_beyond_all_limits_hurts_its_own_group_only() -> Result<()> {
                 code,
             );
         }
-        // A good subscription with 10 MB of the client's own data.
+        // A valid subscription with 10 MB of user data.
         let large = Bytes::default()
             .i16(0)
             .i32(1)
@@ -446,7 +448,7 @@ fn a_member_that_never_syncs_is_put_out_and_the_others_go_on() -> Result<()> {
             ..Join::default()
         };
         let first = group::alone(&mut leader, &who, &wanted)?;
-        // The second joins, the first joins again and leads, and then says nothing more.
+        // The second member joins. The first rejoins, becomes leader, and then sends nothing more.
         let id = group::join_once(&mut other, &who, &wanted)?.member;
         let second = who.clone().member(&id);
         other.send(&group::join_request(&second, &wanted).framed())?;
@@ -474,7 +476,7 @@ fn a_member_that_never_syncs_is_put_out_and_the_others_go_on() -> Result<()> {
     })
 }
 
-/// What Kafka Connect's workers do: a protocol type of their own, and bytes that only they read.
+/// Like Kafka Connect workers, these members use their own protocol type and opaque metadata.
 #[test]
 fn workers_of_kafka_connect_share_a_group_of_their_own_type() -> Result<()> {
     let mut broker = started()?;
@@ -525,7 +527,8 @@ fn workers_of_kafka_connect_share_a_group_of_their_own_type() -> Result<()> {
             consumer == INCONSISTENT_GROUP_PROTOCOL,
             "a consumer: {consumer}"
         );
-        // Nobody subscribes to topics here, so nothing keeps an offset from being deleted.
+        // These members have no topic subscriptions, so the deletion depends only on whether the
+        // group is empty.
         ensure!(group::commit(&mut one, &first, "t", "")? == 0);
         let deleted = group::delete_offset(&mut one, "connect-cluster", "t")?;
         ensure!(deleted == (NON_EMPTY_GROUP, None), "{deleted:?}");
@@ -535,7 +538,7 @@ fn workers_of_kafka_connect_share_a_group_of_their_own_type() -> Result<()> {
     })
 }
 
-/// The clock on the wall jumps an hour ahead and two back; nobody's session depends on it.
+/// The wall clock jumps one hour forward and two hours back. No session may depend on it.
 #[test]
 fn a_clock_that_jumps_ends_no_session() -> Result<()> {
     require!(FAKETIME);
@@ -612,7 +615,8 @@ fn thousands_of_pending_members_cost_little_and_go_away() -> Result<()> {
             }
         }
         grown = resident(pid).saturating_sub(before);
-        // The last one may still join, and is alone: nobody waits for those who never came back.
+        // The last pending member can still join and is the only member: the group does not wait
+        // for those that never rejoined.
         let joined = group::join_once(&mut raw, &who.clone().member(&last), &wanted);
         let member = joined?;
         ensure!(member.code == 0 && member.members.len() == 1, "{member:?}");
@@ -620,7 +624,7 @@ fn thousands_of_pending_members_cost_little_and_go_away() -> Result<()> {
         ensure!(group::sync(&mut raw, &member, &[(&last, b"")])?.0 == 0);
         let (_, state, members) = group::describe(&mut raw, "pending")?;
         ensure!(members == 1, "{state}, {members} members");
-        // The ids are forgotten when the session that they asked for is over.
+        // Pending member IDs expire after their requested session timeout.
         std::thread::sleep(Duration::from_millis(7_000));
         let first = Who::in_group("pending").member(&first.unwrap_or_default());
         let late = group::join_once(&mut raw, &first, &wanted)?;

@@ -1,4 +1,5 @@
-//! Records and groups over HTTP, asked with curl and checked with librdkafka.
+//! Tests records and groups over HTTP, with requests made by curl and results checked with
+//! librdkafka.
 
 use ottla_testkit::require;
 use ottla_testkit::wait::until;
@@ -59,7 +60,7 @@ fn quick(settings: Settings) -> Settings {
         .with("group.consumer.heartbeat.interval.ms", 200)
 }
 
-/// With the topic `t`.
+/// Starts a broker and creates the topic `t`.
 fn start(partitions: i32, config: Value) -> Result<(Broker, Http)> {
     let broker = Broker::start_ours(quick)?;
     let http = Http(broker.settings().http_port);
@@ -71,7 +72,7 @@ fn start(partitions: i32, config: Value) -> Result<(Broker, Http)> {
     Ok((broker, http))
 }
 
-/// Each number in the partition that is its remainder.
+/// Builds a request body that sends each number to partition `number % partitions`.
 fn numbered(numbers: std::ops::Range<i64>, partitions: i64) -> Value {
     let messages = numbers.map(|number| json!({"value": number, "partition": number % partitions}));
     json!({"messages": messages.collect::<Value>()})
@@ -82,7 +83,7 @@ fn numbers(records: &Value) -> Vec<i64> {
     records.as_array().unwrap().iter().map(number).collect()
 }
 
-/// As librdkafka reads them, which is committed records only.
+/// Returns a partition's numbers as librdkafka reads them, which includes only committed records.
 fn stored(bootstrap: &str, partition: i32) -> Vec<i64> {
     let records = rust_client::read_to_end(bootstrap, "t", partition, &[])
         .unwrap()

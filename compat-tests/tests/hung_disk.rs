@@ -1,6 +1,6 @@
-//! A log directory whose disk hangs: an ext4 file system on a loop device that is frozen, so that
-//! writes and syncs wait in the kernel. Everybody else is served, and after the thaw nothing that
-//! was acknowledged is missing. Needs root.
+//! Tests a log directory on a stalled disk: a frozen ext4 file system on a loop device, on which
+//! writes and syncs block in the kernel. All other partitions must still be served, and no
+//! acknowledged record may be missing after the thaw. Needs root.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::group_wire::{self, Who};
@@ -17,12 +17,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// More than any thread of the network there is.
+/// More partitions than there are network threads.
 const PARTITIONS: i32 = 16;
-/// The disk is frozen at least this long, which is several times the broker's patience with it.
+/// The minimum time for which the disk is frozen, several times the broker's stall timeout.
 const FROZEN: Duration = Duration::from_secs(8);
 
-/// The requests that must not wait for the disk. One that did would end only after the thaw.
+/// Tracks the requests that must not block on the disk. A blocked one would finish only after the
+/// thaw.
 #[derive(Default)]
 struct Requests {
     next: AtomicU64,
@@ -57,7 +58,7 @@ fn start(folder: &Path, disk: &Disk) -> Result<Broker> {
     Broker::start(Settings::new(folder)?.with("log.dirs", dirs))
 }
 
-/// The partitions of a topic on the disk, and the others.
+/// Splits a topic's partitions into those on `disk` and the others.
 fn placed(disk: &Disk, topic: &str) -> (Vec<i32>, Vec<i32>) {
     (0..PARTITIONS).partition(|index| {
         let name = format!("{topic}-{index}");
@@ -65,7 +66,7 @@ fn placed(disk: &Disk, topic: &str) -> (Vec<i32>, Vec<i32>) {
     })
 }
 
-/// Sends one record and waits for its answer; the offset, or the error code.
+/// Sends one record, and returns the error code and offset from the response.
 fn send(connection: &mut Raw, topic: &str, partition: i32, number: u64) -> Result<(i16, i64)> {
     let batch = wire::record_batch(&[number.to_string().as_bytes()]);
     let answer = connection.call(&wire::produce_request(topic, partition, &batch))?;
@@ -81,7 +82,7 @@ fn numbers(bootstrap: &str, topic: &str, partition: i32) -> Result<Vec<u64>> {
     records.iter().map(value).collect()
 }
 
-/// What was acknowledged, by topic and partition: the offset and what is to be there.
+/// The acknowledged records: topic, partition, offset and value.
 type Acknowledged = Mutex<Vec<(&'static str, i32, i64, u64)>>;
 
 struct World<'a> {
@@ -107,7 +108,7 @@ impl World<'_> {
         Ok(code)
     }
 
-    /// A producer and a consumer of a partition whose disk works.
+    /// Runs a client of a partition on a healthy disk.
     fn healthy(&self, topic: &'static str, partition: i32) -> Result<()> {
         let mut connection = Raw::connect(self.broker.bootstrap())?;
         while self.running() {
@@ -129,7 +130,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// A producer of a partition whose disk hangs: it may be told to try again, and may wait.
+    /// Produces to a partition on the stalled disk. Requests may block or get a retriable error.
     fn hung(&self, topic: &'static str, partition: i32) -> Result<u64> {
         let mut refused = 0;
         let mut connection = Raw::connect(self.broker.bootstrap())?;
@@ -145,7 +146,7 @@ impl World<'_> {
         Ok(refused)
     }
 
-    /// Somebody who opens connections and asks about the broker.
+    /// Repeatedly opens new connections and queries the broker's status.
     fn onlooker(&self) -> Result<()> {
         let bootstrap = self.broker.bootstrap();
         while self.running() {
@@ -164,7 +165,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Somebody who creates topics, uses them and deletes them.
+    /// Repeatedly creates a topic, produces to it and deletes it.
     fn admin(&self) -> Result<()> {
         let bootstrap = self.broker.bootstrap();
         let mut connection = Raw::connect(bootstrap)?;
@@ -175,7 +176,8 @@ impl World<'_> {
             let topic = format!("new-{round}");
             let create = || client::create_topic(bootstrap, &topic, 2, &[]);
             self.requests.run("CreateTopics", create)?;
-            // Where the disk hung already the new partitions are elsewhere; right before it, not.
+            // New partitions avoid a disk that is known to be stalled, but may be placed on it just
+            // before that.
             let (code, _) = send(&mut connection, &topic, 0, round)?;
             ensure!(matches!(code, 0 | 56), "{topic} answered {code}");
             let delete = || client::delete_topic(bootstrap, &topic);
@@ -185,7 +187,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Everything acknowledged is there, where it was said to be.
+    /// Checks that every acknowledged record is at its acknowledged offset.
     fn check(&self) -> Result<usize> {
         let acknowledged = self.acknowledged.lock().expect("nobody panics with it");
         let mut stored = BTreeMap::new();
@@ -237,7 +239,8 @@ fn a_disk_that_hangs_holds_only_its_own_partitions_and_loses_nothing() -> Result
                 healthy.push(scope.spawn(move || world.consumer(topic, partition)));
             }
             for partition in on_disk {
-                // More than one each: some wait for the lock of a partition, some for the disk.
+                // Use two producers per partition, so that some block on the partition lock and
+                // some on the disk.
                 hung.push(scope.spawn(move || world.hung(topic, partition)));
                 hung.push(scope.spawn(move || world.hung(topic, partition)));
             }
@@ -268,13 +271,13 @@ fn a_disk_that_hangs_holds_only_its_own_partitions_and_loses_nothing() -> Result
     Ok(())
 }
 
-/// Freezes the disk amid the load, and thaws it.
+/// Freezes the disk under load, and then thaws it.
 fn frozen(world: &World<'_>, disk: &Disk, producer: &Producer) -> Result<()> {
     let (on_disk, _) = placed(disk, "commit");
     thread::sleep(Duration::from_secs(2));
     let ice = disk.freeze()?;
     let began = Instant::now();
-    // A topic with a partition on each disk, and one that is born while nobody knows it.
+    // Delete a topic with a partition on each disk, and recreate it before the stall is detected.
     let bootstrap = world.broker.bootstrap();
     let delete = || client::delete_topic(bootstrap, "doomed");
     world.requests.run("DeleteTopics", delete)?;
@@ -287,7 +290,7 @@ fn frozen(world: &World<'_>, disk: &Disk, producer: &Producer) -> Result<()> {
     }
     world.requests.wait_for_open()?;
     drop(ice);
-    // Everybody goes on.
+    // Let all clients keep running.
     thread::sleep(Duration::from_secs(2));
     for partition in 0..2 {
         let records = client::read_all(bootstrap, "doomed", partition)?;
@@ -308,7 +311,8 @@ fn frozen(world: &World<'_>, disk: &Disk, producer: &Producer) -> Result<()> {
     Ok(())
 }
 
-/// Nobody writes when the disk stops: the first to notice is who creates a topic.
+/// No write is in progress when the disk stalls, so topic creation is the first operation to hit
+/// the stall.
 #[test]
 fn a_disk_that_hangs_unnoticed_does_not_hold_the_metadata() -> Result<()> {
     require!(power::MOUNTS);
@@ -317,7 +321,7 @@ fn a_disk_that_hangs_unnoticed_does_not_hold_the_metadata() -> Result<()> {
     let broker = start(folder.path(), &disk)?;
     let bootstrap = broker.bootstrap().to_owned();
     client::create_topic(&bootstrap, "old", 2, &[])?;
-    // A request that waited for the disk would fail by its own timeout: the thaw comes after it.
+    // The thaw comes after these requests, so one that blocked on the disk would time out.
     let ice = disk.freeze()?;
     client::create_topic(&bootstrap, "new", 8, &[]).context("CreateTopics")?;
     for partition in 0..8 {
@@ -351,13 +355,13 @@ fn a_disk_that_hangs_unnoticed_does_not_hold_the_metadata() -> Result<()> {
     Ok(())
 }
 
-/// A consumer that is in no generation commits an offset.
+/// Commits an offset as a consumer that is not a group member.
 fn commit(bootstrap: &str, group: &str) -> Result<i16> {
     let mut connection = Raw::connect(bootstrap)?;
     group_wire::commit(&mut connection, &Who::in_group(group), "t", "")
 }
 
-/// The coordinators of some groups write to the disk that hangs, those of others do not.
+/// Some groups have their offsets partition on the stalled disk, and others do not.
 #[test]
 fn groups_whose_coordinators_are_elsewhere_go_on_while_a_disk_hangs() -> Result<()> {
     require!(power::MOUNTS);
@@ -371,7 +375,7 @@ fn groups_whose_coordinators_are_elsewhere_go_on_while_a_disk_hangs() -> Result<
         let deadline = Instant::now() + client::TIMEOUT;
         while commit(&bootstrap, group)? != 0 {
             ensure!(Instant::now() < deadline, "{group} has no coordinator");
-            // Makes the topic of the offsets, if it is not there.
+            // Creates the offsets topic if it does not exist.
             let _ = client::committed(&bootstrap, group, "t");
             thread::sleep(Duration::from_millis(20));
         }

@@ -1,5 +1,5 @@
-//! `kill -9` in the middle of production, again and again: nothing acknowledged is lost, nothing is
-//! there twice, and the order is kept.
+//! Repeatedly kills the broker with `kill -9` while a producer runs. No acknowledged record may be
+//! lost, duplicated or reordered.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
@@ -21,7 +21,7 @@ fn one_round(
         let sender = scope.spawn(|| numbers::send(producer, next, &stop));
         let acknowledged = producer.deliveries.len();
         let deadline = Instant::now() + Duration::from_secs(60);
-        // The kill must hit production: wait until this broker has acknowledged something.
+        // The kill must interrupt producing, so wait until this broker has acknowledged a record.
         while producer.deliveries.len() == acknowledged && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -40,7 +40,7 @@ fn kills_lose_nothing_acknowledged_and_duplicate_nothing() -> Result<()> {
     kills(quick_or_long(5, 20), "commit")
 }
 
-/// The kernel has what was acknowledged, whether or not the disk has it.
+/// Acknowledged records are in the page cache, which survives a process kill even without a sync.
 #[test]
 fn kills_lose_nothing_acknowledged_in_classes_interval_and_memory() -> Result<()> {
     kills(quick_or_long(2, 5), "interval")?;
@@ -49,7 +49,7 @@ fn kills_lose_nothing_acknowledged_in_classes_interval_and_memory() -> Result<()
 
 fn kills(rounds: u32, class: &str) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    // Small segments, so that kills also hit rolls.
+    // Use small segments, so that kills also interrupt segment rolls.
     let settings = Settings::new(folder.path())?
         .with("log.segment.bytes", 1 << 20)
         .with("ottla.durability", class);
@@ -67,7 +67,7 @@ fn kills(rounds: u32, class: &str) -> Result<()> {
         let started = Instant::now();
         broker = Broker::start(settings).with_context(|| format!("round {round}"))?;
         let ready = started.elapsed();
-        // Taken before reading: the producer goes on by itself.
+        // Take the deliveries before reading, because the producer keeps running.
         let deliveries = producer.deliveries.all();
         let partitions = numbers::read(&bootstrap).with_context(|| format!("round {round}"))?;
         let acknowledged =

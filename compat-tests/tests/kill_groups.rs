@@ -1,5 +1,6 @@
-//! `kill -9` in the middle of rebalances and commits, again and again, with the image of the groups
-//! kept, deleted or overwritten in between: no acknowledged offset is lost or moves back.
+//! Repeatedly kills the broker with `kill -9` during rebalances and commits, and keeps, deletes or
+//! corrupts the group state store before each restart. No acknowledged offset may be lost or move
+//! backwards.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client as client;
@@ -26,7 +27,8 @@ const RECORDS: usize = 20_000;
 
 type Key = (String, i32);
 
-/// What was promised about each offset: at least this was acknowledged, at most this was sent.
+/// The bounds of each committed offset: at least the highest acknowledged, and at most the highest
+/// sent.
 #[derive(Default)]
 struct Promises {
     acknowledged: Mutex<BTreeMap<Key, i64>>,
@@ -55,7 +57,7 @@ impl Promises {
     }
 }
 
-/// OffsetCommit v2: a group without members, one offset.
+/// Builds an OffsetCommit v2 request for one offset of a group without members.
 fn commit_request(group: &str, partition: i32, offset: i64) -> Vec<u8> {
     let body = header(OFFSET_COMMIT, 2, 7).string(group).i32(-1).string("");
     let body = body.i64(-1).i32(1).string(TOPIC).i32(1).i32(partition);
@@ -68,7 +70,7 @@ fn commit_code(answer: &[u8]) -> Result<i16> {
     Ok(i16::from_be_bytes(code.try_into()?))
 }
 
-/// OffsetFetch v1 of one partition: the offset, unless there is an error.
+/// Sends OffsetFetch v1 for one partition, and returns the error code and the offset.
 fn fetch(raw: &mut Raw, (group, partition): &Key) -> Result<(i16, i64)> {
     let body = header(OFFSET_FETCH, 1, 7)
         .string(group)
@@ -85,12 +87,12 @@ fn fetch(raw: &mut Raw, (group, partition): &Key) -> Result<(i16, i64)> {
     Ok((i16::from_be_bytes(code.try_into()?), offset))
 }
 
-/// Commits growing offsets, ten on the way at once, through every restart.
+/// Commits increasing offsets, with ten requests in flight, across all restarts.
 fn loner(bootstrap: &str, index: usize, promises: &Promises, stop: &AtomicBool) {
     let key = (format!("loner-{index}"), index as i32 % PARTITIONS);
     let mut next = 1;
     while !stop.load(Ordering::Relaxed) {
-        // The connection ends with the broker.
+        // The connection breaks when the broker is killed.
         let _ = commit_until_it_breaks(bootstrap, &key, &mut next, promises, stop);
         std::thread::sleep(Duration::from_millis(2));
     }
@@ -141,7 +143,7 @@ fn join(bootstrap: &str) -> Result<BaseConsumer> {
     Ok(consumer)
 }
 
-/// Consumes and commits after every record until its time is up.
+/// Consumes, committing after every record, until `until` returns true.
 fn work(consumer: &BaseConsumer, promises: &Promises, until: impl Fn() -> bool) -> Result<()> {
     while !until() {
         let Some(message) = consumer.poll(Duration::from_millis(20)) else {
@@ -160,12 +162,12 @@ fn work(consumer: &BaseConsumer, promises: &Promises, until: impl Fn() -> bool) 
     Ok(())
 }
 
-/// A member that stays, through every restart.
+/// Runs a member that stays in the group across all restarts.
 fn stayer(bootstrap: &str, promises: &Promises, stop: &AtomicBool) -> Result<()> {
     work(&join(bootstrap)?, promises, || stop.load(Ordering::Relaxed))
 }
 
-/// Members that come and go, so that the group is nearly always in a rebalance.
+/// Runs members that keep joining and leaving, so that the group is nearly always rebalancing.
 fn comers(bootstrap: &str, promises: &Promises, stop: &AtomicBool) -> Result<()> {
     while !stop.load(Ordering::Relaxed) {
         let until = Instant::now() + Duration::from_millis(400);
@@ -175,7 +177,8 @@ fn comers(bootstrap: &str, promises: &Promises, stop: &AtomicBool) -> Result<()>
     Ok(())
 }
 
-/// Everything acknowledged `before` is still there, and nothing that was never sent.
+/// Checks that every offset acknowledged in `before` is still committed, and that no offset is one
+/// that was never sent.
 fn check(bootstrap: &str, before: &BTreeMap<Key, i64>, promises: &Promises) -> Result<()> {
     let mut raw = Raw::connect(bootstrap)?;
     for (key, acknowledged) in before {
@@ -197,7 +200,7 @@ fn check(bootstrap: &str, before: &BTreeMap<Key, i64>, promises: &Promises) -> R
     Ok(())
 }
 
-/// What happens to the images while the broker is down.
+/// Keeps, deletes or corrupts the state stores while the broker is down.
 fn harm_images(settings: &Settings, round: u32, rng: &mut StdRng) -> Result<&'static str> {
     let images = settings.data().join("ottla-images");
     match round % 3 {
@@ -214,7 +217,7 @@ fn harm_images(settings: &Settings, round: u32, rng: &mut StdRng) -> Result<&'st
     }
 }
 
-/// Garbage over a part of every file, or of one of them.
+/// Overwrites part of every file, or of one file, with garbage.
 fn overwrite(images: &Path, rng: &mut StdRng) -> Result<()> {
     let files = std::fs::read_dir(images)?.collect::<std::io::Result<Vec<_>>>()?;
     let only = rng
@@ -239,7 +242,7 @@ fn one_round(
     promises: &Promises,
     run_for: Duration,
 ) -> Result<(Settings, BTreeMap<Key, i64>)> {
-    // The kill must hit commits: wait until this broker has acknowledged something.
+    // The kill must interrupt commits, so wait until this broker has acknowledged one.
     let (before, deadline) = (promises.total(), Instant::now() + Duration::from_secs(60));
     while promises.total() == before {
         ensure!(Instant::now() < deadline, "nothing is acknowledged");
@@ -256,13 +259,14 @@ fn rounds(mut broker: Broker, promises: &Promises) -> Result<Broker> {
     println!("seed {seed}");
     let mut rng = StdRng::seed_from_u64(seed);
     for round in 0..200 {
-        // A slow machine needs more rounds until the group has committed and images were used.
+        // A slow machine needs more rounds until the group has committed and starts have used the
+        // state store.
         let is_covered =
             promises.of_team() > 0 && starts_with_images(&broker.settings().log_text()) > 2;
         if round >= quick_or_long(16, 50) && is_covered {
             break;
         }
-        // Now and then it lives long enough for its image to follow.
+        // Sometimes let the broker run long enough for its state store to catch up.
         let longest_ms = if round % 4 == 0 { 1_800 } else { 200 };
         let run_for = Duration::from_millis(rng.random_range(longest_ms / 2..longest_ms));
         let (settings, acknowledged) = one_round(broker, promises, run_for)?;
@@ -276,7 +280,7 @@ fn rounds(mut broker: Broker, promises: &Promises) -> Result<Broker> {
     Ok(broker)
 }
 
-/// How often the broker says that it loaded groups from images.
+/// Counts the log lines which report that groups were loaded from the state store.
 fn starts_with_images(log: &str) -> usize {
     let lines = log
         .lines()
@@ -292,7 +296,7 @@ fn starts_with_images(log: &str) -> usize {
 #[test]
 fn kills_lose_no_committed_offset_and_move_none_back() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    // Small segments, so that kills also hit rolls.
+    // Use small segments, so that kills also interrupt segment rolls.
     let settings = Settings::new(folder.path())?
         .with("offsets.topic.num.partitions", 4)
         .with("offsets.topic.segment.bytes", 1 << 20)
@@ -326,7 +330,7 @@ fn kills_lose_no_committed_offset_and_move_none_back() -> Result<()> {
         broker
     })?;
     ensure!(promises.of_team() > 0, "the group never committed");
-    // After a clean shutdown the image alone knows everything.
+    // After a clean shutdown the state store alone has all offsets.
     let settings = broker.stop()?;
     let broker = Broker::start(settings)?;
     check(&bootstrap, &promises.acknowledged(), &promises)?;

@@ -1,8 +1,8 @@
-//! What unmodified clients write about the records of a compressed batch.
+//! Checks the batch headers that unmodified clients write for compressed records.
 //!
-//! The broker does not open such batches of the clients in `broker/src/known_clients.rs`. Each row
-//! of that table is shown here by the client itself, with mixed, old and missing timestamps: none
-//! of its batches was opened, and yet what their headers say is right.
+//! The broker does not decompress batches from the clients listed in `broker/src/known_clients.rs`.
+//! Each row of that table is verified here with the real client, using mixed, old and missing
+//! timestamps: none of its batches may be decompressed, and their headers must still be correct.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::batch::{self, Batch, CODECS};
@@ -19,8 +19,9 @@ const PREFIX: &str = "times";
 /// first record after a flush by itself.
 const BATCHES: usize = 3;
 
-/// Has a program produce, and holds what is stored against the records; answers how many batches
-/// went to the threads that open them: in gzip and zstd, all that are opened.
+/// Runs a producer program, and checks the stored batch headers against the records. Returns the
+/// number of batches sent to the validation pool, which for gzip and zstd is every batch that was
+/// decompressed.
 fn stored_right(codecs: &[&str], program: &mut Command) -> Result<u64> {
     let broker = Broker::start_ours(|settings| settings)?;
     let bootstrap = broker.bootstrap();
@@ -81,7 +82,7 @@ fn python(client: &str) -> Command {
     command
 }
 
-/// Codecs of Java's old client come with the new one.
+/// The old Java client uses the codec jars of the new one.
 fn java(jars: &[&str]) -> Command {
     let jars = jars
         .iter()
@@ -141,7 +142,8 @@ fn sarama_is_right() -> Result<()> {
     stays_closed(&mut go("sarama"))
 }
 
-/// It names the largest of the times that were given, though it gives the others itself.
+/// KafkaJS sets the maximum timestamp from the explicit timestamps only, ignoring those that it
+/// assigns itself.
 #[test]
 fn kafkajs_is_corrected() -> Result<()> {
     require!(NODE_CLIENTS);

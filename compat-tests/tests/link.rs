@@ -1,4 +1,5 @@
-//! Links between real clusters: from Apache Kafka and from Ottla, through crashes, and back.
+//! Tests links between real clusters: from Apache Kafka and from Ottla, across crashes, and with
+//! failback.
 
 use ottla_testkit::ports::free_port;
 use ottla_testkit::require;
@@ -25,7 +26,7 @@ fn attempt(at: &str, line: &str) -> Result<Output> {
     process::run(command.args(line.split_whitespace()), b"")
 }
 
-/// Runs commands that are separated by `;`. What the last one has printed.
+/// Runs commands that are separated by `;`, and returns the output of the last one.
 fn ottla(at: &str, lines: &str) -> Result<String> {
     lines.split(';').try_fold(String::new(), |_, line| {
         let output = attempt(at, line)?;
@@ -61,12 +62,13 @@ fn soon_says(at: &str, line: &str, words: &str) -> Result<()> {
 
 type Batches = Vec<Vec<u8>>;
 
-/// The marks of partition 0 and its batches with records, without their leader epochs.
+/// Returns the start and end offsets of partition 0, and its non-empty batches without their leader
+/// epochs.
 fn log(at: &str, topic: &str) -> Result<((i64, i64), Batches)> {
     let (start, end) = client::watermarks(at, topic, 0)?;
     let (mut raw, mut batches, mut next) = (Raw::connect(at)?, Vec::new(), start);
     while next < end {
-        // Fetch of version 10, the first that may have zstd.
+        // Fetch version 10 is the first that supports zstd.
         let fetch = header(1, 10, 7)
             .i32(-1)
             .i32(0)
@@ -115,14 +117,14 @@ fn soon_equal(source: &str, copy: &str, topic: &str) -> Result<()> {
     })
 }
 
-/// The committed ones of partition 0.
+/// Returns the committed values of partition 0.
 fn values(at: &str, topic: &str) -> Result<String> {
     let records = client::read_to_end(at, topic, 0, &[("fetch.wait.max.ms", "10")])?;
     let values = Vec::from_iter(records.into_iter().filter_map(|record| record.value));
     Ok(String::from_utf8(values.join(&b' '))?)
 }
 
-/// A member of `group` that has read and committed one record, and the offset of that.
+/// Returns a member of `group` that has read and committed one record, and that record's offset.
 fn read_one(at: &str, group: &str, topic: &str) -> Result<(BaseConsumer, i64)> {
     let member = client::consumer(
         at,
@@ -169,7 +171,7 @@ fn quick(settings: Settings) -> Settings {
         .with("offsets.topic.num.partitions", 1)
 }
 
-/// Its last transaction stays open.
+/// Writes several transactions and leaves the last one open.
 fn transactions(at: &str, topic: &str) -> Result<BaseProducer> {
     let settings = [
         ("transactional.id", "t"),
@@ -240,7 +242,8 @@ fn topics_of_apache_kafka_arrive_byte_for_byte_and_their_clients_go_on() -> Resu
     assert_eq!(json(b, "link promote l")?, serde_json::json!([]));
     assert_eq!(values(b, "trimmed")?, "c d last");
     assert_eq!(read_one(b, "billing", "codecs")?.1, 1);
-    // Both clusters count producer ids from 0: these batches look like those that were copied.
+    // Both clusters assign producer IDs from 0, so these batches look like duplicates of the copied
+    // ones.
     for _ in 0..3 {
         client::produce(b, "codecs", 0, &records, &[("enable.idempotence", "true")])?;
     }
@@ -250,7 +253,7 @@ fn topics_of_apache_kafka_arrive_byte_for_byte_and_their_clients_go_on() -> Resu
     a_quota_only_slows_a_link(a, b)
 }
 
-/// Apache Kafka answers a fetch beyond the quota without any partition.
+/// Apache Kafka's response to a fetch that exceeds the quota contains no partitions.
 fn a_quota_only_slows_a_link(a: &str, b: &str) -> Result<()> {
     ottla(
         a,
@@ -405,7 +408,8 @@ fn a_source_that_is_not_what_it_was_stops_its_topics_and_deletes_nothing() -> Re
         ottla(a, &format!("produce {topic} a b"))?;
         soon_equal(a, b, topic)?;
     }
-    // The source loses its last records, and takes others where the link does not see it.
+    // The source loses its last records, and accepts different ones on a port that the link does
+    // not use.
     let settings = source.kill()?;
     std::fs::remove_dir_all(settings.data())?;
     std::fs::rename(earlier, settings.data())?;
@@ -690,7 +694,7 @@ fn three_brokers_follow_three_while_one_of_each_is_killed() -> Result<()> {
         }
     }
     producer.flush(TIMEOUT)?;
-    // Broker 1 was the one that makes topics.
+    // Broker 1 was the broker that creates the link's topics.
     source.begin(1)?;
     source.wait_until_whole("orders")?;
     client::create_topic(a, "later", 1, &[])?;
@@ -722,7 +726,7 @@ fn hundreds_of_idle_partitions_share_one_conversation() -> Result<()> {
     Ok(())
 }
 
-/// Who comes without a login is a super user; `reader` has a listener of its own.
+/// Unauthenticated clients are super users. The user `reader` has a separate listener.
 fn secured(settings: Settings, users: &str) -> Settings {
     let listeners = format!(
         "PLAINTEXT://127.0.0.1:{},SASL_PLAINTEXT://{users}",

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// What a tool says on a broker.
+/// Runs a Kafka tool against a broker and returns its output.
 fn tool(jars: &Path, class: &str, bootstrap: &str, args: &[&str]) -> Result<String> {
     let mut java = Command::new("java");
     java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"])

@@ -1,4 +1,5 @@
-//! SASL: six clients with every mechanism, what no client would send, and brokers among themselves.
+//! Tests SASL: six clients with every mechanism, malformed exchanges, and inter-broker
+//! authentication.
 
 use ottla_testkit::require;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -39,7 +40,7 @@ fn secured(settings: Settings, keys: &str) -> Settings {
         .with_env("RUST_LOG", "debug")
 }
 
-/// The URL of a server that gives every request this answer.
+/// Starts an HTTP server that gives every request this response, and returns its URL.
 fn serve(status: &str, body: &str) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let url = format!("http://{}/", listener.local_addr()?);
@@ -251,7 +252,7 @@ fn nothing_is_served_without_a_session() -> Result<()> {
         );
         ensure!(raw.is_closed_by_peer());
     }
-    // The connection is counted after it is closed.
+    // The metric is incremented after the connection is closed.
     ottla_testkit::wait::until_true("the count of bad frames", || {
         let (_, metrics) = broker.http_get("/metrics")?;
         Ok(metrics.contains("\"bad_frame_length\"} 1"))
@@ -263,7 +264,7 @@ fn nothing_is_served_without_a_session() -> Result<()> {
     old.call(&handshake(0, "PLAIN"))?;
     ensure!(old.call(&bare(ALICE))?.is_empty());
     old.call(&wire::produce_request("large", 0, &vec![0; 600_000]))?;
-    // That outlasts the sessions.
+    // This wait is longer than the sessions' lifetime.
     ensure!(silent.is_closed_by_peer());
     ensure!(!is_served(&mut lapsed));
     ensure!(log_in(&mut renewed, "PLAIN", ALICE)? == 0 && is_served(&mut renewed));
@@ -364,7 +365,7 @@ fn brokers_replicate_over_scram_before_any_user_is_stored() -> Result<()> {
         ottla(&cluster.bootstrap, &login, arguments, "one\n")
     };
     succeeded(call("hush", "topic create both")?)?;
-    // Acknowledged when the follower has it.
+    // The record is acknowledged only after the follower has replicated it.
     succeeded(call("hush", "produce both")?)?;
     let refused = call("hush-wrong", "topic list")?.stderr;
     ensure!(

@@ -1,5 +1,5 @@
-//! Logs that are missing or older than they were: a directory is dropped, a node is restored from
-//! a copy, a replica misses a compaction, and an unclean election gives records up.
+//! Tests missing and stale logs: a log directory is removed, a node is restored from a copy, a
+//! replica misses a compaction, and an unclean election discards records.
 
 use ottla_testkit::wait::until_true;
 use std::path::Path;
@@ -24,7 +24,7 @@ fn stop(cluster: &mut Cluster, brokers: &[i32]) -> Result<()> {
         .try_for_each(|id| cluster.take(*id)?.stop().map(drop))
 }
 
-/// Of the first partition, as `client::change` takes them.
+/// Returns the records of partition 0 in the format of `client::change`.
 fn records(bootstrap: &str) -> Result<String> {
     let text = |bytes: Option<Vec<u8>>| String::from_utf8_lossy(&bytes.unwrap_or_default()).into();
     let record = |one: client::Record| -> [String; 2] { [text(one.key), text(one.value)] };
@@ -90,11 +90,12 @@ fn a_node_that_is_restored_from_an_older_copy_rejoins_and_never_leads_with_it() 
         ensure!(read == "a=1 b=2", "{read}\n{}", cluster.log_tails());
         Ok(())
     };
-    // First beside a leader of the quorum that remembers more.
+    // First restore the node while the quorum leader has newer metadata.
     restore(&mut cluster, &[1])?;
     start(&mut cluster, &[1])?;
     check(&cluster)?;
-    // Then as the last one in sync. Nodes 1 and 3 are a majority that lacks committed metadata.
+    // Then restore it as the last ISR member. Nodes 1 and 3 are a majority that lacks committed
+    // metadata.
     restore(&mut cluster, &[3, 2, 1])?;
     [1, 3].iter().try_for_each(|id| cluster.begin(*id))?;
     until_true("node 3 waits for node 2", || {
@@ -124,7 +125,7 @@ fn a_sole_replica_without_its_log_leads_and_reports_until_the_note_is_removed() 
     until_true("health", || Ok(!health(&broker)?.contains("degraded")))
 }
 
-/// Broker 1 is away while its partition is led elsewhere; the quorum keeps its majority.
+/// Broker 1 is down while another broker leads its partition. The quorum keeps its majority.
 #[test]
 fn a_replica_that_missed_a_tombstone_copies_the_partition_again() -> Result<()> {
     let folder = tempfile::tempdir()?;
@@ -170,7 +171,7 @@ fn records_that_an_unclean_election_gives_up_are_kept_and_reported() -> Result<(
     let bootstrap = cluster.bootstrap.clone();
     client::create_topic(&bootstrap, TOPIC, 1, &config)?;
     cluster.wait_until_whole(TOPIC)?;
-    // The first of the replicas is the first to miss something.
+    // Stop the leader first, so that it is the first replica to miss a record.
     let first = cluster.places(TOPIC)?[0].leader;
     let (second, last) = (first % 3 + 1, (first + 1) % 3 + 1);
     stop(&mut cluster, &[first])?;
@@ -199,7 +200,7 @@ fn records_that_an_unclean_election_gives_up_are_kept_and_reported() -> Result<(
     Ok(())
 }
 
-/// Broker 1 is the last one in sync, and is killed before a checkpoint names the partition.
+/// Broker 1 is the last ISR member, and is killed before any checkpoint lists the partition.
 #[test]
 fn a_replica_whose_folder_is_removed_after_a_crash_is_suspect() -> Result<()> {
     let folder = tempfile::tempdir()?;

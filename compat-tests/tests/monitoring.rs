@@ -1,5 +1,5 @@
-//! What operators watch: a real Prometheus scrapes three brokers under load and is asked what the
-//! dashboards ask, spans reach a collector, and unmodified clients push their metrics.
+//! Tests monitoring: a real Prometheus scrapes three brokers under load and runs the dashboards'
+//! queries, spans reach a collector, and unmodified clients push their metrics.
 
 use ottla_testkit::ports::free_port;
 use ottla_testkit::require;
@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 const DASHBOARDS: [&str; 4] = ["cluster", "producers", "consumers", "replication"];
 
-/// A process that ends with the test.
+/// A child process that is killed on drop.
 struct Beside(Child);
 
 impl Drop for Beside {
@@ -67,7 +67,8 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    /// With the configuration of the compose file, but for the addresses and the pace.
+    /// Starts Prometheus with the compose file's configuration, except for the addresses and
+    /// intervals.
     fn start(folder: &Path, cluster: &Cluster) -> Result<Prometheus> {
         let mut config = read("docker/prometheus/prometheus.yml")?.replace("5s", "1s");
         for (number, name) in (1..).zip(["ottla:8080", "ottla-2:8080", "ottla-3:8080"]) {
@@ -94,7 +95,7 @@ impl Prometheus {
         })
     }
 
-    /// Waits until the query has a number for an answer.
+    /// Waits until the query returns a number.
     fn finds(&self, query: &str) -> Result<()> {
         eventually(|| {
             let answer = get(self.port, "/api/v1/query", &[&format!("query={query}")])?;
@@ -106,7 +107,7 @@ impl Prometheus {
     }
 }
 
-/// What Grafana asks for a dashboard's panels and variables, with "All" chosen.
+/// Returns Grafana's queries for a dashboard's panels and variables, with "All" selected.
 fn queries(name: &str) -> Result<Vec<String>> {
     let uid = format!("commitlog-{name}");
     let mut text = read(&format!("docker/grafana/dashboards/{uid}.json"))?;
@@ -134,7 +135,8 @@ fn queries(name: &str) -> Result<Vec<String>> {
     Ok(all)
 }
 
-/// In each of three partitions ten records of an hour ago, of which the groups have read four.
+/// Writes ten records with timestamps of an hour ago to each of three partitions, and lets the
+/// groups read four.
 fn fall_behind(bootstrap: &str, topic: &str, replicas: &str) -> Result<()> {
     let mut create = Command::new(ottla_binary()?);
     create.args([
@@ -169,13 +171,14 @@ fn fall_behind(bootstrap: &str, topic: &str, replicas: &str) -> Result<()> {
     Ok(())
 }
 
-/// Sums over the cluster: each record, partition and offset counts once, under each of its names.
+/// Checks cluster-wide sums: each record, partition and offset must be counted once under each
+/// metric name.
 fn check_numbers(prometheus: &Prometheus, topic: &str) -> Result<()> {
     for (name, sum) in [
         ("commitlog_messages_produced_total", 30),
         ("kafka_server_brokertopicmetrics_messagesin_total", 30),
         ("kafka_topic_partition_current_offset", 30),
-        // What followers fetch, and what is read to tell the lag, is not consumed.
+        // Follower fetches, and reads that measure the lag, do not count as consumed.
         ("commitlog_messages_consumed_total", 0),
         ("commitlog_consumer_lag", 36),
         ("kafka_consumergroup_lag", 36),
@@ -191,7 +194,7 @@ fn check_numbers(prometheus: &Prometheus, topic: &str) -> Result<()> {
 fn check_format(broker: &Settings) -> Result<()> {
     let text = get(broker.http_port, "/metrics", &[])?;
     ensure!(text.contains("commitlog_replication_lag_ms{"));
-    // The checker wants seconds, and this name is promised as it is.
+    // promtool requires the unit seconds, but this metric's name must stay as it is.
     let text = text.replace("commitlog_replication_lag_ms", "commitlog_replication_lag");
     let checked = run(
         program("promtool").args(["check", "metrics"]),
@@ -372,7 +375,7 @@ fn a_collector_that_never_answers_costs_spans_and_nothing_else() -> Result<()> {
     broker.stop().map(drop)
 }
 
-/// Waits until a client of that software has pushed a metric of that name that is above zero.
+/// Waits until a client with this software name has pushed a positive value for the named metric.
 fn pushed(broker: &Broker, software: &str, name: &str) -> Result<()> {
     eventually(|| {
         let answer = get(broker.settings().http_port, "/api/v1/clients", &[])?;

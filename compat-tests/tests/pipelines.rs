@@ -1,6 +1,6 @@
-//! Pipelines of Apache Kafka with exactly-once: Kafka Streams, Kafka Connect and MirrorMaker, all
-//! unmodified. Each process is killed on the way and started again, and a read_committed reader
-//! still finds every record once.
+//! Tests Apache Kafka's exactly-once pipelines, all unmodified: Kafka Streams, Kafka Connect and
+//! MirrorMaker. Each process is killed and restarted midway, and a read_committed consumer must
+//! still see every record exactly once.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, Record, value_record};
@@ -49,7 +49,8 @@ struct Program {
 }
 
 impl Program {
-    /// With the jars in the folder `jars` of the cache; `folder` is on the class path too.
+    /// Starts a program with the jars in the cache directory `jars`. `folder` is also on the class
+    /// path.
     fn start(folder: &Path, jars: &str, main_class: &str, arguments: &[&str]) -> Result<Program> {
         let mut java = Command::new("java");
         java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"]);
@@ -71,8 +72,8 @@ impl Program {
         Ok(Program { java, running, log })
     }
 
-    /// Waits for `count` committed records in `output` and returns them. On the way the process is
-    /// killed and started again, at even distances.
+    /// Waits for `count` committed records in `output` and returns them. Meanwhile kills and
+    /// restarts the process at even intervals.
     fn run_to_end(&mut self, output: &Output, count: usize) -> Result<Vec<Record>> {
         let began = Instant::now();
         for kill in 1..=kills() {
@@ -141,7 +142,7 @@ impl Output {
         })
     }
 
-    /// Offsets in use, by open and aborted transactions too.
+    /// Returns the sum of the end offsets, which includes open and aborted transactions.
     fn written(&self) -> Result<usize> {
         let mut sum = 0;
         for partition in 0..self.partitions {
@@ -150,7 +151,7 @@ impl Output {
         Ok(usize::try_from(sum)?)
     }
 
-    /// What a read_committed reader finds, one partition after the other.
+    /// Returns the records that a read_committed consumer sees, partition by partition.
     fn committed(&self) -> Result<Vec<Record>> {
         let settings = [("isolation.level", "read_committed")];
         let partitions = (0..self.partitions).map(|partition| {
@@ -228,7 +229,8 @@ fn kafka_streams_counts_every_word_once_though_it_is_killed() -> Result<()> {
     Ok(())
 }
 
-/// Asks a Connect worker to run the connector; it agrees once it has joined its group.
+/// Submits the connector to a Connect worker, which accepts it once the worker has joined its
+/// group.
 fn put_connector(port: u16, settings: &str) -> bool {
     let (address, path) = (format!("127.0.0.1:{port}"), "/connectors/numbers/config");
     let answer = ottla_testkit::http::request(&address, "PUT", path, settings);
@@ -287,7 +289,7 @@ fn mirror_settings(first: &str, second: &str) -> String {
          emit.checkpoints.interval.seconds=1\nrefresh.groups.interval.seconds=1\n\
          plugin.discovery=service_load\n{SESSION_TIMEOUT}second.{TRANSACTION_TIMEOUT}"
     );
-    // An offset of a group is translated exactly, not to one up to 100 records before it.
+    // Translate group offsets exactly, instead of to an offset up to 100 records earlier.
     text.push_str("offset.lag.max=0\n");
     let own_topics = [
         "heartbeats.topic",
@@ -314,7 +316,7 @@ fn mirror_maker_copies_every_record_once_and_the_groups_offset_though_it_is_kill
     let output = Output::create(second, "copied", 1)?;
     client::produce(first, "copied", 0, &numbers(0..COUNT), &[])?;
     let settings = folder.path().join("mirror.properties");
-    // Exactly-once needs the workers' own HTTP.
+    // Exactly-once mode needs the workers' internal REST server.
     let once = "second.exactly.once.source.support=enabled\n\
                 dedicated.mode.enable.internal.rest=true\nlisteners=http://127.0.0.1:0\n";
     fs::write(&settings, mirror_settings(first, second) + once)?;
@@ -323,7 +325,8 @@ fn mirror_maker_copies_every_record_once_and_the_groups_offset_though_it_is_kill
     let records = program.run_to_end(&output, COUNT)?;
     ensure_numbers(&records, COUNT)?;
 
-    // The group has read everything at the first broker, and goes on there at the second.
+    // The group has read everything on the first broker, and must resume at that position on the
+    // second.
     let mut position = TopicPartitionList::new();
     position.add_partition_offset("copied", 0, rdkafka::Offset::Offset(COUNT.try_into()?))?;
     let reader = client::consumer(first, &[("group.id", "reader")])?;
@@ -365,7 +368,7 @@ fn mirror_maker_copies_from_apache_kafka_and_to_it() -> Result<()> {
     let arguments = [&*settings.to_string_lossy()];
     let mut program = Program::start(folder.path(), "kafka/mirror", MIRROR_MAKER, &arguments)?;
     for (_, topic, to) in flows {
-        // MirrorMaker makes the topic, with the settings that the other side has told it.
+        // MirrorMaker creates the topic with the configuration of the source topic.
         let output = Output {
             bootstrap: to.to_owned(),
             topic,

@@ -1,5 +1,5 @@
-//! What the durability classes promise, on a real file system that loses its power and on a disk
-//! whose syncs fail. `docs/durability.md` states it; real clients check it.
+//! Tests the guarantees of the durability classes (`docs/durability.md`) with real clients, under
+//! power failures on a real file system and with failing syncs.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::power::{self, Disk};
@@ -15,7 +15,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Of class `interval` in these tests.
+/// The sync interval of class `interval` in these tests.
 const INTERVAL: Duration = Duration::from_millis(300);
 const SYNCS: &str = "ottla_flush_latency_seconds_count";
 
@@ -26,7 +26,7 @@ fn settings(folder: &Path, disk: &Disk) -> Result<Settings> {
         .with("ottla.durability.interval.ms", INTERVAL.as_millis()))
 }
 
-/// The power goes, and comes back; the broker that was running is gone.
+/// Cuts the power, kills the broker and restores the power.
 fn cut(broker: Broker, disk: &mut Disk) -> Result<Settings> {
     disk.cut(Some(broker.pid()?))?;
     let settings = broker.kill()?;
@@ -49,7 +49,8 @@ fn numbers(bootstrap: &str, topic: &str, partition: i32) -> Result<Vec<u64>> {
 #[test]
 fn power_cuts_lose_nothing_that_class_commit_acknowledged() -> Result<()> {
     require!(power::MOUNTS);
-    // The journal is recycled between two cuts, and so many logs are synced by one call.
+    // With these values the journal is recycled between two power failures, and one call syncs many
+    // logs.
     commit_loses_nothing(20, 300_000, "ottla_journal_written_bytes_total")
 }
 
@@ -59,7 +60,7 @@ fn power_cuts_lose_nothing_that_class_commit_acknowledged_without_a_journal() ->
     commit_loses_nothing(3, 0, "ottla_flush_zeros_written_bytes_total")
 }
 
-/// `written`: the metric that shows that the cuts have met what they are meant for.
+/// `written` names the metric which proves that the intended write path was exercised.
 fn commit_loses_nothing(partitions: i32, journal_bytes: u64, written: &str) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut disk = Disk::new(folder.path())?;
@@ -105,7 +106,7 @@ fn commit_loses_nothing(partitions: i32, journal_bytes: u64, written: &str) -> R
             "nothing was acknowledged"
         );
         broker = Broker::start(settings).with_context(|| format!("cut {round}"))?;
-        // Taken before reading: the producer goes on by itself.
+        // Take the deliveries before reading, because the producer keeps running.
         let deliveries = producer.deliveries.all();
         let mut stored = Vec::new();
         for partition in 0..partitions {
@@ -113,7 +114,7 @@ fn commit_loses_nothing(partitions: i32, journal_bytes: u64, written: &str) -> R
         }
         for delivery in &deliveries {
             let sent = number(&delivery.value)?;
-            // A retry that the broker knew already: librdkafka does not learn the offset.
+            // librdkafka reports no offset for a retry that the broker recognised as a duplicate.
             let offset = match delivery.offset {
                 Ok(offset) if offset < 0 => (sent / partitions as u64) as i64,
                 Ok(offset) => offset,
@@ -143,7 +144,7 @@ fn commit_loses_nothing(partitions: i32, journal_bytes: u64, written: &str) -> R
     Ok(())
 }
 
-/// Runs `ottla storage` on a data directory, and answers what it printed.
+/// Runs `ottla storage` on a data directory and returns its output.
 fn storage(command: &[&str], data: &Path) -> Result<String> {
     let mut ottla = Command::new(ottla_testkit::broker::ottla_binary()?);
     let output = ottla.arg("storage").args(command).arg(data).output()?;
@@ -225,7 +226,7 @@ fn produce_one_by_one(
 ) -> Result<(usize, usize)> {
     let mut connection = ottla_compat_tests::wire::Raw::connect(broker.bootstrap())?;
     let (began, mut acknowledged) = (Instant::now(), 0);
-    // The number of records at the first look after each sync.
+    // The number of acknowledged records at the first poll after each sync.
     let (mut counted, mut after_syncs) = (metric(broker, SYNCS)?, Vec::new());
     while began.elapsed() < run_for || after_syncs.len() < syncs {
         ensure!(began.elapsed() < TIMEOUT, "{} syncs", after_syncs.len());
@@ -242,7 +243,8 @@ fn produce_one_by_one(
             after_syncs.push(acknowledged);
         }
     }
-    // The sync that ended next may have been running at that look; the one after it was not.
+    // The next sync to finish may already have been running at that poll, but the one after it was
+    // not.
     let synced = after_syncs.iter().rev().nth(2).copied();
     Ok((acknowledged, synced.unwrap_or(0)))
 }
@@ -287,7 +289,7 @@ fn a_power_cut_costs_class_interval_only_what_came_since_its_last_sync() -> Resu
     Ok(())
 }
 
-/// The number that `/metrics` shows under this name.
+/// Returns the value of the named metric in `/metrics`.
 fn metric(broker: &Broker, name: &str) -> Result<f64> {
     let (_, text) = broker.http_get("/metrics")?;
     let line = text.lines().find(|line| line.starts_with(name));
@@ -295,7 +297,7 @@ fn metric(broker: &Broker, name: &str) -> Result<f64> {
     Ok(value.with_context(|| format!("no {name}"))?.parse()?)
 }
 
-/// Whichever of the broker's threads are asleep: no root is needed to see that they wake up.
+/// Checks that the broker's sleeping threads wake up for the sync. This test does not need root.
 #[test]
 fn class_interval_syncs_in_time_when_nothing_else_happens() -> Result<()> {
     let interval = ("ottla.durability.interval.ms", "200");
@@ -316,7 +318,7 @@ fn class_interval_syncs_in_time_when_nothing_else_happens() -> Result<()> {
 fn fast_producers_are_held_to_the_budget_of_their_disk() -> Result<()> {
     const LIMIT_BYTES: u64 = 4 << 20;
     const PRODUCERS: u64 = 3;
-    // One request each is let in before its producer learns that the budget is spent.
+    // Each producer gets one request in before it learns that the budget is exhausted.
     const REQUEST_BYTES: u64 = 1 << 20;
     let broker = Broker::start_ours(|settings| {
         settings
@@ -367,7 +369,7 @@ fn fast_producers_are_held_to_the_budget_of_their_disk() -> Result<()> {
 fn a_power_cut_costs_class_memory_only_an_end_of_the_log() -> Result<()> {
     require!(power::MOUNTS);
     let lost = losses("memory", &[], 0, 4)?;
-    // Otherwise this kernel wrote everything back at once, and the test tests nothing.
+    // Without any loss the kernel wrote everything back immediately, and the test proves nothing.
     ensure!(lost > 0, "a power cut has cost nothing");
     Ok(())
 }
@@ -411,7 +413,7 @@ fn a_class_that_is_changed_while_records_wait_weakens_no_acknowledgement() -> Re
     };
     produce(0, 50)?;
     client::alter_topic(&bootstrap, "t", &[("ottla.durability", "commit")])?;
-    // The first one that is acknowledged in the new class has everything before it on the disk.
+    // The first acknowledgement under the new class implies that all earlier records are on disk.
     produce(50, 60)?;
     let settings = cut(broker, &mut disk)?;
     let broker = Broker::start(settings)?;
@@ -421,7 +423,7 @@ fn a_class_that_is_changed_while_records_wait_weakens_no_acknowledgement() -> Re
     Ok(())
 }
 
-/// Makes every sync of the process's segments fail from now on; until it is dropped.
+/// Makes every sync of the process's segments fail until this guard is dropped.
 struct FailedSyncs(std::process::Child);
 
 impl FailedSyncs {
@@ -481,8 +483,8 @@ fn fail_syncs_of(file: &str, journal_bytes: u64) -> Result<()> {
     let mut refused = 0;
     for value in 20..25 {
         let sent = batch(&value.to_string());
-        // The broker may also end the connection, or itself: all that counts is that nothing
-        // is acknowledged.
+        // The broker may also close the connection or exit. The only requirement is that it
+        // acknowledges nothing.
         match ottla_compat_tests::batch::produce(&mut connection, "t", &sent) {
             Ok(answer) => {
                 ensure!(

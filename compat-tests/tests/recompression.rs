@@ -1,5 +1,6 @@
-//! Topics with a codec of their own: the same batches go to Ottla and to Apache Kafka, and what
-//! both have stored is compared field by field. Then batches that must be refused.
+//! Tests topics with their own `compression.type`. The same batches go to Ottla and to Apache
+//! Kafka, and the stored batches are compared field by field. Also tests batches that must be
+//! rejected.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::batch::{self, Batch, CODECS, Produced, Rec};
@@ -8,7 +9,7 @@ use ottla_compat_tests::wire::{Bytes, Raw};
 use ottla_testkit::broker::Broker;
 use ottla_testkit::require;
 
-/// The levels that are worth a topic of their own.
+/// The compression levels that each get a test topic.
 const LEVELS: [(&str, &str, &str); 6] = [
     ("gzip", "compression.gzip.level", "1"),
     ("gzip", "compression.gzip.level", "9"),
@@ -19,7 +20,8 @@ const LEVELS: [(&str, &str, &str); 6] = [
 ];
 
 const LOG_APPEND_TIME: i16 = 1 << 3;
-/// Far enough for two brokers that are asked one after the other on a busy machine.
+/// The tolerance between the append times of two brokers that are called in sequence on a busy
+/// machine.
 const CLOCKS_MS: i64 = 120_000;
 
 struct Side {
@@ -44,7 +46,7 @@ impl Side {
     }
 
     fn produce(&mut self, topic: &str, bytes: &[u8]) -> Result<Produced> {
-        // A leader that is not elected yet is asked again.
+        // Retry until the partition has a leader.
         for _ in 0..50 {
             let produced = batch::produce(&mut self.connection, topic, bytes)?;
             if ![3, 5, 6].contains(&produced.error) {
@@ -71,7 +73,7 @@ fn record(index: i64) -> Rec {
     }
 }
 
-/// Batches that both brokers must take, with what is special about each.
+/// Returns batches that both brokers must accept, each with a description of its special case.
 fn accepted(codec: i16) -> Result<Vec<(String, Batch)>> {
     let ordinary: Vec<Rec> = (0..50).map(record).collect();
     let mut odd = vec![record(0), record(-5_000), record(30), record(7)];
@@ -86,7 +88,7 @@ fn accepted(codec: i16) -> Result<Vec<(String, Batch)>> {
     let mut based = Batch::new(codec, &(3..9).map(record).collect::<Vec<_>>())?;
     // The first record is not at the base timestamp, and the header is wrong about the last.
     based.max_timestamp += 12_345;
-    // As aiokafka does: a sequence, and no producer.
+    // A sequence number without a producer ID, as aiokafka sends.
     let mut sequenced = Batch::new(codec, &ordinary[..2])?;
     sequenced.base_sequence = 0;
     let mut idempotent = Batch::new(codec, &ordinary[..5])?;
@@ -123,7 +125,7 @@ fn topics() -> Vec<(String, Vec<(&'static str, &'static str)>)> {
             let settings = vec![
                 ("compression.type", codec),
                 ("message.timestamp.type", time),
-                // Kafka validates everything always; here it is asked for.
+                // Kafka always validates every record; Ottla needs this setting to do so.
                 ("ottla.validation", "strict"),
             ];
             topics.push((format!("{codec}-{time}"), settings));
@@ -140,10 +142,10 @@ fn topics() -> Vec<(String, Vec<(&'static str, &'static str)>)> {
     topics
 }
 
-/// Both stored the same; where the codec leaves no choice, byte for byte.
+/// Checks that both brokers stored the same batch, byte for byte where the codec is deterministic.
 fn compare(topic: &str, ours: &Batch, kafkas: &Batch) -> Result<()> {
     let (mut left, mut right) = (ours.clone(), kafkas.clone());
-    // The two have led for different times.
+    // The brokers' leader epochs are unrelated.
     (left.leader_epoch, right.leader_epoch) = (0, 0);
     if left.attributes & LOG_APPEND_TIME != 0 {
         let apart = (left.max_timestamp - right.max_timestamp).abs();
@@ -151,7 +153,8 @@ fn compare(topic: &str, ours: &Batch, kafkas: &Batch) -> Result<()> {
         (left.max_timestamp, right.max_timestamp) = (0, 0);
     }
     if left.attributes & 7 != 0 {
-        // Two compressors make different bytes of the same records; a consumer compares those.
+        // Different compressors produce different bytes for the same records, so a consumer
+        // compares the records instead.
         (left.records, right.records) = (Vec::new(), Vec::new());
     }
     ensure!(
@@ -193,8 +196,8 @@ fn what_is_stored_after_recompression_equals_what_apache_kafka_stores() -> Resul
                 let what = format!("{name} in codec {source} to {topic}: {results:?}");
                 ensure!(results[0].error == 0 && results[1].error == 0, "{what}");
                 ensure!(results[0].base_offset == results[1].base_offset, "{what}");
-                // Kafka tells a repeated batch's own time on every topic; here it is told, as
-                // for any batch, only where the broker gives it.
+                // For a duplicate batch Kafka returns the batch's timestamp on every topic. Ottla
+                // returns a time only on LogAppendTime topics, as for any other batch.
                 if name == "its first batch again" {
                     continue;
                 }
@@ -246,7 +249,7 @@ fn what_is_stored_after_recompression_equals_what_apache_kafka_stores() -> Resul
     Ok(())
 }
 
-/// A message of the format before batches, with its own checksum.
+/// Builds a message in the legacy format that preceded record batches, with its own checksum.
 fn old_format(magic: i8) -> Vec<u8> {
     let mut body = Bytes::default().i8(magic).i8(0);
     if magic == 1 {
@@ -267,13 +270,13 @@ fn old_format(magic: i8) -> Vec<u8> {
 }
 
 const HOUR_MS: i64 = 3_600_000;
-/// Records are an hour old.
+/// Timestamp bounds that admit the test records, which are an hour old.
 const BOUNDS: [(&str, &str); 2] = [
     ("message.timestamp.before.max.ms", "7200000"),
     ("message.timestamp.after.max.ms", "600000"),
 ];
 
-/// Whole batches that are too old or from the future, and one that is neither.
+/// Produces batches that are entirely too old, entirely in the future, and within the bounds.
 fn limits_of_headers(side: &mut Side) -> Result<Vec<i16>> {
     let plain: Vec<Rec> = (0..4).map(record).collect();
     let mut told = Vec::new();
@@ -288,7 +291,7 @@ fn limits_of_headers(side: &mut Side) -> Result<Vec<i16>> {
     Ok(told)
 }
 
-/// Batches that both must refuse, with the topic they are for.
+/// Returns batches that both brokers must reject, each with its target topic.
 fn refused() -> Result<Vec<(&'static str, &'static str, Vec<u8>)>> {
     let mut keyless: Vec<Rec> = (0..6).map(record).collect();
     keyless[1].key = None;
@@ -372,7 +375,7 @@ fn refused() -> Result<Vec<(&'static str, &'static str, Vec<u8>)>> {
             claimed.bytes(),
         ));
     }
-    // Compressed, it fits; in its topic's codec it does not.
+    // The batch fits the size limit as sent, but not after conversion to the topic's codec.
     let zeros = Rec {
         value: Some(vec![0; 3_000]),
         ..Rec::default()
@@ -408,7 +411,7 @@ fn what_is_refused_has_apache_kafkas_error_and_names_the_same_records() -> Resul
         ];
         side.create("small", &strict(&small))?;
         side.create("bounded", &strict(&BOUNDS))?;
-        // Here ours looks at headers only.
+        // On this topic Ottla validates only the batch headers.
         side.create("bounded-by-header", &BOUNDS)?;
     }
     let mut differences = Vec::new();

@@ -1,12 +1,13 @@
-//! What worked with a released version goes on working: its data directories, one left by a clean
-//! stop and one by `kill -9`, hold what clients saw in them, and its commands, flags, APIs, keys,
-//! metrics and routes are all still there.
+//! Tests backward compatibility with released versions. Their data directories, one after a clean
+//! stop and one after `kill -9`, must still serve the same data, and their commands, flags, APIs,
+//! configuration keys, metrics and routes must all still exist.
 //!
-//! `tests/data/released/COMMIT/manifest.json` says what clients saw. Of a partition: log start,
-//! end, number of records, digest. Of a compacted one: the end, and a digest of the last value of
-//! each key that has one. The digests are SHA-256 over what Python prints for a record.
+//! `tests/data/released/COMMIT/manifest.json` records what clients saw. For a partition it has the
+//! log start offset, the end offset, the record count and a digest. For a compacted partition it
+//! has the end offset and a digest of each live key's last value. The digests are SHA-256 over
+//! Python's printed form of the records.
 //!
-//! The samples also stay at level 0 of `ottla.version` until they are finalised.
+//! The samples must also stay at level 0 of `ottla.version` until they are finalised.
 
 mod cluster;
 
@@ -24,7 +25,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// When the broker appended the records whose time it gave.
+/// Returns the time range of the records that have a broker-assigned timestamp.
 fn appended_ms(commit: &str) -> RangeInclusive<i64> {
     match commit {
         "c884998" => 1_797_566_445_470..=1_797_566_445_485,
@@ -51,13 +52,13 @@ enum Partition {
 #[serde(untagged)]
 enum Configs {
     Topic(BTreeMap<String, String>),
-    /// Of the broker only this key was set.
+    /// The value of the only broker configuration key that was set.
     CleanerThreads(String),
 }
 
 #[derive(Deserialize)]
 struct Surface {
-    /// Flags by command; the empty one is the program itself.
+    /// Flags by command. The empty command is the top-level program.
     commands: BTreeMap<String, Vec<String>>,
     apis: BTreeMap<i16, (i16, i16)>,
     keys: Keys,
@@ -82,10 +83,10 @@ fn unpack(commit: &str, sample: &str, folder: &Path) -> Result<()> {
     run_ok(tar.arg("-xJf").arg(archive).arg("-C").arg(folder), b"").map(drop)
 }
 
-/// A broker of today on what a released one left.
+/// Starts the current broker on the data directory of a released version.
 fn open(commit: &str, left_by: &str, folder: &Path) -> Result<Broker> {
     unpack(commit, left_by, folder)?;
-    // Its offsets were committed on the day of the release, and are to be seen for ever.
+    // The sample's offsets were committed on the release date, and must not expire.
     let settings = Settings::new(folder)?.with("offsets.retention.minutes", i32::MAX);
     Broker::start(settings)
 }
@@ -171,8 +172,8 @@ fn time(record: &Record) -> i64 {
     record.timestamp_ms.unwrap_or(-1)
 }
 
-/// A timestamp has its kind before it: 1 was made by the client, 2 by the broker, and then the
-/// digest has 0 for the time itself.
+/// Formats a record for the digest. The timestamp is preceded by its type: 1 for CreateTime, or 2
+/// for LogAppendTime, in which case the time is written as 0.
 fn shown(record: &Record, by_broker: bool) -> String {
     let key = python_bytes(record.key.as_deref());
     let value = python_bytes(record.value.as_deref());
@@ -211,7 +212,7 @@ fn sha256(text: &str) -> Result<String> {
     Ok(digest.context("no digest")?.to_owned())
 }
 
-/// Keys and values of a resource, as far as `is_asked_for` their source.
+/// Returns a resource's configuration entries whose source matches `is_asked_for`.
 fn configs(
     bootstrap: &str,
     resource: &ResourceSpecifier<'_>,
@@ -249,7 +250,7 @@ fn check_configs(bootstrap: &str, resource: &str, expected: &Configs) -> Result<
     Ok(())
 }
 
-/// Everything that is missing, one a line.
+/// Lists the parts of the released interface that are missing.
 fn missing(broker: &Broker, surface: &Surface) -> Result<Vec<String>> {
     let mut missing = Vec::new();
     for (command, flags) in &surface.commands {

@@ -1,5 +1,5 @@
-//! All three brokers of a cluster end: at once by a power cut on real file systems, with logs that
-//! have lost their ends, or one after the other. And a broker with very many producers is killed.
+//! Restarts all three brokers of a cluster: at once by a power failure on real file systems, with
+//! truncated logs, or one at a time. Also kills a broker that has very many producers.
 
 use anyhow::{Result, ensure};
 use ottla_compat_tests::batch::{self, Batch, Rec};
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 const ALL: [i32; 3] = [1, 2, 3];
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A number that a long run sets in the environment.
+/// Reads a number from the environment, which long runs set, or returns the default.
 fn wanted(name: &str, otherwise: i64) -> Result<i64> {
     Ok(std::env::var(name).map_or(Ok(otherwise), |text| text.parse())?)
 }
@@ -34,7 +34,7 @@ fn kill_all(cluster: &mut Cluster) -> Result<()> {
         .try_for_each(|number| cluster.take(*number)?.kill().map(drop))
 }
 
-/// Three brokers that have their data on a file system each.
+/// Prepares three brokers, each with its data on a separate file system.
 fn on_disks(folder: &Path) -> Result<(Vec<Disk>, Cluster)> {
     let mut cluster = Cluster::planned(folder, 3)?;
     let mut disks = Vec::new();
@@ -50,7 +50,7 @@ fn on_disks(folder: &Path) -> Result<(Vec<Disk>, Cluster)> {
     Ok((disks, cluster))
 }
 
-/// All brokers end in one moment and start again; only `spared` keeps its page cache.
+/// Cuts the power of all brokers at once and restarts them. Only `spared` keeps its page cache.
 fn black_out(cluster: &mut Cluster, disks: &mut [Disk], spared: Option<i32>) -> Result<()> {
     let pids = ALL.iter().map(|number| cluster.pid(*number));
     let pids = pids.collect::<Result<Vec<_>>>()?;
@@ -63,8 +63,8 @@ fn black_out(cluster: &mut Cluster, disks: &mut [Disk], spared: Option<i32>) -> 
     start(cluster, &ALL)
 }
 
-/// Strikes so many times while an idempotent producer sends with acks=all. Every record must be
-/// acknowledged, and be there once, in order, and on all replicas.
+/// Runs `strike` `rounds` times while an idempotent producer sends with acks=all. Every record must
+/// be acknowledged, and exist exactly once, in order, on all replicas.
 fn under_load(
     cluster: &mut Cluster,
     class: &str,
@@ -146,7 +146,8 @@ fn the_last_replicas_in_sync_do_not_lead_with_damaged_logs() -> Result<()> {
     let records = [client::value_record(b"kept")];
     client::produce(&cluster.bootstrap, TOPIC, 0, &records, &[("acks", "all")])?;
     cluster.wait_until_whole(TOPIC)?;
-    // The first to stop leaves ISR and ELR, and is the only one whose log stays whole.
+    // The first broker to stop leaves the ISR and the ELR, and is the only one whose log stays
+    // intact.
     cluster.take(1)?.stop()?;
     for number in [2, 3] {
         let data = cluster.take(number)?.stop()?.data();
@@ -174,7 +175,8 @@ fn a_leader_in_a_minority_says_why_it_takes_nothing() -> Result<()> {
     for other in ALL.into_iter().filter(|number| *number != leader) {
         cluster.take(other)?.kill()?;
     }
-    // Its followers count as silent after two seconds. A request before that runs out of time.
+    // The leader considers its followers unreachable after two seconds. An earlier request would
+    // time out instead.
     std::thread::sleep(Duration::from_secs(4));
     let address = format!("127.0.0.1:{}", cluster.settings(leader).port);
     let ask = || batch::produce(&mut Raw::connect(&address)?, TOPIC, &record_batch(&[b"v"]));
@@ -196,7 +198,7 @@ fn a_coordinator_that_may_be_replaced_tells_no_offsets() -> Result<()> {
     let mut cluster = Cluster::start(folder.path(), 3)?;
     client::create_topic(&cluster.bootstrap, TOPIC, 1, &[])?;
     client::committed(&cluster.bootstrap, "g", TOPIC)?;
-    // OffsetFetch v2 for all topics; its answer ends with the error.
+    // OffsetFetch v2 for all topics. The response ends with the error code.
     let request = header(9, 2, 1).string("g").i32(-1).framed();
     let error_at = |port: u16| {
         let answer = Raw::connect(&format!("127.0.0.1:{port}"))?.call(&request)?;
@@ -226,7 +228,7 @@ fn more_producers_than_stay_in_memory_are_all_known_after_a_kill() -> Result<()>
         &[("ottla.durability", "memory")],
     )?;
     let plain = Batch::new(0, &[Rec::default()])?;
-    // The second time they are retries, and are answered with the offsets of the first.
+    // In the second pass the batches are retries, and must get the offsets of the first pass.
     for step in [1, 37] {
         let mut connection = Raw::connect(broker.bootstrap())?;
         for producer_id in (0..count).step_by(step) {

@@ -1,5 +1,6 @@
-//! `kafka-acls`, `kafka-configs` and `kafka-delegation-tokens` on this broker and on Apache Kafka,
-//! call by call. Then Kafka's directory is adopted, and all that they have made is still there.
+//! Compares `kafka-acls`, `kafka-configs` and `kafka-delegation-tokens` call by call on this broker
+//! and on Apache Kafka. Then adopts Kafka's directory, and checks that everything the tools created
+//! is still there.
 
 mod stand_ins;
 
@@ -16,7 +17,8 @@ use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 
-/// Who calls, the tool with its arguments, and after `=>` a part of what it prints.
+/// Each line has the calling user, the tool with its arguments, and after `=>` a fragment of the
+/// expected output.
 const SCRIPT: &str = "\
 admin acls --add --allow-principal User:app --producer --topic orders => Adding ACLs
 admin acls --add --deny-principal User:* --deny-host 10.0.0.7 --topic * => Adding ACLs
@@ -63,7 +65,8 @@ job tokens --describe --owner-principal User:app => tokens : 1
 job tokens --renew --renew-time-period 7200000 --hmac HMAC => Completed
 admin tokens --describe --owner-principal User:x => tokens : 0";
 
-/// What is left in the end. `u` logs in with SCRAM, `token` with the last token.
+/// Calls that check the final state. `u` logs in with SCRAM, and `token` with the last delegation
+/// token.
 const LEFT: &str = "\
 admin acls --list => PREFIXED
 admin configs --entity-type users --describe => SCRAM-SHA-256=iterations=8192
@@ -74,7 +77,8 @@ admin tokens --describe --owner-principal User:app => tokens : 1
 u tokens --describe => tokens : 0
 token tokens --describe => UnsupportedByAuthentication";
 
-/// Everything but the controller's listener, which only Kafka has.
+/// Returns the security settings for both brokers, without the controller listener that only Kafka
+/// needs.
 fn secured(folder: &Path) -> Result<(Settings, String)> {
     let (settings, address) = (
         Settings::new(folder)?,
@@ -105,7 +109,7 @@ fn secured(folder: &Path) -> Result<(Settings, String)> {
     Ok((settings, address))
 }
 
-/// With the settings of [`secured`].
+/// Starts Apache Kafka with the settings from [`secured`].
 fn start_kafka(settings: Settings) -> Result<Broker> {
     let mut properties = settings.properties.clone();
     for (_, listeners) in properties.iter_mut().filter(|(key, _)| key == "listeners") {
@@ -114,7 +118,7 @@ fn start_kafka(settings: Settings) -> Result<Broker> {
     Broker::start_apache_kafka_in(settings, &properties)
 }
 
-/// The tools at one broker, and the token that they have made last.
+/// The tools for one broker, and the last delegation token that they created.
 struct Side {
     tools: Tools,
     login: PathBuf,
@@ -168,8 +172,9 @@ impl Side {
         Ok(text)
     }
 
-    /// Without tokens and times, and sorted: the tools print hash maps. Of a failure the class,
-    /// since the sentences of a broker are its own.
+    /// Returns a call's output without tokens and times, and sorted because the tools print hash
+    /// maps. For a failure it returns only the exception class, because the brokers' messages
+    /// differ.
     fn comparable(&mut self, line: &str) -> Result<String> {
         let text = self.call(line)?;
         if let Some((_, error)) = text.split_once("org.apache.kafka.common.errors.") {
@@ -186,7 +191,7 @@ impl Side {
 
 fn compare(ours: &mut Side, kafkas: &mut Side, line: &str) -> Result<()> {
     let (told, mut wanted) = (ours.comparable(line)?, kafkas.comparable(line)?);
-    // Kafka's broker learns of a change a little after it has answered.
+    // Kafka's broker applies a change shortly after it has responded.
     let deadline = Instant::now() + Duration::from_secs(10);
     let only_reads = line.contains("--list") || line.contains("--describe");
     while told != wanted && only_reads && Instant::now() < deadline {
@@ -244,7 +249,7 @@ fn the_java_producer_learns_that_it_is_throttled_and_loses_nothing() -> Result<(
         "configs",
         "--client-defaults --alter --add-config producer_byte_rate=10000",
     )?;
-    // A record is twice of what may come at once, however slowly it is sent.
+    // Each record is twice the quota's burst size, so it is throttled however slowly it is sent.
     let load = "--topic t --num-records 2 --record-size 20000 --throughput -1 --print-metrics";
     let text = tools.call("load", load)?;
     let line = text

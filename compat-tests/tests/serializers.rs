@@ -1,5 +1,5 @@
-//! The serializers of four client libraries, unmodified, read each other's records. Each has its
-//! registry at another node, and the topics refuse what is not registered.
+//! The unmodified serializers of four client libraries read each other's records. Each uses the
+//! schema registry of a different node, and the topics reject records without a registered schema.
 
 use ottla_testkit::require;
 use std::path::PathBuf;

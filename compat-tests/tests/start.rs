@@ -1,4 +1,5 @@
-//! A start after a crash, while the log of one partition is slow to open: the others are served.
+//! Tests a restart after a crash in which one partition's log is slow to open. The other partitions
+//! must be served meanwhile.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, value_record};
@@ -8,7 +9,7 @@ use ottla_testkit::require;
 use std::process::Command;
 use std::time::Duration;
 
-/// The first read of the slow log waits this long, which means until the test ends strace.
+/// The delay of the slow log's first read. In effect it lasts until the test stops strace.
 const SLOW: Duration = Duration::from_secs(1_800);
 
 fn progress(broker: &Broker) -> Result<(u16, serde_json::Value)> {
@@ -20,7 +21,7 @@ fn progress(broker: &Broker) -> Result<(u16, serde_json::Value)> {
 fn partitions_are_served_as_their_logs_are_opened_and_ready_tells_how_many() -> Result<()> {
     require!(STRACE);
     let folder = tempfile::tempdir()?;
-    // A replay would read the slow log before any is opened.
+    // Disable the journal: its replay would read the slow log before any log is opened.
     let broker = Broker::start(Settings::new(folder.path())?.with("ottla.journal.bytes", 0))?;
     let bootstrap = broker.bootstrap().to_owned();
     client::create_topic(&bootstrap, "t", 2, &[])?;
@@ -31,7 +32,7 @@ fn partitions_are_served_as_their_logs_are_opened_and_ready_tells_how_many() -> 
     let slow = settings.data().join("t-0/00000000000000000000.log");
     let delay = format!("inject=pread64:delay_enter={}:when=1", SLOW.as_micros());
     let slow = slow.display().to_string();
-    // -D: the broker stays our child.
+    // With -D the broker remains this process's child.
     let strace = ["strace", "-D", "-f", "-qq", "-o", "/dev/null", "-P", &slow];
     let what = ["-e", "trace=pread64", "-e", &delay];
     settings.starter = strace
@@ -52,7 +53,7 @@ fn partitions_are_served_as_their_logs_are_opened_and_ready_tells_how_many() -> 
         recovery["logs_total"] == 2 && recovery["logs_recovered"] == 1,
         "{told}"
     );
-    // What changes partitions waits, and is done in the end.
+    // A request that changes partitions waits, and completes afterwards.
     let creating = {
         let bootstrap = bootstrap.clone();
         std::thread::spawn(move || client::create_topic(&bootstrap, "new", 1, &[]))

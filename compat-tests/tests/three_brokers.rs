@@ -1,6 +1,6 @@
-//! Three brokers: leaders are killed, frozen and stopped under load, a disk is lost, and one broker
-//! alone becomes a cluster. Nothing acknowledged is lost, doubled or reordered, and the replicas
-//! have the same bytes.
+//! Tests three brokers: leaders are killed, frozen and stopped under load, a disk is lost, and a
+//! single broker grows into a cluster. No acknowledged record may be lost, duplicated or reordered,
+//! and the replicas must be byte-identical.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
@@ -17,16 +17,17 @@ use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// What happens to the leader of the first partition.
+/// The fault to inject into the leader of the first partition.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Kill,
-    /// The process stands still for longer than a session, and goes on believing that it leads.
+    /// The process is paused for longer than a session timeout, and resumes still acting as the
+    /// leader.
     Freeze,
     Stop,
 }
 
-/// `OTTLA_CLUSTER_ROUNDS` makes it longer.
+/// Returns the number of rounds, which `OTTLA_CLUSTER_ROUNDS` overrides.
 fn rounds() -> usize {
     let wanted = std::env::var("OTTLA_CLUSTER_ROUNDS").ok();
     wanted.and_then(|text| text.parse().ok()).unwrap_or(1)
@@ -105,7 +106,7 @@ fn leaders_that_die_freeze_or_stop_cost_nothing_acknowledged() -> Result<()> {
 fn one_broker_becomes_three_and_a_lost_disk_fills_itself() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::planned(folder.path(), 3)?;
-    // Today's single broker: the same folder, and a configuration that knows no others.
+    // Start as a single broker: the same directory, with a configuration that lists no other nodes.
     let mut alone: Settings = cluster.settings(1).clone();
     alone.properties = vec![("node.id".to_owned(), "1".to_owned())];
     let single = Broker::start(alone)?;
@@ -124,7 +125,7 @@ fn one_broker_becomes_three_and_a_lost_disk_fills_itself() -> Result<()> {
     single.stop()?;
     (1..=3).try_for_each(|number| cluster.begin(number))?;
     cluster.wait_until_ready()?;
-    // What a broker alone had once is on all of them now.
+    // The single broker's offsets topic is now replicated to all brokers.
     cluster.wait_until_whole("__consumer_offsets")?;
     let kept = client::read_all(&cluster.bootstrap, "old", 0)?;
     ensure!(kept.len() == 1 && kept[0].value.as_deref() == Some(&b"kept"[..]));
@@ -141,7 +142,7 @@ fn one_broker_becomes_three_and_a_lost_disk_fills_itself() -> Result<()> {
     cluster.wait_until_ready()?;
     cluster.wait_until_whole(TOPIC)?;
 
-    // A minority takes nothing, says so, and needs no help afterwards.
+    // A minority rejects writes with an error, and recovers without intervention.
     let others: Vec<i32> = (1..=3).filter(|number| *number != lost).collect();
     for number in &others {
         cluster.take(*number)?.kill()?;
@@ -164,7 +165,7 @@ fn one_broker_becomes_three_and_a_lost_disk_fills_itself() -> Result<()> {
     cluster.check_replicas(TOPIC, 1)
 }
 
-/// What the command line says about a cluster, and its exit code.
+/// Runs a CLI command against the cluster, and returns its exit code and output.
 fn ottla(bootstrap: &str, arguments: &[&str]) -> Result<(i32, String)> {
     let mut command = Command::new(ottla_binary()?);
     let output = command.args(["-b", bootstrap]).args(arguments).output()?;
@@ -225,7 +226,7 @@ fn controllers_may_be_apart_and_a_topic_gets_more_replicas() -> Result<()> {
 
     let [gone, _stays] = brokers;
     gone.kill()?;
-    // A process that has ended is known at once.
+    // The cluster detects an exited process immediately.
     std::thread::sleep(Duration::from_millis(500));
     let (code, said) = ottla(&bootstrap, &["cluster", "can-stop", "3"])?;
     ensure!(
@@ -264,8 +265,8 @@ fn a_broker_joins_the_only_voter() -> Result<()> {
     Ok(())
 }
 
-/// Every sync of the thread that keeps the broker's metadata log takes two seconds, longer than a
-/// session and than an election may wait.
+/// Delays every sync of the broker's metadata log thread by two seconds, which is longer than the
+/// session timeout and the election timeout.
 fn slow_down_controller(pid: u32) -> Result<Child> {
     let mut threads = std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
     let name = |thread: &std::fs::DirEntry| std::fs::read_to_string(thread.path().join("comm"));

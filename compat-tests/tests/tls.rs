@@ -1,4 +1,4 @@
-//! TLS with stores that openssl and keytool have made, against kcat, Java and the command line.
+//! Tests TLS with key stores made by openssl and keytool, against kcat, Java and the CLI.
 
 use ottla_testkit::ports::free_port;
 use ottla_testkit::require;
@@ -46,7 +46,7 @@ ssl.principal.mapping.rules=RULE:^CN=([a-z]+),O=Test$/$1/
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:broker;User:shop";
 
-/// A folder with keys, in which commands run.
+/// A directory with keys, which is the working directory of the commands.
 struct Keys(tempfile::TempDir);
 
 impl Keys {
@@ -60,7 +60,7 @@ impl Keys {
         let mut shell = Command::new("sh");
         shell.args(["-ec", &format!("ottla() {{ \"$0\" \"$@\"; }}\n{script}")]);
         shell.arg(ottla_binary()?).current_dir(self.0.path());
-        // cargo names the librdkafka of the tests there, which has no TLS; kcat would load it.
+        // cargo puts the tests' librdkafka, which has no TLS, on this path, and kcat would load it.
         shell.env_remove("LD_LIBRARY_PATH");
         run(shell.env("XDG_CONFIG_HOME", self.0.path()), b"")
     }
@@ -77,14 +77,14 @@ impl Keys {
         has(&output.all(), why)
     }
 
-    /// `@` stands for the folder.
+    /// Adds the property `lines` to `settings`. `@` is replaced by the key directory.
     fn with(&self, settings: Settings, lines: &str) -> Settings {
         let lines = lines.replace('@', &self.0.path().to_string_lossy());
         let pairs = lines.lines().filter_map(|line| line.trim().split_once('='));
         pairs.fold(settings, |all, (key, value)| all.with(key, value))
     }
 
-    /// It becomes the command line's current profile.
+    /// Starts a TLS broker and makes it the CLI's current profile.
     fn broker(&self, more: &str) -> Result<Broker> {
         let broker = Broker::start_ours(|settings| {
             let listener = format!("listeners=SSL://127.0.0.1:{}", settings.port);
@@ -224,7 +224,7 @@ fn new_stores_count_without_a_restart_unless_they_are_bad() -> Result<()> {
     Ok(())
 }
 
-/// Up to OpenSSL 3.1 these are of version 1.
+/// Up to OpenSSL 3.1, certificates without extensions are X.509 version 1.
 #[test]
 fn certificates_without_extensions_count_if_an_authority_has_signed_them() -> Result<()> {
     require!(JAVA, KCAT, OPENSSL);

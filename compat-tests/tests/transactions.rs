@@ -1,5 +1,5 @@
-//! Transactions of unmodified clients: whatever is killed meanwhile, what was consumed is in the
-//! output exactly once.
+//! Tests transactions of unmodified clients: every consumed record must be in the output exactly
+//! once, whichever process is killed.
 
 use anyhow::{Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 const COMMITTED: &[(&str, &str)] = &[("isolation.level", "read_committed")];
 
-/// `OTTLA_TRANSACTION_ROUNDS` makes it longer.
+/// Returns the number of rounds, which `OTTLA_TRANSACTION_ROUNDS` overrides.
 fn rounds() -> usize {
     let wanted = std::env::var("OTTLA_TRANSACTION_ROUNDS").ok();
     wanted.and_then(|text| text.parse().ok()).unwrap_or(1)
@@ -86,7 +86,7 @@ fn copies_with_random_aborts_are_exact_whichever_broker_is_killed() -> Result<()
                 cluster.wait_until_ready()?;
                 cluster.wait_until_whole(&output)?;
             };
-            // A producer may be locked out by its own last instance; it starts anew.
+            // The producer may be fenced by its own previous instance, and is then restarted.
             if ended.success() {
                 break;
             }
@@ -123,7 +123,8 @@ impl Pipeline {
         consumer.assign(&assignment)?;
         let settings = [
             ("transactional.id", "pipeline"),
-            // Every call fails long before this, so nothing can wait for a transaction to expire.
+            // Every call times out long before this, so the test cannot pass by waiting for a
+            // transaction to expire.
             ("transaction.timeout.ms", "900000"),
         ];
         let producer: ThreadedProducer<_> = client::config(bootstrap, &settings).create()?;
@@ -131,7 +132,7 @@ impl Pipeline {
         Ok(Pipeline { consumer, producer })
     }
 
-    /// Up to `count` records as one transaction.
+    /// Copies up to `count` records in one transaction.
     fn turn(&self, count: usize, commit: bool) -> Result<()> {
         self.producer.begin_transaction()?;
         let (mut next, deadline) = (None, Instant::now() + TIMEOUT);

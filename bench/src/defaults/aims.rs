@@ -1,22 +1,24 @@
-//! What the figures are meant to reach. It is printed for developers, and is on no page.
+//! The performance targets. They are printed for developers and appear on no page.
 
 use super::rows::{Figures, RATES, Row, Rows, Shape, Side};
 use crate::pages::head;
 use crate::report::short;
 
-/// One figure beside the bound of its aim.
+/// One measured figure and its target bound.
 struct Line {
     case: String,
     figure: f64,
     bound: f64,
-    /// What the bound follows from.
+    /// How the bound was derived.
     basis: String,
 }
 
-/// The lines that one row adds to an aim; nothing if a figure that it needs was not measured.
+/// Returns the lines that one row adds to a target, or `None` if a required figure was not
+/// measured.
 type Lines = fn(&Rows, &Row, &Figures) -> Option<Vec<Line>>;
 
-/// The words, whether the bound is a ceiling, and the figures.
+/// Each target's description, whether its bound is an upper limit, and the function for its
+/// figures.
 const AIMS: [(&str, bool, Lines); 5] = [
     (
         "Syncs and disk writes a second at 1,000 partitions: at most twice those at one",
@@ -104,7 +106,7 @@ fn disk(rows: &Rows, row: &Row, own: &Figures) -> Option<Vec<Line>> {
     Some(lines)
 }
 
-/// The 99th percentiles beside twice those of another row.
+/// Compares the 99th percentiles with twice those of another row.
 fn twice_the_tails(own: &Figures, other: &Figures) -> Vec<Line> {
     let pairs = own.open_loops.iter().zip(&other.open_loops).zip(RATES);
     pairs

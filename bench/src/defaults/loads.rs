@@ -1,5 +1,5 @@
-//! The loads of one row, on one topic: two open loops and the peak. Then the bare loop gets
-//! batches of the size that the peak had.
+//! The loads of one row, on one topic: two open loops and the peak load. The bare loop then runs
+//! with the batch size that the peak load had.
 
 use anyhow::{Context as _, Result, ensure};
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::target::Durability;
 use crate::traffic::{self, Cutoff, Load};
 use crate::{control, replay, stored};
 
-/// librdkafka's own. The size of the queue decides how large batches get on many partitions.
+/// librdkafka's defaults. The queue size determines how large batches get on many partitions.
 const CLIENT_DEFAULTS: &[(&str, &str)] = &[
     ("acks", "all"),
     ("batch.size", "1000000"),
@@ -21,15 +21,16 @@ const CLIENT_DEFAULTS: &[(&str, &str)] = &[
     ("message.timeout.ms", "300000"),
     ("queue.buffering.max.kbytes", "1048576"),
 ];
-/// How long answers are waited for after a load. Kafka may need minutes for what is queued.
+/// How long to wait for responses after a load. Kafka may need minutes to drain the queued records.
 const GRACE: Duration = Duration::from_secs(3);
 /// Enough to connect to every broker.
 const FIRST_PARTITIONS: i32 = 12;
 const RECORD_BYTES: usize = 1000;
 const LARGE_BYTES: usize = 1_000_000;
-/// A peak ends early when it has written so much, over all replicas, for each of its seconds.
+/// A peak load ends early once it has written this many bytes, over all replicas, per planned
+/// second.
 const PEAK_BYTES_PER_SECOND: f64 = 700e6;
-/// The most that the bare loop has on the way. Its answers must fit into a socket's buffer.
+/// The bare loop's limit on bytes in flight. Its responses must fit into a socket buffer.
 const BARE_BYTES: usize = 32 << 20;
 const BARE_REQUESTS: usize = 1000;
 
@@ -58,7 +59,7 @@ fn peak_of(bytes: u64, batch_bytes: Option<usize>, used: Usage) -> Peak {
 }
 
 impl Turn<'_> {
-    /// Short loads that do not count: once, and more until the time is over.
+    /// Runs short unmeasured loads, at least once and until `time` has passed.
     pub(super) fn warm_up(&self, time: Duration) -> Result<()> {
         let (began, span) = (Instant::now(), self.span / 3);
         loop {
@@ -111,7 +112,7 @@ impl Turn<'_> {
             .context("the broker's folder")
     }
 
-    /// Leaves neither the brokers nor the disk any work from before.
+    /// Waits until the brokers and the disk have finished all earlier work.
     fn rest(&self) -> Result<()> {
         self.target.settle()?;
         Ok(rustix::fs::syncfs(std::fs::File::open(self.folder()?)?)?)
@@ -135,10 +136,12 @@ impl Turn<'_> {
         }
     }
 
-    /// It does not count: the first write to a partition opens or makes its files.
+    /// Returns an unmeasured load, because the first write to a partition opens or creates its
+    /// files.
     fn first_load(&self, shape: Shape) -> Load<'static> {
         let mut load = open_loop(shape, RATES[0].0, self.span / 5);
-        // First records have no cutoff, and three JVMs may take a minute for a thousand.
+        // The first records have no cutoff, and three JVMs may take a minute for a thousand of
+        // them.
         if self.side != Side::Kafka || self.replicas() == 1 {
             load.first_partitions = shape.partitions();
         }
@@ -168,7 +171,7 @@ impl Turn<'_> {
                 overrun_percent: (done.used.seconds / self.span.as_secs_f64() - 1.0) * 100.0,
             });
         }
-        // Only the bare loop needs the size of the batches, and Kafka takes long to be read.
+        // Count only if the bare loop needs the batch size, because reading from Kafka takes long.
         let before = self
             .syncs()
             .then(|| stored::count(bootstrap, topic))
@@ -215,7 +218,8 @@ impl Turn<'_> {
         Ok(peak_of(done.bytes, Some(LARGE_BYTES), used))
     }
 
-    /// As many bytes as the brokers would have taken in half of the peak's time, for each replica.
+    /// Runs the bare loop with the bytes that the brokers would have accepted in half of the peak's
+    /// duration, for each replica.
     fn bare(&self, shape: Shape, peak: &Peak, batch_bytes: usize) -> Result<Bare> {
         self.rest()?;
         let run =

@@ -34,7 +34,8 @@ pub(super) fn whole(rows: &Rows) -> String {
     )
 }
 
-/// Ottla's figures get no mark: its lack of CPU time is its own.
+/// Returns the mark for a CPU-starved Kafka. Ottla's figures are never marked, because it causes
+/// its own CPU shortage.
 fn mark(side: Side, is_starved: bool) -> &'static str {
     if side == Side::Kafka && is_starved {
         " †"
@@ -133,7 +134,7 @@ pub(super) fn write_summaries(rows: &Rows) -> Result<()> {
     Ok(())
 }
 
-/// Without `shows_starved`, only the mark stays of a starved Kafka's figure, unless it is better
+/// Without `shows_starved`, a starved Kafka's figure is replaced by the mark, unless it is better
 /// than one of Ottla's.
 fn summary(rows: &Rows, shows_starved: bool) -> String {
     let mut keys: Vec<_> = rows

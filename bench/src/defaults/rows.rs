@@ -8,16 +8,16 @@ use std::time::Duration;
 use crate::peer::Kind;
 use crate::target::Durability;
 
-/// Records a second of the open loops.
+/// The rates of the open loops, in records per second.
 pub(super) const RATES: [(f64, &str); 2] = [(2_000.0, "2,000"), (10_000.0, "10,000")];
 
-/// Beyond these shares of the machine's CPU time a broker is starved.
+/// Above these shares of the machine's CPU time, a broker is considered CPU-starved.
 const BUSY_PERCENT: f64 = 90.0;
 const COMPILING_PERCENT: f64 = 5.0;
-/// Beyond this share of its time, the last answer of an open loop shows a queue.
+/// If an open loop overruns its planned duration by more than this, requests were queueing.
 const OVERRUN_PERCENT: f64 = 10.0;
 
-/// What is written to.
+/// The shape of the workload.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum,
 )]
@@ -33,8 +33,8 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    /// In the order of a run: the thousand are last, because ext4 makes new files slowly right
-    /// after many were deleted.
+    /// Returns the shapes in run order. A thousand partitions come last, because ext4 creates files
+    /// slowly right after many were deleted.
     pub(super) fn all_with(brokers: usize) -> &'static [Shape] {
         match brokers {
             1 => &[Shape::One, Shape::Dozens, Shape::Large, Shape::Thousand],
@@ -118,7 +118,7 @@ pub(super) struct Row {
     pub(super) side: Side,
     pub(super) conditions: Vec<String>,
     pub(super) steal_percent: f64,
-    /// Nothing if it has failed.
+    /// `None` if the row failed.
     pub(super) figures: Option<Figures>,
 }
 
@@ -127,7 +127,7 @@ pub(super) struct Figures {
     /// One for each of [`RATES`]; none for [`Shape::Large`].
     pub(super) open_loops: Vec<OpenLoop>,
     pub(super) peak: Peak,
-    /// Of the sides that sync.
+    /// The bare loop's result, for the sides that sync.
     pub(super) bare: Option<Bare>,
 }
 
@@ -135,13 +135,13 @@ pub(super) struct Figures {
 pub(super) struct OpenLoop {
     pub(super) median_ms: f64,
     pub(super) p99_ms: f64,
-    /// Records were left without an answer, so the true latencies may be longer.
+    /// Whether some records got no response, so that the true latencies may be higher.
     pub(super) was_cut_off: bool,
     /// Flush requests and writes a second.
     pub(super) disk: Option<[f64; 2]>,
     pub(super) busy_percent: f64,
     pub(super) compiling_percent: f64,
-    /// How much longer than planned it took until the last answer.
+    /// By how much the time until the last response exceeded the plan.
     pub(super) overrun_percent: f64,
 }
 
@@ -158,15 +158,15 @@ impl OpenLoop {
 pub(super) struct Peak {
     pub(super) megabytes_per_second: f64,
     pub(super) cpu_seconds_per_gigabyte: f64,
-    /// The mean of the batches that were stored, where it is known.
+    /// The mean size of the stored batches, if known.
     pub(super) batch_bytes: Option<usize>,
     pub(super) busy_percent: f64,
     pub(super) compiling_percent: f64,
 }
 
 impl Figures {
-    /// A peak is meant to use all CPUs, so that says nothing. But brokers that were starved in the
-    /// lightest open loop are starved at the peak, too.
+    /// Whether the brokers were CPU-starved at the peak. Busy CPUs are expected there and do not
+    /// count, but brokers that were starved in the lightest open loop are starved at the peak too.
     pub(super) fn peak_is_starved(&self) -> bool {
         self.peak.compiling_percent > COMPILING_PERCENT
             || self.open_loops.first().is_some_and(OpenLoop::is_starved)
@@ -177,11 +177,11 @@ impl Figures {
 pub(super) struct Bare {
     pub(super) megabytes_per_second: f64,
     pub(super) cpu_seconds_per_gigabyte: f64,
-    /// The median time of an answer with one record on the way: a write and a sync.
+    /// The median response time with one record in flight: one write and one sync.
     pub(super) sync_ms: f64,
 }
 
-/// In the order of the tables.
+/// All rows, in table order.
 #[derive(Default)]
 pub(super) struct Rows(Vec<Row>);
 
@@ -215,7 +215,7 @@ impl Rows {
         self.0.sort_by_key(Row::key);
     }
 
-    /// A line for each row, so that a diff shows which were run again.
+    /// Serialises one row per line, so that a diff shows which rows were rerun.
     pub(super) fn json(&self) -> Result<String> {
         let lines = self.0.iter().map(serde_json::to_string);
         let lines = lines.collect::<Result<Vec<_>, _>>()?;

@@ -1,7 +1,7 @@
-//! A broker under callgrind, and what it executed between two moments.
+//! Runs a broker under callgrind and counts what it executes between two points in time.
 //!
-//! callgrind writes its counts out and starts from zero whenever the broker takes a connection, so
-//! a client marks a moment by connecting: the broker has no code for it, and no clock is involved.
+//! callgrind dumps and resets its counters whenever the broker accepts a connection. A client
+//! therefore marks a point in time by connecting, which needs no code in the broker and no clock.
 
 use anyhow::{Context as _, Result, ensure};
 use std::fs;
@@ -16,24 +16,25 @@ use super::{output, start};
 use crate::peer::{Peer, Places};
 
 const MARK: &str = "ottla_broker::connection::Connection::new";
-/// With a wildcard in front: callgrind loses one of two names that begin alike.
+/// The leading wildcard is needed because callgrind drops one of two names with the same prefix.
 const CORE: &str = "*::connection::Connection::process";
 
-/// What is counted.
+/// The part of the broker that is counted.
 #[derive(Clone, Copy)]
 pub(crate) enum Scope {
-    /// From a request's bytes to those of its answer: no sockets, timers or other threads.
+    /// From the request bytes to the response bytes, excluding sockets, timers and other threads.
     RequestCore,
     Process,
 }
 
-/// Per request.
+/// The counts per request.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Counts {
-    /// Without those of shared libraries: `memcpy` differs by processor, `malloc` by its past.
+    /// Excludes shared libraries: `memcpy` varies with the processor, and `malloc` with its
+    /// history.
     pub(crate) instructions: f64,
     pub(crate) atomics: f64,
-    /// Without `realloc`: some lists grow with the time that passes.
+    /// Excludes `realloc`, because some lists grow with elapsed time.
     pub(crate) allocations: f64,
 }
 
@@ -47,7 +48,8 @@ impl Counted {
         output(Command::new("valgrind").arg("--version")).context("run scripts/setup --all")?;
         fs::create_dir_all(&places.data)?;
         let folder = TempDir::with_prefix_in("callgrind-", &places.data)?;
-        // valgrind would read tables of lines for seconds, and only names are needed.
+        // Strip debug info: valgrind would spend seconds reading line tables, and only symbol names
+        // are needed.
         let mut strip = Command::new("strip");
         strip
             .args(["--strip-debug", "-o"])
@@ -70,7 +72,7 @@ impl Counted {
         Ok(Counted { peer, folder })
     }
 
-    /// The counts of each round, after one that lets buffers and files come to be.
+    /// Returns the counts of each round, after a warm-up round that creates buffers and files.
     pub(crate) fn rounds(
         &self,
         step: &mut Step,
@@ -85,11 +87,11 @@ impl Counted {
         (0..rounds).map(|_| round()).collect()
     }
 
-    /// What was counted since the connection before this one.
+    /// Connects to trigger a dump, and returns the counts since the previous connection.
     fn mark(&self) -> Result<String> {
         let mut stream = TcpStream::connect(&self.peer.bootstrap)?;
         stream.shutdown(Shutdown::Write)?;
-        // The file is whole when the broker has got as far as closing its side.
+        // The dump file is complete once the broker has closed its side.
         stream.read_to_end(&mut Vec::new())?;
         let files = (1..).map(|number| self.folder.path().join(format!("counts.{number}")));
         let last = files.take_while(|file| file.exists()).last();
@@ -115,7 +117,7 @@ fn parse(text: &str, requests: f64) -> Result<Counts> {
                 if is_ours && allocates {
                     allocations += number(calls, 0)?;
                 }
-                // What the callee cost, which has lines of its own.
+                // Skip the call's cost line: the callee is counted in its own lines.
                 lines.next();
             }
             None if is_ours && line.starts_with(|c| matches!(c, '0'..='9' | '+' | '-' | '*')) => {

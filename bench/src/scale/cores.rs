@@ -1,4 +1,5 @@
-//! What further cores add: measured for the second, and for more derived from what threads share.
+//! The gain from additional cores: measured for the second core, and derived for more cores from
+//! the threads' lock usage.
 
 use anyhow::{Context as _, Result};
 use std::process::Command;
@@ -18,7 +19,7 @@ enum Asks {
     Fetch(Batch),
 }
 
-/// Its name, its partitions, its requests.
+/// A load's name, partition count and requests.
 type Load = (&'static str, i32, Asks);
 
 #[rustfmt::skip]
@@ -31,7 +32,7 @@ const LOADS: [Load; 6] = [
     ("fetch 16 KB, separate", CLIENTS, Asks::Fetch(KB_16)),
 ];
 
-/// The clients in two halves, each after its first requests.
+/// Returns the clients in two halves, each already warmed up with its first requests.
 fn clients(peer: &Peer, (name, partitions, asks): Load) -> Result<[Step; 2]> {
     let topic = Topic::create(peer, &name.replace([' ', ','], "-"), partitions, "memory")?;
     let half = |clients| {
@@ -44,7 +45,8 @@ fn clients(peer: &Peer, (name, partitions, asks): Load) -> Result<[Step; 2]> {
     Ok([half(0..CLIENTS / 2)?, half(CLIENTS / 2..CLIENTS)?])
 }
 
-/// Broker and clients together on one core and on two; the pair with the median gain.
+/// Runs the broker and clients together on one core and on two, and reports the pair with the
+/// median gain.
 pub(super) fn second_core(places: &Places) -> Result<String> {
     let mut table = head(
         "load | requests/s, 1 core | 2 cores | gain | lowest and highest gain \
@@ -65,7 +67,7 @@ pub(super) fn second_core(places: &Places) -> Result<String> {
     Ok(table)
 }
 
-/// The broker and the threads of the clients inherit the cores of this, the main thread.
+/// The broker and the client threads inherit the CPU affinity of this, the main thread.
 fn on_cores(places: &Places, load: Load, cores: usize) -> Result<Timed> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let before = status
@@ -79,7 +81,8 @@ fn on_cores(places: &Places, load: Load, cores: usize) -> Result<Timed> {
     measured
 }
 
-/// What a request costs with more network threads, and the bound that follows from the lock.
+/// Measures a request's cost with more network threads, and derives the scaling limit from the
+/// partition lock.
 pub(super) fn threads(places: &Places) -> Result<String> {
     let mut rows = LOADS.map(|_| String::new());
     let mut bounds = head("derived: most gain over one core | 2 cores | 4 | 16 | any number");
@@ -100,7 +103,7 @@ pub(super) fn threads(places: &Places) -> Result<String> {
                 contended * 100.0,
             );
             if threads == 1 {
-                // A lock is held for at most a second per second.
+                // A lock can be held for at most 100% of the time.
                 let most = f64::from(partitions) / held;
                 let gains = [2.0, 4.0, 16.0, most].map(|cores| format!("{:.1}", most.min(cores)));
                 bounds += &format!("| {name} | {} |\n", gains.join(" | "));

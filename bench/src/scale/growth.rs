@@ -1,4 +1,4 @@
-//! Normal use and ten times as much of one thing: what a request then costs, and the memory.
+//! Compares request cost and memory under normal load and with one dimension increased tenfold.
 
 use anyhow::{Context as _, Result};
 
@@ -9,7 +9,7 @@ use crate::process;
 
 type Work = fn(&Peer, i32) -> Result<Step>;
 
-/// What there is more of, the request that is measured, the normal number, and the load.
+/// Each row has the dimension that grows, the measured request, the normal value and the load.
 #[rustfmt::skip]
 const ROWS: &[(&str, &str, i32, Work)] = &[
     ("partitions", "produce to each in turn", 500, |at, n| topic(at, n)?.produce_to_all(1)),
@@ -52,7 +52,7 @@ pub(super) fn table(places: &Places) -> Result<String> {
 fn measure(places: &Places, work: Work, number: i32) -> Result<(f64, f64)> {
     let peer = start(places, 2)?;
     let mut steps = [work(&peer, number)?];
-    // The first makes files and groups.
+    // The first step creates files and groups, and is not measured.
     steps[0]()?;
     let cpu_us = timed(&peer, &mut steps)?.cpu_us;
     Ok((cpu_us, process::resident_bytes(peer.pid())? as f64 / 1e6))

@@ -1,5 +1,5 @@
-//! A connection on which sending and waiting are apart, so that one thread keeps many requests on
-//! their way and decides which of them arrive together.
+//! A connection with separate send and receive steps, so that one thread can keep many requests in
+//! flight and control which of them arrive together.
 
 use anyhow::{Result, ensure};
 use ottla_client::Connection;
@@ -30,7 +30,7 @@ impl Line {
         })
     }
 
-    /// The request leaves in one write with the next that is sent.
+    /// Buffers a request, to be written together with the next one that is sent.
     pub(super) fn queue(&mut self, version: i16, request: &impl Request) -> Result<()> {
         let frame = self.connection.request(version, request)?;
         self.unsent.extend_from_slice(&frame);

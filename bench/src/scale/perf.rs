@@ -1,4 +1,5 @@
-//! What `perf` sees of a broker at work: how often its threads wait, and where their time goes.
+//! Profiles a running broker with `perf`: how often its threads wait, and where they spend their
+//! time.
 
 use anyhow::{Context as _, Result, ensure};
 use std::io::{Read as _, Write as _};
@@ -8,9 +9,10 @@ use std::process::{Command, Stdio};
 use super::output;
 use crate::peer::Peer;
 
-/// FUTEX_WAIT and FUTEX_WAIT_BITSET, with the flag for one process.
+/// FUTEX_WAIT and FUTEX_WAIT_BITSET, with FUTEX_PRIVATE_FLAG.
 const WAITS: &str = "op==128||op==137";
-/// The lock is taken and given back inside these functions, so their time is an upper bound.
+/// The lock is acquired and released inside these functions, so their time is an upper bound on the
+/// hold time.
 const PARTITION: &str = "ottla_replica::partition::Partition";
 const CONTENDED: &str = "RawMutex::lock_slow";
 
@@ -28,8 +30,9 @@ pub(super) fn waits<T>(peer: &Peer, work: impl FnOnce() -> Result<T>) -> Result<
     Ok((result, count("futex")?, count("context-switches")?))
 }
 
-/// The shares of the network threads' CPU time under a partition's lock, and in getting any lock
-/// that another thread holds. From samples of stacks, so the kernel's part of a write is in them.
+/// Returns the shares of the network threads' CPU time spent holding a partition lock and acquiring
+/// any contended lock. The shares come from stack samples, so they include the kernel's part of a
+/// write.
 pub(super) fn lock_shares<T>(peer: &Peer, work: impl FnOnce() -> Result<T>) -> Result<(f64, f64)> {
     let file = peer.folder().join("perf.data");
     let record = "record -e cpu-clock -F 2999 --call-graph dwarf -m 8M --no-buildid --no-bpf-event";
@@ -52,8 +55,8 @@ pub(super) fn lock_shares<T>(peer: &Peer, work: impl FnOnce() -> Result<T>) -> R
     Ok((holding / all, contending / all))
 }
 
-/// perf watches for as long as its command runs. That is `cat`: its echo says that perf is ready,
-/// and the end of its input ends both.
+/// Runs perf during `work`. perf records while its command runs. That command is `cat`: its echo
+/// signals that perf is ready, and closing its input stops both.
 fn watch<T>(
     peer: &Peer,
     arguments: &str,

@@ -1,5 +1,5 @@
-//! The requests of the hot paths, as steps that can be repeated. A step checks every answer and
-//! ends when all are there, so the broker does the same work however fast either side runs.
+//! The requests of the hot paths, as repeatable steps. A step checks every response and returns
+//! when all have arrived, so the broker does the same work regardless of timing.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_protocol::batch::BatchBuilder;
@@ -30,17 +30,17 @@ const METADATA: i16 = 12;
 const OFFSET_COMMIT: i16 = 9;
 const HEARTBEAT: i16 = 4;
 
-/// Says how many requests were answered.
+/// Runs one step and returns the number of completed requests.
 pub(crate) type Step = Box<dyn FnMut() -> Result<usize> + Send>;
 
-/// So many records, of so many bytes each.
+/// A record count and the size of each record in bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct Batch(pub(crate) i32, pub(crate) usize);
 
 pub(crate) const SMALL: Batch = Batch(1, 100);
 pub(crate) const KB_16: Batch = Batch(16, 1000);
 
-/// A topic of its own for one measurement; its groups are named after it.
+/// A dedicated topic for one measurement. Its groups are named after it.
 pub(crate) struct Topic<'a> {
     peer: &'a Peer,
     name: TopicName,
@@ -48,7 +48,7 @@ pub(crate) struct Topic<'a> {
 }
 
 impl<'a> Topic<'a> {
-    /// `class` is its durability.
+    /// Creates the topic with durability class `class`.
     pub(crate) fn create(peer: &'a Peer, name: &str, partitions: i32, class: &str) -> Result<Self> {
         let configs = [("ottla.durability".to_owned(), class.to_owned())];
         peer.client()?.create_topic(name, partitions, &configs)?;
@@ -59,7 +59,8 @@ impl<'a> Topic<'a> {
         })
     }
 
-    /// A batch from each of these clients at once; client i has partition i, modulo their number.
+    /// Sends one batch from each client concurrently. Client i uses partition i modulo the
+    /// partition count.
     pub(crate) fn produce(&self, clients: Range<i32>, batch: Batch) -> Result<Step> {
         let request = |client| self.produce_request(self.partition_of(client), batch);
         let mut lines = self.connect(clients.map(request))?;
@@ -119,10 +120,11 @@ impl<'a> Topic<'a> {
         }))
     }
 
-    /// One produce wakes so many fetches that wait at the end of the log; the fetches are counted.
+    /// One produce wakes `consumers` fetches that wait at the log end. The fetches are counted.
     ///
-    /// Nothing tells a client that its fetch has begun to wait. So the clients take turns to
-    /// produce, and send their next fetch in the same write: it waits when the produce is answered.
+    /// A client cannot observe when its fetch starts to wait. The clients therefore take turns to
+    /// produce, and send their next fetch in the same write, so that the fetch is waiting when the
+    /// produce completes.
     pub(crate) fn tail(&self, consumers: usize) -> Result<Step> {
         let produce = self.produce_request(0..1, SMALL)?;
         let bytes = filled(BatchBuilder::new(), SMALL)?.len();
@@ -146,7 +148,7 @@ impl<'a> Topic<'a> {
         }))
     }
 
-    /// An incremental fetch of a session with all partitions, none of which has news.
+    /// An incremental fetch for a session with all partitions, none of which has new records.
     pub(crate) fn idle_session(&self) -> Result<Step> {
         let mut line = Line::to(self.peer)?;
         let all = self.fetch_request(0..self.partitions, 1 << 20)?;
@@ -171,7 +173,8 @@ impl<'a> Topic<'a> {
         }))
     }
 
-    /// One offset of each of so many groups without members, up to 50 of them on their way.
+    /// Commits one offset for each of `groups` groups without members, with up to 50 requests in
+    /// flight.
     pub(crate) fn commit(&self, groups: i32) -> Result<Step> {
         let topic = OffsetCommitRequestTopic::default()
             .with_name(self.name.clone())
@@ -197,7 +200,7 @@ impl<'a> Topic<'a> {
         }))
     }
 
-    /// A heartbeat of the one member of each of so many classic groups.
+    /// Sends a heartbeat for the single member of each of `groups` classic groups.
     pub(crate) fn heartbeat(&self, groups: i32) -> Result<Step> {
         let mut line = Line::to(self.peer)?;
         let beats = self
@@ -213,7 +216,8 @@ impl<'a> Topic<'a> {
         }))
     }
 
-    /// Names of groups, once their coordinator serves: the brokers measured here have only one.
+    /// Returns group names once their coordinator is ready. The brokers measured here have only one
+    /// coordinator.
     fn groups(&self, count: i32) -> Result<Vec<GroupId>> {
         let (mut client, name) = (self.peer.client()?, self.name.as_str());
         client.find_coordinator(name)?;
@@ -230,7 +234,7 @@ impl<'a> Topic<'a> {
     fn connect<Q>(&self, requests: impl Iterator<Item = Result<Q>>) -> Result<Vec<(Line, Q)>> {
         let connected = requests.map(|request| {
             let mut line = Line::to(self.peer)?;
-            // Waiting for an answer keeps the listener's backlog from running over.
+            // Waiting for a response keeps the listen backlog from overflowing.
             line.call(METADATA, &self.metadata_request())?;
             Ok((line, request?))
         });
@@ -310,7 +314,7 @@ fn fetched(line: &mut Line, expected_bytes: usize) -> Result<()> {
     Ok(())
 }
 
-/// Makes a stable group of one member; returns its heartbeat.
+/// Creates a stable group with one member, and returns that member's heartbeat request.
 fn join(line: &mut Line, group: GroupId) -> Result<HeartbeatRequest> {
     let protocol = JoinGroupRequestProtocol::default().with_name(text("any"));
     let join = JoinGroupRequest::default()

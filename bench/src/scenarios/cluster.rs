@@ -1,4 +1,4 @@
-//! Three brokers that copy everything: their peak, their latency, and the death of one.
+//! Scenarios for three fully replicating brokers: peak throughput, latency and failover.
 
 use anyhow::{Result, ensure};
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub(super) fn replicated(turn: &mut Turn<'_>) -> Result<()> {
         if kill > 0 {
             peers[2].start_again()?;
         }
-        // Each in its turn; the one that has just come back is not asked for the way.
+        // Kill each broker in turn, and do not bootstrap from the one that has just restarted.
         peers.rotate_left(1);
         waits.push(failover(turn, &mut peers)?);
     }
@@ -55,7 +55,7 @@ pub(super) fn replicated(turn: &mut Turn<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The names of its figures begin with `prefix`.
+/// Runs an open loop. The names of its figures start with `prefix`.
 pub(super) fn open_loop(
     turn: &mut Turn<'_>,
     target: &Target,
@@ -83,7 +83,7 @@ pub(super) fn open_loop(
     Ok(())
 }
 
-/// Kills the last of them under load; the longest that a record waited, in milliseconds.
+/// Kills the last broker under load, and returns the highest record latency in milliseconds.
 fn failover(turn: &Turn<'_>, peers: &mut [Peer]) -> Result<f64> {
     let mut target = Target::of_all(peers, turn.durability);
     target.pids.clear();
@@ -96,7 +96,8 @@ fn failover(turn: &Turn<'_>, peers: &mut [Peer]) -> Result<f64> {
     let load = Load {
         partitions: PARTITIONS,
         consumers: 0,
-        // Retries must store nothing twice, and the client's pauses are not the brokers'.
+        // Retries must not create duplicates, and the client's backoff must not be counted against
+        // the brokers.
         settings: &[
             ("acks", "all"),
             ("enable.idempotence", "true"),

@@ -1,4 +1,4 @@
-//! The least that every release must reach, as scenarios of Ottla alone that have limits.
+//! The minimum performance required of every release, as Ottla-only scenarios with limits.
 
 use anyhow::{Result, ensure};
 use std::time::Duration;
@@ -129,7 +129,7 @@ const TABLE: &[Scenario] = &[
     },
 ];
 
-/// librdkafka's own.
+/// librdkafka's defaults.
 const DEFAULTS: &[(&str, &str)] = &[
     ("batch.size", "1000000"),
     ("acks", "all"),

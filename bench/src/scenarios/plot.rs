@@ -1,7 +1,8 @@
-//! The main ratios on a logarithmic axis, as SVG. Costs are turned over, so that further
-//! right is better in every row. It has a background of its own, to be read on any page.
+//! Plots the main ratios on a logarithmic axis, as SVG. Costs are inverted, so that further right
+//! is better in every row. The image has its own background, so that it is readable on any page.
 
-/// By scenario and name. Only rates have a name with `MB/s` or one that ends in `/s`.
+/// The plotted figures, by scenario and name. A figure is a rate only if its name contains `MB/s`
+/// or ends in `/s`.
 pub(super) const FIGURES: &[(&str, &str)] = &[
     ("S1", "1 KB in batches of 16 KB: CPU-s/GB"),
     ("S1", "1 KB in batches of 16 KB: MB/s"),
@@ -57,7 +58,7 @@ const STYLE: &str = "svg{color:#1f2328;font:12px sans-serif}.back{fill:#fff}\
 pub(super) struct Row {
     pub(super) id: &'static str,
     pub(super) name: &'static str,
-    /// The least, the median and the most.
+    /// The minimum, median and maximum.
     pub(super) ratios: [f64; 3],
 }
 

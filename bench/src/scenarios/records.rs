@@ -1,4 +1,4 @@
-//! The scenarios that write and read records on a broker that runs.
+//! The scenarios that produce and consume records on a running broker.
 
 use anyhow::Result;
 use hdrhistogram::Histogram;
@@ -13,7 +13,7 @@ use crate::traffic::{self, Load};
 use crate::{control, drain, real_client, replay, stored};
 
 impl Turn<'_> {
-    /// Cost and rate of moving so many bytes; returns the cost.
+    /// Reports the CPU cost and the rate of moving `bytes` bytes, and returns the cost.
     pub(super) fn moved(&mut self, row: &str, bytes: u64, seconds: f64, cpu_seconds: f64) -> f64 {
         let cost = cpu_seconds * 1e9 / bytes as f64;
         self.add(&format!("{row}: CPU-s/GB"), cost);
@@ -81,7 +81,7 @@ pub(super) fn many_partitions(turn: &mut Turn<'_>, target: &Target) -> Result<()
             record_bytes: 100,
             keyed: true,
             expires: !settings.is_empty(),
-            // Or the queues of eight producers would hold much of a short run.
+            // Otherwise the queues of eight producers would buffer much of a short run.
             settings: &[
                 ("linger.ms", "0"),
                 ("queue.buffering.max.messages", "20000"),
@@ -151,7 +151,8 @@ pub(super) fn consume(
     (topic, records): (&str, u64),
 ) -> Result<f64> {
     let (mut read, mut bytes, mut first, mut seconds) = (0, 0, None, f64::NAN);
-    // From the first record to the last: the client learns of the end only after a long poll.
+    // Time from the first record to the last, because the client detects the end only after a long
+    // poll.
     let visit = |_: &[u8], value: &[u8]| {
         let first = first.get_or_insert_with(Instant::now);
         read += 1;
@@ -168,7 +169,7 @@ pub(super) fn consume(
 pub(super) fn warm_read(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
     let load = target.replay(1_000_000, turn.amount(4e9))?;
     let written = replay::run(&load)?;
-    // A first read, so that it is warm however it was written.
+    // Read the topic once first, so that it is cached regardless of how it was written.
     stored::check(&target.bootstrap, &load.topic, written.records)?;
     target.settle()?;
     let cost = consume(turn, target, "librdkafka", (&load.topic, written.records))?;

@@ -1,5 +1,5 @@
-//! Every sample of the last run of each scenario, in a file, and the page that follows from it.
-//! Limits and descriptions are not saved: they are the table's.
+//! Stores all samples of each scenario's last run in a file, and generates the page from them.
+//! Limits and descriptions are not stored; they come from the scenario table.
 
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use crate::peer::Kind;
 use crate::report::{Report, median, short};
 use crate::{pages, process};
 
-/// With a longer median in an open loop, a broker does not keep up with it.
+/// If an open loop's median latency is higher than this, the broker is not keeping up.
 const QUEUED_MS: f64 = 100.0;
 
 #[derive(Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub(super) struct Measured {
 #[derive(Serialize, Deserialize)]
 struct Figure {
     name: String,
-    /// By side and turn. A failed turn leaves a gap, so that pairs stay pairs.
+    /// The samples by side and run. A failed run leaves a gap, so that pairs stay aligned.
     samples: [Vec<Option<f64>>; 2],
 }
 
@@ -110,7 +110,8 @@ impl Measured {
             .is_some_and(|name| name == Kind::ApacheKafka.name())
     }
 
-    /// Only the medians of open loops have names that end so.
+    /// Whether Kafka fell behind in an open loop. Only open-loop medians have names with this
+    /// suffix.
     fn kafka_was_starved(&self) -> bool {
         let mut medians = self
             .figures
@@ -119,7 +120,7 @@ impl Measured {
         self.is_beside_kafka() && medians.any(|one| median(&one.of(1)) > Some(QUEUED_MS))
     }
 
-    /// What was not measured is not met.
+    /// Lists the limits that were missed. A figure that was not measured counts as missed.
     pub(super) fn beyond_limits(&self, book: &Book, scenario: &Scenario) -> Vec<String> {
         let mut limits = book.limits_of(scenario);
         limits.retain(|(name, limit)| {
@@ -131,7 +132,7 @@ impl Measured {
         limits.into_iter().map(told).collect()
     }
 
-    /// What it adds to the plot.
+    /// Returns this scenario's rows for the plot.
     fn plotted(&self, scenario: &Scenario) -> Vec<plot::Row> {
         if !self.is_beside_kafka() || self.kafka_was_starved() {
             return Vec::new();
@@ -205,7 +206,7 @@ impl Measured {
     }
 }
 
-/// The least, the median and the most.
+/// Returns the minimum, median and maximum.
 fn spread(samples: &[f64]) -> Option<[f64; 3]> {
     let all = || samples.iter().copied();
     Some([
@@ -260,7 +261,7 @@ impl<'a> Results<'a> {
             "no results in {}",
             self.folder.display()
         );
-        // A line for each scenario, so that a diff shows which were run again.
+        // Write one scenario per line, so that a diff shows which were rerun.
         let line = |(id, one)| Ok(format!("{id:?}: {}", serde_json::to_string(one)?));
         let lines = self.by_id.iter().map(line).collect::<Result<Vec<_>>>()?;
         self.write("json", &format!("{{\n{}\n}}\n", lines.join(",\n")))?;

@@ -1,4 +1,4 @@
-//! The scenarios that are made of other benchmarks, at the sizes of the table.
+//! The scenarios that reuse other benchmarks, at the sizes given in the table.
 
 use anyhow::{Result, ensure};
 use std::collections::HashMap;
@@ -84,12 +84,12 @@ pub(super) fn large_group(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
         crowd.membership.classic = protocol == "classic";
         let mut add = |figure: &str, value| turn.add(&format!("{protocol}: {figure}"), value);
         let ((), cpu) = target.cpu_of(|| {
-            // The first is the one that dies.
+            // The first member, with its short session timeout, is the one that dies.
             let usual = std::mem::replace(&mut crowd.membership.session_timeout_ms, 6000);
             crowd.join(1).membership.session_timeout_ms = usual;
             add("all join, s", crowd.join(members - 1).stable()?.seconds);
             if warming {
-                // The rest is mostly waiting.
+                // Skip the rest during warm-up, because it is mostly waiting.
                 return crowd.end(wave, Wish::Leave).stable().map(drop);
             }
             add("one dies, s", crowd.end(1, Wish::Die).stable()?.seconds);

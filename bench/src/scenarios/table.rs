@@ -12,7 +12,7 @@ use Work::{Loads, Starts};
 pub(super) struct Book {
     pub(super) name: &'static str,
     pub(super) preface: &'static str,
-    /// By scenario and figure. One that is not met fails the run.
+    /// The limits, by scenario and figure. A missed limit fails the run.
     pub(super) limits: &'static [(&'static str, &'static str, Limit)],
     pub(super) scenarios: &'static [Scenario],
 }
@@ -26,7 +26,7 @@ impl Book {
     pub(super) fn choose(&self, ids: &[String]) -> Result<Vec<&'static Scenario>> {
         let mut all: Vec<_> = self.scenarios.iter().collect();
         if ids.is_empty() {
-            // Those that share a broker stay together.
+            // Keep the scenarios that share a broker together.
             all.sort_by_key(|one| matches!(one.work, Starts(_)));
             return Ok(all);
         }
@@ -58,26 +58,26 @@ pub(super) enum Syncs {
     /// By `--durability`.
     AsChosen,
     Always,
-    /// Records as chosen; Ottla syncs what its coordinators write, and Kafka does not.
+    /// Records use the chosen durability. Ottla syncs its coordinators' writes, and Kafka does not.
     Coordinator,
 }
 
 pub(super) enum Work {
-    /// Sends load to a broker that runs.
+    /// Sends load to a running broker.
     Loads(Needs, fn(&mut Turn<'_>, &Target) -> Result<()>),
-    /// Starts and ends brokers of its own.
+    /// Starts and stops its own brokers.
     Starts(fn(&mut Turn<'_>) -> Result<()>),
 }
 
 pub(super) enum Needs {
     Address,
-    /// Its client does not look for leaders or coordinators.
+    /// A single broker, because the scenario's client does not discover leaders or coordinators.
     OneBroker,
     /// The log directory of a broker that has these settings.
     Files(&'static [&'static str]),
 }
 
-/// Of Ottla's median.
+/// A limit on the median of Ottla's samples.
 #[derive(Clone, Copy)]
 pub(super) enum Limit {
     AtMost(f64),

@@ -1,4 +1,4 @@
-//! The price of READ_COMMITTED: the same partition is read again and again in both isolation
+//! Measures the cost of READ_COMMITTED by reading the same partition repeatedly at both isolation
 //! levels.
 
 use anyhow::{Result, ensure};
@@ -39,7 +39,7 @@ pub(super) fn measure(
             }
             Ok((bytes as f64, began.elapsed().as_secs_f64()))
         };
-        // A JVM compiles while it warms up.
+        // An unmeasured run warms up the JVM's JIT compiler.
         read_for(each)?;
         let ((bytes, seconds), cpu) = target.cpu_of(|| read_for(each))?;
         let cost = cpu * 1e9 / bytes;

@@ -28,7 +28,7 @@ const RECORDS: i32 = 4_000;
 const BETWEEN_KILLS: Duration = Duration::from_secs(2);
 const COPY_MAX: Duration = Duration::from_secs(300);
 
-/// Flink's process, which ends with this value.
+/// The Flink process, which is killed on drop.
 struct Job(Child);
 
 impl Drop for Job {
@@ -95,7 +95,7 @@ fn start(bootstrap: &str, name: &str, log: &Path) -> Result<Job> {
     Ok(Job(java.stdout(log.try_clone()?).stderr(log).spawn()?))
 }
 
-/// Begins when Flink writes; returns how many were killed.
+/// Kills brokers from Flink's first write until the job ends. Returns the number of kills.
 fn kill_brokers_until_it_ends(cluster: &mut Cluster, job: &mut Job) -> Result<i32> {
     let (began, mut kills) = (Instant::now(), 0);
     loop {
@@ -117,7 +117,7 @@ fn kill_brokers_until_it_ends(cluster: &mut Cluster, job: &mut Job) -> Result<i3
     }
 }
 
-/// What the copy holds, sorted.
+/// Returns the committed numbers in the output topic, sorted.
 fn committed_numbers(bootstrap: &str) -> Result<Vec<i32>> {
     let settings = [("isolation.level", "read_committed")];
     let mut numbers = Vec::new();

@@ -1,7 +1,7 @@
-//! A group member with the Rust client (librdkafka), the classic protocol; see
+//! A classic-protocol group member that uses the Rust client (librdkafka); see
 //! `compat-tests/clients/agent.py` for its arguments, commands and events.
 //!
-//! A process of its own, so that it can be killed. The scenarios that drive it are in
+//! It is a separate process so that tests can kill it. The scenarios that drive it are in
 //! `compat-tests/src/groups/scenarios.rs`.
 
 use anyhow::{Context as _, Result};
@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn say(event: &Value) {
     let mut out = std::io::stdout().lock();
-    // Nobody to tell that nobody listens.
+    // If stdout is closed, there is nowhere to report the error.
     let _ = writeln!(out, "{event}").and_then(|()| out.flush());
 }
 
@@ -110,7 +110,7 @@ fn consumer(options: HashMap<String, String>) -> Result<BaseConsumer<Member>> {
         .set("group.id", option("group"))
         .set("enable.auto.commit", "false")
         .set("fetch.wait.max.ms", "100")
-        // An answer that never comes is reported before the test loses its patience.
+        // Report a missing response before the test times out.
         .set("socket.timeout.ms", "30000")
         .set("session.timeout.ms", option("session_ms"))
         .set("heartbeat.interval.ms", option("heartbeat_ms"));
@@ -172,7 +172,7 @@ fn delete(bootstrap: &str, group: &str) -> Result<Value> {
     Ok(json!({"event": "deleted", "code": code}))
 }
 
-/// Does what a line says; false at the end.
+/// Executes one command line. Returns false when the member should exit.
 fn obey(consumer: &BaseConsumer<Member>, line: &str) -> Result<bool> {
     let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
     match verb {
@@ -192,7 +192,7 @@ fn read_commands() -> mpsc::Receiver<String> {
                 return;
             }
         }
-        std::process::exit(3); // the test has gone
+        std::process::exit(3); // the test has exited
     });
     commands
 }
@@ -233,7 +233,7 @@ fn main() -> Result<()> {
             say(&json!({"event": "error", "message": format!("{error:#}")}));
         }
     }
-    // Leaves the group when it is dropped.
+    // Dropping the consumer leaves the group.
     drop(consumer);
     say(&json!({"event": "closed"}));
     Ok(())

@@ -1,7 +1,7 @@
-//! `storm [ROUNDS] [FAULT]`: three brokers on machines of their own, each of which is killed,
-//! frozen or cut off again and again while librdkafka, the Java client and franz-go send numbers.
-//! Whatever was acknowledged must be there once, in order, and on all replicas. Prints the longest
-//! time in which a client got no acknowledgement. Needs root, iproute2 and `scripts/clients`.
+//! `storm [ROUNDS] [FAULT]`: runs three brokers in separate network namespaces, and repeatedly
+//! kills, freezes or isolates them while librdkafka, the Java client and franz-go produce numbers.
+//! Every acknowledged record must exist exactly once, in order, on all replicas. Prints the longest
+//! time for which a client got no acknowledgement. Needs root, iproute2 and `scripts/clients`.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
@@ -23,7 +23,7 @@ const FREEZE: Duration = Duration::from_secs(5);
 /// A number that was acknowledged, with its partition and offset.
 type Ack = (u64, i32, i64);
 
-/// What one client was told, and when.
+/// The acknowledgements that one client received, with their times.
 #[derive(Clone, Default)]
 struct Told(Arc<Mutex<Vec<(Instant, Ack)>>>);
 
@@ -37,7 +37,7 @@ impl Told {
         self.0.lock().expect("nobody panics with it").clone()
     }
 
-    /// The longest silence of a partition that ended after `from`.
+    /// Returns the longest gap between a partition's acknowledgements that ended after `from`.
     fn gap(&self, from: Instant) -> Duration {
         let (told, now) = (self.all(), Instant::now());
         let of = |partition: i32| {
@@ -106,7 +106,7 @@ impl Sender {
             .arg(jars)
             .arg("org.apache.kafka.tools.VerifiableProducer");
         command.args(["--bootstrap-server", bootstrap, "--topic", "storm-java"]);
-        // Keys, so that every partition gets records all the time.
+        // Use keys, so that every partition gets records continuously.
         command.args(["--throughput", "300", "--repeating-keys", "30"]);
         command.args(["--acks", "-1", "--command-config"]);
         command.arg(settings);
@@ -142,7 +142,7 @@ impl Sender {
     }
 }
 
-/// librdkafka, in this process.
+/// Produces with librdkafka, in this process.
 fn rdkafka(bootstrap: &str, told: &Told, stop: &AtomicBool) -> Result<()> {
     let settings = [
         ("enable.idempotence", "true"),
@@ -224,7 +224,7 @@ fn strike(cluster: &mut Cluster, fault: Fault, victim: i32) -> Result<()> {
     Ok(())
 }
 
-/// Everything that was acknowledged is where it should be, once, and in order.
+/// Checks that every acknowledged record is at its offset, exactly once and in order.
 fn check(bootstrap: &str, topic: &str, told: &Told) -> Result<usize> {
     let told = told.all();
     let mut places = BTreeMap::new();
@@ -280,14 +280,14 @@ fn main() -> Result<()> {
     weather(rounds, wanted.transpose()?)
 }
 
-/// The longest silences by fault and client.
+/// The longest acknowledgement gaps, by fault and client.
 type Gaps = BTreeMap<(Fault, &'static str), Vec<Duration>>;
 
 struct Storm {
     cluster: Cluster,
     topics: [String; 3],
     senders: [Sender; 2],
-    /// What librdkafka was told, in this process.
+    /// The acknowledgements of the in-process librdkafka producer.
     own: Told,
     gaps: Gaps,
 }
@@ -331,7 +331,7 @@ impl Storm {
         })
     }
 
-    /// One fault, of the leader of a partition or of the metadata, and its end.
+    /// Injects one fault into a partition leader or the quorum leader, and then heals it.
     fn strike(&mut self, round: usize, wanted: Option<Fault>) -> Result<()> {
         let kinds = [Fault::Kill, Fault::Cut, Fault::Kill, Fault::Freeze];
         let usual = match round % 20 {

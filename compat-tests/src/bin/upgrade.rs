@@ -1,7 +1,8 @@
-//! `upgrade LAST FIRST`: runs the last release and the built binary together. Three brokers are
-//! upgraded one by one under load while no send may fail, a mixed set of voters founds a cluster,
-//! and a single broker goes back and forth. The first release had no clusters: its broker is
-//! upgraded alone. `scripts/upgrade-test` provides the binaries of both.
+//! `upgrade LAST FIRST`: runs the last release together with the built binary. Three brokers are
+//! upgraded one by one under load, and no send may fail; voters of mixed versions bootstrap a
+//! cluster; and a single broker is upgraded and rolled back. The first release has no clustering,
+//! so it is upgraded as a single broker. `scripts/upgrade-test` provides the binaries of both
+//! releases.
 
 use ottla_testkit::wait::until_true;
 use std::path::{Path, PathBuf};
@@ -87,7 +88,7 @@ fn upgrade_nodes(cluster: &mut Cluster, old: &Path) -> Result<()> {
     expect_refusal(&bootstrap, 3)?;
     replace(cluster, 3, None)?;
     expect_status(&bootstrap, 0, &[READY, READY, READY])?;
-    // The quorum leader has written the most with the new release.
+    // Roll back the quorum leader, which has written the most with the new release.
     let back = cluster.controller().context("a quorum leader")?;
     replace(cluster, back, Some(old))?;
     expect_refusal(&bootstrap, back)?;
@@ -97,7 +98,7 @@ fn upgrade_nodes(cluster: &mut Cluster, old: &Path) -> Result<()> {
     ottla_ok(&bootstrap, "cluster upgrade --finalize")?;
     expect_status(&bootstrap, 1, &[READY, READY, READY])?;
     change_metadata(cluster)?;
-    // It is too late for the old binary now.
+    // After finalisation the old binary must be locked out.
     cluster.take(back)?.stop()?;
     start(cluster, back, Some(old))?;
     expect_locked_out(cluster, back)?;
@@ -107,7 +108,7 @@ fn upgrade_nodes(cluster: &mut Cluster, old: &Path) -> Result<()> {
     succeeds(&bootstrap, "cluster health")
 }
 
-/// Repeats a call of the transactional API for as long as librdkafka calls its error retriable.
+/// Retries a transactional call while librdkafka reports its error as retriable.
 fn retry(call: impl Fn() -> KafkaResult<()>) -> Result<()> {
     until_true("a transactional call ends", || match call() {
         Err(KafkaError::Transaction(error)) if error.is_retriable() => Ok(false),
@@ -187,7 +188,7 @@ fn rolling_upgrade(old: &Path) -> Result<()> {
     cluster.check_replicas(TOPIC, PARTITIONS)
 }
 
-/// Node 3 is only a controller, so no registration tells which release it runs.
+/// Node 3 is only a controller, so it has no broker registration that shows its release.
 fn mixed_founders(old: &Path) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::planned(folder.path(), 3)?;

@@ -1,7 +1,7 @@
 //! Scenarios with Kafka's own command line tools, from its jars on Maven Central.
 //!
-//! Every call starts a JVM, about a second and a half each. Some tools exit with success although
-//! they failed, so what they print is checked, too.
+//! Every call starts a JVM, which takes about 1.5 seconds. Some tools exit with status 0 after a
+//! failure, so their output is checked too.
 
 use super::{Target, transactions};
 use crate::scenario::Scenario;
@@ -31,10 +31,10 @@ pub(super) fn run_scenario(scenario: Scenario, target: &Target<'_>) -> Result<()
     }
 }
 
-/// A tool by its class, with arguments separated by spaces.
+/// Builds the command for a tool's main class. `arguments` are separated by spaces.
 fn tool(target: &Target<'_>, class: &str, arguments: &str) -> Command {
     let mut command = Command::new("java");
-    // Small and quick to start; the tools live for a second.
+    // Tune the JVM for a small footprint and a fast start: the tools run for about a second.
     command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"]);
     command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
     command
@@ -92,7 +92,7 @@ fn produce(target: &Target<'_>, topic: &str, arguments: &str, input: &str) -> Re
     Ok(output)
 }
 
-/// `count` messages of partition 0 from `offset` on, as the console consumer prints them.
+/// Returns `count` messages of partition 0 from `offset` on, as the console consumer prints them.
 fn consume(
     target: &Target<'_>,
     topic: &str,
@@ -137,7 +137,7 @@ fn metadata(target: &Target<'_>, topic: &str) -> Result<()> {
     ] {
         ensure!(described.contains(part), "no '{part}' in:\n{described}");
     }
-    // Without a name the tool fails when another scenario deletes its topic meanwhile.
+    // Without a topic name, the tool fails if another scenario deletes its topic concurrently.
     let words = format!("--describe --under-replicated-partitions --topic {topic}");
     let under_replicated = topics_ok(target, &words)?;
     ensure!(!under_replicated.contains(topic), "{under_replicated}");
@@ -332,7 +332,8 @@ fn acks(target: &Target<'_>, topic: &str) -> Result<()> {
             &input,
         )?;
         expected.push_str(&input);
-        // Without acknowledgement the next producer may overtake: wait until it is there.
+        // With acks=0 the next producer could overtake this one, so wait until the records are in
+        // the log.
         crate::rust_client::consume(target.bootstrap, topic, 0, 0, expected.lines().count())?;
     }
     let found = consume(target, topic, "earliest", 300, "")?;

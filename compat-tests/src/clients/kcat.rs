@@ -1,6 +1,6 @@
-//! Scenarios with kcat, the command line tool over the oldest librdkafka in use.
+//! Scenarios with kcat, the command line tool, which has the oldest librdkafka in use.
 //!
-//! It has no admin calls, so its topics are made by the Rust client.
+//! kcat has no admin API, so the Rust client creates its topics.
 
 use super::Target;
 use crate::rust_client::{self as client, create_topic, delete_topic};
@@ -32,7 +32,7 @@ pub(super) fn run_scenario(scenario: Scenario, target: &Target<'_>) -> Result<()
     delete_topic(target.bootstrap, &topic)
 }
 
-/// kcat with `arguments`, separated by spaces, then the topic.
+/// Builds a kcat command with the space-separated `arguments`, followed by the topic.
 fn kcat(target: &Target<'_>, arguments: &str, topic: &str) -> Command {
     let mut command = Command::new("kcat");
     command
@@ -49,7 +49,7 @@ fn produce(target: &Target<'_>, arguments: &str, topic: &str, input: &str) -> Re
     )
 }
 
-/// The values in partition 0 from `from` to the end, one a line.
+/// Returns the values in partition 0 from `from` to the end, one per line.
 fn consume(target: &Target<'_>, from: &str, topic: &str) -> Result<String> {
     let arguments = format!("-C -p 0 -e -q -X check.crcs=true -o {from}");
     Ok(run_ok(&mut kcat(target, &arguments, topic), b"")?.stdout)
@@ -205,7 +205,8 @@ fn acks(target: &Target<'_>, topic: &str) -> Result<()> {
         produce(target, &format!("-X acks={level}"), topic, &input)?;
         expected.push_str(&input);
         let count = expected.lines().count();
-        // Without acknowledgement the next producer may overtake: wait until it is there.
+        // With acks=0 the next producer could overtake this one, so wait until the records are in
+        // the log.
         client::consume(target.bootstrap, topic, 0, 0, count)?;
     }
     ensure!(

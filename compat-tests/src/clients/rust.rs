@@ -286,9 +286,9 @@ fn configs(target: &Target<'_>) -> Result<()> {
     alter("max.message.bytes", "2000000")?;
     let config = described(target, &resource)?;
     ensure!(value(&config, "max.message.bytes")? == "2000000");
-    // This call, AlterConfigs, replaces everything that was set.
+    // AlterConfigs is not incremental: it replaces all earlier overrides.
     ensure!(value(&config, "retention.ms")? == "604800000");
-    // The crate does not pass on the error of one resource: look at what became of it.
+    // The rdkafka crate does not report a per-resource error, so check the resulting value instead.
     alter("retention.ms", "soon")?;
     ensure!(value(&described(target, &resource)?, "retention.ms")? == "604800000");
     let consumer = client::consumer(target.bootstrap, &[])?;
@@ -347,7 +347,8 @@ fn acks(target: &Target<'_>) -> Result<()> {
         let sent = values(level, 100);
         produce(target.bootstrap, &topic, 0, &sent, &[("acks", level)])?;
         expected.extend(sent);
-        // Without acknowledgement the next producer may overtake: wait until it is there.
+        // With acks=0 the next producer could overtake this one, so wait until the records are in
+        // the log.
         expect_values(target, &topic, &expected)?;
     }
     delete_topic(target.bootstrap, &topic)
@@ -387,7 +388,8 @@ fn expect_code<T>(result: Result<T>, expected: &[RDKafkaErrorCode]) -> Result<()
     Ok(())
 }
 
-/// Consumes up to ten records and copies them in one transaction; whether [`LAST`] was among them.
+/// Consumes up to ten records and copies them in one transaction. Returns whether [`LAST`] was
+/// among them.
 fn copy_some(
     consumer: &BaseConsumer,
     producer: &ThreadedProducer<DefaultProducerContext>,
@@ -411,7 +413,7 @@ fn copy_some(
     }
     let group = consumer.group_metadata().context("not in a group")?;
     producer.send_offsets_to_transaction(&consumer.position()?, &group, TIMEOUT)?;
-    // An abort drops what was not sent yet.
+    // Flush first, because an abort discards unsent records.
     producer.flush(TIMEOUT)?;
     Ok(is_last)
 }

@@ -1,4 +1,4 @@
-//! Clients that are driven by a script of ours in their own language (`compat-tests/clients/`).
+//! Clients that are driven by a test script in their own language (`compat-tests/clients/`).
 
 use super::{Target, transactions};
 use crate::rust_client;
@@ -33,7 +33,7 @@ pub(super) fn run_python(name: &str, scenario: Scenario, target: &Target<'_>) ->
     Ok(())
 }
 
-/// What the script says must be found in partition 0 of a topic.
+/// Values that the script reports as produced. They must be in partition 0 of the topic.
 #[derive(Deserialize)]
 struct Produced {
     topic: String,

@@ -1,10 +1,10 @@
-//! The scenario `transactions`: what is the same for every client.
+//! The client-independent part of the `transactions` scenario.
 //!
-//! The client consumes the input topic as a member of a group, at most ten records at a time, and
-//! produces a copy of each (`copy-7` for `7`) in one transaction with the consumed offsets. In the
-//! second transaction the copies are `aborted-7`, and it is aborted; the client goes on from what
-//! the group has committed. After the copy of [`LAST`] it reads the output topic in both isolation
-//! levels. Topics, input and all judgement are here.
+//! The client consumes the input topic as a group member, at most ten records at a time, and
+//! produces a copy of each (`copy-7` for `7`) in one transaction with the consumed offsets. The
+//! second transaction writes `aborted-7` instead and is aborted; the client then resumes from the
+//! group's committed offset. After copying [`LAST`] it reads the output topic with both isolation
+//! levels. This module creates the topics and the input, and makes all assertions.
 
 use super::Target;
 use crate::groups::clients::{GROUP_CLIENTS, GroupClient};
@@ -20,7 +20,7 @@ pub(super) const LAST: &str = "last";
 
 const RECORDS: usize = 60;
 
-/// What a client saw; its program prints this as the last line, in JSON.
+/// The client's observations, which its program prints as JSON on the last line.
 #[derive(Debug, Deserialize)]
 pub(super) struct Copied {
     /// The group's committed offset after the aborted transaction.
@@ -30,7 +30,7 @@ pub(super) struct Copied {
     pub(super) read_uncommitted: Vec<String>,
 }
 
-/// Makes the topics `input` and `output`, lets `copy` do its part, and checks what came of it.
+/// Creates the topics `input` and `output`, runs `copy`, and checks the result.
 pub(super) fn check(target: &Target<'_>, copy: impl FnOnce() -> Result<Copied>) -> Result<()> {
     let (input, output) = (target.topic("input"), target.topic("output"));
     for topic in [&input, &output] {
@@ -79,7 +79,7 @@ fn judge(input: &[String], found: &Copied) -> Result<()> {
     Ok(())
 }
 
-/// The scenario with a client's program.
+/// Runs the scenario with a client's program.
 pub(super) fn run_program(target: &Target<'_>, program: &mut Command) -> Result<()> {
     check(target, || {
         let output = run_ok(program, b"")?;
@@ -93,7 +93,8 @@ fn member(name: &str) -> &'static GroupClient {
     found.expect("the names in this folder are those of group members")
 }
 
-/// The scenario with the program of a group member: the option `output` makes it copy.
+/// Runs the scenario with a group member program, which copies records when given the option
+/// `output`.
 pub(super) fn run_member(name: &str, target: &Target<'_>) -> Result<()> {
     let names = ["input", "output", "group"].map(|name| target.topic(name));
     let options = BTreeMap::from([

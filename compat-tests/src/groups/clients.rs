@@ -15,35 +15,36 @@ pub type Options<'a> = BTreeMap<&'a str, &'a str>;
 /// One client as a member of groups.
 pub struct GroupClient {
     pub name: &'static str,
-    /// Name and version, as on the page.
+    /// The name and version shown on the generated page.
     pub title: &'static str,
-    /// How it is run, for the page.
+    /// A description of how the client is run, for the generated page.
     pub how: &'static str,
     pub scenarios: &'static [GroupScenario],
     pub needs: &'static [Need],
     pub command: fn(&Options<'_>) -> Command,
     /// Options that every member of this row has.
     pub options: &'static [(&'static str, &'static str)],
-    /// It leaves on SIGTERM, and commits by itself: it takes no commands. What it has in hand at
-    /// that moment it drops, although it commits it.
+    /// Whether the client takes no commands, commits automatically and leaves on SIGTERM. It then
+    /// drops its buffered records, although it commits their offsets.
     pub closes_by_signal: bool,
     pub commits_when_told: bool,
-    /// It can be told that there must be a committed offset.
+    /// Whether the client supports the offset reset policy `none`.
     pub has_none: bool,
-    /// It shows what was committed with an offset.
+    /// Whether the client exposes the metadata of a committed offset.
     pub reads_notes: bool,
-    /// Its commits name only partitions that it has, and what it is given begins at what is
-    /// committed. Without, records may come again after their commit, and stale ones from a
-    /// partition that has moved; it is so with Apache Kafka, too.
+    /// Whether the client commits only partitions that it owns, and starts assigned partitions at
+    /// their committed offsets. Otherwise it may redeliver committed records, or deliver stale ones
+    /// from a partition that has moved, with Apache Kafka too.
     pub strict: bool,
-    /// A leader that comes back does not join again when it has read about the topic; one that
-    /// does makes a rebalance, as with Apache Kafka.
+    /// Whether a restarted group leader refrains from rejoining after it has fetched the topic's
+    /// metadata. Rejoining causes a rebalance, as with Apache Kafka.
     pub quiet_leader: bool,
-    /// It has an admin call that deletes groups; otherwise the Rust client's is used.
+    /// Whether the client has an admin call to delete groups. Otherwise the Rust client deletes
+    /// them.
     pub deletes_groups: bool,
 }
 
-/// What most clients are.
+/// The defaults, which fit most clients.
 const USUAL: GroupClient = GroupClient {
     name: "",
     title: "",
@@ -61,7 +62,7 @@ const USUAL: GroupClient = GroupClient {
     deletes_groups: true,
 };
 
-/// The protocol of KIP-848, where the broker assigns.
+/// Options that select the KIP-848 protocol, with broker-side assignment.
 const NEW_PROTOCOL: &[(&str, &str)] = &[("protocol", "consumer")];
 
 const EAGER: &[GroupScenario] = &[
@@ -268,7 +269,8 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
 ];
 
 impl GroupClient {
-    /// Whether the broker assigns, and sets the timeouts.
+    /// Whether the client uses the KIP-848 protocol, in which the broker assigns partitions and
+    /// sets the timeouts.
     pub fn has_new_protocol(&self) -> bool {
         self.options.contains(&NEW_PROTOCOL[0])
     }
@@ -286,7 +288,7 @@ fn program(path: &Path, options: &Options<'_>) -> Command {
     command
 }
 
-/// The program that cargo has built beside the tests.
+/// Returns the path of the member program that cargo builds with the tests.
 fn rust_program() -> PathBuf {
     let test = std::env::current_exe().unwrap_or_default();
     let profile = test.parent().and_then(Path::parent);
@@ -314,14 +316,14 @@ fn node(name: &str, options: &Options<'_>) -> Command {
     command
 }
 
-/// Where scripts/clients has put what it compiled or built.
+/// Returns the path of a program that scripts/clients has built.
 fn compiled(name: &str) -> PathBuf {
     cache().join("clients").join(name)
 }
 
 fn java(name: &str, jars: &Path, options: &Options<'_>) -> Command {
     let mut command = Command::new("java");
-    // Small and quick to start; a member lives for seconds.
+    // Tune the JVM for a small footprint and a fast start: a member runs for only seconds.
     command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m"]);
     command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
     command.arg("-cp");
@@ -335,7 +337,8 @@ fn go_program(name: &str) -> PathBuf {
     compiled("go").join(name)
 }
 
-/// kcat has no program around it: its own arguments, and its own words for what happens.
+/// Builds the command for kcat, which has no wrapper program and so uses its own arguments and
+/// output format.
 fn kcat(options: &Options<'_>) -> Command {
     let option = |key: &str| options.get(key).copied().unwrap_or_default();
     let mut command = Command::new("kcat");

@@ -1,4 +1,4 @@
-//! A producer that goes on while a group changes, and knows what it has produced.
+//! A background producer that runs while a group changes, and counts its records.
 
 use crate::rust_client::{Producer, TIMEOUT};
 use anyhow::{Result, bail, ensure};
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Records go to all partitions in turn, in small rounds, until it is stopped.
+/// Produces to all partitions in small rounds until it is stopped.
 pub struct Load {
     state: Arc<State>,
     producer: Option<JoinHandle<Result<()>>>,
@@ -17,14 +17,14 @@ pub struct Load {
 struct State {
     stop: AtomicBool,
     pause: AtomicBool,
-    /// Rounds that are acknowledged.
+    /// The number of acknowledged rounds.
     rounds: AtomicI64,
-    /// It rests, and everything that was sent is acknowledged.
+    /// Whether the producer is paused and all its records are acknowledged.
     resting: AtomicBool,
     partitions: i32,
 }
 
-/// Between two rounds of one record per partition.
+/// The pause between two rounds of one record per partition.
 const PAUSE: Duration = Duration::from_millis(40);
 
 impl Load {
@@ -42,13 +42,13 @@ impl Load {
         }
     }
 
-    /// The end of each partition: how many records were acknowledged.
+    /// Returns each partition's end offset, which is its number of acknowledged records.
     fn ends(&self) -> Vec<i64> {
         let rounds = self.state.rounds.load(Ordering::SeqCst);
         vec![rounds; self.state.partitions as usize]
     }
 
-    /// Rests until it is told to go on; the ends.
+    /// Pauses the producer until `go_on`, and returns the end offsets.
     pub fn pause(&self) -> Result<Vec<i64>> {
         self.state.pause.store(true, Ordering::SeqCst);
         while !self.state.resting.load(Ordering::SeqCst) {
@@ -63,7 +63,7 @@ impl Load {
         self.state.pause.store(false, Ordering::SeqCst);
     }
 
-    /// Ends it; the ends.
+    /// Stops the producer and returns the end offsets.
     pub fn stop(mut self) -> Result<Vec<i64>> {
         self.state.stop.store(true, Ordering::SeqCst);
         let producer = self.producer.take().expect("stopped once");

@@ -1,4 +1,4 @@
-//! What members said, in the order in which it arrived, and questions about it.
+//! The log of the members' events in arrival order, with queries on it.
 
 use anyhow::{Result, bail, ensure};
 use serde::Deserialize;
@@ -6,36 +6,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-/// What happened to a member.
+/// The kind of a member's event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
     Record,
     /// Partitions were added.
     Assigned,
-    /// Partitions were given back.
+    /// Partitions were revoked.
     Revoked,
-    /// Partitions were lost without being asked.
+    /// Partitions were lost without a revocation.
     Lost,
-    /// All partitions that the member has from now on, for clients that only know that.
+    /// The member's full assignment, for clients that do not report changes.
     Assignment,
     /// A commit was acknowledged.
     Commit,
-    /// A commit was sent; the client does not tell what became of it.
+    /// A commit was sent, by a client that does not report the outcome.
     Sent,
-    /// What is committed.
+    /// The committed offsets, as fetched by the member.
     Committed,
-    /// The answer to the deletion of a group.
+    /// The result of deleting a group.
     Deleted,
     Error,
     Closed,
-    /// The test killed it.
+    /// The test killed the member.
     Killed,
-    /// Anything else that it printed.
+    /// Any other output of the member.
     Other,
 }
 
-/// One event; which fields mean something depends on its kind.
+/// One event. Its kind determines which fields are set.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Event {
     #[serde(rename = "event")]
@@ -73,7 +73,7 @@ impl Event {
         }
     }
 
-    /// An event of a member that we wrote, or a line of kcat's.
+    /// Parses a JSON event from a member program, or a line of kcat's output.
     fn from_line(line: &str) -> Event {
         if let Ok(event) = serde_json::from_str(line) {
             return event;
@@ -103,17 +103,17 @@ impl Event {
     }
 }
 
-/// The numbers of `topic [0], topic [2]`.
+/// Parses the partition numbers in `topic [0], topic [2]`.
 fn kcat_partitions(text: &str) -> Vec<i32> {
     let numbers = text.split('[').skip(1);
     let numbers = numbers.filter_map(|part| part.split(']').next());
     numbers.filter_map(|number| number.parse().ok()).collect()
 }
 
-/// Which member, and what happened to it.
+/// A member's index and one of its events.
 pub type Entry = (usize, Event);
 
-/// Everything that was said.
+/// The events of all members.
 #[derive(Default)]
 pub struct Log {
     entries: Mutex<Vec<Entry>>,
@@ -130,7 +130,7 @@ impl Log {
     }
 
     pub fn add_line(&self, member: usize, line: &str) {
-        // kcat says at every end of a partition that it is there.
+        // Skip the line that kcat prints whenever it reaches the end of a partition.
         if !line.trim().is_empty() && !line.starts_with("% Reached end of topic") {
             self.add(member, Event::from_line(line));
         }
@@ -170,7 +170,7 @@ impl Log {
         }
     }
 
-    /// The last events, records left out, for a message about a failure.
+    /// Returns the last events other than records, for a failure message.
     pub fn tail(&self) -> String {
         self.read(|entries| {
             let telling = entries
@@ -203,7 +203,7 @@ pub(super) fn of(entries: &[Entry], member: usize) -> impl Iterator<Item = &Even
     own.map(|(_, event)| event)
 }
 
-/// The partitions and offsets that a member was given, in order.
+/// Returns the partitions and offsets of the records delivered to a member, in order.
 pub(super) fn records(entries: &[Entry], member: usize) -> Vec<(i32, i64)> {
     let records = of(entries, member).filter(|event| event.kind == Kind::Record);
     records
@@ -211,7 +211,7 @@ pub(super) fn records(entries: &[Entry], member: usize) -> Vec<(i32, i64)> {
         .collect()
 }
 
-/// The partitions that a member has now, by its own words.
+/// Returns the partitions that a member currently owns according to its own events.
 pub(super) fn owned(entries: &[Entry], member: usize) -> BTreeSet<i32> {
     let mut owned = BTreeSet::new();
     for event in of(entries, member) {
@@ -226,16 +226,16 @@ pub(super) fn owned(entries: &[Entry], member: usize) -> BTreeSet<i32> {
     owned
 }
 
-/// The first event of a kind of a member.
+/// Returns a member's first event of the given kind.
 pub(super) fn first(entries: &[Entry], member: usize, kind: Kind) -> Option<Event> {
     of(entries, member)
         .find(|event| event.kind == kind)
         .cloned()
 }
 
-/// Nothing was delivered after a commit past it had been acknowledged.
+/// Checks that no record was delivered after a commit beyond it had been acknowledged.
 ///
-/// Returns how many records were delivered more than once: those that nobody had committed.
+/// Returns the number of uncommitted records that were delivered more than once.
 pub(super) fn at_least_once(entries: &[Entry]) -> Result<usize> {
     let mut committed = BTreeMap::new();
     let mut seen = BTreeSet::new();

@@ -1,4 +1,5 @@
-//! A group of two ordinary members that consumes all the time and must not notice what others do.
+//! A bystander group of two ordinary members, which consumes continuously and must be unaffected by
+//! other clients.
 
 use super::clients::GROUP_CLIENTS;
 use super::log::{Kind, at_least_once, of, records};
@@ -8,14 +9,14 @@ use ottla_testkit::broker::Broker;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Runs `attack` beside a neighbour; the broker lives on, and the neighbour's group has neither
-/// rebalanced nor missed a record.
+/// Runs `attack` alongside a bystander group. The broker must survive, and the group must neither
+/// rebalance nor miss a record.
 pub fn undisturbed(broker: &mut Broker, attack: impl FnOnce(&str) -> Result<()>) -> Result<()> {
     let bootstrap = broker.bootstrap().to_owned();
     let mut clients = GROUP_CLIENTS.iter();
     let client = clients.find(|client| client.name == "rdkafka");
     let client = client.expect("the Rust client is always there");
-    // Tests that share a broker have a neighbour each.
+    // Each test that shares a broker gets its own bystander group.
     static NEIGHBOURS: AtomicUsize = AtomicUsize::new(0);
     let name = format!("neighbour-{}", NEIGHBOURS.fetch_add(1, Ordering::Relaxed));
     let mut stage = Stage::new(client, &bootstrap, &name, 2)?;
@@ -56,6 +57,6 @@ pub fn undisturbed(broker: &mut Broker, attack: impl FnOnce(&str) -> Result<()>)
         (count as i64 >= total).then_some(())
     })?;
     stage.log.read(at_least_once)?;
-    // The stage kills the neighbours: how members leave is the subject of the tests of groups.
+    // Dropping the stage kills the bystanders. The group tests cover how members leave.
     broker.assert_alive()
 }

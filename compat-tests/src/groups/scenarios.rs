@@ -1,7 +1,7 @@
-//! What every group member is asked to do: the columns of the second matrix.
+//! The group scenarios, which are the columns of the second matrix.
 //!
-//! The clients differ, the scenarios do not. Each waits for what must happen and then looks through
-//! everything that was said for what must not.
+//! The scenarios are the same for all clients. Each waits for the expected events, and then
+//! searches the event log for forbidden ones.
 
 use super::log::{Entry, Kind, at_least_once, first, of, owned, records};
 use super::{LIMIT, Load, Stage};
@@ -39,7 +39,7 @@ impl GroupScenario {
         GroupScenario::View,
     ];
 
-    /// The name in test names and on the page.
+    /// Returns the name used in test names and on the generated page.
     pub fn name(self) -> &'static str {
         match self {
             GroupScenario::Start => "start",
@@ -55,7 +55,7 @@ impl GroupScenario {
         }
     }
 
-    /// What is done and checked, for the page.
+    /// Describes the scenario's steps and checks, for the generated page.
     pub fn description(self) -> &'static str {
         match self {
             GroupScenario::Start => {
@@ -125,7 +125,7 @@ impl GroupScenario {
 const NON_EMPTY_GROUP: i32 = 68;
 const GROUP_ID_NOT_FOUND: i32 = 69;
 
-/// Waits until a member has been given so many records; the offsets of partition 0.
+/// Waits until a member has received `count` records, and returns their offsets in partition 0.
 fn offsets(stage: &Stage<'_>, member: usize, count: usize) -> Result<Vec<i64>> {
     stage.wait(&format!("member {member} has {count} records"), |entries| {
         let records = records(entries, member);
@@ -147,7 +147,8 @@ fn start(stage: &mut Stage<'_>) -> Result<()> {
         ensure!(given.is_empty(), "reset=none was given {given:?}");
     }
     ensure!(offsets(stage, earliest, 10)?.into_iter().eq(0..10));
-    // Nobody tells when the newcomer has found the end: go on until something comes.
+    // No event shows when the new member has resolved the end offset, so produce until it receives
+    // a record.
     let deadline = Instant::now() + LIMIT;
     while stage
         .log
@@ -205,7 +206,7 @@ fn view(stage: &mut Stage<'_>) -> Result<()> {
     if stage.client.commits_when_told {
         stage.tell(member, "commit")?;
     }
-    // Behind the last record, or at the end for a client that commits its position.
+    // The offset follows the last record, or is the view's end if the client commits its position.
     stage.wait_committed_in(4..=7)?;
     stage.close(member)?;
     let found = offsets(stage, member, 2)?;
@@ -223,7 +224,7 @@ fn metadata(stage: &mut Stage<'_>) -> Result<()> {
     let member = stage.start(&[])?;
     offsets(stage, member, 10)?;
     stage.tell(member, &format!("commit {note}"))?;
-    // confluent-kafka sends the zero along that ends a string in C.
+    // confluent-kafka includes the C string's terminating NUL.
     let found = stage.wait_committed(10)?;
     let found = found.trim_end_matches('\0');
     ensure!(found == note, "another client sees {found:?}");
@@ -249,7 +250,7 @@ fn seek_time(stage: &mut Stage<'_>) -> Result<()> {
         client::produce(stage.bootstrap, &stage.topic, 0, &[record], &[])?;
     }
     let member = stage.start(&[("seek_ms", &(base_ms + 4500).to_string())])?;
-    // Some clients can seek only after they have started from where they would.
+    // Some clients can seek only after they have started at their default position.
     let found = stage.wait("the end", |entries| {
         let found = records(entries, member);
         let after = found.iter().rposition(|(_, offset)| *offset == 5)?;
@@ -264,14 +265,14 @@ fn seek_time(stage: &mut Stage<'_>) -> Result<()> {
     stage.close(member)
 }
 
-/// Waits until a member is given records that were said after `from`.
+/// Waits until a member reports a record after event position `from`.
 fn wait_busy(stage: &Stage<'_>, member: usize, from: usize) -> Result<()> {
     stage.wait(&format!("member {member} is given records"), |entries| {
         (!records(&entries[from..], member).is_empty()).then_some(())
     })
 }
 
-/// Everything up to the ends was given to somebody.
+/// Waits until every record up to `ends` was delivered to some member.
 fn wait_complete(stage: &Stage<'_>, ends: &[i64]) -> Result<()> {
     let total = usize::try_from(ends.iter().sum::<i64>())?;
     let all = |entries: &[Entry]| -> BTreeSet<(i32, i64)> {
@@ -287,7 +288,7 @@ fn wait_complete(stage: &Stage<'_>, ends: &[i64]) -> Result<()> {
     })
 }
 
-/// What was committed did not come again, as far as the client can promise it.
+/// Checks that no committed record was redelivered, if the client guarantees that.
 fn nothing_committed_again(stage: &Stage<'_>) -> Result<()> {
     let checked = stage.log.read(at_least_once);
     if stage.client.strict {
@@ -296,7 +297,8 @@ fn nothing_committed_again(stage: &Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// A member leaves while records come; one that drops what it has in hand, when there are none.
+/// Closes a member under load. For a client that drops its buffered records on close, pauses the
+/// load and lets the group catch up first.
 fn leave(stage: &mut Stage<'_>, load: &Load, member: usize) -> Result<()> {
     if stage.client.closes_by_signal {
         wait_complete(stage, &load.pause()?)?;
@@ -317,7 +319,7 @@ fn rebalance(stage: &mut Stage<'_>) -> Result<()> {
     let c = stage.start(&batch)?;
     wait_busy(stage, c, 0)?;
     leave(stage, &load, b)?;
-    // The one that was first leaves, too; the last one has everything.
+    // The first member leaves too, so the last member gets all partitions.
     wait_busy(stage, a, stage.now())?;
     leave(stage, &load, a)?;
     let from = stage.now();
@@ -330,7 +332,7 @@ fn rebalance(stage: &mut Stage<'_>) -> Result<()> {
     nothing_committed_again(stage)
 }
 
-/// Both members have two partitions each, by their own words.
+/// Waits until both members report two partitions each.
 fn wait_shared(stage: &Stage<'_>, a: usize, b: usize) -> Result<[BTreeSet<i32>; 2]> {
     stage.wait(&format!("members {a} and {b} share"), |entries| {
         let both = [owned(entries, a), owned(entries, b)];
@@ -339,7 +341,7 @@ fn wait_shared(stage: &Stage<'_>, a: usize, b: usize) -> Result<[BTreeSet<i32>; 
     })
 }
 
-/// Changes of a member's partitions since `from`.
+/// Returns a member's assignment changes since event position `from`.
 fn changes(stage: &Stage<'_>, member: usize, from: usize) -> Vec<(Kind, Vec<i32>)> {
     let is_change = |kind: Kind| {
         matches!(
@@ -369,11 +371,12 @@ fn static_members(stage: &mut Stage<'_>) -> Result<()> {
         } else {
             (leader, follower)
         };
-        // Nothing of what was before is still under way.
+        // Let the earlier rebalance finish.
         std::thread::sleep(Duration::from_millis(500));
         let from = stage.now();
         if stage.client.has_new_protocol() {
-            // It says that it will be back; a name that was not given up is refused.
+            // Close gracefully, which announces a temporary leave. An instance ID that was not
+            // released would be rejected.
             stage.close(gone)?;
         } else {
             stage.kill(gone)?;
@@ -439,7 +442,7 @@ fn cooperative(stage: &mut Stage<'_>) -> Result<()> {
 
 /// The shortest session timeout that Kafka allows by default.
 const SHORT_SESSION: Duration = Duration::from_secs(6);
-/// The session timeout of all members where the broker sets it; a JVM must come back within it.
+/// The session timeout where the broker sets it (KIP-848). A JVM must be able to restart within it.
 pub const BROKERS_SESSION: Duration = Duration::from_secs(20);
 
 fn killed(stage: &mut Stage<'_>) -> Result<()> {
@@ -456,7 +459,8 @@ fn killed(stage: &mut Stage<'_>) -> Result<()> {
     let b = stage.start(&options)?;
     wait_busy(stage, b, 0)?;
     wait_busy(stage, a, stage.now())?;
-    // Until both are settled, records may still come from what b has before a gave it up.
+    // Let the assignment settle: until then, a may still deliver records of partitions that have
+    // moved to b.
     std::thread::sleep(Duration::from_millis(1000));
     let of_a = stage.log.read(|entries| {
         let last = records(entries, a).into_iter().rev().take(20);
@@ -471,7 +475,7 @@ fn killed(stage: &mut Stage<'_>) -> Result<()> {
         (partitions.collect::<BTreeSet<_>>().is_superset(&of_a)).then_some(())
     })?;
     let after = killed_at.elapsed();
-    // The last heartbeat was up to an interval before the end; a busy machine may delay more.
+    // The last heartbeat was up to one interval before the kill, or earlier on a busy machine.
     ensure!(
         after > session / 2 || !stage.client.strict,
         "partitions moved {after:?} after the kill, before the session had ended"
@@ -481,7 +485,7 @@ fn killed(stage: &mut Stage<'_>) -> Result<()> {
     nothing_committed_again(stage)
 }
 
-/// Deletes the group of the stage by the client's own admin call, or by another client's.
+/// Deletes the stage's group with the client's own admin call, or else with the Rust client.
 fn delete(stage: &mut Stage<'_>, member: usize) -> Result<i32> {
     if !stage.client.deletes_groups {
         return client::delete_group(stage.bootstrap, &stage.group);

@@ -1,4 +1,4 @@
-//! A proxy in front of an S3 server that spoils requests, one request to a connection.
+//! A fault-injecting proxy in front of an S3 server. It handles one request per connection.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -8,26 +8,26 @@ use std::time::Duration;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Mishap {
-    /// The server gets all of the request but its last byte.
+    /// The last byte of the request is dropped.
     CutRequest,
-    /// The client gets all of the answer but its last byte.
+    /// The last byte of the response is dropped.
     CutAnswer,
     LoseAnswer,
-    /// Nothing happens until the client gives up.
+    /// The request stalls until the client times out.
     Stall,
     Slow,
     Status(u16),
-    /// The server gets it twice, and the client the second answer.
+    /// The server gets the request twice, and the client gets the second response.
     Double,
-    /// The server gets it again a second later, after newer requests.
+    /// The server gets the request again a second later, after newer requests.
     Replay,
 }
 
 #[derive(Default)]
 pub struct Plan {
-    /// What happens to every request.
+    /// The fault to apply to every request.
     pub always: Option<Mishap>,
-    /// Each happens once, to the next request whose first line has both words.
+    /// One-off faults. Each applies to the next request whose request line contains both words.
     pub once: VecDeque<([&'static str; 2], Mishap)>,
 }
 
@@ -47,7 +47,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// It listens until the process ends.
+    /// Starts the proxy, which listens until the process exits.
     pub fn start(server_port: u16) -> io::Result<Proxy> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let proxy = Proxy {
@@ -103,7 +103,8 @@ impl Proxy {
     }
 }
 
-/// Its first line, and all of it with a header that has the server close after its answer.
+/// Returns the request line, and the whole request with a header that makes the server close the
+/// connection after responding.
 fn read_request(client: &TcpStream) -> io::Result<(String, Vec<u8>)> {
     let (mut reader, mut head) = (BufReader::new(client), String::new());
     while !head.ends_with("\r\n\r\n") {

@@ -1,7 +1,9 @@
-//! Three nodes of release 46b5426, of which one was killed, and an archive of their cluster.
+//! Tests the data of three nodes of release 46b5426, one of which was killed, and an archive of
+//! their cluster.
 //!
-//! `cluster.json` says what clients saw. A partition and a state are each a count and the SHA-256
-//! of what Python prints: the records one after another, or the sorted list of keys and values.
+//! `cluster.json` records what clients saw. Each partition and each state has a count and the
+//! SHA-256 of Python's printed form: the records in sequence, or the sorted list of keys and
+//! values.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
@@ -62,7 +64,7 @@ fn schemas(cluster: &Cluster) -> Result<Value> {
     Ok(schemas)
 }
 
-/// What clients see now under one heading of the manifest.
+/// Returns the current client-visible value for one entry of the manifest.
 fn observe(cluster: &Cluster, what: &str) -> Result<Value> {
     let bootstrap = &cluster.bootstrap;
     if let Some(partition) = what.strip_prefix("committed records of orders-") {

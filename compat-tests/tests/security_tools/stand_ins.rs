@@ -1,4 +1,5 @@
-//! The stand-ins for `kafka-acls` and `kafka-storage format --add-scram` beside Kafka's own tools.
+//! Compares Ottla's replacements for `kafka-acls` and `kafka-storage format --add-scram` with
+//! Kafka's own tools.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +12,7 @@ use ottla_testkit::require;
 
 use super::{Side, compare_all, secured};
 
-/// A call that begins with `!` fails.
+/// A call that begins with `!` is expected to fail.
 const ACL_CALLS: &str = "\
 --list
 --add --allow-principal User:app --producer --topic orders --topic refunds --group unused
