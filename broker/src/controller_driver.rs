@@ -1,14 +1,14 @@
-//! Runs the controller of this node: commands and messages of others in, metadata and answers out.
+//! Runs the controller of this node. Commands and peer messages go in; metadata changes and replies
+//! come out.
 //!
-//! The controller itself is single-threaded; this file gives it a mailbox that any thread may post
-//! to. A command is decided where the quorum's leader is: on another node it is passed on there
-//! ([`Peers`]), and passed on again as long as nothing can have come of it. What follows from a
-//! change is not the controller's business but the [`Publisher`]'s: elections must not wait for
-//! logs.
+//! The controller is single-threaded, and this file gives it a queue to which any thread may post.
+//! The leader of the quorum decides each command. Another node forwards the command to the leader,
+//! and forwards it again only if it is certain that the command had no effect. The [`Publisher`]
+//! applies metadata changes on another thread, so elections never wait for partition logs.
 //!
-//! The leader also watches the brokers: one that is silent for a session, or whose process is known
-//! to have ended, is fenced; [`Heartbeats`] says when. A broker that finds itself fenced asks to be
-//! let back in.
+//! The leader also fences a broker that has sent no heartbeat for a session, or whose process is
+//! known to have ended; [`Heartbeats`] decides when. A broker that finds itself fenced asks to be
+//! unfenced.
 //!
 //! The driver has no thread: the task in `controller_driver/task.rs` runs it.
 

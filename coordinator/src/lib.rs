@@ -1,19 +1,19 @@
-//! The coordinators of groups as pure machines: commands in, records, answers and deadlines out.
+//! The group and transaction coordinators as pure state machines. They take commands, and produce
+//! records, responses and deadlines.
 //!
-//! One [`GroupCoordinator`] looks after the groups of one partition of `__consumer_offsets`. The
-//! host hands in every command together with a [`CommandContext`]: the time, the limits, fresh ids,
-//! and the [`PartitionWriter`] of that partition. What must survive is first appended and
-//! then applied, by the same code that replays the partition when a coordinator is loaded; so a
-//! failed append changes nothing. Who waits in a join or a sync, and every timer, is soft state:
-//! it is lost with the coordinator, and clients come again.
+//! One [`GroupCoordinator`] manages the groups of one partition of `__consumer_offsets`. The broker
+//! passes each command with a [`CommandContext`], which has the time, the limits, fresh ids and the
+//! [`PartitionWriter`] of that partition. A durable change is first appended and then applied, by
+//! the same code that replays the partition when a coordinator is loaded, so a failed append
+//! changes nothing. Pending JoinGroup and SyncGroup requests and all timers are soft state: they
+//! are lost with the coordinator, and clients retry.
 //!
-//! An answer counts only when everything appended up to it is committed: the host holds it back
-//! until then.
+//! The broker holds a response back until all records that were appended before it are committed.
 //!
-//! Law: replaying [`GroupCoordinator::snapshot`], and then the later records, gives an equal
-//! coordinator (its durable part).
+//! Invariant: replaying [`GroupCoordinator::snapshot`] and then the later records gives a
+//! coordinator with the same durable state.
 //!
-//! Deliberately absent: I/O, clocks, randomness, wire structs and their versions.
+//! The crate has no I/O, clocks, random numbers or wire structs.
 
 #![cfg_attr(
     test,

@@ -1,13 +1,12 @@
-//! Compaction of logs: which one is next, and what becomes of those that cannot be compacted.
+//! The log cleaner: it chooses the next log to compact, and handles logs that cannot be compacted.
 //!
-//! One thread of low priority for each log directory runs a [`CleanerTask`], so that a disk that
-//! hangs holds nobody else's logs. It looks at all logs of compacted topics there and works on
-//! those that are due, the dirtiest first, and on those that an administrator asked for
-//! before these. A log whose bytes contradict themselves is marked and left alone until somebody
-//! asks for it again; errors of the disk are tried again with the next look. Reading and writing
-//! is held to `log.cleaner.io.max.bytes.per.second`; of that and of the memory for keys each
-//! thread has an equal share.
-//! Deliberately absent: how a log is compacted (`ottla_storage`), threads and sleep (the caller's).
+//! Each log directory has one low-priority [`CleanerTask`], so a stalled disk does not delay the
+//! logs of other disks. The task first compacts the logs that an administrator asked for, and then
+//! those that are due, the dirtiest first. A corrupt log is marked uncleanable and skipped until an
+//! administrator asks for it again. A disk error is retried in the next round. The tasks share
+//! `log.cleaner.io.max.bytes.per.second` and the memory for keys equally.
+//!
+//! The compaction algorithm itself is in `ottla_storage`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

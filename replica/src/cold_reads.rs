@@ -1,14 +1,12 @@
-//! Reads of records that have to wait for the disk, so that the threads of the network need not.
+//! The queue of cold reads: reads that miss the page cache and must not block a network thread.
 //!
-//! Each log directory has a line of its own, numbered as those of the flush queue
-//! ([`crate::flusher`]); the last of several is for requests that look into more than one
-//! directory. Of the threads that carry out reads a line gets no more than its share, so that a
-//! disk that hangs does not keep them all.
+//! Each log directory has its own queue, numbered like the flush queues ([`crate::flusher`]). With
+//! several directories, the last queue is for requests that read from more than one. A queue may
+//! occupy only its share of the threads, so a stalled disk cannot block all of them.
 //!
-//! The queues have no threads: [`ColdReads::run_one`] is called once for each notification, on a
-//! thread that may block. Until [`ColdReads::serve`] is called, whoever reads
-//! waits for the disk itself. A fetch queues one read at a time, so the queue is bounded by the
-//! requests that are in flight.
+//! The queues own no threads. A task calls [`ColdReads::run_one`] once for each notification. Until
+//! [`ColdReads::serve`] is called, the caller of a read blocks on the disk itself. A fetch queues
+//! one read at a time, so the number of requests in flight bounds the queue.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -103,8 +101,8 @@ impl ColdReads {
         self.queue.lock().share = share.max(1);
     }
 
-    /// From now on somebody calls [`ColdReads::run_one`] each time the returned notifier is
-    /// notified.
+    /// Switches to queued reads. The caller must run [`ColdReads::run_one`] each time the returned
+    /// notifier is notified.
     pub fn serve(&self) -> Arc<Notifier> {
         self.is_served.store(true, Ordering::Release);
         Arc::clone(&self.notifier)

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::task::Notifier;
 
-/// Holds the first fatal error. Whoever runs the broker waits for it and then shuts down.
+/// Holds the first fatal error. The server waits for it and then shuts the broker down.
 #[derive(Default)]
 pub struct FatalError {
     reason: OnceLock<String>,

@@ -1,21 +1,21 @@
-//! Group commit: the queue of partitions whose data must reach the disk, and what is done with
-//! them.
+//! Group commit: the queue of partitions that need a sync, and the code that syncs them.
 //!
-//! A partition is in the queue at most once. While one of its syncs runs, further appends gather
-//! and share the next one, so the number of syncs follows the disk's speed and not the number of
+//! A partition is in the queue at most once. Appends that arrive during one of its syncs share the
+//! next sync, so the number of syncs depends on the speed of the disk and not on the number of
 //! requests. Small flushes of all partitions of a directory share one sync of its journal
-//! (`flusher/journal.rs`). The others are flushed in one round per thread: the disk begins with all
-//! of them before anybody waits for the first, and each is told as soon as it is done. The same
-//! queue carries other work that may block on the disk, such as the removal of deleted logs.
+//! (`flusher/journal.rs`). Other flushes run in one round per thread: the thread starts the
+//! write-back of all of them before it waits for the first, and notifies each partition as soon as
+//! its sync ends. The queue also carries other work that may block on the disk, such as the removal
+//! of deleted logs.
 //!
-//! Each log directory has a line of its own, and threads of its own that serve it: a disk that is
-//! slow or hangs holds nobody else's partitions. With several directories a last line carries what
-//! belongs to none, such as taking the partitions of a failed one offline.
+//! Each log directory has its own queue and threads, so a slow or stalled disk does not delay the
+//! partitions of other disks. With several directories, a last queue carries work that belongs to
+//! no directory, such as taking the partitions of a failed directory offline.
 //!
-//! Early write-back has a queue and a thread of its own in each line: it waits for the disk, so
-//! that what is clean is known, and no sync may wait behind it.
+//! Early write-back has a separate queue and thread for each directory. It waits for the disk in
+//! order to know which data is clean, and no sync may wait behind it.
 //!
-//! The queues have no threads: a [`FlushTask`] and a [`WriteBackTask`] work on them.
+//! The queues own no threads: [`FlushTask`] and [`WriteBackTask`] work on them.
 
 mod journal;
 mod queue;

@@ -1,8 +1,7 @@
-//! What a broker does now and then without being asked: checkpoints of logs that have grown, the
-//! checkpoint files of the log directories, memory of logs that nobody uses, retention.
+//! Periodic log maintenance: it checkpoints logs that have grown, writes the checkpoint files of
+//! the log directories, frees the memory of idle logs, and applies retention.
 //!
-//! The server runs one [`LogMaintenance`] for each log directory, so that a disk that hangs delays
-//! no other. The simulator runs one for all of them.
+//! Each log directory has one [`LogMaintenance`] task, so a stalled disk does not delay the others.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;

@@ -1,9 +1,10 @@
-//! The replica manager: this broker's partitions, and all that keeps their logs in order.
+//! The replica manager: this broker's partitions, and the maintenance of their logs.
 //!
-//! [`manager::ReplicaManager`] holds what its parts share. Everything is synchronous and takes time
-//! as an argument; whoever runs it brings the threads. Deliberately absent: requests, connections
-//! and what they look like on the wire, and the machines that live on partitions, such as the
-//! coordinators of groups: they are told by [`listener::PartitionListener`].
+//! [`manager::ReplicaManager`] owns the parts. All code is synchronous and takes the time as an
+//! argument; the server provides the threads.
+//!
+//! The crate knows nothing of connections or coordinators. Coordinators learn of changes to their
+//! partitions through [`listener::PartitionListener`].
 #![cfg_attr(
     test,
     allow(

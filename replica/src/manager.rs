@@ -1,6 +1,6 @@
-//! The replica manager: it builds and owns the parts that look after this broker's partitions.
+//! The replica manager, which builds and owns the parts that maintain this broker's partitions.
 //!
-//! It knows no tokio, no files and no clocks; whoever builds it hands in the seams.
+//! It uses no tokio, files or clocks directly: its constructor gets the clock and the disks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};

@@ -1,14 +1,15 @@
-//! Reads all sealed data again, slowly, so that a disk that forgets is noticed before somebody
-//! needs what it forgot.
+//! The scrubber slowly rereads all sealed segments, so that silent corruption is found before a
+//! client needs the data.
 //!
-//! One thread of low priority for each log directory runs a [`ScrubberTask`], so that a disk that
-//! hangs holds nobody else. A pass goes through every sealed segment of every log there and is
-//! spread over most of `ottla.scrub.interval.ms`, within `ottla.scrub.max.bytes.per.second`, of
-//! which each thread has an equal share. It begins at a log that chance picks, so that a broker
-//! that is often restarted gets around, too. What is damaged is told once, with file and position,
-//! counted, and shown by `/health`; readers are served around it (`ottla_storage::log`). A log in
-//! which a client's read met damage is looked at without waiting for its turn.
-//! Deliberately absent: how a segment is read, repair, threads and sleep (the caller's).
+//! Each log directory has one low-priority [`ScrubberTask`], so a stalled disk does not delay the
+//! others. A pass reads every sealed segment of the directory and is spread over most of
+//! `ottla.scrub.interval.ms`. The tasks share `ottla.scrub.max.bytes.per.second` equally. A pass
+//! starts at a random log, so a broker that restarts often still covers all logs. Corruption is
+//! logged once with its file and position, counted, and shown by `/health`; reads skip the corrupt
+//! range (`ottla_storage::log`). If a client's read meets corruption, that log is scrubbed out of
+//! turn.
+//!
+//! The scrubber repairs nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

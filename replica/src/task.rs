@@ -1,8 +1,8 @@
 //! The interface between a background task and the executor that runs it.
 //!
 //! A task does the work that is due and says when it wants to run again. It owns no thread: the
-//! server runs it on one, and the simulator runs it at a virtual time. The table of all tasks is in
-//! `broker/src/tasks.rs`.
+//! server runs it on one, and the simulator runs it at a virtual time. The tables of tasks are in
+//! `broker/src/tasks.rs` and `server/src/tasks.rs`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -183,7 +183,7 @@ pub(crate) fn lower_priority() {
     }
 }
 
-/// Waits for something, until then at most; whether it came.
+/// Polls `came` until it is true or `until` has passed, and returns its last value.
 pub(crate) fn wait_until(until: Instant, came: impl Fn() -> bool) -> bool {
     let clock = RealClock;
     loop {
@@ -193,12 +193,13 @@ pub(crate) fn wait_until(until: Instant, came: impl Fn() -> bool) -> bool {
         if clock.now() >= until {
             return false;
         }
-        // the broker is ending: nothing else is to be done here
+        // Polling is acceptable here, because only a start, a shutdown or a background task waits.
         std::thread::sleep(STOP_STEP);
     }
 }
 
-/// `work` on a thread of its own; `None` when it has not ended by then: it is left alone.
+/// Runs `work` on a new thread. Returns `None`, and leaves the thread running, if it has not ended
+/// by `until`.
 pub(crate) fn within<T: Send + 'static>(
     until: Instant,
     name: &str,
@@ -235,8 +236,9 @@ mod tests {
         assert!(group.stop(RealClock.now()));
     }
 
-    /// Planted and caught: rings that come together and count as one; a ring that is forgotten
-    /// because nobody waits yet; an end that wakes only one.
+    /// The test catches these planted defects: simultaneous notifications that count as one, a
+    /// notification that is lost because no thread waits yet, and a close that wakes only one
+    /// thread.
     #[test]
     fn under_any_schedule_every_notification_is_handled_and_every_thread_ends() {
         explore(|| {

@@ -1,13 +1,13 @@
-//! The way to the other nodes of the cluster: raft's messages, commands for the leader of the
-//! metadata quorum, and what nodes say of themselves.
+//! The connections to the other nodes of the cluster. They carry raft messages, commands for the
+//! leader of the metadata quorum, and heartbeats.
 //!
-//! Every node connects to the voters, and whoever has a connection uses it in both directions. On a
-//! connection go frames, `[length u32][kind u8][body]`: a message of raft as it is, or a
-//! [`PeerMessage`] as JSON. A node greets first and again four times a second, with its heartbeat.
-//! Who belongs to another cluster, uses a node id that somebody else has, or does not support the
-//! finalised `ottla.version`, is told so.
+//! Every node connects to the voters, and both ends use a connection in both directions. A frame is
+//! `[length u32][kind u8][body]`, and its body is a raft message or a [`PeerMessage`] as JSON. A
+//! node sends a greeting first, and repeats it with its heartbeat four times a second. A node is
+//! refused, with the reason, if it belongs to another cluster, uses the id of another running node,
+//! or does not support the finalised `ottla.version`.
 //!
-//! All of it runs on a thread of its own: neither clients nor disks delay an election.
+//! All of this runs on its own thread, so neither clients nor disks delay an election.
 
 mod authentication;
 mod link;

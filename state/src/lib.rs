@@ -1,7 +1,7 @@
 //! The state of a keyed topic at any cut of its log: of each key the last committed record.
 //!
 //! A partition's state is a set of offsets. The crate in `state/engine` computes it from the log.
-//! [`topic`] assembles a topic's state in the client, and [`question`] has the requests.
+//! [`topic`] assembles a topic's state in the client, and [`query`] has the requests.
 //! Deliberately absent: sockets, threads and clocks.
 
 #![cfg_attr(

@@ -10,7 +10,7 @@
 //! - One block is written at a time, and no page of a synced block is written again. So only the
 //!   last block can be torn.
 //! - A file is recycled only after all segments that it covers are synced, and the older one first.
-//! - Whoever cuts, replaces or removes a segment, or renames a log's folder, calls
+//! - Code that cuts, replaces or removes a segment, or renames a log's folder, calls
 //!   [`Journal::release`] first. A replay therefore brings nothing back.
 //! - After a failed sync of the journal nothing more is written to it.
 //!

@@ -26,7 +26,8 @@ impl Task for FlushTask {
     }
 }
 
-/// Does the early write-back of one log directory. Without it, whoever appends does that work.
+/// Does the early write-back of one log directory. Without this task, the appending thread does
+/// that work.
 pub struct WriteBackTask {
     flush: Arc<FlushQueue>,
     queue: usize,

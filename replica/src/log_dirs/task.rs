@@ -9,7 +9,7 @@ use crate::metadata::MetadataCache;
 use crate::task::{Executor, Notifier, Task};
 
 /// Runs the disk work that metadata changes queue for a directory. There is at most one for each
-/// directory. Without it, whoever applies the metadata does that work.
+/// directory. Without this task, the metadata thread does that work.
 pub struct DiskQueueTask {
     pub(crate) dir: Arc<LogDir>,
     pub(crate) notifier: Arc<Notifier>,
