@@ -161,7 +161,7 @@ fn a_wrong_place_is_refused_with_its_cause_and_left_as_it_is() {
         for url in s3://key:hush@bucket 's3://bucket?secret_access_key=hush'; do
             says 2 E2040 ottla backup list "$url"; sed -n /hush/p said | is ''
         done
-        says 2 '"regoin" is none of' ottla backup list s3://bucket --archive-option regoin=x"#;
+        says 2 '"regoin" is not one of' ottla backup list s3://bucket --archive-option regoin=x"#;
     run(&tempdir().unwrap(), script);
 }
 

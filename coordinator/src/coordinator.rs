@@ -27,6 +27,8 @@ use crate::records::GroupRecord;
 use crate::timers::{Kind, Timers};
 use crate::topics::Topics;
 
+type WriteResult = Result<(), ErrorCode>;
+
 /// The interval between checks for expired offsets.
 const EXPIRY_CHECK_MS: i64 = 10 * 60 * 1_000;
 /// The maximum length of a string in a record. Compact strings in requests can be longer.
@@ -326,7 +328,7 @@ impl GroupCoordinator {
         context: &mut CommandContext<'_>,
         mut request: CommitOffsets,
         allowed: &[ErrorCode],
-        write: impl FnOnce(&mut Self, &mut CommandContext<'_>, &[GroupRecord]) -> Result<(), ErrorCode>,
+        write: impl FnOnce(&mut Self, &mut CommandContext<'_>, &[GroupRecord]) -> WriteResult,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         let mut each = allowed.iter();
         request

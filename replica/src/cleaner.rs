@@ -295,7 +295,11 @@ impl CleanerTask {
             Ok(cleanable) => cleanable,
             Err(PartitionError::NotHosted | PartitionError::Offline) => None,
             Err(error) => {
-                tracing::warn!(?partition, %error, "could not determine the cleanable range of a log");
+                tracing::warn!(
+                    ?partition,
+                    %error,
+                    "could not determine the cleanable range of a log"
+                );
                 None
             }
         }

@@ -292,7 +292,11 @@ impl Fetcher {
     ) -> Vec<Key> {
         let error = ErrorCode(response.error_code);
         if !error.is_ok() {
-            tracing::debug!(leader = %self.leader, ?error, "fetch failed; starting a new fetch session");
+            tracing::debug!(
+                leader = %self.leader,
+                ?error,
+                "fetch failed; starting a new fetch session"
+            );
             self.reconnected();
             return Vec::new();
         }
@@ -322,7 +326,11 @@ impl Fetcher {
                     Ok(None) => {}
                     Err(Refused::Lost) => lost.push(key),
                     Err(refused) => {
-                        tracing::debug!(?partition, %refused, "could not replicate a partition; backing off");
+                        tracing::debug!(
+                            ?partition,
+                            %refused,
+                            "could not replicate a partition; backing off"
+                        );
                         followed.paused_until =
                             Some(times.0 + backoff(replicas, &partition, &refused));
                     }

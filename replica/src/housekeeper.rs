@@ -295,7 +295,11 @@ impl LogMaintenance {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(log_dir = %dir.path, %error, "could not read the free space of the disk");
+                    tracing::warn!(
+                        log_dir = %dir.path,
+                        %error,
+                        "could not read the free space of the disk"
+                    );
                     dir.report("a free space check", &error);
                 }
             }

@@ -164,7 +164,11 @@ impl LogStarts {
             .for_each(|partition| partition.write_history());
         let result = self.write(dir);
         if let Err(error) = &result {
-            tracing::error!(log_dir = %dir.path, %error, "could not write the log start offset checkpoint");
+            tracing::error!(
+                log_dir = %dir.path,
+                %error,
+                "could not write the log start offset checkpoint"
+            );
         }
         for (_, writing) in here {
             writing.done(result.is_ok());

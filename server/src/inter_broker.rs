@@ -151,7 +151,12 @@ impl Transport {
         drop(all);
         self.queue.notifier.notify();
         if let Err(error) = &response {
-            tracing::debug!(broker = %call.to, channel = ?call.channel, %error, "a request to another broker failed");
+            tracing::debug!(
+                broker = %call.to,
+                channel = ?call.channel,
+                %error,
+                "a request to another broker failed"
+            );
         }
         call.complete(response.map_err(|error| SendError(error.to_string())));
     }

@@ -318,7 +318,7 @@ pub(crate) const NAMES: &[NameRule] = &[
     NameRule {
         word: "ottla_server",
         below: &["cli/src"],
-        home: &["cli/src/commands/server", "cli/src/commands/dev.rs"],
+        home: &["cli/src/commands/server", "cli/src/commands/dev"],
         reason: "online commands speak the protocol, offline ones open the storage",
     },
     NameRule {

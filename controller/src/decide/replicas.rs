@@ -10,6 +10,8 @@ use crate::decide::leader_election::{self, ElectionRules, LeaderAndIsr, change};
 use crate::decide::{Decision, DiskTroubles, Limits, reassignment};
 use crate::image::{MetadataImage, PartitionImage};
 
+type ElectionResult = Result<LeaderAndIsr, ElectLeaderError>;
+
 /// Decides each ISR change independently. The leader's epochs must be current: a proposed ISR is
 /// accepted only if it was derived from the latest one.
 pub(super) fn alter(image: &MetadataImage, limits: &Limits, request: &AlterPartitions) -> Decision {
@@ -102,7 +104,7 @@ pub(super) fn decide_each<T>(
     image: &MetadataImage,
     limits: &Limits,
     asked: impl Iterator<Item = ((TopicId, i32), T)>,
-    mut next: impl FnMut(&PartitionImage, ElectionRules, T) -> Result<LeaderAndIsr, ElectLeaderError>,
+    mut next: impl FnMut(&PartitionImage, ElectionRules, T) -> ElectionResult,
 ) -> Decision {
     let mut records = Vec::new();
     let decided = asked.map(|((topic_id, index), detail)| {

@@ -18,7 +18,8 @@ win. `ottla config check FILE` shows how Ottla treats each line of a file. Every
 is accepted and listed here. Keys that have no effect in Ottla are marked in the column *meaning*.
 
 The column *change* shows whether a key can be changed at run time: `-` no, `broker` per broker,
-`cluster` per broker or cluster-wide. This page is generated from the tables in `libs/config/src/keys/`.
+`cluster` per broker or cluster-wide.
+This page is generated from the tables in `libs/config/src/keys/`.
 ";
 
 /// Returns the whole reference page as Markdown.

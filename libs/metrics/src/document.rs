@@ -11,7 +11,8 @@ const INTRODUCTION: &str = "\
 `GET /metrics` on an address of `ottla.http.listeners` answers in the text format of Prometheus, or
 as OpenMetrics if the request accepts that. Names that begin with `commitlog_` are guaranteed to be
 stable; `kafka_` names are those of kafka_exporter and of the usual JMX exporter configuration, so
-that existing dashboards and alerts work unchanged; `ottla_` names are specific to Ottla. A value that
+that existing dashboards and alerts work unchanged; `ottla_` names are specific to Ottla.
+A value that
 appears under several names is always the same under all of them.
 
 With more partitions than `ottla.metrics.partition.limit`, series with a `partition` label are left

@@ -131,7 +131,11 @@ impl Partition {
         self.with(|inner, effects| {
             let Ok(log) = inner.log_mut() else { return };
             if let Err(error) = log.advance_log_start_offset(offset) {
-                tracing::error!(partition = ?self, %error, "could not advance the log start offset");
+                tracing::error!(
+                    partition = ?self,
+                    %error,
+                    "could not advance the log start offset"
+                );
                 return;
             }
             match inner.seat.space.room() {

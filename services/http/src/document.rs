@@ -24,7 +24,7 @@ Beside its own answers a route may give these:
 const OF_REGISTRY: &str = "\
 # Routes of the schema registry
 
-Every route with an example; [schemas/rest.md](../schemas/rest.md) has addresses, rights and error
+Every route with an example. [The REST API](../schemas/rest.md) has addresses, rights and error
 codes. The examples build on each other and run as they stand against a new `ottla dev`; `...` marks
 what is left out. This page is generated from the table in `services/http/src/registry/table.rs`.
 

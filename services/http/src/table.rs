@@ -184,7 +184,10 @@ pub(crate) const ROUTES: &[Route] = &[
         )
         .access(Access::ChangingGet)
         .query::<consume::Poll>("group=billing&consumer=consumer1")
-        .answers(&[(200, "the records, or none if the wait timed out"), (409, "the consumer is not subscribed to this topic")])
+        .answers(&[
+            (200, "the records, or none if the wait timed out"),
+            (409, "the consumer is not subscribed to this topic"),
+        ])
         .result::<consume::Consumed>(
             r#"{"group":"billing",..."messages":[{..."key":"order123","value":"paid"...}]}"#,
         ),

@@ -45,7 +45,8 @@ macro_rules! named {
                     $($text => Ok($name::$one),)+
                     _ => {
                         let all = [$($text),+].join(", ");
-                        let message = format!("'{text}' is not a valid {}; the choices are {all}", $what);
+                        let message =
+                        format!("'{text}' is not a valid {}; the choices are {all}", $what);
                         Err(Error::new(Code::$code, message))
                     }
                 }

@@ -144,7 +144,12 @@ impl Snapshots {
             }
             if let Err(error @ Refusal::BadSnapshot(_)) = &done {
                 let is_removed = folder.remove().is_ok();
-                tracing::warn!(path = folder.path, %error, is_removed, "discarding a damaged state snapshot");
+                tracing::warn!(
+                    path = folder.path,
+                    %error,
+                    is_removed,
+                    "discarding a damaged state snapshot"
+                );
             }
             return done;
         }
