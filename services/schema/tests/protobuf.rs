@@ -475,7 +475,10 @@ fn indexes_name_the_message_however_maps_are_counted() {
         refused(schema.decode(record), "does not begin");
     }
     refused(schema.decode(&[2, 4]), "no message at");
-    refused(schema.decode(&[0, 18, 255, 255, 255, 127]), "is not a valid p.First");
+    refused(
+        schema.decode(&[0, 18, 255, 255, 255, 127]),
+        "is not a valid p.First",
+    );
     refused(schema.encode("{}", Some("Gone")), "p.M.B");
     refused(schema.encode(r#"{"gone":1}"#, None), "gone");
     refused(schema.encode("{} {}", None), "trailing");
