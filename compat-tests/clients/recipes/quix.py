@@ -9,6 +9,7 @@ from typing import Any
 from quixstreams import Application, State
 from quixstreams.models import SchemaRegistryClientConfig
 from quixstreams.models.serializers.avro import AvroDeserializer, AvroSerializer
+
 from services import TIME_LIMIT_S, Broker, broker, expect
 
 ORDERS_PER_RUN = 60
