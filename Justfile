@@ -1,10 +1,10 @@
-# The daily verbs. Each is one line that a script or cargo answers, so `just` is a convenience only.
+# Everyday commands. Each calls a script or cargo, so `just` itself is optional.
 
-# Where builds go; scripts/env.sh says the same to the scripts.
+# The build directory. scripts/env.sh sets the same one for the scripts.
 export OTTLA_CACHE := env("OTTLA_CACHE", env("HOME") / ".cache/ottla")
 export CARGO_TARGET_DIR := env("CARGO_TARGET_DIR", OTTLA_CACHE / "target")
 
-# The verbs
+# List the commands
 [private]
 default:
     @just --list
@@ -13,7 +13,7 @@ default:
 run *ARGS:
     scripts/run {{ARGS}}
 
-# The same with three brokers, which are a cluster: kill one and see
+# Build and start a cluster of three brokers
 start-cluster *ARGS:
     scripts/run --brokers 3 {{ARGS}}
 
@@ -29,7 +29,7 @@ lint:
 fmt:
     cargo fmt --all
 
-# The house rules (broker/tests/tidy.rs)
+# Check the project's conventions (broker/tests/tidy.rs)
 tidy:
     cargo test --locked -p ottla-broker --test it tidy::
 
@@ -46,12 +46,12 @@ docs:
 sim *ARGS:
     cargo run --locked --release -p ottla-sim -- {{ARGS}}
 
-# States at random cuts against a plain replay, and a bank whose accounts must add up
+# Simulate state queries: compare them with a replay, and check the balances of a bank
 sim-state:
     cargo run --locked --release -p ottla-sim -- state 0 1000
     cargo run --locked --release -p ottla-sim -- bank 0 1000
 
-# Three clients against brokers that are killed, frozen and cut off: just storm 200 (as root)
+# Three clients against brokers that are killed, paused and partitioned: just storm 200 (as root)
 storm *ARGS:
     scripts/storm {{ARGS}}
 
@@ -79,6 +79,6 @@ compat *ARGS:
 bench *ARGS:
     scripts/bench {{ARGS}}
 
-# Fuzz our parsers, so many seconds each: just fuzz 60 messages
+# Fuzz our parsers for the given seconds each: just fuzz 60 messages
 fuzz *ARGS:
     scripts/fuzz {{ARGS}}

@@ -20,6 +20,8 @@ x-cluster: &cluster
   KAFKA_CONTROLLER_QUORUM_VOTERS: "1@ottla:9093,2@ottla-2:9093,3@ottla-3:9093"
   KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
   KAFKA_MIN_INSYNC_REPLICAS: "2"
+  KAFKA_OTTLA_BALANCE: "continuous"
+  KAFKA_OTTLA_DELETED_TOPICS_RETENTION_MS: "86400000"
   # The schema registry: http://ottla:8081 in this network, http://localhost:8081 outside.
   KAFKA_OTTLA_SCHEMA_REGISTRY_LISTENERS: "http://0.0.0.0:8081"
 

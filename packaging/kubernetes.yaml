@@ -93,6 +93,8 @@ spec:
             - { name: KAFKA_LOG_DIRS, value: /var/lib/ottla/data }
             - { name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "3" }
             - { name: KAFKA_MIN_INSYNC_REPLICAS, value: "2" }
+            - { name: KAFKA_OTTLA_BALANCE, value: continuous }
+            - { name: KAFKA_OTTLA_DELETED_TOPICS_RETENTION_MS, value: "86400000" }
           ports:
             - { name: clients, containerPort: 9092 }
             - { name: controller, containerPort: 9093 }

@@ -24,14 +24,14 @@ jobs:
     container:
       # scripts/setup is made for Debian.
       image: rust:1.95-bookworm
-      # Tests mount file systems that lose their power, and make networks of their own.
+      # Tests mount file systems to simulate power loss, and create network namespaces.
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
         with:
           # The upgrade test builds the released commits.
           fetch-depth: 0
-      # The newest clients need newer ones than Debian has.
+      # The newest clients need newer toolchains than Debian has.
       - uses: actions/setup-node@v4
         with:
           node-version: 22

@@ -15,12 +15,14 @@ use std::time::Duration;
 use crate::process::machine_bytes;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// More than a broker writes between two polls.
+/// How many bytes the ballast releases ahead of the page cache's growth: more than a broker writes
+/// between two polls.
 const AHEAD_BYTES: u64 = 96 << 20;
 /// The largest page size of the page cache. Truncating inside such a page would split it.
 const STEP_BYTES: u64 = 2 << 20;
 
-/// Runs `work`, which is expected to write `bytes` bytes.
+/// Runs `work`, which is expected to write `bytes` bytes, while a ballast file releases warm memory
+/// for it.
 pub fn during<T>(folder: &Path, bytes: u64, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let held = bytes.min(machine_bytes("MemAvailable:")? / 2);
     let mut file = tempfile::tempfile_in(folder)?;

@@ -44,7 +44,7 @@ pub struct Load {
 pub struct Outcome {
     pub commits: u64,
     pub elapsed: Duration,
-    /// From the request to its answer, in microseconds.
+    /// The latency from each request to its response, in microseconds.
     pub latency_us: Histogram<u64>,
 }
 
@@ -211,7 +211,7 @@ impl Sender {
     }
 }
 
-/// Sends the whole load and waits for every answer.
+/// Sends the whole load and waits for every response.
 fn send(load: &Load) -> Result<Outcome> {
     let each = load.commits.div_ceil(load.groups.len() as u64).max(1);
     let senders = (0..load.groups.len()).map(|index| Sender::connect(load, index));

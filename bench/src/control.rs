@@ -1,4 +1,5 @@
-//! Baselines for the machine's own cost: blocking threads that do the minimum work of a broker.
+//! Baselines for the machine's own cost, called bare loops: blocking threads that do the minimum
+//! work of a broker.
 
 use anyhow::{Result, ensure};
 use rustix::event::{PollFd, PollFlags, poll};

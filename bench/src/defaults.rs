@@ -87,11 +87,11 @@ pub fn run(plan: &Plan) -> Result<()> {
     Ok(())
 }
 
-/// The running brokers of one side.
+/// The running brokers of one side (Ottla in one configuration, or Kafka) of the comparison.
 struct Turn<'a> {
     side: Side,
     target: &'a Target,
-    /// The duration of an open loop.
+    /// The duration of an open loop, which is a load that sends at a fixed rate.
     span: Duration,
 }
 

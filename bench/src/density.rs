@@ -16,7 +16,7 @@ use crate::{process, replay, stored};
 /// The parameters of the load on one broker.
 pub struct Load {
     pub topics: Topics,
-    /// Passes of one batch to each partition, after the first.
+    /// How many more times a batch is written to every partition, after the first time.
     pub rounds: u32,
     /// How long the broker idles before it is measured.
     pub settle: Duration,
@@ -34,7 +34,7 @@ struct Turn<'a> {
     load: &'a Load,
     peer: Peer,
     report: &'a mut Report,
-    /// The passes written so far, which equals each partition's log end offset.
+    /// The number of batches written to each partition so far, which equals its log end offset.
     written: i64,
 }
 
@@ -119,7 +119,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Writes one pass, and returns its seconds, its rejected writes and the broker's CPU-seconds.
+    /// Writes one batch to every partition, and returns the seconds taken, the number of rejected
+    /// writes and the broker's CPU-seconds.
     fn pass(&mut self) -> Result<(f64, f64, f64)> {
         let (batch, _) = replay::batch(RECORD_BYTES, RECORD_BYTES)?;
         let work = || spread::write_each(&self.peer.bootstrap, &self.load.topics, &batch);

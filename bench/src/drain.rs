@@ -128,9 +128,10 @@ fn frame(load: &Load, offset: i64) -> Result<Bytes> {
 
 /// Reads one response's header and discards its records. Returns the size of the records in bytes.
 fn receive(stream: &mut Stream, topic: &str) -> Result<u64> {
-    // Length, correlation id, throttle time, error code, session id, one topic, its name, one
-    // partition, its index; then what is looked at: error code, three offsets, aborted
-    // transactions, preferred replica, length of the records.
+    // The response starts with the length, correlation id, throttle time, error code, session id,
+    // one topic with its name, and one partition with its index. The fields that are parsed follow:
+    // error code, three offsets, aborted transactions, preferred replica, and the length of the
+    // records.
     let before = 4 + 4 + 4 + 2 + 4 + 4 + 2 + topic.len() + 4 + 4;
     let mut head = vec![0; before + 2 + 3 * 8 + 4];
     stream.read_exact(&mut head)?;

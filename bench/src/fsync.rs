@@ -1,4 +1,5 @@
-//! Many producers of one small record each, with a sync before every acknowledgement.
+//! Benchmarks many producers that each have one small record in flight, with a sync before every
+//! acknowledgement.
 
 use anyhow::Result;
 

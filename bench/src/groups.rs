@@ -115,7 +115,10 @@ impl Crowd {
 
     /// Waits until all members are in the same new generation and share the partitions evenly.
     pub fn stable(&mut self) -> Result<Rebalance> {
-        let began = self.changed.take().context("nobody came or went")?;
+        let began = self
+            .changed
+            .take()
+            .context("no member has joined or left the group")?;
         let (all, mut rebalance) = (self.membership.partitions as usize, Rebalance::default());
         loop {
             std::thread::sleep(Duration::from_millis(5));

@@ -36,6 +36,7 @@ pub fn run(places: &Places, scrapes: u32) -> Result<Report> {
         ensure!(refused.is_empty(), "{refused:?}");
     }
     spread::write_each(&peer.bootstrap, &many, &replay::batch(1_000, 100)?.0)?;
+    write_keys(places, &peer)?;
     let console = places.kafka_server.with_file_name("console");
     let site = format!("http://{}", peer.http());
     for line in printed(Command::new(console).args(["time", &site]))?.lines() {
@@ -45,6 +46,20 @@ pub fn run(places: &Places, scrapes: u32) -> Result<Report> {
     scrape(&peer, scrapes / TURNS, &mut report)?;
     peer.stop()?;
     Ok(report)
+}
+
+/// Writes each of a million keys twice, so that the topic's past has as many.
+fn write_keys(places: &Places, peer: &Peer) -> Result<()> {
+    peer.client()?.create_topic("keys", 3, &[])?;
+    let line = |number: u32| {
+        let key = number % 1_000_000;
+        format!("account-{key}\t{{\"plan\":\"basic\",\"balance\":{number}}}\n")
+    };
+    let input = peer.folder().join("keys.txt");
+    std::fs::write(&input, String::from_iter((0..2_000_000).map(line)))?;
+    let mut produce = Command::new(&places.ottla);
+    produce.args(["-b", &peer.bootstrap, "produce", "keys", "-K", "\t"]);
+    printed(produce.stdin(std::fs::File::open(input)?)).map(drop)
 }
 
 pub(crate) fn printed(command: &mut Command) -> Result<String> {
@@ -148,6 +163,7 @@ fn scrape(peer: &Peer, each_turn: u32, report: &mut Report) -> Result<()> {
         record_bytes: 100,
         batch_bytes: 1_000,
         bytes_per_second: 1e6,
+        acks: 1,
     };
     let once = |_| {
         let mut stream = TcpStream::connect(peer.http())?;

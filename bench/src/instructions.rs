@@ -45,7 +45,7 @@ const PATHS: &[HotPath] = &[
     ("heartbeat", 1, "memory", |topic| topic.heartbeat(1)),
 ];
 
-/// The [`COLUMNS`] per request, for each path.
+/// Returns the values of [`COLUMNS`] per request, for each hot path.
 pub fn count(places: &Places) -> Result<Vec<(&'static str, [f64; 3])>> {
     let broker = Counted::start(places, 1, Scope::RequestCore)?;
     let mut rows = Vec::new();

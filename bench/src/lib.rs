@@ -7,7 +7,7 @@
 //! writes to many partitions, and [`paced`] is a producer with a fixed schedule. The other modules
 //! are rows of the comparison with Apache Kafka; they start fresh brokers and stop them afterwards.
 //! `scenarios` runs them from one table and writes their page; `defaults` compares both brokers
-//! with default settings.
+//! with default settings. [`fleet`] measures the operation of a cluster, and only on Ottla.
 
 pub mod backup;
 pub mod ballast;
@@ -19,6 +19,7 @@ pub mod control;
 pub mod defaults;
 pub mod density;
 pub mod drain;
+pub mod fleet;
 pub mod fsync;
 pub mod gauge;
 pub mod groups;

@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 use ottla_bench::options::Common;
 use ottla_bench::{
-    backup, compaction, fsync, groups, http, replicas, schemas, side_by_side, single, sync, tls,
-    views,
+    backup, compaction, fleet, fsync, groups, http, replicas, schemas, side_by_side, single, sync,
+    tls, views,
 };
 use std::path::PathBuf;
 
@@ -35,6 +35,8 @@ enum Command {
     Tls(tls::Plan),
     /// Compare three fully replicating brokers with three of Apache Kafka
     Replicas(replicas::Plan),
+    /// Measure throttled moves, a large balance plan, and restarts with many partitions
+    Fleet(fleet::Plan),
     /// Many producers of small records, each synced before its acknowledgement
     Fsync(fsync::Plan),
     /// Measure the cost of a sync on this disk, for growing and for prewritten files
@@ -118,6 +120,7 @@ fn main() -> Result<()> {
         Command::SideBySide(plan) => side_by_side::run(&plan),
         Command::Tls(plan) => tls::run(&plan),
         Command::Replicas(plan) => replicas::run(&plan),
+        Command::Fleet(plan) => fleet::run(&plan),
         Command::Fsync(plan) => fsync::run(&plan),
         Command::Sync(arguments) => sync::run(&arguments.data, arguments.rounds),
         Command::Views(arguments) => views::run(&arguments.data, arguments.mebibytes),

@@ -267,7 +267,7 @@ impl Member {
         self.connection.call(3, &request).await
     }
 
-    /// The partitions of the member with that index, round robin.
+    /// Returns the partitions of the member at `index` in a round-robin assignment.
     fn share(&self, index: usize, members: usize) -> Vec<i32> {
         let all = 0..self.membership.partitions;
         all.skip(index).step_by(members.max(1)).collect()
@@ -297,7 +297,7 @@ impl Member {
     }
 }
 
-/// ConsumerProtocolSubscription v0.
+/// Encodes a ConsumerProtocolSubscription v0.
 fn subscription(topic: &str) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
@@ -308,7 +308,7 @@ fn subscription(topic: &str) -> Bytes {
     bytes.freeze()
 }
 
-/// ConsumerProtocolAssignment v0.
+/// Encodes a ConsumerProtocolAssignment v0.
 fn assignment(topic: &str, partitions: &[i32]) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);

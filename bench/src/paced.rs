@@ -22,6 +22,8 @@ pub struct Load {
     pub record_bytes: usize,
     pub batch_bytes: usize,
     pub bytes_per_second: f64,
+    /// The `acks` setting: 1, or -1 for all.
+    pub acks: i16,
 }
 
 /// A producer that runs until `finish` is called.
@@ -35,7 +37,7 @@ impl Paced {
     pub fn start(load: &Load) -> Result<Paced> {
         let (batch, _) = replay::batch(load.batch_bytes, load.record_bytes)?;
         let interval = Duration::from_secs_f64(batch.len() as f64 / load.bytes_per_second);
-        let frame = replay::frame(&load.topic, 0, 1, &batch)?;
+        let frame = replay::frame(&load.topic, 0, load.acks, &batch)?;
         let mut stream = TcpStream::connect(&load.bootstrap)?;
         stream.set_nodelay(true)?;
         let mut answers = stream.try_clone()?;
@@ -104,6 +106,7 @@ pub(crate) fn beside<T>(
         record_bytes: 1000,
         batch_bytes: 16_384,
         bytes_per_second,
+        acks: 1,
     };
     // An unmeasured run warms up code that runs for the first time.
     let ((), first) = Paced::during(&live, || nap(span / 2))?;

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result};
 use std::fs;
 use std::path::Path;
 
-/// The first two lines of a Markdown table; `titles` are parted by `|`.
+/// Returns the first two lines of a Markdown table. `titles` are separated by `|`.
 pub(crate) fn head(titles: &str) -> String {
     format!(
         "| {titles} |\n|{}\n",
@@ -12,7 +12,7 @@ pub(crate) fn head(titles: &str) -> String {
     )
 }
 
-/// The page with `part` between the two comments that have this name.
+/// Returns `page` with `part` inserted between the markers `<!-- name -->` and `<!-- /name -->`.
 pub(crate) fn with_part(page: &str, name: &str, part: &str) -> Result<String> {
     let (begin, end) = (format!("<!-- {name} -->"), format!("<!-- /{name} -->"));
     let lacks = || format!("the page lacks {begin} or {end}");

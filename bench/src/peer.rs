@@ -32,9 +32,9 @@ impl Kind {
 /// The paths and settings needed to start brokers.
 #[derive(Clone, Debug)]
 pub struct Places {
-    /// The built `ottla`.
+    /// The path of the `ottla` binary.
     pub ottla: PathBuf,
-    /// `scripts/kafka-server` of the clone.
+    /// The path of `scripts/kafka-server` in this repository.
     pub kafka_server: PathBuf,
     /// The parent of the brokers' data directories. It should be on a real disk.
     pub data: PathBuf,
@@ -196,14 +196,14 @@ impl Peer {
         self.folder.path()
     }
 
-    /// `kill -9`.
+    /// Kills the broker with SIGKILL.
     pub fn kill(&mut self) -> Result<()> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// A clean shutdown; returns how long it took.
+    /// Shuts the broker down cleanly, and returns how long that took.
     pub fn stop(&mut self) -> Result<Duration> {
         let started = Instant::now();
         let pid = rustix::process::Pid::from_child(&self.child);

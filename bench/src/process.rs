@@ -12,7 +12,8 @@ const TICKS_PER_SECOND: f64 = 100.0;
 /// User and system time of a process so far, in seconds.
 pub fn cpu_seconds(pid: u32) -> Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The name in parentheses may contain anything, so fields are counted from behind it.
+    // The process name in parentheses may contain any character, so fields are counted from after
+    // it.
     let (_, fields) = stat.rsplit_once(") ").context("a stat line has a name")?;
     let field = |index: usize| {
         fields
@@ -125,7 +126,7 @@ pub fn resident_bytes(pid: u32) -> Result<u64> {
     status_bytes(pid, "VmRSS:")
 }
 
-/// The most resident memory so far, in bytes.
+/// Returns the peak resident memory of a process, in bytes.
 pub fn peak_resident_bytes(pid: u32) -> Result<u64> {
     status_bytes(pid, "VmHWM:")
 }
@@ -134,7 +135,7 @@ fn status_bytes(pid: u32, key: &str) -> Result<u64> {
     bytes_in(&format!("/proc/{pid}/status"), key)
 }
 
-/// A line of `/proc/meminfo`.
+/// Returns the value of `key` in `/proc/meminfo`, in bytes.
 pub fn machine_bytes(key: &str) -> Result<u64> {
     bytes_in("/proc/meminfo", key)
 }
@@ -162,12 +163,12 @@ pub fn read_bytes(pid: u32) -> Result<u64> {
     Ok(line.context("read_bytes")?.parse()?)
 }
 
-/// Open descriptors.
+/// Returns the number of a process's open file descriptors.
 pub fn open_descriptors(pid: u32) -> Result<usize> {
     Ok(fs::read_dir(format!("/proc/{pid}/fd"))?.count())
 }
 
-/// Mapped areas of memory, those of the program and its heap included.
+/// Returns the number of a process's memory mappings, including those of the program and its heap.
 pub fn maps(pid: u32) -> Result<usize> {
     Ok(fs::read_to_string(format!("/proc/{pid}/maps"))?
         .lines()

@@ -143,7 +143,7 @@ impl Group {
             Ok(consumer)
         };
         let group = Group((0..members).map(member).collect::<Result<_>>()?);
-        crate::wire::patiently(|| {
+        crate::wire::with_retries(|| {
             let mut served = 0;
             for member in &group.0 {
                 member.poll(Duration::ZERO).transpose()?;
@@ -161,7 +161,7 @@ impl Group {
     /// Reads `records` records, and returns how many each member got.
     pub fn read(self, records: u64) -> Result<Vec<u64>> {
         let mut read = vec![0; self.0.len()];
-        crate::wire::patiently(|| {
+        crate::wire::with_retries(|| {
             for (member, count) in self.0.iter().zip(&mut read) {
                 while member.poll(Duration::ZERO).transpose()?.is_some() {
                     *count += 1;

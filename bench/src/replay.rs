@@ -34,9 +34,9 @@ pub struct Load {
     pub batch_bytes: usize,
     /// In-flight requests per connection.
     pub in_flight: usize,
-    /// In total, over all connections.
+    /// The bytes to send in total, over all connections.
     pub total_bytes: u64,
-    /// 1, or -1 for all.
+    /// The `acks` setting: 1, or -1 for all.
     pub acks: i16,
     /// A compressed batch contains text. Sizes and byte counts refer to the uncompressed data.
     pub codec: Compression,
@@ -69,11 +69,12 @@ pub struct Outcome {
     pub bytes: u64,
     pub records: u64,
     pub elapsed: Duration,
-    /// From the request's first byte to its answer, in microseconds.
+    /// The latency from each request's first byte to its response, in microseconds.
     pub latency_us: Histogram<u64>,
 }
 
-/// A batch of random records, as close to `batch_bytes` as whole records come.
+/// Builds a batch of random records whose size is as close to `batch_bytes` as whole records allow.
+/// Also returns its record count.
 pub fn batch(batch_bytes: usize, record_bytes: usize) -> Result<(Bytes, u32)> {
     batch_in(Compression::None, batch_bytes, record_bytes)
 }
@@ -113,7 +114,7 @@ fn write_text(text: &mut [u8], rng: &mut impl RngCore) {
     }
 }
 
-/// The whole frame of one request.
+/// Encodes one Produce request with its length prefix.
 pub(crate) fn frame(topic: &str, partition: i32, acks: i16, batch: &[u8]) -> Result<Bytes> {
     let client_id = b"ottla-bench";
     let mut buf = BytesMut::with_capacity(batch.len() + 128);
@@ -143,7 +144,7 @@ pub(crate) fn histogram() -> Result<Histogram<u64>> {
     Ok(Histogram::new_with_bounds(1, 60_000_000, 3)?)
 }
 
-/// Sends the whole load and waits for every answer.
+/// Sends the whole load and waits for every response.
 pub fn run(load: &Load) -> Result<Outcome> {
     run_with(load, &Access::default())
 }
@@ -235,12 +236,12 @@ fn introduce(stream: &mut Stream, name: &str, version: &str) -> Result<()> {
 
 fn record(latency_us: &mut Histogram<u64>, sent: Option<Instant>) {
     if let Some(sent) = sent {
-        // Resizes itself: nothing to clamp, and no latency is beyond u64.
+        // The result is ignored, because the histogram resizes itself and no latency exceeds `u64`.
         let _ = latency_us.record(sent.elapsed().as_micros() as u64);
     }
 }
 
-/// Reads one answer and fails on its error code.
+/// Reads one Produce response, and fails if it has an error code.
 pub(crate) fn receive(stream: &mut impl Read, topic: &str, answer: &mut Vec<u8>) -> Result<()> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;

@@ -42,7 +42,7 @@ pub fn run(plan: &Plan) -> Result<()> {
 /// The ports of a broker, and lines of its configuration.
 type Settings = ((u16, u16), Vec<String>);
 
-/// Kafka's keys for each of three brokers.
+/// Returns the ports and the configuration lines of each of the three brokers.
 fn settings(kind: Kind) -> Result<Vec<Settings>> {
     let mut ports = Vec::new();
     for _ in 0..3 {

@@ -62,7 +62,7 @@ impl Report {
         self.order.iter().map(line).collect()
     }
 
-    /// The table that a person reads, as Markdown.
+    /// Formats the results as a Markdown table.
     pub fn table(&self) -> String {
         let cell = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), short);
         let lines = self.lines();

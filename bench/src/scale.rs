@@ -24,7 +24,7 @@ const DURATION: Duration = Duration::from_millis(400);
 
 type Part = fn(&Places) -> Result<String>;
 
-/// The page changes only when everything was measured.
+/// Runs all measurements. The results page is rewritten only if all of them succeed.
 pub fn run(places: &Places) -> Result<()> {
     let page = in_clone("docs/benchmarks/scale.md");
     let mut text = fs::read_to_string(&page).with_context(|| page.display().to_string())?;

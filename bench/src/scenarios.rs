@@ -1,4 +1,5 @@
-//! Runs a table of scenarios on one side, or alternately on two.
+//! Runs a table of scenarios against one broker, or alternately against two. Each broker under test
+//! is called a side.
 //!
 //! Scenarios that only send load share one warm broker per side, and delete their topics after each
 //! run. A failed run gives no figures; its broker is replaced, and the benchmark continues.
@@ -96,7 +97,7 @@ struct Turn<'a> {
     places: &'a Places,
     durability: Durability,
     scale: f64,
-    /// Zero for Ottla.
+    /// The warm-up time, which is zero for Ottla.
     warm_up: Duration,
     sustain: Duration,
     /// Whether this is a warm-up run, whose figures are discarded.
@@ -146,7 +147,7 @@ impl Turn<'_> {
     }
 }
 
-/// One column of the tables.
+/// One broker under test, which is one column of the result tables.
 struct Side {
     name: String,
     kind: Kind,

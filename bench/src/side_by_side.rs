@@ -36,7 +36,7 @@ pub struct Plan {
 
 /// A listener of the broker.
 pub(crate) struct Way {
-    /// Added to the names of rows.
+    /// The suffix that is added to the names of this listener's result rows.
     pub(crate) name: &'static str,
     pub(crate) address: String,
     pub(crate) access: Access,
@@ -137,7 +137,7 @@ pub(crate) fn both_sizes(plan: &Plan, to: (&Peer, &Way), report: &mut Report) ->
     Ok(())
 }
 
-/// The rows of one size of batches: produce a topic, then fetch it while it is warm.
+/// Measures one batch size: produces to a topic, and then fetches it while it is in the page cache.
 fn batches(
     plan: &Plan,
     to @ (peer, _): (&Peer, &Way),

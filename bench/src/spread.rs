@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// Produce v8 names topics and is not flexible.
 const PRODUCE: i16 = 0;
 const PRODUCE_VERSION: i16 = 8;
-/// A broker that takes longer is broken.
+/// The timeout for writing to all partitions. A broker that takes longer is considered broken.
 const LIMIT: Duration = Duration::from_secs(300);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
@@ -36,19 +36,37 @@ impl Topics {
 #[derive(Debug)]
 pub struct Outcome {
     pub elapsed: Duration,
-    /// Writes that were refused at first.
+    /// The number of writes that were rejected and had to be retried.
     pub refused: u64,
 }
 
 /// Writes one batch to each partition, with one request per topic and one request in flight.
 pub fn write_each(bootstrap: &str, topics: &Topics, batch: &[u8]) -> Result<Outcome> {
-    let mut stream = TcpStream::connect(bootstrap)?;
+    let whole = |topic| (topic, (0..topics.partitions).collect());
+    write(bootstrap, topics.names().into_iter().map(whole), batch)
+}
+
+/// Like `write_each`, for the partitions of one topic that the broker at `leader` leads.
+pub(crate) fn write_some(
+    leader: &str,
+    topic: &str,
+    led: Vec<i32>,
+    batch: &[u8],
+) -> Result<Outcome> {
+    write(leader, [(topic.to_owned(), led)], batch)
+}
+
+fn write(
+    address: &str,
+    topics: impl IntoIterator<Item = (String, Vec<i32>)>,
+    batch: &[u8],
+) -> Result<Outcome> {
+    let mut stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(LIMIT))?;
     let started = Instant::now();
     let mut refused = 0;
-    for topic in topics.names() {
-        let mut missing: Vec<i32> = (0..topics.partitions).collect();
+    for (topic, mut missing) in topics {
         loop {
             stream.write_all(&frame(&topic, &missing, batch)?)?;
             missing = refusals(&mut stream)?;

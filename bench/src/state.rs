@@ -25,7 +25,7 @@ use crate::report::Report;
 use crate::target::Durability;
 
 const TOPIC: &str = "accounts";
-/// The topics of the producer, named after their classes.
+/// The topics to which the concurrent producer writes, named after their durability classes.
 const LIVE: [(&str, Durability); 2] = [
     ("commit", Durability::Commit),
     ("memory", Durability::Memory),
@@ -33,7 +33,7 @@ const LIVE: [(&str, Durability); 2] = [
 const PARTITIONS: i32 = 8;
 /// With its key and its framing a record takes 200 bytes.
 const VALUE_BYTES: usize = 174;
-/// Records between the snapshot and the cut.
+/// The number of records between the state snapshot and the cut that is queried.
 const BEHIND_SNAPSHOT: u64 = 10_000;
 /// The number of concurrent readers that run alongside the producer.
 const READERS: usize = 4;
@@ -130,7 +130,7 @@ fn digest(brokers: &mut Remote<'_>) -> Result<Vec<Digest>, StateError> {
 }
 
 /// Runs `work` alongside a busy loop, as a baseline for the effect of any busy core on a producer.
-/// The loop has the same nice value as a state pass.
+/// The loop has the same nice value as the thread that rebuilds a state.
 fn beside_a_loop<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -313,6 +313,7 @@ impl Run {
                 record_bytes: 100,
                 batch_bytes: 1_000,
                 bytes_per_second: 1e6,
+                acks: 1,
             };
             let ((), latency_us) = Paced::during(&load, || crate::nap(span))?;
             Ok::<_, anyhow::Error>(quantile_ms(&latency_us, 0.99))
@@ -340,8 +341,8 @@ impl Run {
         Ok(())
     }
 
-    /// Enables the index and waits until the broker is idle, which means that the index is built.
-    /// The proof confirms that it exists.
+    /// Enables the key index and waits until the broker is idle, which means that the index is
+    /// built. A verification of the state then confirms that every partition uses its index.
     fn build_index(&mut self) -> Result<()> {
         let began = Instant::now();
         self.peer.client()?.set_topic(

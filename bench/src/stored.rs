@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use std::time::Instant;
 
-use crate::wire::{Client, EARLIEST, LATEST, LIMIT, patiently, text};
+use crate::wire::{Client, EARLIEST, LATEST, LIMIT, text, with_retries};
 
 const FETCH_VERSION: i16 = 11;
 /// The clients' default fetch size per partition.
@@ -28,7 +28,7 @@ pub struct Count {
 
 /// The sum of the end offsets of all partitions, once each is served.
 pub fn ends(bootstrap: &str, topic: &str) -> Result<u64> {
-    patiently(|| {
+    with_retries(|| {
         let mut sum = 0;
         for (leader, led) in Client::connect(bootstrap)?.leaders(topic, 1)? {
             let ends = Client::connect(&leader)?.offsets(topic, led, LATEST)?;
@@ -40,7 +40,7 @@ pub fn ends(bootstrap: &str, topic: &str) -> Result<u64> {
 
 /// Reads and counts a whole topic, retrying if retention or a leader change interferes.
 pub fn count(bootstrap: &str, topic: &str) -> Result<Count> {
-    patiently(|| {
+    with_retries(|| {
         let mut count = Count::default();
         for (leader, led) in Client::connect(bootstrap)?.leaders(topic, 1)? {
             let mut client = Client::connect(&leader)?;

@@ -48,7 +48,7 @@ fn open(folder: &Path, tail: Tail, len_bytes: u64) -> Result<File> {
     Ok(file)
 }
 
-/// Appends `rounds` times to each of the three; prints a table.
+/// Appends `rounds` times to each of the three kinds of file, and prints a table.
 pub fn run(folder: &Path, rounds: u32) -> Result<()> {
     let folder = tempfile::tempdir_in(folder)?;
     println!("| written before the sync | tail | median, us | 99th percentile, us | write, us |");

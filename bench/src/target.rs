@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::peer::{Kind, Peer};
 use crate::process::Meter;
-use crate::wire::{Client, owned, patiently};
+use crate::wire::{Client, owned, with_retries};
 use crate::{ballast, replay, stored};
 
 /// The durability that an acknowledgement guarantees, on both sides.
@@ -112,7 +112,7 @@ impl Target {
     pub fn topic(&self, partitions: i32, settings: &[(&str, &str)]) -> Result<String> {
         let (name, replicas) = (unique_name(), self.replicas as usize);
         let mut client = self.client()?;
-        patiently(|| {
+        with_retries(|| {
             ensure!(client.brokers()?.len() >= replicas, "a broker is missing");
             Ok(())
         })?;
@@ -121,7 +121,7 @@ impl Target {
         let refused = client.create_replicated(std::slice::from_ref(&name), shape, &settings)?;
         ensure!(refused.is_empty(), "create {}", refused.join(", "));
         self.topics.borrow_mut().push(name.clone());
-        patiently(|| client.leaders(&name, replicas))?;
+        with_retries(|| client.leaders(&name, replicas))?;
         stored::ends(&self.bootstrap, &name)?;
         Ok(name)
     }

@@ -55,7 +55,7 @@ pub fn run(plan: &Plan) -> Result<()> {
     })
 }
 
-/// A key and its certificate.
+/// Generates a private key and its self-signed certificate, in PEM format.
 fn self_signed() -> Result<String> {
     let words = "req -x509 -newkey rsa:2048 -nodes -keyout - -subj /CN=broker -addext \
                  subjectAltName=IP:127.0.0.1";

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use crate::gauge::{Gauge, Usage};
 use crate::replay::histogram;
 use crate::target::Target;
-use crate::wire::{LIMIT, patiently};
+use crate::wire::{LIMIT, with_retries};
 use crate::{joined, real_client, stored};
 
 /// The record number given to the first records, which open the connections.
@@ -36,9 +36,10 @@ pub struct Load<'a> {
     pub record_bytes: usize,
     /// Records per second over all producers. Without a rate they send as fast as possible.
     pub rate: Option<f64>,
-    /// Only for [`append`], and without consumers.
+    /// The time limits of the load. Supported only by [`append`], and without consumers.
     pub cutoff: Option<Cutoff>,
-    /// The maximum number of partitions that get a first record.
+    /// The maximum number of partitions that get an unmeasured first record, which opens the
+    /// connection.
     pub first_partitions: i32,
     /// Whether records have keys. Without keys they go to the partitions round-robin.
     pub keyed: bool,
@@ -46,7 +47,7 @@ pub struct Load<'a> {
     pub json: bool,
     /// Retention may delete records before they are counted.
     pub expires: bool,
-    /// Keeps two times for each record, for [`Outcome::lag_us`].
+    /// Whether two timestamps are kept for each record, to compute [`Outcome::lag_us`].
     pub lag: bool,
     /// Producer settings that override those of [`producer`].
     pub settings: &'a [(&'a str, &'a str)],
@@ -114,11 +115,11 @@ pub struct Outcome {
     pub unanswered: u64,
     /// The stored records. Empty after [`append`].
     pub stored: stored::Count,
-    /// From when a record was due to its acknowledgement.
+    /// The latency from when a record was due until its acknowledgement.
     pub produce_us: Histogram<u64>,
-    /// From when a record was due until a consumer received it.
+    /// The latency from when a record was due until a consumer received it.
     pub end_to_end_us: Histogram<u64>,
-    /// From a record's acknowledgement until a consumer received it.
+    /// The time from a record's acknowledgement until a consumer received it.
     pub lag_us: Histogram<u64>,
 }
 
@@ -290,7 +291,7 @@ pub fn append(
     let acknowledged = run.acknowledged.count.load(SeqCst);
     if acknowledged < sent {
         // A producer keeps sending until its polling thread has dropped it.
-        patiently(|| {
+        with_retries(|| {
             ensure!(Arc::strong_count(run) == 1, "a producer does not end");
             Ok(())
         })?;
@@ -405,7 +406,7 @@ fn values(load: &Load<'_>) -> Vec<Vec<u8>> {
     (0..251).map(value).collect()
 }
 
-/// Returns how many records it has sent.
+/// Sends one producer's share of the records, and returns how many it sent.
 fn send(
     (index, producer): (usize, &Producer),
     topic: &str,

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use crate::report::Report;
 use crate::stored;
 use crate::target::{Target, unique_name};
-use crate::wire::{LIMIT, patiently, text};
+use crate::wire::{LIMIT, text, with_retries};
 
 /// One in this many transactions is aborted in the topic that is read.
 const ABORT_EVERY: usize = 10;
@@ -221,5 +221,5 @@ fn check(target: &Target, topic: &str, transactions: u64) -> Result<()> {
     let offsets = transactions * RECORDS as u64 + markers;
     let read = stored::count(&target.bootstrap, topic)?.records;
     // Kafka responds before the last transaction markers are written.
-    patiently(|| stored::agree(&target.bootstrap, topic, offsets, read + markers))
+    with_retries(|| stored::agree(&target.bootstrap, topic, offsets, read + markers))
 }

@@ -54,7 +54,7 @@ impl Client {
     ) -> Result<()> {
         let refused = self.create_topics(&[topic.to_owned()], partitions, configs)?;
         ensure!(refused.is_empty(), "create {}", refused.join(", "));
-        patiently(|| self.leaders(topic, 1))?;
+        with_retries(|| self.leaders(topic, 1))?;
         // A broker may know that it is the leader a moment before it acts as one.
         self.wait_for_ends(topic, partitions).map(drop)
     }
@@ -188,7 +188,7 @@ impl Client {
         Ok(())
     }
 
-    /// The end of a partition's log.
+    /// Returns a partition's log end offset.
     pub fn end_offset(&mut self, topic: &str, partition: i32) -> Result<i64> {
         self.offset(topic, partition, LATEST)
     }
@@ -199,7 +199,7 @@ impl Client {
             .context("an empty answer")
     }
 
-    /// The ends of all partitions, once each of them is served.
+    /// Waits until every partition is served, and returns their log end offsets.
     pub fn wait_for_ends(&mut self, topic: &str, partitions: i32) -> Result<Vec<i64>> {
         let deadline = Instant::now() + 5 * LIMIT;
         loop {
@@ -212,7 +212,7 @@ impl Client {
         }
     }
 
-    /// Offsets of several partitions; fails when one of them is not served.
+    /// Looks up the offsets of several partitions at `time`. Fails if one of them is not served.
     pub(crate) fn offsets(
         &mut self,
         topic: &str,
@@ -241,7 +241,7 @@ impl Client {
         found.partitions.iter().map(end).collect()
     }
 
-    /// Sets keys of a topic.
+    /// Sets configuration keys of a topic.
     pub fn set_topic(&mut self, topic: &str, settings: &[(String, String)]) -> Result<()> {
         if settings.is_empty() {
             return Ok(());
@@ -297,7 +297,7 @@ impl Client {
         .with_context(|| format!("a commit of {group}"))
     }
 
-    /// The committed offset; -1 when there is none.
+    /// Returns a group's committed offset, or -1 if it has none.
     pub fn committed(&mut self, group: &str, topic: &str, partition: i32) -> Result<i64> {
         let wanted = messages::offset_fetch_request::OffsetFetchRequestTopic::default()
             .with_name(topic_name(topic))
@@ -313,7 +313,7 @@ impl Client {
         Ok(partition.committed_offset)
     }
 
-    /// How many groups are listed.
+    /// Returns the number of groups that ListGroups reports.
     pub fn list_groups(&mut self) -> Result<usize> {
         let response: ListGroupsResponse = self.call(4, &ListGroupsRequest::default())?;
         let code = response.error_code;
@@ -327,7 +327,7 @@ const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 
 /// Retries `attempt` until it succeeds or `LIMIT` has passed.
-pub(crate) fn patiently<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+pub(crate) fn with_retries<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     let began = Instant::now();
     loop {
         match attempt() {

@@ -119,3 +119,39 @@ fn one_record_too_few_or_too_many_is_incomplete() {
         "{error}"
     );
 }
+
+/// The command itself fails if a move or a restart does not end, or if a record is lost.
+#[test]
+fn fleet_moves_plans_restarts_and_deletes() {
+    let folder = tempfile::tempdir().unwrap();
+    let output = Command::new(BENCH)
+        .args(["fleet", "--scale", "0.01", "--json", "--data"])
+        .arg(folder.path())
+        .output()
+        .unwrap();
+    let said = String::from_utf8(output.stdout).unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{said}{errors}");
+    let json = &said[said.find("\n[").unwrap()..];
+    let lines: Vec<serde_json::Value> = serde_json::from_str(json).unwrap();
+    let figure = |name: &str| {
+        let line = lines.iter().find(|line| line["figure"] == name);
+        let value = line.and_then(|line| line["ottla"].as_f64());
+        value.unwrap_or_else(|| panic!("{name} is missing: {said}"))
+    };
+    for throttle in ["move-limit", "leader-throttle", "follower-throttle"] {
+        let moved = figure(&format!("{throttle}: MiB moved"));
+        assert!((2.9..3.1).contains(&moved), "{said}");
+        figure(&format!("{throttle}: rate / configured rate"));
+        figure(&format!("{throttle}: producer's p99 during / before"));
+    }
+    // The ten empty brokers need at least 27 replicas each, and a partition has only three.
+    assert!(figure("plan: partitions changed") >= 90.0, "{said}");
+    let fewest = figure("plan: fewest replicas on a broker / mean");
+    assert!((0.9..=1.0).contains(&fewest), "{said}");
+    figure("SIGTERM: from the start until in every ISR, s");
+    figure("kill -9: from the start until in every ISR, s");
+    figure("topic delete, s");
+    let left = std::fs::read_dir(folder.path()).unwrap().count();
+    assert_eq!(left, 0, "the brokers' folders are removed");
+}

@@ -69,18 +69,11 @@ impl Api {
         assert!(
             R::VERSIONS.min <= serve.min
                 && (serve.max <= R::VERSIONS.max || messages::has_same_bytes(R::KEY, serve.max)),
-            "the codec does not decode every version of this row"
+            "the codec cannot decode every version in this row of APIS"
         );
         let (name, suffix) = type_name.split_at(type_name.len() - "Request".len());
         assert!(suffix.len() == "Request".len());
-        Api {
-            key: R::KEY,
-            name,
-            serve,
-            advertise: serve,
-            rights: R::RIGHTS,
-            run,
-        }
+        Api::raw(R::KEY, name, serve, R::RIGHTS, run)
     }
 
     const fn raw(
@@ -242,7 +235,8 @@ pub const APIS: &[Api] = &[
 /// Parses a Metadata request in place, because many short topic names would take too much memory if
 /// decoded into structs.
 fn metadata(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
-    let (version, correlation_id) = (ctx.version, ctx.correlation_id);
+    let version = ctx.version;
+    let correlation_id = ctx.correlation_id;
     match MetadataView::parse(&body, version) {
         Ok(view) => topics::metadata::handle(ctx.broker.topics(), ctx, &view)
             .map(move |response| encode(correlation_id, version, &response)),
@@ -252,7 +246,7 @@ fn metadata(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
 
 fn refuse_body(ctx: &RequestContext<'_>, api: i16, error: &DecodeError) -> Reply<Answer> {
     let version = ctx.version;
-    tracing::debug!(api, version, peer = %ctx.peer, %error, "undecodable request");
+    tracing::debug!(api, version, peer = %ctx.peer, %error, "could not decode a request");
     Reply::Close(CloseReason::BadRequest)
 }
 
@@ -377,7 +371,12 @@ fn refuse_version(
         let response = cluster::api_versions::unsupported_version();
         return Reply::Now(encode(correlation_id, 0, &response));
     }
-    tracing::debug!(api = api.name, version, peer = %caller.client.peer, "unsupported version");
+    tracing::debug!(
+        api = api.name,
+        version,
+        peer = %caller.client.peer,
+        "a client sent an unsupported request version"
+    );
     Reply::Close(CloseReason::UnsupportedVersion)
 }
 

@@ -1,8 +1,8 @@
-//! The audit log before it is written: logins and decisions wait here, in bounded memory, for the
-//! threads of `server/src/tasks/audit.rs`.
+//! The buffers of the audit log. Logins and authorization decisions are queued here, in bounded
+//! memory, until the tasks in `server/src/tasks/audit.rs` write them.
 //!
-//! An allowed change always has a line of its own. Anything else has one when it first happens, and
-//! one with the count of its repeats when the minute ends.
+//! Every allowed change gets its own line. Any other event gets one line when it first occurs, and
+//! another with the number of repetitions at the end of the minute.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -80,7 +80,12 @@ impl Audit {
 
     /// Records a login attempt. If the login failed, `who` is the identity that the client claimed.
     pub fn login(&self, who: &Identity, mechanism: &str, succeeded: bool) {
-        self.note(who, "Login", None, (mechanism, None), succeeded);
+        self.note(who, "Login", None, mechanism, None, succeeded);
+    }
+
+    /// Records the end of an HTTP session.
+    pub fn logout(&self, who: &Identity) {
+        self.note(who, "Logout", None, "HTTP session", None, true);
     }
 
     pub(crate) fn decision(
@@ -91,13 +96,13 @@ impl Audit {
         name: &str,
         is_allowed: bool,
     ) {
-        self.note(who, request, Some(right), (name, None), is_allowed);
+        self.note(who, request, Some(right), name, None, is_allowed);
     }
 
     /// Records an allowed cluster-level change. The caller must limit the names in `detail` with
     /// [`bounded`].
     pub(crate) fn change(&self, who: &Identity, request: &'static str, right: Right, detail: &str) {
-        self.note(who, request, Some(right), (CLUSTER, Some(detail)), true);
+        self.note(who, request, Some(right), CLUSTER, Some(detail), true);
     }
 
     fn note(
@@ -105,7 +110,8 @@ impl Audit {
         who: &Identity,
         request: &'static str,
         right: Option<Right>,
-        (name, detail): (&str, Option<&str>),
+        name: &str,
+        detail: Option<&str>,
         is_allowed: bool,
     ) {
         use Operation::{Alter, AlterConfigs, Create, CreateTokens, Delete};
@@ -117,7 +123,8 @@ impl Audit {
             Some(Right(Create | Delete | Alter | AlterConfigs | CreateTokens, _)) => Kind::Change,
             _ => Kind::Use,
         };
-        let (mut who, name) = (who.clone(), bounded(name).to_owned());
+        let mut who = who.clone();
+        let name = bounded(name).to_owned();
         if who.principal.0.len() > NAME_BYTES_MAX {
             who.principal.0 = bounded(&who.principal.0).into();
         }
@@ -150,7 +157,8 @@ impl Audit {
     /// Drains the queued lines. Also returns the number of events dropped since the last call
     /// because a buffer was full.
     pub fn take(&self, with_repeats: bool) -> (Vec<String>, usize) {
-        let (mut events, mut lost) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut lost = 0;
         for buffer in &self.buffers {
             let mut buffer = buffer.lock();
             let taken = std::mem::take(&mut *buffer);

@@ -98,8 +98,8 @@ impl Requester {
         self.record(right, name, self.has(right, name))
     }
 
-    /// Checks the first of two alternative rights. Only a success is audited, because lacking this
-    /// right is not yet a denial.
+    /// Checks the first of two alternative rights. Only a success is written to the audit log,
+    /// because a principal that lacks this right may still have the other one.
     fn may_already(&self, right: Right, name: &str) -> bool {
         self.has(right, name) && self.record(right, name, true)
     }
@@ -180,17 +180,14 @@ pub(crate) enum GuardOutcome<T> {
 }
 
 impl<T: 'static> GuardOutcome<T> {
-    fn amend(change: impl FnOnce(&mut T, &Requester) + Send + 'static) -> GuardOutcome<T> {
-        GuardOutcome::Amend(Box::new(change))
-    }
-
     fn adding<E: Send + 'static>(
         refused: Vec<E>,
         to: fn(&mut T) -> &mut Vec<E>,
     ) -> GuardOutcome<T> {
-        match refused.is_empty() {
-            true => GuardOutcome::Pass,
-            false => GuardOutcome::amend(move |response, _| to(response).extend(refused)),
+        if refused.is_empty() {
+            GuardOutcome::Pass
+        } else {
+            GuardOutcome::Amend(Box::new(move |response, _| to(response).extend(refused)))
         }
     }
 

@@ -14,14 +14,15 @@ use ottla_config::{Config, Listener, SecurityProtocol};
 use ottla_controller::command::{RegisterBroker, RegisterBrokerError};
 use ottla_controller::decide::supported_features;
 use ottla_controller::image::BrokerImage;
-use ottla_controller::raft::read_bootstrap;
-use ottla_controller::record::BrokerEndpoint;
+use ottla_controller::raft::{QuorumSettings, read_bootstrap};
+use ottla_controller::record::{BrokerEndpoint, ControllerAddress};
 use ottla_controller::{
     Command, CommandReply, Controller, ControllerError, ControllerOptions, Refusal,
 };
 use ottla_metrics::Metrics;
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::clock::Clock;
+use ottla_replica::disk_health::DiskHealth;
 use ottla_replica::log_dirs::{LogDir, LogDirs};
 use ottla_replica::trust::LastRun;
 use ottla_storage::disk::Disk;
@@ -41,18 +42,18 @@ use crate::services::Services;
 /// Why a broker could not join its cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
-    #[error("the cluster metadata cannot be opened: {0}")]
+    #[error("could not open the cluster metadata: {0}")]
     Controller(#[from] ControllerError),
-    #[error("the broker cannot join its cluster: {0}")]
+    #[error("could not register the broker with the cluster: {0}")]
     Registration(#[from] RegisterBrokerError),
-    #[error("the controller refused the broker: {0}")]
+    #[error("the controller rejected the broker's registration: {0}")]
     Refused(Refusal),
     #[error(
-        "its data belongs to a cluster whose metadata is with nodes {0}: name them in \
-         controller.quorum.voters (`ottla dev --brokers 3` does)"
+        "the data directory belongs to a cluster whose metadata quorum consists of nodes {0}: \
+         list them in controller.quorum.voters (`ottla dev --brokers 3` does so)"
     )]
     NeedsPeers(String),
-    #[error("the other nodes do not take this one in: {0}")]
+    #[error("the other nodes rejected this node: {0}")]
     Unwanted(String),
 }
 
@@ -96,12 +97,28 @@ pub struct Environment {
     pub services: Services,
 }
 
-/// Returns the node id and cluster id that the directories must match.
+/// Returns the node id and cluster id that the data directories must have in their
+/// `meta.properties`.
 pub fn wanted(config: &Config) -> Wanted {
     Wanted {
         node_id: BrokerId(config.node_id),
         cluster_id: config.cluster_id.clone(),
         may_be_new: true,
+    }
+}
+
+/// Returns the settings that this node announces to the quorum leader.
+pub fn quorum_settings(config: &Config) -> QuorumSettings {
+    let replication = &config.replication;
+    let address = replication.controller_address.as_ref();
+    QuorumSettings {
+        listed_voters: replication.voters.iter().map(|voter| voter.id).collect(),
+        address: address
+            .filter(|_| replication.is_controller)
+            .map(|address| ControllerAddress {
+                host: Arc::from(address.host.as_str()),
+                port: address.port,
+            }),
     }
 }
 
@@ -116,8 +133,6 @@ pub fn new_ids(rng: &mut StdRng) -> NewIds {
 /// The additional startup inputs for a node in a multi-node cluster.
 pub struct Joining<'a> {
     pub cluster_peers: ClusterPeers,
-    /// True if this node has no metadata and will receive it from an existing quorum.
-    pub joins: bool,
     pub others: &'a dyn PeerWaiter,
 }
 
@@ -141,13 +156,7 @@ pub fn boot(
     joining: Option<Joining<'_>>,
 ) -> Result<(Arc<Broker>, ControllerDriver), BootError> {
     let clock = &environment.clock;
-    let (others, cluster_peers) = match joining {
-        Some(joining) => (
-            Some(joining.others),
-            Some((joining.cluster_peers, joining.joins)),
-        ),
-        None => (None, None),
-    };
+    let (others, cluster_peers) = joining.map(|it| (it.others, it.cluster_peers)).unzip();
     let mut registering =
         BrokerRegistration::begin(config, home, clock.now(), rng, port_of, cluster_peers)?;
     if let Some(others) = others {
@@ -178,28 +187,26 @@ pub struct BrokerRegistration {
 }
 
 impl BrokerRegistration {
-    /// Opens the controller. `cluster_peers` holds the peers, and whether this node has no metadata
-    /// and is joining an existing quorum.
+    /// Opens the controller. `cluster_peers` is `None` for a single node.
     pub fn begin(
         config: &Config,
         home: &NodeDirectories,
         now: Instant,
         rng: &mut StdRng,
         port_of: impl Fn(&Listener) -> u16,
-        cluster_peers: Option<(ClusterPeers, bool)>,
+        cluster_peers: Option<ClusterPeers>,
     ) -> Result<BrokerRegistration, BootError> {
         let node = BrokerId(config.node_id);
         let mut options = match &cluster_peers {
-            Some((cluster_peers, _)) => {
-                ControllerOptions::new(node, cluster_peers.voters.clone(), rng.random())
-            }
+            Some(peers) => ControllerOptions::new(node, peers.voters.clone(), rng.random()),
             None => ControllerOptions::single(node, rng.random()),
         };
         options.cluster_id = Some(Arc::from(home.cluster_id.as_str()));
+        options.settings = quorum_settings(config);
         options.bootstrap_records = read_bootstrap(&*home.metadata)?;
         options.limits.min_insync_replicas = config.topic_defaults.min_insync_replicas as usize;
         options.limits.unclean_elections = config.topic_defaults.unclean_leader_election;
-        options.joins = cluster_peers.as_ref().is_some_and(|(_, joins)| *joins);
+        options.joins = cluster_peers.as_ref().is_some_and(|peers| peers.joins);
         let controller = Controller::open(Arc::clone(&home.metadata), options, now)?;
         let voters = controller.quorum().voters;
         if cluster_peers.is_none() && voters.len() > 1 {
@@ -207,6 +214,7 @@ impl BrokerRegistration {
             return Err(BootError::NeedsPeers(ids.join(", ")));
         }
         let image = controller.image();
+        let disks = DiskHealth::new(LogDirs::new(home.log_dirs.clone()));
         Ok(BrokerRegistration {
             found_to: controller.last_position(),
             previous: cluster_peers
@@ -217,11 +225,7 @@ impl BrokerRegistration {
                 .is_broker
                 .then(|| registration(config, home, rng, port_of)),
             is_alone: cluster_peers.is_none(),
-            driver: ControllerDriver::new(
-                controller,
-                cluster_peers.map(|(cluster_peers, _)| cluster_peers),
-                now,
-            ),
+            driver: ControllerDriver::new(controller, cluster_peers, disks, now),
             is_asked: false,
             answer: Arc::default(),
         })
@@ -304,12 +308,11 @@ impl BrokerRegistration {
             image: self.driver.controller().image(),
             controller: Arc::clone(self.driver.event_queue()) as _,
             log_dirs: LogDirs::new(home.log_dirs.clone()),
+            partitions: Arc::clone(&self.driver.event_queue().heartbeats.disks.partitions),
             images: home.images.clone(),
             memory_bytes: home.memory_bytes,
             seed: rng.random(),
         });
-        let heartbeats = &self.driver.event_queue().heartbeats;
-        heartbeats.watch_disks(&broker.replicas);
         (broker, self.driver)
     }
 
@@ -325,8 +328,9 @@ impl BrokerRegistration {
             epoch: Some(previous.epoch),
             log_dirs: previous.log_dirs.clone(),
             may_lack_logs: home.has_dropped_dir || previous.log_dirs.iter().any(is_gone),
-            // A broker epoch is the metadata log offset of the broker's registration.
-            is_metadata_older: self.found_to.0 < previous.epoch.0,
+            // A broker epoch is the metadata log offset of the broker's registration. A copy has an
+            // older log, whereas a node that rejoins a recovered quorum has none.
+            is_metadata_older: (1..previous.epoch.0).contains(&self.found_to.0),
         }
     }
 }

@@ -2,8 +2,9 @@
 //! through which handlers access it.
 //!
 //! The core does not use tokio, files or clocks directly; its creator injects these dependencies.
-//! The tokio runtime code (`start.rs`, `net/`) and the simulator build the same core.
+//! The server (`server/src/start.rs`) and the simulator build the same core.
 
+use ottla_metrics::last_hour::LastHour;
 use std::sync::Arc;
 
 use ottla_config::Config;
@@ -14,7 +15,7 @@ use ottla_replica::clock::Clock;
 use ottla_replica::cold_reads::ColdReads;
 use ottla_replica::flusher::FlushQueue;
 use ottla_replica::listener::PartitionListener;
-use ottla_replica::log_dirs::LogDirs;
+use ottla_replica::log_dirs::{LogDirs, NoRoom};
 use ottla_replica::manager::{self, ReplicaManager};
 use ottla_replica::metadata::MetadataCache;
 use ottla_replica::mover::Mover;
@@ -69,12 +70,16 @@ pub struct Broker {
     pub coordinators: Coordinators,
     pub inter_broker: Arc<InterBroker>,
     pub states: Arc<States>,
+    /// Why the balancer cannot continue, if it runs on this broker.
+    pub balancer_obstacles: Arc<Mutex<Vec<String>>>,
     pub clients: Clients,
     pub(crate) quota_buckets: Mutex<Buckets>,
     pub logins: Logins,
     pub subscriptions: Subscriptions,
     pub traces: Arc<Traces>,
     pub audit: Arc<Audit>,
+    /// The samples for charts, which the HTTP service takes.
+    pub last_hour: LastHour,
     pub(crate) batch_times: BatchTimes,
     pub links: Option<Arc<dyn Runner>>,
     pub certificates: Arc<Certificates>,
@@ -98,6 +103,23 @@ pub struct Topics<'a> {
     pub metadata: &'a MetadataCache,
     pub controller: &'a dyn ControllerHandle,
     pub log_dirs: &'a LogDirs,
+}
+
+impl Topics<'_> {
+    /// Fails if this is the only broker and all its log directories are cordoned. With other
+    /// brokers, the controller places new partitions on those.
+    pub fn takes_more(&self) -> Result<(), NoRoom> {
+        let has_others = || {
+            self.metadata
+                .image()
+                .brokers
+                .iter()
+                .any(|one| one.id != self.node_id)
+        };
+        self.log_dirs
+            .takes_more()
+            .or_else(|error| if has_others() { Ok(()) } else { Err(error) })
+    }
 }
 
 /// Capability bundle for topic and broker configuration: DescribeConfigs, AlterConfigs,
@@ -168,6 +190,8 @@ pub struct Seams {
     pub image: Arc<MetadataImage>,
     pub controller: Arc<dyn ControllerHandle>,
     pub log_dirs: LogDirs,
+    /// An empty map for this broker's partitions, which the heartbeats share.
+    pub partitions: Arc<PartitionMap>,
     /// The location of the state stores for the coordinators' logs, or `None` if there are no state
     /// stores.
     pub images: Option<Arc<dyn StateStoreHome>>,
@@ -193,6 +217,7 @@ impl Broker {
             lease: Arc::clone(seams.controller.lease()),
             last_run: seams.last_run,
             log_dirs: seams.log_dirs,
+            partitions: seams.partitions,
             memory_bytes: seams.memory_bytes,
             seed: chance.random(),
         });
@@ -247,6 +272,7 @@ impl Broker {
             metrics: seams.metrics,
             producer_ids,
             states: Arc::new(states),
+            balancer_obstacles: Arc::default(),
             coordinators,
             inter_broker,
             clients: Clients::default(),
@@ -260,6 +286,7 @@ impl Broker {
                 StdRng::seed_from_u64(!seams.seed).random(),
             )),
             audit: Arc::new(Audit::new(&config, Arc::clone(&seams.clock))),
+            last_hour: LastHour::default(),
             batch_times: BatchTimes::default(),
             links: seams.services.links,
             certificates: seams.certificates,
@@ -273,7 +300,8 @@ impl Broker {
         })
     }
 
-    /// Recovery and metadata changes report the partitions of the coordinators to it.
+    /// Returns the listener through which recovery and metadata changes tell the coordinators which
+    /// partitions this broker hosts.
     pub fn partition_listener(&self) -> Arc<dyn PartitionListener> {
         Arc::new(self.coordinators.clone())
     }

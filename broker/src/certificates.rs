@@ -19,24 +19,24 @@ use crate::log_rate_limiter::LogRateLimiter;
 /// The TLS configuration of all listeners; see the module documentation.
 #[derive(Default)]
 pub struct Certificates {
-    listeners: BTreeMap<ListenerName, OfListener>,
+    listeners: BTreeMap<ListenerName, ListenerCertificates>,
     refused: LogRateLimiter,
 }
 
-struct OfListener {
-    sides: ArcSwap<Sides>,
-    /// The material that was last read, and whether it was valid.
+struct ListenerCertificates {
+    configs: ArcSwap<TlsConfigs>,
+    /// The keys and certificates that were last read from the files, and whether they were valid.
     last: Mutex<(Result<Material, TlsError>, bool)>,
 }
 
-struct Sides {
+struct TlsConfigs {
     server: Option<Arc<Server>>,
     client: Option<Arc<ClientConfig>>,
 }
 
-impl Sides {
-    fn new(material: &Material, (accepts, connects): (bool, bool)) -> Result<Sides, TlsError> {
-        Ok(Sides {
+impl TlsConfigs {
+    fn new(material: &Material, (accepts, connects): (bool, bool)) -> Result<TlsConfigs, TlsError> {
+        Ok(TlsConfigs {
             server: accepts
                 .then(|| material.server())
                 .transpose()?
@@ -70,9 +70,9 @@ impl Certificates {
             }
             let failed = |error| (name.clone(), error);
             let material = ottla_config::tls::read(settings).map_err(failed)?;
-            let sides = ArcSwap::from_pointee(Sides::new(&material, uses).map_err(failed)?);
+            let configs = ArcSwap::from_pointee(TlsConfigs::new(&material, uses).map_err(failed)?);
             let last = Mutex::new((Ok(material), true));
-            listeners.insert(name.clone(), OfListener { sides, last });
+            listeners.insert(name.clone(), ListenerCertificates { configs, last });
         }
         let refused = LogRateLimiter::default();
         Ok(Certificates { listeners, refused })
@@ -89,11 +89,11 @@ impl Certificates {
 
     /// Returns `None` if the listener does not use TLS.
     pub fn server(&self, listener: &ListenerName) -> Option<Arc<Server>> {
-        self.listeners.get(listener)?.sides.load().server.clone()
+        self.listeners.get(listener)?.configs.load().server.clone()
     }
 
     pub fn client(&self, listener: &ListenerName) -> Option<Arc<ClientConfig>> {
-        self.listeners.get(listener)?.sides.load().client.clone()
+        self.listeners.get(listener)?.configs.load().client.clone()
     }
 
     /// The TLS configuration for connections to the inter-broker listener of any broker.
@@ -102,7 +102,7 @@ impl Certificates {
     }
 
     pub(crate) fn samples(&self) -> Vec<CertificateSample> {
-        let sample = |(name, listener): (&ListenerName, &OfListener)| {
+        let sample = |(name, listener): (&ListenerName, &ListenerCertificates)| {
             Some(CertificateSample {
                 listener: Arc::clone(&name.0),
                 expires: self.server(name)?.expires,
@@ -118,28 +118,38 @@ impl Certificates {
         use io::ErrorKind::{InvalidData, PermissionDenied};
         let is_refusal = matches!(error.kind(), InvalidData | PermissionDenied);
         if is_refusal && let Some(left_out) = self.refused.admit(now) {
-            tracing::warn!(peer, left_out, "no secure connection: {}", explain(error));
+            tracing::warn!(
+                peer,
+                left_out,
+                "could not establish a secure connection: {}",
+                explain(error)
+            );
         }
         is_refusal
     }
 }
 
-impl OfListener {
+impl ListenerCertificates {
     fn reload(&self, listener: &ListenerName, settings: &Settings, uses: (bool, bool)) {
         let read = ottla_config::tls::read(settings);
         if self.last.lock().0 == read {
             return;
         }
         let material = read.as_ref().map_err(TlsError::clone);
-        let sides = material.and_then(|material| Sides::new(material, uses));
-        let is_sound = sides.is_ok();
-        match sides {
-            Ok(sides) => {
-                self.sides.store(Arc::new(sides));
-                tracing::info!(%listener, "new certificates are in force");
+        let configs = material.and_then(|material| TlsConfigs::new(material, uses));
+        let is_valid = configs.is_ok();
+        match configs {
+            Ok(configs) => {
+                self.configs.store(Arc::new(configs));
+                tracing::info!(%listener, "reloaded the TLS certificates");
             }
-            Err(error) => tracing::warn!(%listener, "the old certificates stay in force: {error}"),
+            Err(error) => {
+                tracing::warn!(
+                    %listener,
+                    "could not reload the TLS certificates; the old ones remain in use: {error}"
+                )
+            }
         }
-        *self.last.lock() = (read, is_sound);
+        *self.last.lock() = (read, is_valid);
     }
 }

@@ -42,8 +42,9 @@ use timeouts::{Activity, Timeouts};
 
 /// The maximum number of in-flight requests (started but not yet answered) per connection.
 const IN_FLIGHT_MAX: usize = 64;
-/// The weight of a full request. A small Produce request counts as only a fraction of this, because
-/// librdkafka sends one per partition and 64 of them per fsync are too few on a slow disk.
+/// The weight of one request towards the in-flight limit. A small Produce request weighs only a
+/// fraction of this, because librdkafka sends one per partition and 64 of them per fsync are too
+/// few on a slow disk.
 const REQUEST_WEIGHT: usize = 16;
 const PRODUCE_BYTES_PER_WEIGHT: usize = 16 << 10;
 /// Limits on the work done in one `process` call, so that one connection cannot starve others.
@@ -152,7 +153,8 @@ impl Connection {
             .set_identity(Identity::new(principal, self.client.peer.ip()));
     }
 
-    /// Returns the buffer to read into. It always has spare capacity.
+    /// Returns the buffer that the driver reads from the socket into. The buffer always has spare
+    /// capacity.
     pub fn read_buffer(&mut self) -> &mut BytesMut {
         self.input.buffer()
     }
@@ -181,11 +183,11 @@ impl Connection {
         let last = self.in_flight.back().map(|request| &request.answer);
         matches!(last, Some(Pending::Parked(parked)) if parked.holds_back())
             || self.throttle.muted_until().is_some()
-            || self.shut().is_some()
+            || self.auth_close_reason().is_some()
     }
 
-    fn shut(&self) -> Option<CloseReason> {
-        self.authenticator.as_ref()?.shut()
+    fn auth_close_reason(&self) -> Option<CloseReason> {
+        self.authenticator.as_ref()?.auth_close_reason()
     }
 
     fn login_deadline(&self) -> Option<Instant> {
@@ -218,14 +220,15 @@ impl Connection {
         let more = self.begin_requests(now);
         self.append_coalesced();
         self.collect(now);
-        self.watch_client(now);
+        self.check_timeouts(now);
         self.work_deadline = self.earliest_work(now);
         self.throttle.worked_since(&self.broker, now);
         more && self.close.is_none()
     }
 
     fn begin_requests(&mut self, now: Instant) -> bool {
-        let (mut frames, mut bytes) = (0, 0);
+        let mut frames = 0;
+        let mut bytes = 0;
         while self.close.is_none() && !self.is_full() {
             if self.output_bytes >= OUTPUT_BYTES_MAX {
                 return !self.input.is_empty();
@@ -266,13 +269,15 @@ impl Connection {
 
     /// Closes the connection if the client has exceeded a timeout. `process` does this too; call
     /// this method when nothing can be processed because the client is not reading its responses.
-    pub fn watch_client(&mut self, now: Instant) {
+    pub fn check_timeouts(&mut self, now: Instant) {
         let reason = self.timeouts.check(now, self.activity());
-        let shut = self.shut().filter(|_| self.in_flight.is_empty());
+        let auth_close_reason = self
+            .auth_close_reason()
+            .filter(|_| self.in_flight.is_empty());
         let late = self.login_deadline().filter(|at| *at <= now);
         self.close = self
             .close
-            .or(shut)
+            .or(auth_close_reason)
             .or(reason)
             .or_else(|| late.map(|_| CloseReason::NoLogin));
     }
@@ -479,11 +484,12 @@ impl Connection {
 }
 
 fn weight(api: Option<&Api>, frame_bytes: usize) -> usize {
-    match api.is_some_and(|api| api.key == ApiKey::Produce as i16) {
-        true => frame_bytes
+    if api.is_some_and(|api| api.key == ApiKey::Produce as i16) {
+        frame_bytes
             .div_ceil(PRODUCE_BYTES_PER_WEIGHT)
-            .min(REQUEST_WEIGHT),
-        false => REQUEST_WEIGHT,
+            .min(REQUEST_WEIGHT)
+    } else {
+        REQUEST_WEIGHT
     }
 }
 

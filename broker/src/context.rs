@@ -1,7 +1,9 @@
-//! What a handler knows about the request it answers, and the one way to wait for the controller.
+//! The context that a handler gets with each request, and the method with which it submits a
+//! command to the controller and waits for the reply.
 //!
-//! The context names the whole `Broker`, so only request handling may import this module. The parts
-//! of a broker, such as the coordinators, take the signal and the time as plain arguments.
+//! The context refers to the whole `Broker`, so only request handling may import this module. The
+//! components of a broker, such as the coordinators, take the connection's signal and the time as
+//! plain arguments.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use parking_lot::Mutex;
 use crate::broker::Broker;
 use crate::errors::TimedOut;
 use crate::observe::clients::Client;
-use crate::reply::{Parked, Reply};
+use crate::reply::Reply;
 
 /// The context of one request. A handler receives it together with the capability bundle named in
 /// its API row.
@@ -60,58 +62,21 @@ impl RequestContext<'_> {
         watch: impl FnOnce(&CommandReply) + Send + 'static,
         translate: impl FnOnce(Result<CommandReply, TimedOut>) -> T + Send + 'static,
     ) -> Reply<T> {
-        let slot = Arc::new(ReplySlot {
-            reply: Mutex::new(None),
-            waiter: Waiter::new(self.signal),
-        });
+        let slot = Arc::new(Mutex::new(None));
+        let waiter = Waiter::new(self.signal);
         let filled = Arc::clone(&slot);
-        self.broker.controller.submit(
-            command,
-            Box::new(move |reply| {
-                watch(&reply);
-                *filled.reply.lock() = Some(reply);
-                filled.waiter.fire();
-            }),
-        );
-        Reply::Parked(Box::new(AwaitController {
-            slot,
-            deadline: deadline_after_ms(self.now, timeout_ms),
-            translate: Some(translate),
-        }))
-    }
-}
-
-struct ReplySlot {
-    reply: Mutex<Option<CommandReply>>,
-    waiter: Arc<Waiter>,
-}
-
-struct AwaitController<F> {
-    slot: Arc<ReplySlot>,
-    deadline: Instant,
-    translate: Option<F>,
-}
-
-impl<T, F> Parked<T> for AwaitController<F>
-where
-    F: FnOnce(Result<CommandReply, TimedOut>) -> T + Send,
-{
-    fn waiter(&self) -> &Arc<Waiter> {
-        &self.slot.waiter
-    }
-
-    fn deadline(&self) -> Option<Instant> {
-        Some(self.deadline)
-    }
-
-    fn resume(&mut self, now: Instant) -> Option<T> {
-        self.slot.waiter.rearm();
-        let outcome = match self.slot.reply.lock().take() {
-            Some(reply) => Ok(reply),
-            None if now >= self.deadline => Err(TimedOut),
-            None => return None,
+        let wakeup = Arc::clone(&waiter);
+        let done = move |reply| {
+            watch(&reply);
+            *filled.lock() = Some(reply);
+            wakeup.fire();
         };
-        let translate = self.translate.take()?;
-        Some(translate(outcome))
+        self.broker.controller.submit(command, Box::new(done));
+        let deadline = deadline_after_ms(self.now, timeout_ms);
+        let poll = move |is_late: bool| {
+            let reply = slot.lock().take();
+            reply.map(Ok).or_else(|| is_late.then_some(Err(TimedOut)))
+        };
+        Reply::parked(waiter, deadline, poll).map(translate)
     }
 }

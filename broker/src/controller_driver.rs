@@ -21,13 +21,15 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use ottla_controller::decide::ReportedEnds;
-use ottla_controller::record::BrokerEpoch;
+use ottla_controller::raft::{Announcement, PeerHistory};
+use ottla_controller::record::{BrokerEpoch, ControllerAddress};
 use ottla_controller::version::ClusterVersions;
 use ottla_controller::{
     Command, CommandReply, Controller, ControllerError, Event, LogEnd, QuorumState, Refusal,
     StepError,
 };
 use ottla_protocol::types::{BrokerId, Offset};
+use ottla_replica::disk_health::DiskHealth;
 use ottla_replica::lease::Lease;
 use ottla_replica::task::Notifier;
 use parking_lot::Mutex;
@@ -45,13 +47,13 @@ const LEADER_WAIT_MAX: Duration = Duration::from_secs(30);
 /// A gap this long between iterations means that the process was paused or blocked on its disk.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The interval between a fenced broker's requests to be unfenced.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+const UNFENCE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long an unclean leader election waits for live replicas to report their log ends.
 const REPORTS_WAIT: Duration = Duration::from_secs(2);
 /// How often the quorum leader checks for stalled or full disks.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The extra tick delay on an idle single node, which has no peers to send heartbeats to.
-const REST: Duration = Duration::from_secs(1);
+const IDLE_TICK_DELAY: Duration = Duration::from_secs(1);
 
 /// The outcome of forwarding a command to the quorum leader.
 pub enum ForwardOutcome {
@@ -102,10 +104,26 @@ pub struct PendingCommand {
     done: Done,
     /// Whether the command came from another node. Such a command is handled locally or rejected,
     /// and never forwarded again.
-    is_foreign: bool,
+    is_forwarded: bool,
     give_up_at: Option<Instant>,
     /// The deadline until which an unclean leader election waits for the reports of live replicas.
     reports_due: Option<Instant>,
+}
+
+impl PendingCommand {
+    fn new(command: Command, done: Done, is_forwarded: bool) -> PendingCommand {
+        PendingCommand {
+            command,
+            done,
+            is_forwarded,
+            give_up_at: None,
+            reports_due: None,
+        }
+    }
+
+    fn refuse(self, refusal: Refusal) {
+        (self.done)(CommandReply::Refused(refusal));
+    }
 }
 
 /// The controller's queue of commands and events. It also publishes the quorum state to other
@@ -118,6 +136,7 @@ pub struct ControllerQueue {
     /// The quorum state as reported by the leader, if that is another node.
     seen_by_leader: ArcSwap<Option<QuorumState>>,
     versions: ArcSwap<ClusterVersions>,
+    voter_addresses: Mutex<Vec<(BrokerId, ControllerAddress)>>,
     applied: AtomicI64,
     standing: Mutex<MembershipState>,
     log_end: Mutex<LogEnd>,
@@ -138,6 +157,7 @@ impl ControllerQueue {
             quorum: ArcSwap::from_pointee(controller.quorum()),
             versions: ArcSwap::from_pointee(controller.versions()),
             seen_by_leader: ArcSwap::default(),
+            voter_addresses: Mutex::new(controller.voter_addresses()),
             applied: AtomicI64::new(0),
             standing: Mutex::new(MembershipState::Starting),
             log_end: Mutex::new(controller.log_end()),
@@ -150,10 +170,11 @@ impl ControllerQueue {
         })
     }
 
-    /// Lets the simulator falsify this node's own commands that wait.
+    /// Lets the simulator inject faults by modifying the queued commands that originate on this
+    /// node.
     pub fn edit_commands(&self, mut edit: impl FnMut(&mut Command)) {
         let mut waiting = self.posted.lock();
-        let own = waiting.iter_mut().flatten().filter(|it| !it.is_foreign);
+        let own = waiting.iter_mut().flatten().filter(|it| !it.is_forwarded);
         own.for_each(|posted| edit(&mut posted.command));
     }
 
@@ -165,9 +186,10 @@ impl ControllerQueue {
     /// Records a peer's heartbeat immediately, however busy this node's controller and disk are.
     /// Returns true if the peer has no lease yet and should be sent a heartbeat right away.
     pub fn greeted(&self, greeting: Greeting, now: Instant) -> bool {
-        let from = (greeting.node, greeting.incarnation);
-        let heartbeat = greeting.heartbeat.clone();
-        let is_first = heartbeat.is_some_and(|said| self.heartbeats.heard(from, said, now));
+        let is_first = greeting.heartbeat.clone().is_some_and(|heartbeat| {
+            self.heartbeats
+                .heard(greeting.node, greeting.incarnation, heartbeat, now)
+        });
         self.notify(ControllerEvent::Greeted(Box::new(greeting)));
         is_first
     }
@@ -194,33 +216,28 @@ impl ControllerQueue {
         *self.log_end.lock()
     }
 
+    /// Returns the addresses of the voters, as far as this node's metadata has them.
+    pub fn voter_addresses(&self) -> Vec<(BrokerId, ControllerAddress)> {
+        self.voter_addresses.lock().clone()
+    }
+
     /// Marks this broker as shutting down, so that it does not ask to be unfenced.
     pub fn set_stopping(&self) {
         self.stopping.store(true, Ordering::Release);
     }
 
     /// Submits a command that another node forwarded to this node as the quorum leader.
-    pub fn submit_foreign(&self, command: Command, done: Done) {
-        self.post(PendingCommand {
-            command,
-            done,
-            is_foreign: true,
-            give_up_at: None,
-            reports_due: None,
-        });
+    pub fn submit_forwarded(&self, command: Command, done: Done) {
+        self.post(PendingCommand::new(command, done, true));
     }
 
     fn post(&self, posted: PendingCommand) {
         let mut waiting = self.posted.lock();
-        match waiting.as_mut() {
-            Some(waiting) => waiting.push(posted),
-            None => {
-                drop(waiting);
-                let leader = None;
-                (posted.done)(CommandReply::Refused(Refusal::NotLeader { leader }));
-                return;
-            }
-        }
+        let Some(queue) = waiting.as_mut() else {
+            drop(waiting);
+            return posted.refuse(Refusal::NotLeader { leader: None });
+        };
+        queue.push(posted);
         drop(waiting);
         self.notifier.notify();
     }
@@ -241,7 +258,7 @@ impl ControllerQueue {
     fn close(&self) {
         let waiting = self.posted.lock().take().unwrap_or_default();
         for posted in waiting {
-            (posted.done)(CommandReply::Refused(Refusal::NotLeader { leader: None }));
+            posted.refuse(Refusal::NotLeader { leader: None });
         }
     }
 }
@@ -252,13 +269,7 @@ impl ControllerHandle for ControllerQueue {
             done(CommandReply::Refused(Refusal::Overloaded));
             return;
         }
-        self.post(PendingCommand {
-            command,
-            done,
-            is_foreign: false,
-            give_up_at: None,
-            reports_due: None,
-        });
+        self.post(PendingCommand::new(command, done, false));
     }
 
     fn quorum(&self) -> QuorumState {
@@ -276,8 +287,8 @@ impl ControllerHandle for ControllerQueue {
         self.versions.load_full()
     }
 
-    fn history(&self, lent: HistoryCallback) {
-        self.notify(ControllerEvent::WantsHistory(lent));
+    fn history(&self, callback: HistoryCallback) {
+        self.notify(ControllerEvent::WantsHistory(callback));
     }
 
     fn is_stalled(&self, now: Instant) -> bool {
@@ -303,19 +314,23 @@ pub struct ClusterPeers {
     pub session: Duration,
     /// The incarnation id of this process, as sent in its heartbeats.
     pub incarnation: Uuid,
+    /// True if this node has no metadata and will receive it from an existing quorum.
+    pub joins: bool,
 }
 
-/// The controller together with its commands that await a reply.
+/// Drives the controller, and tracks the commands that await its reply.
 pub struct ControllerDriver {
     controller: Controller,
     event_queue: Arc<ControllerQueue>,
-    owed: BTreeMap<u64, (Option<Command>, PendingCommand)>,
+    awaiting_reply: BTreeMap<u64, (Option<Command>, PendingCommand)>,
     /// `None` in a single-node cluster.
     cluster_peers: Option<ClusterPeers>,
     /// Commands that are waiting for a quorum leader to be known.
     leaderless: Vec<PendingCommand>,
     /// Nodes whose process is known to have exited.
     ended: BTreeSet<BrokerId>,
+    /// Nodes that may be from before a recovery of the quorum. Their Raft messages are dropped.
+    obsolete: BTreeSet<BrokerId>,
     /// The time of the last iteration, and the time since which this node has run without a long
     /// pause. Heartbeats sent during a pause may not have been received yet.
     last_turn: Option<Instant>,
@@ -331,20 +346,22 @@ impl ControllerDriver {
     pub fn new(
         controller: Controller,
         cluster_peers: Option<ClusterPeers>,
+        disks: DiskHealth,
         now: Instant,
     ) -> ControllerDriver {
         let (incarnation, session) = match &cluster_peers {
             Some(cluster_peers) => (cluster_peers.incarnation, cluster_peers.session),
             None => (Uuid::nil(), Duration::ZERO),
         };
-        let heartbeats = Heartbeats::new(controller.node_id(), incarnation, session, now);
+        let heartbeats = Heartbeats::new(controller.node_id(), incarnation, session, disks, now);
         ControllerDriver {
             event_queue: ControllerQueue::new(&controller, heartbeats),
             controller,
-            owed: BTreeMap::new(),
+            awaiting_reply: BTreeMap::new(),
             cluster_peers,
             leaderless: Vec::new(),
             ended: BTreeSet::new(),
+            obsolete: BTreeSet::new(),
             last_turn: None,
             awake_since: None,
             unfence_requested_at: None,
@@ -374,7 +391,7 @@ impl ControllerDriver {
         self.controller.note_wall_time(now_ms);
         let news = std::mem::take(&mut *self.event_queue.news.lock());
         for news in news {
-            self.handle_event(news);
+            self.handle_event(news).inspect_err(|_| self.stop())?;
         }
         let mut waiting = std::mem::take(&mut self.leaderless);
         waiting.extend(self.event_queue.take());
@@ -413,11 +430,12 @@ impl ControllerDriver {
         if !events.is_empty() {
             crate::observe::changes::log_quorum(&self.event_queue.quorum.load(), &quorum);
             self.event_queue.quorum.store(Arc::new(quorum));
+            *self.event_queue.voter_addresses.lock() = self.controller.voter_addresses();
             let applied = self.controller.image().applied;
             self.event_queue.applied.store(applied.0, Ordering::Release);
         }
         for event in events {
-            self.carry_out(event);
+            self.handle_output(event);
         }
         Ok(())
     }
@@ -460,8 +478,9 @@ impl ControllerDriver {
         quorum
     }
 
-    fn handle_event(&mut self, news: ControllerEvent) {
+    fn handle_event(&mut self, news: ControllerEvent) -> Result<(), ControllerError> {
         match news {
+            ControllerEvent::Raft { from, .. } if self.obsolete.contains(&from) => {}
             ControllerEvent::Raft { from, message } => {
                 self.ended.remove(&from);
                 match self.controller.step(from, &message) {
@@ -480,27 +499,14 @@ impl ControllerDriver {
                     }
                 }
             }
-            ControllerEvent::Greeted(greeting) => {
-                let (node, is_joining) =
-                    (greeting.node, greeting.standing == MembershipState::Empty);
-                self.ended.remove(&node);
-                self.controller
-                    .greeted(node, greeting.incarnation, greeting.votes, is_joining);
-                self.controller.note_version(node, greeting.version);
-                if let Some(said) = greeting.heartbeat {
-                    self.controller
-                        .on_peer_heartbeat(node, said.term, said.leader);
-                    self.controller
-                        .note_log_end(node, greeting.incarnation, greeting.log_end);
-                }
-            }
+            ControllerEvent::Greeted(greeting) => self.handle_greeting(*greeting)?,
             ControllerEvent::Ended(node) => {
                 self.controller.expire_version(node);
                 if self.ended.insert(node) {
                     self.controller.peer_ended(node);
                 }
             }
-            ControllerEvent::WantsHistory(lent) => lent(self.controller.history()),
+            ControllerEvent::WantsHistory(callback) => callback(self.controller.history()),
             ControllerEvent::Leaves => {
                 self.controller.prepare_stop();
                 self.controller.hand_over(|_| true);
@@ -511,6 +517,39 @@ impl ControllerDriver {
                 }
             }
         }
+        Ok(())
+    }
+
+    fn handle_greeting(&mut self, greeting: Greeting) -> Result<(), ControllerError> {
+        let node = greeting.node;
+        let is_joining = greeting.standing == MembershipState::Empty;
+        self.ended.remove(&node);
+        match self
+            .controller
+            .history_of_peer(greeting.log_end, is_joining)
+        {
+            PeerHistory::Shared => self.obsolete.remove(&node),
+            PeerHistory::Recovered => return Err(ControllerError::Superseded { by: node }),
+            PeerHistory::Obsolete => {
+                self.obsolete.insert(node);
+                return Ok(());
+            }
+        };
+        let announcement = Announcement {
+            incarnation: greeting.incarnation,
+            wants_to_vote: greeting.votes,
+            is_joining,
+            settings: greeting.settings,
+        };
+        self.controller.note_announcement(node, announcement);
+        self.controller.note_version(node, greeting.version);
+        if let Some(said) = greeting.heartbeat {
+            self.controller
+                .on_peer_heartbeat(node, said.term, said.leader);
+            self.controller
+                .note_log_end(node, greeting.incarnation, greeting.log_end);
+        }
+        Ok(())
     }
 
     /// Handles the outcome of a forwarded command.
@@ -527,7 +566,7 @@ impl ControllerDriver {
             ForwardOutcome::NotSent => self.leaderless.push(posted),
             ForwardOutcome::Lost => {
                 let leader = self.controller.leader();
-                (posted.done)(CommandReply::Refused(Refusal::LeadershipLost { leader }));
+                posted.refuse(Refusal::LeadershipLost { leader });
             }
         }
     }
@@ -535,11 +574,12 @@ impl ControllerDriver {
     /// Routes a command: executes it locally, forwards it to the quorum leader, or queues it until
     /// there is a leader.
     fn place(&mut self, mut posted: PendingCommand, now: Instant, now_ms: i64) {
-        let (leader, own) = (self.controller.leader(), self.controller.node_id());
-        if self.cluster_peers.is_none() || self.controller.is_leader() || posted.is_foreign {
+        let leader = self.controller.leader();
+        let own = self.controller.node_id();
+        if self.cluster_peers.is_none() || self.controller.is_leader() || posted.is_forwarded {
             let mut command = posted.command.clone();
             let kept =
-                (self.cluster_peers.is_some() && !posted.is_foreign).then(|| command.clone());
+                (self.cluster_peers.is_some() && !posted.is_forwarded).then(|| command.clone());
             if !self.add_reports(&mut command, now)
                 && now < *posted.reports_due.get_or_insert(now + REPORTS_WAIT)
             {
@@ -547,22 +587,22 @@ impl ControllerDriver {
                 return;
             }
             let ticket = self.controller.submit(command, now_ms);
-            self.owed.insert(ticket, (kept, posted));
+            self.awaiting_reply.insert(ticket, (kept, posted));
             return;
         }
         if let Err(refusal) = self.controller.check_forwarding(&posted.command) {
-            (posted.done)(CommandReply::Refused(refusal));
+            posted.refuse(refusal);
             return;
         }
         let give_up_at = *posted.give_up_at.get_or_insert(now + LEADER_WAIT_MAX);
         if now >= give_up_at {
-            (posted.done)(CommandReply::Refused(Refusal::NotLeader { leader }));
+            posted.refuse(Refusal::NotLeader { leader });
             return;
         }
         match (leader.filter(|leader| *leader != own), &self.cluster_peers) {
             (Some(leader), Some(cluster_peers)) => {
-                let (event_queue, command) =
-                    (Arc::clone(&self.event_queue), posted.command.clone());
+                let event_queue = Arc::clone(&self.event_queue);
+                let command = posted.command.clone();
                 let ticket = self.forwarded.add(leader, posted, now);
                 let done = move |passed| {
                     event_queue.notify(ControllerEvent::ForwardOutcome(ticket, passed))
@@ -596,8 +636,8 @@ impl ControllerDriver {
         true
     }
 
-    /// On the quorum leader, moves partition leadership away from stalled or full disks. It also
-    /// gives up the quorum leadership if its own metadata disk is affected.
+    /// On the quorum leader, moves partition leadership away from drained brokers and from stalled
+    /// or full disks. It also gives up the quorum leadership if its own metadata disk is affected.
     fn watch_disks(&mut self, now: Instant, now_ms: i64) {
         if !self.controller.is_leader() || now < self.disks_checked_at + DISK_CHECK_INTERVAL {
             return;
@@ -606,20 +646,21 @@ impl ControllerDriver {
         let heartbeats = &self.event_queue.heartbeats;
         let troubles = heartbeats.disk_troubles(now);
         if troubles.affect_metadata(self.controller.node_id()) {
-            let is_sound = |id| heartbeats.hears(id, now) && !troubles.affect_metadata(id);
+            let is_sound = |id| heartbeats.has_session(id, now) && !troubles.affect_metadata(id);
             self.controller.hand_over(is_sound);
         }
-        if !troubles.0.is_empty() {
+        let image = self.controller.image();
+        if !troubles.0.is_empty() || image.nodes.iter().any(|(_, state)| state.is_drained) {
             // The reply is ignored, because the next check repeats any remaining work.
             self.controller.submit(Command::HandOver(troubles), now_ms);
         }
     }
 
-    fn carry_out(&mut self, event: Event) {
+    fn handle_output(&mut self, event: Event) {
         match event {
             Event::Applied { image, delta } => self.event_queue.publisher.applied(image, delta),
             Event::Reply { ticket, reply } => {
-                let Some((command, posted)) = self.owed.remove(&ticket) else {
+                let Some((command, posted)) = self.awaiting_reply.remove(&ticket) else {
                     return;
                 };
                 match (reply, command) {
@@ -628,7 +669,7 @@ impl ControllerDriver {
                     }
                     // The forwarding node waits for its own metadata to catch up, so reply
                     // immediately.
-                    (reply, _) if posted.is_foreign => (posted.done)(reply),
+                    (reply, _) if posted.is_forwarded => (posted.done)(reply),
                     (reply, _) => {
                         let waits = concerns_partitions(&posted.command);
                         self.event_queue.publisher.answer(reply, posted.done, waits);
@@ -659,27 +700,27 @@ impl ControllerDriver {
         let image = self.controller.image();
         let own = self.controller.node_id();
         for broker in image.brokers.alive().filter(|broker| broker.id != own) {
-            let (id, has_ended) = (broker.id, self.ended.contains(&broker.id));
+            let id = broker.id;
+            let has_ended = self.ended.contains(&broker.id);
             let heartbeats = &self.event_queue.heartbeats;
             if !heartbeats.begin_fencing(id, has_ended, awake_since, now) {
                 continue;
             }
-            tracing::warn!(broker = %id, has_ended, "fencing an unreachable broker; new leaders will be elected for its partitions");
+            tracing::warn!(
+                broker = %id,
+                has_ended,
+                "fencing an unreachable broker; new leaders will be elected for its partitions"
+            );
             self.ended.remove(&id);
             let event_queue = Arc::clone(&self.event_queue);
-            let fence = PendingCommand {
-                command: Command::FenceBroker {
-                    broker_id: id,
-                    broker_epoch: broker.epoch,
-                },
-                done: Box::new(move |_| event_queue.heartbeats.judged(id)),
-                // Never forward this command: another quorum leader must decide from the heartbeats
-                // that it has received.
-                is_foreign: true,
-                give_up_at: None,
-                reports_due: None,
+            let fence = Command::FenceBroker {
+                broker_id: id,
+                broker_epoch: broker.epoch,
             };
-            self.place(fence, now, now_ms);
+            let done = Box::new(move |_| event_queue.heartbeats.end_fencing(id));
+            // Never forward this command: another quorum leader must decide from the heartbeats
+            // that it has received.
+            self.place(PendingCommand::new(fence, done, true), now, now_ms);
         }
     }
 
@@ -691,7 +732,7 @@ impl ControllerDriver {
         let Some(broker) = registered.filter(|known| Some(known.epoch) == self.registered) else {
             return;
         };
-        let recently = |at: Instant| now.saturating_duration_since(at) < ASK_AGAIN;
+        let recently = |at: Instant| now.saturating_duration_since(at) < UNFENCE_INTERVAL;
         if self.event_queue.stopping.load(Ordering::Acquire)
             || self.unfence_requested_at.is_some_and(recently)
         {
@@ -715,24 +756,27 @@ impl ControllerDriver {
     pub fn stop(&mut self) {
         self.event_queue.close();
         let leaderless = std::mem::take(&mut self.leaderless).into_iter();
-        let owed = std::mem::take(&mut self.owed).into_values();
+        let awaiting_reply = std::mem::take(&mut self.awaiting_reply).into_values();
         let forwarded = self.forwarded.take_all();
-        for posted in owed
+        for posted in awaiting_reply
             .map(|(_, posted)| posted)
             .chain(leaderless)
             .chain(forwarded)
         {
-            (posted.done)(CommandReply::Refused(Refusal::LeadershipLost {
-                leader: None,
-            }));
+            posted.refuse(Refusal::LeadershipLost { leader: None });
         }
     }
 
     /// Returns the time at which [`ControllerDriver::turn`] must run even if nothing is posted.
     pub fn next_tick(&self) -> Instant {
-        let is_idle = self.owed.is_empty() && self.leaderless.is_empty();
+        let is_idle = self.awaiting_reply.is_empty() && self.leaderless.is_empty();
         let rests = is_idle && self.cluster_peers.is_none() && self.controller.is_leader();
-        self.controller.next_tick() + if rests { REST } else { Duration::ZERO }
+        self.controller.next_tick()
+            + if rests {
+                IDLE_TICK_DELAY
+            } else {
+                Duration::ZERO
+            }
     }
 
     /// Returns an error if the disk does not accept writes to the metadata log. For callers that do

@@ -25,7 +25,7 @@ pub trait ControllerHandle: Send + Sync {
     /// Returns the finalised `ottla.version` and the version of each node.
     fn versions(&self) -> Arc<ClusterVersions>;
     /// Passes this node's local copy of the metadata log to the callback.
-    fn history(&self, lent: HistoryCallback);
+    fn history(&self, callback: HistoryCallback);
     /// The lease that limits how long this broker may act as a partition leader.
     fn lease(&self) -> &Arc<Lease>;
     /// Whether this node is unable to write its metadata log, in which case its metadata may be

@@ -12,15 +12,15 @@ pub mod transactions;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ottla_protocol::types::TopicId;
-use ottla_replica::listener::PartitionListener;
+use ottla_replica::listener::{NameChange, PartitionListener};
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::partition::map::HostedTopic;
 
 use groups::GroupRuntime;
 use transactions::TransactionRuntime;
 
-/// All coordinators. They load and unload their shards when the leadership of partitions changes.
+/// The group and transaction coordinators. They load and unload their shards when partition
+/// leadership changes.
 #[derive(Clone)]
 pub struct Coordinators {
     pub groups: Arc<GroupRuntime>,
@@ -38,8 +38,8 @@ impl PartitionListener for Coordinators {
         self.transactions.on_topic_removed(topic);
     }
 
-    fn topics_deleted(&self, log_dir: &Arc<LogDir>, topics: &[(String, TopicId)], now: Instant) {
-        self.groups.delete_offsets_of(log_dir, topics, now);
+    fn names_changed(&self, log_dir: &Arc<LogDir>, changes: &[NameChange], now: Instant) {
+        self.groups.move_offsets(log_dir, changes, now);
     }
 
     fn set_loading(&self, loading: bool) {

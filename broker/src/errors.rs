@@ -14,7 +14,7 @@ use ottla_config::log_levels::LevelError;
 use ottla_controller::command::{
     AllocateProducerIdsError, AlterConfigsError, AssignmentError, BrokerNotRegistered,
     CreatePartitionsError, CreateTopicError, DeleteTopicError, ElectLeaderError, LimitExceeded,
-    ReassignError, Refusal, RegisterBrokerError, SecurityError, UpdateFeaturesError,
+    NodeError, ReassignError, Refusal, RegisterBrokerError, SecurityError, UpdateFeaturesError,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::StrBytes;
@@ -24,7 +24,7 @@ use ottla_security::quota::QuotaError;
 
 /// The controller did not reply within the client's timeout. The command may still take effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the controller did not answer in time; the change may still be made")]
+#[error("timed out waiting for the controller; the change may still take effect")]
 pub struct TimedOut;
 
 /// An error that maps to a Kafka error code.
@@ -45,6 +45,10 @@ impl Failure {
             code,
             message: StrBytes::from_string(message.into()),
         }
+    }
+
+    pub fn invalid_request(message: impl Into<String>) -> Failure {
+        Failure::new(ErrorCode::INVALID_REQUEST, message)
     }
 
     /// An internal error: the controller's reply had no result for a requested item.
@@ -68,236 +72,158 @@ impl ToErrorCode for TimedOut {
     }
 }
 
-impl ToErrorCode for TopicNameError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            TopicNameError::Empty
-            | TopicNameError::Dots
-            | TopicNameError::TooLong
-            | TopicNameError::Character { .. } => ErrorCode::INVALID_TOPIC_EXCEPTION,
-        }
-    }
-}
-
-impl ToErrorCode for NoRoom {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            NoRoom::Full { .. } | NoRoom::ReadOnly { .. } => ErrorCode::KAFKA_STORAGE_ERROR,
-            NoRoom::Cordoned => ErrorCode::INVALID_REPLICATION_FACTOR,
-        }
-    }
-}
-
-impl ToErrorCode for Refusal {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            Refusal::NotLeader { .. } => ErrorCode::NOT_CONTROLLER,
-            // The command may have taken effect, so the client must check before retrying.
-            Refusal::LeadershipLost { .. } => ErrorCode::REQUEST_TIMED_OUT,
-            Refusal::Overloaded | Refusal::Throttled => ErrorCode::THROTTLING_QUOTA_EXCEEDED,
-            Refusal::TooLarge { .. } => ErrorCode::POLICY_VIOLATION,
-            Refusal::NotFinalized { .. } | Refusal::UnknownCommand => {
-                ErrorCode::UNSUPPORTED_VERSION
-            }
-        }
-    }
-}
-
-impl ToErrorCode for AssignmentError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            AssignmentError::NotConsecutive
-            | AssignmentError::NoReplica { .. }
-            | AssignmentError::DuplicateReplica { .. }
-            | AssignmentError::UnknownBroker { .. }
-            | AssignmentError::UnevenReplicas { .. }
-            | AssignmentError::WrongCount { .. } => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
-        }
-    }
-}
-
-impl ToErrorCode for LimitExceeded {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            LimitExceeded::PartitionsPerRequest { .. } | LimitExceeded::PartitionsTotal { .. } => {
-                ErrorCode::POLICY_VIOLATION
-            }
-            LimitExceeded::ConfigValueSize { .. } | LimitExceeded::ConfigKeys { .. } => {
-                ErrorCode::INVALID_CONFIG
-            }
-        }
-    }
-}
-
-impl ToErrorCode for CreateTopicError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            CreateTopicError::InvalidName(error) => error.error_code(),
-            CreateTopicError::NameCollision { .. } => ErrorCode::INVALID_TOPIC_EXCEPTION,
-            CreateTopicError::AlreadyExists { .. } => ErrorCode::TOPIC_ALREADY_EXISTS,
-            CreateTopicError::DuplicateInRequest { .. } => ErrorCode::INVALID_REQUEST,
-            CreateTopicError::InvalidPartitions { .. } => ErrorCode::INVALID_PARTITIONS,
-            CreateTopicError::InvalidReplicationFactor { .. }
-            | CreateTopicError::NotEnoughBrokers { .. } => ErrorCode::INVALID_REPLICATION_FACTOR,
-            CreateTopicError::CountsWithAssignment => ErrorCode::INVALID_REQUEST,
-            CreateTopicError::InvalidAssignment(error) => error.error_code(),
-            CreateTopicError::LimitExceeded(error) => error.error_code(),
-        }
-    }
-}
-
-impl ToErrorCode for DeleteTopicError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            DeleteTopicError::UnknownName { .. } => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            DeleteTopicError::UnknownId { .. } => ErrorCode::UNKNOWN_TOPIC_ID,
-            DeleteTopicError::DuplicateInRequest => ErrorCode::INVALID_REQUEST,
-        }
-    }
-}
-
-impl ToErrorCode for CreatePartitionsError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            CreatePartitionsError::UnknownTopic { .. } => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            CreatePartitionsError::DuplicateInRequest { .. } => ErrorCode::INVALID_REQUEST,
-            CreatePartitionsError::NotAnIncrease { .. } => ErrorCode::INVALID_PARTITIONS,
-            CreatePartitionsError::NotEnoughBrokers { .. } => ErrorCode::INVALID_REPLICATION_FACTOR,
-            CreatePartitionsError::InvalidAssignment(error) => error.error_code(),
-            CreatePartitionsError::LimitExceeded(error) => error.error_code(),
-        }
-    }
-}
-
 impl ToErrorCode for BrokerNotRegistered {
     fn error_code(&self) -> ErrorCode {
         ErrorCode::BROKER_ID_NOT_REGISTERED
     }
 }
 
-impl ToErrorCode for AlterConfigsError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            AlterConfigsError::UnknownTopic { .. } => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            // Tools expect this code when they send the request to the wrong broker.
-            AlterConfigsError::UnknownBroker(_) => ErrorCode::INVALID_REQUEST,
-            AlterConfigsError::EmptyGroupName
-            | AlterConfigsError::DuplicateResource
-            | AlterConfigsError::DuplicateKey { .. } => ErrorCode::INVALID_REQUEST,
-            AlterConfigsError::InternalMirror | AlterConfigsError::MirroredTooOften => {
-                ErrorCode::INVALID_CONFIG
-            }
-            AlterConfigsError::LimitExceeded(error) => error.error_code(),
-        }
-    }
-}
-
-impl ToErrorCode for AlterError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            AlterError::UnknownKey { .. }
-            | AlterError::RemovedKey { .. }
-            | AlterError::InvalidValue { .. }
-            | AlterError::Untaken { .. }
-            | AlterError::NotAList { .. }
-            | AlterError::CompactionLag { .. }
-            | AlterError::Group(_) => ErrorCode::INVALID_CONFIG,
-            AlterError::ReadOnly { .. }
-            | AlterError::NotADefault { .. }
-            | AlterError::NullValue { .. }
-            | AlterError::DuplicateKey { .. }
-            | AlterError::Cordon(_) => ErrorCode::INVALID_REQUEST,
-        }
-    }
-}
-
-impl ToErrorCode for LevelError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            LevelError::Level { .. } | LevelError::Levels { .. } | LevelError::Logger { .. } => {
-                ErrorCode::INVALID_CONFIG
-            }
-            LevelError::RootIsNeeded => ErrorCode::INVALID_REQUEST,
-            LevelError::TooMany => ErrorCode::POLICY_VIOLATION,
-        }
-    }
-}
-
-impl ToErrorCode for RegisterBrokerError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            RegisterBrokerError::InconsistentClusterId { .. } => ErrorCode::INCONSISTENT_CLUSTER_ID,
-            RegisterBrokerError::InvalidBrokerId
-            | RegisterBrokerError::InvalidEndpoints
-            | RegisterBrokerError::TooLarge { .. } => ErrorCode::INVALID_REGISTRATION,
-            RegisterBrokerError::UnsupportedFeature { .. } => ErrorCode::UNSUPPORTED_VERSION,
-        }
-    }
-}
-
-impl ToErrorCode for ElectLeaderError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            ElectLeaderError::UnknownPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            ElectLeaderError::NotNeeded => ErrorCode::ELECTION_NOT_NEEDED,
-            ElectLeaderError::NotAvailable => ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
-            ElectLeaderError::NobodyThere => ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
-        }
-    }
-}
-
-impl ToErrorCode for ReassignError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            ReassignError::UnknownPartition => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            ReassignError::InvalidAssignment(error) => error.error_code(),
-            ReassignError::OtherFactor { .. } => ErrorCode::INVALID_REPLICATION_FACTOR,
-            ReassignError::NotUnderWay => ErrorCode::NO_REASSIGNMENT_IN_PROGRESS,
-            ReassignError::NobodyLeft => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
-        }
-    }
-}
-
-impl ToErrorCode for AllocateProducerIdsError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            AllocateProducerIdsError::UnknownBroker(error) => error.error_code(),
-            AllocateProducerIdsError::StaleBrokerEpoch => ErrorCode::STALE_BROKER_EPOCH,
-            AllocateProducerIdsError::Exhausted => ErrorCode::UNKNOWN_SERVER_ERROR,
-        }
-    }
-}
-
-impl ToErrorCode for UpdateFeaturesError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            UpdateFeaturesError::DuplicateInRequest { .. } => ErrorCode::INVALID_REQUEST,
-            UpdateFeaturesError::UnknownFeature { .. }
-            | UpdateFeaturesError::UnsupportedLevel { .. }
-            | UpdateFeaturesError::UnsupportedByBroker { .. }
-            | UpdateFeaturesError::CannotBeLowered { .. }
-            | UpdateFeaturesError::DowngradeNotAllowed { .. }
-            | UpdateFeaturesError::NotADowngrade { .. } => ErrorCode::INVALID_UPDATE_VERSION,
-        }
-    }
-}
-
-impl ToErrorCode for SecurityError {
-    fn error_code(&self) -> ErrorCode {
-        match self {
-            SecurityError::NoCredential => ErrorCode::RESOURCE_NOT_FOUND,
-            SecurityError::NoToken => ErrorCode::DELEGATION_TOKEN_NOT_FOUND,
-            SecurityError::TokenExpired => ErrorCode::DELEGATION_TOKEN_EXPIRED,
-            SecurityError::NotARenewer => ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH,
-            SecurityError::TooManyTokens => ErrorCode::POLICY_VIOLATION,
-            SecurityError::TooManyChanges { .. } => ErrorCode::INVALID_REQUEST,
-        }
-    }
-}
-
 impl ToErrorCode for QuotaError {
     fn error_code(&self) -> ErrorCode {
         ErrorCode::INVALID_REQUEST
+    }
+}
+
+/// Implements [`ToErrorCode`] for enums, from rows of the form `Variant | Variant => CODE`. The
+/// variants listed after `wraps` hold another error and have its code.
+macro_rules! error_codes {
+    ($($error:ident $(wraps $($wrapper:ident),+)? {
+        $($($variant:ident)|+ => $code:ident,)+
+    })+) => {$(
+        impl ToErrorCode for $error {
+            fn error_code(&self) -> ErrorCode {
+                match self {
+                    $($(Self::$wrapper(inner) => inner.error_code(),)+)?
+                    $($(Self::$variant { .. })|+ => ErrorCode::$code,)+
+                }
+            }
+        }
+    )+};
+}
+use error_codes;
+
+error_codes! {
+    TopicNameError {
+        Empty | Dots | TooLong | Character => INVALID_TOPIC_EXCEPTION,
+    }
+
+    NoRoom {
+        Full | ReadOnly => KAFKA_STORAGE_ERROR,
+        Cordoned => INVALID_REPLICATION_FACTOR,
+    }
+
+    NodeError {
+        UnknownBroker => BROKER_ID_NOT_REGISTERED,
+        NotAVoter => VOTER_NOT_FOUND,
+        AlreadyAVoter => DUPLICATE_VOTER,
+        NotEnoughBrokers | LastBroker => INVALID_REPLICATION_FACTOR,
+        NotRunning | NotAController | LastVoter | NoMajority | Decommissioned | NotDecommissioning
+        | InUse => INVALID_REQUEST,
+    }
+
+    Refusal {
+        NotLeader => NOT_CONTROLLER,
+        // The command may have taken effect, so the client must check before retrying.
+        LeadershipLost => REQUEST_TIMED_OUT,
+        Overloaded | Throttled => THROTTLING_QUOTA_EXCEEDED,
+        TooLarge => POLICY_VIOLATION,
+        NotFinalized | UnknownCommand => UNSUPPORTED_VERSION,
+    }
+
+    AssignmentError {
+        NotConsecutive | NoReplica | DuplicateReplica | UnknownBroker | Cordoned
+        | UnevenReplicas | WrongCount
+            => INVALID_REPLICA_ASSIGNMENT,
+    }
+
+    LimitExceeded {
+        PartitionsPerRequest | PartitionsTotal => POLICY_VIOLATION,
+        ConfigValueSize | ConfigKeys => INVALID_CONFIG,
+    }
+
+    CreateTopicError wraps InvalidName, InvalidAssignment, LimitExceeded {
+        ReservedName => INVALID_TOPIC_EXCEPTION,
+        NotDeleted => UNKNOWN_TOPIC_OR_PARTITION,
+        DeletedSeveralTimes => INVALID_REQUEST,
+        NameCollision => INVALID_TOPIC_EXCEPTION,
+        AlreadyExists => TOPIC_ALREADY_EXISTS,
+        DuplicateInRequest => INVALID_REQUEST,
+        InvalidPartitions => INVALID_PARTITIONS,
+        InvalidReplicationFactor | NotEnoughBrokers => INVALID_REPLICATION_FACTOR,
+        CountsWithAssignment => INVALID_REQUEST,
+    }
+
+    DeleteTopicError {
+        UnknownName => UNKNOWN_TOPIC_OR_PARTITION,
+        UnknownId => UNKNOWN_TOPIC_ID,
+        DuplicateInRequest => INVALID_REQUEST,
+    }
+
+    CreatePartitionsError wraps InvalidAssignment, LimitExceeded {
+        UnknownTopic => UNKNOWN_TOPIC_OR_PARTITION,
+        DuplicateInRequest => INVALID_REQUEST,
+        NotAnIncrease => INVALID_PARTITIONS,
+        NotEnoughBrokers => INVALID_REPLICATION_FACTOR,
+    }
+
+    AlterConfigsError wraps LimitExceeded {
+        UnknownTopic => UNKNOWN_TOPIC_OR_PARTITION,
+        // Tools expect this code when they send the request to the wrong broker.
+        UnknownBroker => INVALID_REQUEST,
+        EmptyGroupName | DuplicateResource | DuplicateKey => INVALID_REQUEST,
+        InternalMirror | MirroredTooOften => INVALID_CONFIG,
+    }
+
+    AlterError {
+        UnknownKey | RemovedKey | InvalidValue | UnsupportedValue | NotAList | CompactionLag | Group
+            => INVALID_CONFIG,
+        ReadOnly | NotADefault | NullValue | DuplicateKey | Cordon => INVALID_REQUEST,
+    }
+
+    LevelError {
+        Level | Levels | Logger => INVALID_CONFIG,
+        RootIsNeeded => INVALID_REQUEST,
+        TooMany => POLICY_VIOLATION,
+    }
+
+    RegisterBrokerError {
+        InconsistentClusterId => INCONSISTENT_CLUSTER_ID,
+        InvalidBrokerId | InvalidEndpoints | TooLarge | Decommissioned => INVALID_REGISTRATION,
+        UnsupportedFeature => UNSUPPORTED_VERSION,
+    }
+
+    ElectLeaderError {
+        UnknownPartition => UNKNOWN_TOPIC_OR_PARTITION,
+        NotNeeded => ELECTION_NOT_NEEDED,
+        NotAvailable => PREFERRED_LEADER_NOT_AVAILABLE,
+        NobodyThere => ELIGIBLE_LEADERS_NOT_AVAILABLE,
+    }
+
+    ReassignError wraps InvalidAssignment {
+        UnknownPartition => UNKNOWN_TOPIC_OR_PARTITION,
+        OtherFactor => INVALID_REPLICATION_FACTOR,
+        NotUnderWay => NO_REASSIGNMENT_IN_PROGRESS,
+        NobodyLeft => INVALID_REPLICA_ASSIGNMENT,
+    }
+
+    AllocateProducerIdsError wraps UnknownBroker {
+        StaleBrokerEpoch => STALE_BROKER_EPOCH,
+        Exhausted => UNKNOWN_SERVER_ERROR,
+    }
+
+    UpdateFeaturesError {
+        DuplicateInRequest => INVALID_REQUEST,
+        UnknownFeature | UnsupportedLevel | UnsupportedByBroker | CannotBeLowered
+            | DowngradeNotAllowed | NotADowngrade => INVALID_UPDATE_VERSION,
+    }
+
+    SecurityError {
+        NoCredential => RESOURCE_NOT_FOUND,
+        NoToken => DELEGATION_TOKEN_NOT_FOUND,
+        TokenExpired => DELEGATION_TOKEN_EXPIRED,
+        NotARenewer => DELEGATION_TOKEN_OWNER_MISMATCH,
+        TooManyTokens => POLICY_VIOLATION,
+        TooManyChanges => INVALID_REQUEST,
     }
 }
 

@@ -85,7 +85,7 @@ impl From<&PartitionState> for SentState {
 }
 
 /// A client's fetch session.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Session {
     /// The session epoch that the next request must carry.
     next_epoch: i32,
@@ -100,7 +100,7 @@ struct Session {
 #[derive(Debug, Default)]
 pub struct Plan {
     pub targets: Vec<Target>,
-    /// 0 if there is no session.
+    /// The session id, or 0 if there is no session.
     pub session_id: i32,
     /// Whether the response includes only partitions that changed.
     pub incremental: bool,
@@ -200,7 +200,11 @@ impl FetchSessions {
                 ..Plan::default()
             };
         }
-        let mut session = Session::new(uses_topic_ids);
+        let mut session = Session {
+            next_epoch: 1,
+            uses_topic_ids,
+            ..Session::default()
+        };
         for target in targets {
             session.put(target);
         }
@@ -297,16 +301,6 @@ impl Plan {
 }
 
 impl Session {
-    fn new(uses_topic_ids: bool) -> Session {
-        Session {
-            next_epoch: 1,
-            uses_topic_ids,
-            partitions: BTreeMap::new(),
-            places: BTreeMap::new(),
-            places_made: 0,
-        }
-    }
-
     /// Adds a partition at the end of the order, or updates the fetch parameters of an existing
     /// one.
     fn put(&mut self, target: Target) {
@@ -316,17 +310,11 @@ impl Session {
             .get(&key)
             .and_then(|place| self.partitions.get_mut(place))
         {
-            let Target {
-                offset,
-                max_bytes,
-                current_leader_epoch,
-                last_fetched_epoch,
-                ..
-            } = target;
-            known.offset = offset;
-            known.max_bytes = max_bytes;
-            known.current_leader_epoch = current_leader_epoch;
-            known.last_fetched_epoch = last_fetched_epoch;
+            known.offset = target.offset;
+            known.max_bytes = target.max_bytes;
+            known.current_leader_epoch = target.current_leader_epoch;
+            known.last_fetched_epoch = target.last_fetched_epoch;
+
             known.hosted = target.hosted.or_else(|| known.hosted.take());
             return;
         }

@@ -1,9 +1,11 @@
-//! The queue of requests from this broker to other brokers, as Kafka's `InterBrokerSendThread` has
-//! it. Only replica fetchers and raft have connections of their own.
+//! The queue of requests from this broker to other brokers, like that of Kafka's
+//! `InterBrokerSendThread`. Replica fetchers, the peer protocol (Raft, heartbeats and controller
+//! commands) and the services, which are ordinary clients, use their own connections.
 //!
 //! This module encodes requests, chooses their versions and decodes responses. A transport takes
-//! each [`Call`] and sends it: `server/src/inter_broker.rs` over sockets, the simulator over its
-//! network. Nothing is retried here; a caller that gets an error decides whether to send again.
+//! each [`Call`] and sends it: `server/src/inter_broker.rs` over sockets, and the simulator over
+//! its simulated network. Nothing is retried here; a caller that gets an error decides whether to
+//! retry.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, mpsc};
@@ -17,8 +19,8 @@ use ottla_protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxn
 use ottla_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use ottla_protocol::messages::write_txn_markers_response::WritableTxnMarkerResult;
 use ottla_protocol::messages::{
-    AddPartitionsToTxnRequest, ListOffsetsRequest, ProduceRequest, Request, Response,
-    WriteTxnMarkersRequest, decode_response, encode_request,
+    AddPartitionsToTxnRequest, DescribeLogDirsRequest, ListOffsetsRequest, ProduceRequest, Request,
+    Response, WriteTxnMarkersRequest, decode_response, encode_request,
 };
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock;
@@ -33,6 +35,7 @@ const VERSIONS: &[(i16, Level, i16)] = &[
     (ListOffsetsRequest::KEY, Level::BASE, 6),
     (AddPartitionsToTxnRequest::KEY, Level::BASE, 5),
     (WriteTxnMarkersRequest::KEY, Level::BASE, 1),
+    (DescribeLogDirsRequest::KEY, Level::BASE, 5),
 ];
 
 /// The purpose of a request. A request never waits behind a request of another channel.
@@ -44,6 +47,7 @@ pub enum Channel {
     Lag,
     Views,
     Audit,
+    Balancer,
 }
 
 impl Channel {
@@ -63,7 +67,7 @@ impl Channel {
         Duration::from_secs(match self {
             // The other broker responds only after its log has committed the change.
             Channel::AddPartitions | Channel::Markers => 10,
-            Channel::Audit => 5,
+            Channel::Audit | Channel::Balancer => 5,
             Channel::State | Channel::Lag => 2,
             Channel::Views => 1,
         })
@@ -107,7 +111,7 @@ impl Drop for Call {
 /// The entries that wait for each broker. All entries for one broker are sent as one request.
 type Batches<T, R> = BTreeMap<BrokerId, (Vec<T>, Vec<Callback<R, ErrorCode>>)>;
 
-/// The peer network of this node; see the module documentation.
+/// The queue of outgoing inter-broker requests; see the module documentation.
 pub struct InterBroker {
     node_id: BrokerId,
     clock: Arc<dyn Clock>,
@@ -161,7 +165,7 @@ impl InterBroker {
         let completed = Arc::new(Notifier::default());
         let notifier = Arc::clone(&completed);
         self.send(to, channel, request, move |response| {
-            // The caller is gone if it has timed out.
+            // Sending fails only if the caller has already timed out.
             let _ = sender.send(response);
             notifier.notify();
         });
@@ -252,7 +256,8 @@ impl InterBroker {
             to,
             channel,
             deadline: self.clock.now() + channel.timeout(),
-            frame: frame.expect("a request of this broker fits the version in VERSIONS"),
+            frame: frame
+                .expect("an inter-broker request can be encoded in the version listed in VERSIONS"),
             callback: Some(Box::new(move |frame| callback(frame.and_then(decode)))),
         }
     }

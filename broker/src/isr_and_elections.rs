@@ -1,6 +1,6 @@
 //! The ISR updates and leader elections that a broker requests from the controller: ISR shrinking
 //! and expansion (AlterPartition), leader election after an unclean shutdown, and preferred leader
-//! election. It also raises the replication factor of internal topics.
+//! election. It also raises the replication factor of internal topics, and reports a cordon.
 
 mod reassignments;
 
@@ -9,19 +9,24 @@ use ottla_replica::live_config::LiveConfig;
 use ottla_replica::manager::ReplicaManager;
 use ottla_replica::metadata::MetadataCache;
 use ottla_replica::partition::map::PartitionMap;
-use ottla_replica::task::{Executor, Notifier, Task};
+use ottla_replica::task::{self, Task};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_config::InternalTopic;
-use ottla_controller::command::{AlterPartitions, LogEnd, LogEnds, Reassignment, ReplicaEnd};
+use ottla_controller::balance::spread_leaders;
+use ottla_controller::command::{
+    AlterPartitions, LogEnd, LogEnds, NodeChange, Reassignment, ReplicaEnd,
+};
 use ottla_controller::decide::FactorChange;
 use ottla_controller::image::PartitionImage;
+use ottla_controller::version::Level;
 use ottla_controller::{Command, CommandReply, MetadataImage};
 use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_replica::isr_changes;
+use ottla_replica::log_dirs::LogDirs;
 use ottla_replica::trust::Trust;
 
 use crate::controller_handle::ControllerHandle;
@@ -33,23 +38,25 @@ const PARTITIONS_MAX: usize = 1_000;
 const ISR_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The parts of a broker that these tasks use.
-struct Parts {
+pub(crate) struct Parts {
     node_id: BrokerId,
     live_config: Arc<LiveConfig>,
     metadata: Arc<MetadataCache>,
     partitions: Arc<PartitionMap>,
     isr_changes: Arc<IsrChanges>,
+    log_dirs: Arc<LogDirs>,
     controller: Arc<dyn ControllerHandle>,
 }
 
 impl Parts {
-    fn new(replicas: &ReplicaManager, controller: &Arc<dyn ControllerHandle>) -> Parts {
+    pub(crate) fn new(replicas: &ReplicaManager, controller: &Arc<dyn ControllerHandle>) -> Parts {
         Parts {
             node_id: replicas.node_id,
             live_config: Arc::clone(&replicas.live_config),
             metadata: Arc::clone(&replicas.metadata),
             partitions: Arc::clone(&replicas.partitions),
             isr_changes: Arc::clone(&replicas.isr_changes),
+            log_dirs: Arc::clone(&replicas.log_dirs),
             controller: Arc::clone(controller),
         }
     }
@@ -57,75 +64,43 @@ impl Parts {
 
 /// Asks the controller to shrink and expand ISRs (Kafka's AlterPartition), and reports the state of
 /// this broker's logs.
-pub(crate) struct IsrTask {
-    parts: Parts,
-    next_check: Option<Instant>,
-    /// The position of the metadata for which the internal topics were last checked.
-    checked_metadata: Option<ottla_protocol::types::Offset>,
-}
-
-impl IsrTask {
-    pub(crate) fn new(
-        replicas: &ReplicaManager,
-        controller: &Arc<dyn ControllerHandle>,
-    ) -> IsrTask {
-        IsrTask {
-            parts: Parts::new(replicas, controller),
-            next_check: None,
-            checked_metadata: None,
-        }
-    }
-}
-
-impl Task for IsrTask {
-    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
-        let parts = &self.parts;
+pub(crate) fn isr_task(parts: Parts) -> impl Task {
+    let mut next_check: Option<Instant> = None;
+    // The metadata offset at which the internal topics were last checked for missing replicas.
+    let mut checked_metadata = None;
+    task::from_fn(Some(parts.isr_changes.notifier()), move |executor| {
         let now = executor.now();
-        let is_due = self.next_check.is_none_or(|due| now >= due);
+        let is_due = next_check.is_none_or(|due| now >= due);
         if is_due {
-            self.next_check = Some(now + ISR_CHECK_INTERVAL);
-            for report in reports_of_logs(parts) {
+            next_check = Some(now + ISR_CHECK_INTERVAL);
+            for report in reports_of_logs(&parts)
+                .into_iter()
+                .chain(report_of_cordon(&parts))
+            {
                 parts.controller.submit(report, Box::new(drop));
             }
         }
-        propose_isr(parts, is_due, now);
+        propose_isr(&parts, is_due, now);
         let applied = parts.metadata.image().applied;
-        if is_due && self.checked_metadata.replace(applied) != Some(applied) {
-            grow_internal_topics(parts);
+        if is_due && checked_metadata.replace(applied) != Some(applied) {
+            grow_internal_topics(&parts);
         }
-        self.next_check
-    }
-
-    fn notifier(&self) -> Option<Arc<Notifier>> {
-        Some(self.parts.isr_changes.notifier())
-    }
+        next_check
+    })
 }
 
 /// Runs a preferred leader election every `leader.imbalance.check.interval.seconds`.
-pub(crate) struct PreferredElectionTask {
-    parts: Parts,
-    next_election: Option<Instant>,
-}
-
-impl PreferredElectionTask {
-    pub(crate) fn new(replicas: &ReplicaManager, controller: &Arc<dyn ControllerHandle>) -> Self {
-        PreferredElectionTask {
-            parts: Parts::new(replicas, controller),
-            next_election: None,
-        }
-    }
-}
-
-impl Task for PreferredElectionTask {
-    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+pub(crate) fn preferred_election_task(parts: Parts) -> impl Task {
+    let mut next_election: Option<Instant> = None;
+    task::from_fn(None, move |executor| {
         let now = executor.now();
-        if self.next_election.take_if(|due| *due <= now).is_some() {
-            elect_preferred(&self.parts);
+        if next_election.take_if(|due| *due <= now).is_some() {
+            elect_preferred(&parts);
         }
-        let config = self.parts.live_config.get();
+        let config = parts.live_config.get();
         let interval = Duration::from_secs(config.replication.leader_check_interval_seconds);
-        Some(*self.next_election.get_or_insert(now + interval))
-    }
+        Some(*next_election.get_or_insert(now + interval))
+    })
 }
 
 /// Submits the pending ISR changes (shrink or expand) of this broker's partitions to the
@@ -184,12 +159,24 @@ fn reports_of_logs(parts: &Parts) -> Vec<Command> {
     doubts.chain(elections).chain(confirmations).collect()
 }
 
+/// Returns the report that this broker's log directories are all cordoned, or no longer are, if the
+/// metadata does not show that yet.
+fn report_of_cordon(parts: &Parts) -> Option<Command> {
+    let image = parts.metadata.image();
+    let node_id = image.brokers.get(parts.node_id)?.id;
+    let is_cordoned = parts.log_dirs.takes_more().is_err();
+    let change = NodeChange::Cordoned(is_cordoned);
+    (image.nodes.of(node_id).is_cordoned != is_cordoned && Level::of(&image) >= Level::OPERATIONS)
+        .then_some(Command::ChangeNode { node_id, change })
+}
+
 fn log_ends(parts: &Parts) -> Vec<LogEnds> {
-    let (image, mut ends) = (parts.metadata.image(), Vec::new());
+    let image = parts.metadata.image();
+    let mut ends = Vec::new();
     let Some(own) = image.brokers.get(parts.node_id) else {
         return ends;
     };
-    for topic in image.topics.iter() {
+    for topic in image.topics.all() {
         for (index, p) in (0i32..)
             .zip(&topic.partitions)
             .filter(|(_, p)| p.leader == BrokerId::NONE)
@@ -247,20 +234,23 @@ fn elect_preferred(parts: &Parts) {
 /// as brokers join. These topics may have been created when fewer brokers existed.
 fn grow_internal_topics(parts: &Parts) {
     if runs_cluster_tasks(parts) {
-        grow(parts, SCHEMAS_TOPIC, &parts.live_config.get().offsets_topic);
-        grow(parts, OFFSETS_TOPIC, &parts.live_config.get().offsets_topic);
-        grow(
-            parts,
-            TRANSACTIONS_TOPIC,
-            &parts.live_config.get().transactions.topic,
-        );
+        let config = parts.live_config.get();
+        grow(parts, SCHEMAS_TOPIC, &config.offsets_topic);
+        grow(parts, OFFSETS_TOPIC, &config.offsets_topic);
+        grow(parts, TRANSACTIONS_TOPIC, &config.transactions.topic);
     }
 }
 
 fn grow(parts: &Parts, topic: &'static str, wanted: &InternalTopic) {
     let image = parts.metadata.image();
     let factor = usize::try_from(wanted.replication_factor).unwrap_or(1);
-    let wanted = factor.min(image.brokers.alive().count());
+    let open = || {
+        image
+            .brokers
+            .alive()
+            .filter(|broker| !image.is_cordoned(broker.id))
+    };
+    let wanted = factor.min(open().count());
     let Some(topic) = image.topics.by_name(topic) else {
         return;
     };
@@ -270,16 +260,24 @@ fn grow(parts: &Parts, topic: &'static str, wanted: &InternalTopic) {
     }
     let all = image.topics.iter().flat_map(|topic| &topic.partitions);
     let mut change = FactorChange::new(
-        image.brokers.alive().map(|it| (it.id, it.rack.as_deref())),
+        open().map(|it| (it.id, it.rack.as_deref())),
         topic.partitions.iter().flat_map(|p| &p.replicas).copied(),
         all.flat_map(|p| &p.replicas).copied(),
     );
     let short = (0i32..).zip(&topic.partitions).filter(|(_, p)| is_short(p));
-    let partitions = short.map(|(index, p)| Reassignment {
-        topic_id: topic.id,
-        partition: index,
-        replicas: Some(change.place(p.replicas.clone(), &p.isr, p.leader, wanted)),
-    });
+    let place =
+        |(_, p): (i32, &PartitionImage)| change.place(p.replicas.clone(), &p.isr, p.leader, wanted);
+    let mut assignments: Vec<_> = short.clone().map(place).collect();
+    // Otherwise the first broker of the cluster would remain every coordinator.
+    spread_leaders(&mut assignments);
+    let partitions = short
+        .zip(assignments)
+        .map(|((index, p), replicas)| Reassignment {
+            topic_id: topic.id,
+            partition: index,
+            replicas: Some(replicas),
+            expected: Some(p.replicas.clone()),
+        });
     let partitions = partitions.collect();
     tracing::info!(
         topic = &*topic.name,
@@ -289,11 +287,13 @@ fn grow(parts: &Parts, topic: &'static str, wanted: &InternalTopic) {
     let command = Command::Reassign {
         partitions,
         may_change_factor: true,
+        is_limited: true,
     };
     parts.controller.submit(command, Box::new(drop));
 }
 
-/// Whether this broker runs the cluster-wide background tasks. They fall to the first live broker.
+/// Whether this broker runs the cluster-wide background tasks, which the live broker with the
+/// lowest id does.
 fn runs_cluster_tasks(parts: &Parts) -> bool {
     let image = parts.metadata.image();
     let first = image.brokers.alive().next().map(|first| first.id);
@@ -301,14 +301,16 @@ fn runs_cluster_tasks(parts: &Parts) -> bool {
 }
 
 /// Returns the partitions whose preferred replica is in the ISR but is not the leader.
-fn misplaced(image: &MetadataImage) -> Vec<(TopicId, i32)> {
+pub(crate) fn misplaced(image: &MetadataImage) -> Vec<(TopicId, i32)> {
     let topics = image.topics.iter();
     let misplaced = topics.flat_map(|topic| {
         let partitions = (0i32..).zip(&topic.partitions);
         let wrong = partitions.filter(|(_, partition)| {
             let first = partition.replicas.first().copied();
             let first = first.unwrap_or(BrokerId::NONE);
-            partition.leader != first && partition.isr.contains(&first)
+            partition.leader != first
+                && partition.isr.contains(&first)
+                && !image.nodes.of(first).is_drained
         });
         wrong.map(|(index, _)| (topic.id, index))
     });

@@ -14,6 +14,7 @@
 pub mod api;
 pub mod audit;
 pub mod authorize;
+mod balancer;
 pub mod boot;
 pub mod broker;
 pub mod certificates;
@@ -41,6 +42,7 @@ mod producer_ids;
 pub mod protocol_mismatch;
 mod proxy;
 pub mod publisher;
+mod purger;
 pub mod quotas;
 #[cfg(test)]
 mod replica_tests;

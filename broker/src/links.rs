@@ -23,8 +23,8 @@ pub trait Runner: Send + Sync {
     /// For a mirror partition led by this broker, the time up to which it has all records of its
     /// source.
     fn copied_ms(&self, topic: &str, partition: i32) -> Option<i64>;
-    /// The time up to which the source topic is known to have had no partitions that the mirror
-    /// lacks.
+    /// For a mirror partition, the time up to which the source topic is known to have had no
+    /// partitions that the mirror lacks.
     fn counted_ms(&self, topic: &str, partition: i32) -> Option<i64>;
     fn samples(&self) -> Vec<LinkSample>;
 }
@@ -41,9 +41,9 @@ pub(crate) fn link_name(resource: &ConfigResource) -> Option<&str> {
     }
 }
 
-/// Returns a link's keys, including the secret ones, or `None` if the link does not exist. Keys
-/// without a source address are ignored: a change that raced with the link's deletion may have left
-/// them behind.
+/// Returns a link's configuration, including the secret keys, or `None` if the link does not exist.
+/// A configuration without a source address is ignored: a change that raced with the link's
+/// deletion may have left it behind.
 pub fn keys<'a>(image: &'a MetadataImage, name: &str) -> Option<&'a BTreeMap<Arc<str>, Arc<str>>> {
     Some(image.configs.of(&resource(name))).filter(|keys| keys.contains_key(FROM))
 }

@@ -15,12 +15,13 @@ pub use levels::{ALWAYS, LogLevels, levels};
 pub use ottla_config::log_levels::{LevelError, ROOT};
 pub use recent::recent;
 
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, stderr, stdout};
 use std::sync::Arc;
 
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::{FilterExt as _, Targets};
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Registry, fmt, reload};
@@ -42,7 +43,7 @@ pub enum Output {
 pub enum LoggingError {
     #[error(transparent)]
     Level(#[from] LevelError),
-    #[error("logging is already set up")]
+    #[error("logging is already initialized")]
     AlreadySetUp,
 }
 
@@ -53,55 +54,14 @@ pub fn init(
     node_id: Option<i32>,
     output: Output,
 ) -> Result<(), LoggingError> {
-    let is_terminal = match output {
-        Output::Stdout => std::io::stdout().is_terminal(),
-        Output::Stderr => std::io::stderr().is_terminal(),
+    let (is_terminal, writer) = match output {
+        Output::Stdout => (stdout().is_terminal(), BoxMakeWriter::new(stdout)),
+        Output::Stderr => (stderr().is_terminal(), BoxMakeWriter::new(stderr)),
     };
-    let shape = Shape::of(format, is_terminal, node_id);
-    match output {
-        Output::Stdout => set_up(shape, level, std::io::stdout),
-        Output::Stderr => set_up(shape, level, std::io::stderr),
-    }
-}
-
-/// Runs `say` with its log lines going to standard error in the given format. Works even before
-/// logging is initialized.
-pub fn on_stderr(format: LogFormat, say: impl FnOnce()) {
-    let shape = Shape::of(format, std::io::stderr().is_terminal(), None);
-    let targets = Targets::new().with_default(LevelFilter::INFO);
-    let (subscriber, _levels) = subscriber(shape, targets, std::io::stderr);
-    tracing::subscriber::with_default(subscriber, say);
-}
-
-#[derive(Clone, Copy)]
-struct Shape {
-    json: bool,
-    is_terminal: bool,
-    node_id: Option<i32>,
-}
-
-impl Shape {
-    fn of(format: LogFormat, is_terminal: bool, node_id: Option<i32>) -> Shape {
-        let json = match format {
-            LogFormat::Json => true,
-            LogFormat::Text => false,
-            LogFormat::Auto => !is_terminal,
-        };
-        Shape {
-            json,
-            is_terminal,
-            node_id,
-        }
-    }
-}
-
-fn set_up<W>(shape: Shape, level: &str, writer: W) -> Result<(), LoggingError>
-where
-    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
-{
+    let line_format = LineFormat::of(format, is_terminal, node_id);
     let levels = levels();
     levels.replace(level)?;
-    let (subscriber, handle) = subscriber(shape, levels.targets(), writer);
+    let (subscriber, handle) = subscriber(line_format, levels.targets(), writer);
     subscriber
         .try_init()
         .map_err(|_| LoggingError::AlreadySetUp)?;
@@ -109,9 +69,40 @@ where
     Ok(())
 }
 
+/// Runs `say` with its log lines going to standard error in the given format. Works even before
+/// logging is initialized.
+pub fn on_stderr(format: LogFormat, say: impl FnOnce()) {
+    let line_format = LineFormat::of(format, stderr().is_terminal(), None);
+    let targets = Targets::new().with_default(LevelFilter::INFO);
+    let (subscriber, _levels) = subscriber(line_format, targets, stderr);
+    tracing::subscriber::with_default(subscriber, say);
+}
+
+#[derive(Clone, Copy)]
+struct LineFormat {
+    json: bool,
+    is_terminal: bool,
+    node_id: Option<i32>,
+}
+
+impl LineFormat {
+    fn of(format: LogFormat, is_terminal: bool, node_id: Option<i32>) -> LineFormat {
+        let json = match format {
+            LogFormat::Json => true,
+            LogFormat::Text => false,
+            LogFormat::Auto => !is_terminal,
+        };
+        LineFormat {
+            json,
+            is_terminal,
+            node_id,
+        }
+    }
+}
+
 /// Builds the subscriber and the handle for changing its levels.
 fn subscriber<W>(
-    shape: Shape,
+    line_format: LineFormat,
     targets: Targets,
     writer: W,
 ) -> (
@@ -124,18 +115,18 @@ where
     let (targets, handle) = reload::Layer::new(targets);
     let repeats = Arc::new(Repeats::default());
     let filter = targets.and(repeats::Limit(repeats.clone()));
-    let ansi = shape.is_terminal && std::env::var_os("NO_COLOR").is_none();
+    let ansi = line_format.is_terminal && std::env::var_os("NO_COLOR").is_none();
     let layer = fmt::layer().with_writer(writer).with_ansi(ansi);
-    let lines = if shape.json {
+    let lines = if line_format.json {
         layer
             .event_format(JsonLines {
-                node_id: shape.node_id,
+                node_id: line_format.node_id,
                 repeats,
             })
             .boxed()
     } else {
         layer
-            .event_format(TextLines::new(shape.is_terminal, ansi, repeats))
+            .event_format(TextLines::new(line_format.is_terminal, ansi, repeats))
             .boxed()
     };
     (Registry::default().with(lines.with_filter(filter)), handle)

@@ -32,7 +32,9 @@ pub(crate) fn with_known<T>(
 /// Authenticates a PLAIN or SCRAM user by password, if a client listener offers that mechanism. May
 /// use milliseconds of CPU time.
 pub fn by_password(broker: &Broker, user: &str, password: &Secret) -> Option<Principal> {
-    let (config, image, none) = (&broker.config, broker.metadata.image(), Offer::default());
+    let config = &broker.config;
+    let image = broker.metadata.image();
+    let none = Offer::default();
     let of_brokers = config
         .replication
         .listener

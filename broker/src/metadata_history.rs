@@ -32,44 +32,46 @@ pub(crate) fn handle(
         When::TimeMs(time_ms) => time_ms,
         When::AgeMs(age_ms) => now_ms.saturating_sub(age_ms),
     };
-    let told = if time_ms > now_ms {
+    let result = if time_ms > now_ms {
         Reply::Now(Err(HistoryError::Future { time_ms, now_ms }))
     } else if ctx.broker.controller.quorum().leader.is_none() {
-        let why = "the broker knows no leader of the controllers, so it may have missed changes";
+        let why = "the metadata quorum has no known leader, so this broker may have missed changes";
         Reply::Now(Err(HistoryError::Failed(why.to_owned())))
     } else if time_ms == now_ms {
         Reply::Now(Ok(describe(&ctx.broker.metadata.image(), time_ms)))
     } else {
-        look_back(ctx, time_ms)
+        read_history(ctx, time_ms)
     };
     let requester = Requester::of(ctx);
-    Some(told.map(move |mut told| {
-        if let (Some(requester), Ok(then)) = (&requester, &mut told) {
+    Some(result.map(move |mut result| {
+        if let (Some(requester), Ok(then)) = (&requester, &mut result) {
             then.resources
                 .retain(|one| records::shows_past(requester, one));
         }
-        cluster::answer(&told)
+        cluster::answer(&result)
     }))
 }
 
 /// Gets the metadata log's location from the controller and replays the log on a thread that may
 /// block on the disk.
-fn look_back(ctx: &RequestContext<'_>, time_ms: i64) -> Reply<HistoryResult> {
-    let (slot, waiter) = (Arc::new(Mutex::new(None)), Waiter::new(ctx.signal));
-    let (wanted, wakeup) = (Arc::downgrade(&slot), Arc::clone(&waiter));
+fn read_history(ctx: &RequestContext<'_>, time_ms: i64) -> Reply<HistoryResult> {
+    let slot = Arc::new(Mutex::new(None));
+    let waiter = Waiter::new(ctx.signal);
+    let wanted = Arc::downgrade(&slot);
+    let wakeup = Arc::clone(&waiter);
     let replicas = Arc::clone(&ctx.broker.replicas);
     ctx.broker.controller.history(Box::new(move |history| {
         let of_no_directory = replicas.flush.lines() - 1;
         replicas.cold_reads.push(of_no_directory, move || {
             if let Some(slot) = wanted.upgrade() {
-                let told = replay(history, time_ms);
-                *slot.lock() = Some(told);
+                let result = replay(history, time_ms);
+                *slot.lock() = Some(result);
                 wakeup.fire();
             }
         });
     }));
     Reply::when(waiter, ctx.now + READ_TIMEOUT, move |is_late| {
-        let late = || HistoryError::Failed("the metadata log was not read in time".to_owned());
+        let late = || HistoryError::Failed("timed out reading the metadata log".to_owned());
         slot.lock().take().or_else(|| is_late.then(|| Err(late())))
     })
 }

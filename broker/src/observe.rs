@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ottla_controller::MetadataImage;
-use ottla_controller::image::{BrokerImage, PartitionImage, TopicImage};
+use ottla_controller::image::{BrokerImage, TopicImage};
 use ottla_coordinator::transactions::State;
 use ottla_metrics::{
     BrokerSample, GroupsSample, LogDirSample, LogSample, Observation, PartitionSample, QuorumSample,
@@ -31,7 +31,7 @@ pub fn observe(broker: &Broker) -> Observation {
     let (open_transactions, oldest_transaction_ms) = open_transactions(broker);
     Observation {
         node_id: broker.node_id.0,
-        // The caller, which knows the startup progress, fills this in.
+        // The caller sets `ready`, because only it knows the startup progress.
         ready: false,
         partitions: image
             .topics
@@ -93,7 +93,8 @@ fn quorum(broker: &Broker) -> QuorumSample {
 /// Returns the number of open transactions and the age of the oldest one.
 fn open_transactions(broker: &Broker) -> (usize, i64) {
     let now_ms = broker.coordinators.transactions.now_ms(broker.clock.now());
-    let (mut count, mut oldest_ms) = (0, 0);
+    let mut count = 0;
+    let mut oldest_ms = 0;
     broker.coordinators.transactions.for_each(|_, value| {
         if value.state == State::Ongoing {
             count += 1;
@@ -105,7 +106,8 @@ fn open_transactions(broker: &Broker) -> (usize, i64) {
 
 /// Returns the state of each log directory, without blocking on any disk.
 pub fn log_dirs(broker: &Broker) -> Vec<LogDirSample> {
-    let (dirs, now) = (broker.replicas.log_dirs.iter(), broker.clock.now());
+    let dirs = broker.replicas.log_dirs.iter();
+    let now = broker.clock.now();
     dirs.map(|dir| log_dir(dir, now)).collect()
 }
 
@@ -142,37 +144,24 @@ fn samples(broker: &Broker, topic: &Arc<TopicImage>) -> Vec<PartitionSample> {
             let followers = readable.map(|partition| partition.lags(now));
             let followers = followers.unwrap_or_default().into_iter();
             let followers = followers.map(|(id, lag)| (id.0, lag.as_millis() as u64));
+            let preferred = assigned.replicas.first().copied();
             PartitionSample {
-                followers: followers.collect(),
+                topic: Arc::clone(&topic.name),
+                partition: index,
+                leader: assigned.leader.0,
+                preferred_leader: preferred.unwrap_or(ottla_protocol::BrokerId::NONE).0,
+                replicas: assigned.replicas.len(),
+                in_sync_replicas: assigned.isr.len(),
+                adding_replicas: assigned.adding.len(),
+                min_insync_replicas: min_insync.min(assigned.replicas.len()),
                 log: readable.and_then(|partition| log_sample(partition)),
-                ..sample(topic, index, assigned, partition, min_insync)
+                followers: followers.collect(),
+                counts: partition
+                    .map(|partition| partition.counters.snapshot())
+                    .unwrap_or_default(),
             }
         })
         .collect()
-}
-
-fn sample(
-    topic: &TopicImage,
-    index: i32,
-    assigned: &PartitionImage,
-    partition: Option<&Arc<Partition>>,
-    min_insync: usize,
-) -> PartitionSample {
-    let preferred = assigned.replicas.first().copied();
-    PartitionSample {
-        topic: Arc::clone(&topic.name),
-        partition: index,
-        leader: assigned.leader.0,
-        preferred_leader: preferred.unwrap_or(ottla_protocol::BrokerId::NONE).0,
-        replicas: assigned.replicas.len(),
-        in_sync_replicas: assigned.isr.len(),
-        min_insync_replicas: min_insync.min(assigned.replicas.len()),
-        log: None,
-        followers: Vec::new(),
-        counts: partition
-            .map(|partition| partition.counters.counts())
-            .unwrap_or_default(),
-    }
 }
 
 fn log_sample(partition: &Partition) -> Option<LogSample> {

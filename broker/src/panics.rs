@@ -1,9 +1,11 @@
-//! What a panic does to a server: it ends the process, unless it happens inside [`catch`].
+//! The panic policy of a server: a panic terminates the process, unless it happens inside
+//! [`catch`].
 //!
-//! The panic hook decides, so the rule covers every thread and task, whichever crate starts it.
-//! Only the work for one client runs inside `catch`: its request fails, and the broker loses no
-//! background task. Shared state that such work may leave half changed protects itself: a partition
-//! goes offline, and a coordinator is loaded again (`broker/src/coordinators/runtime/shard.rs`).
+//! The panic hook enforces this, so the rule covers every thread and task, whichever crate starts
+//! it. Only work on behalf of a single client runs inside `catch`: that client's request fails, and
+//! no background task is lost. Shared state that such work may leave inconsistent recovers on its
+//! own: a partition goes offline, and a coordinator is reloaded
+//! (`broker/src/coordinators/runtime/shard.rs`).
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::cell::Cell;

@@ -49,27 +49,27 @@ impl ProtocolMismatch {
     fn hint(self) -> &'static str {
         match self {
             ProtocolMismatch::HttpToKafka => {
-                "an HTTP request came to a Kafka listener; health and metrics are on the address \
-                 of ottla.http.listeners"
+                "received an HTTP request on a Kafka listener; health and metrics are served at \
+                 the address in ottla.http.listeners"
             }
             ProtocolMismatch::TlsToKafka => {
-                "a TLS handshake came to a listener without TLS; set security.protocol=PLAINTEXT \
-                 in the client"
+                "received a TLS handshake on a listener without TLS; set \
+                 security.protocol=PLAINTEXT in the client"
             }
             ProtocolMismatch::KafkaToHttp => {
-                "a Kafka client came to the HTTP listener; its bootstrap.servers must name an \
-                 address of listeners"
+                "a Kafka client connected to the HTTP listener; set its bootstrap.servers to an \
+                 address from the broker's listeners setting"
             }
             ProtocolMismatch::TlsToHttp => {
-                "a TLS handshake came to the HTTP listener, which has no TLS; use http://"
+                "received a TLS handshake on an HTTP listener without TLS; use http://"
             }
             ProtocolMismatch::PlainToSasl => {
-                "a client did not log in on a listener with SASL; set security.protocol, \
-                 sasl.mechanism and its credentials in the client"
+                "a client did not log in on a SASL listener; set security.protocol, \
+                 sasl.mechanism and the credentials in the client"
             }
             ProtocolMismatch::SaslToPlain => {
-                "a client began with SASL on a listener without it; set security.protocol=PLAINTEXT \
-                 in the client"
+                "a client attempted SASL on a listener without SASL; set \
+                 security.protocol=PLAINTEXT in the client"
             }
         }
     }
@@ -83,13 +83,13 @@ fn is_tls(head: &[u8]) -> bool {
 /// One log rate limiter for each kind of protocol mismatch.
 #[derive(Debug, Default)]
 pub struct MismatchLog {
-    said: [LogRateLimiter; 6],
+    limiters: [LogRateLimiter; 6],
 }
 
 impl MismatchLog {
     /// Logs the mismatch, unless the same kind was logged recently.
     pub fn note(&self, mismatch: ProtocolMismatch, peer: &dyn std::fmt::Display, now: Instant) {
-        if let Some(left_out) = self.said[mismatch as usize].admit(now) {
+        if let Some(left_out) = self.limiters[mismatch as usize].admit(now) {
             tracing::warn!(%peer, left_out, "{}", mismatch.hint());
         }
     }
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn a_flood_of_strangers_is_one_line_in_ten_seconds_for_each_kind() {
         let protocol_mismatch = MismatchLog::default();
-        let admit = |mismatch, now| protocol_mismatch.said[mismatch as usize].admit(now);
+        let admit = |mismatch, now| protocol_mismatch.limiters[mismatch as usize].admit(now);
         let now = Instant::now();
         assert_eq!(admit(ProtocolMismatch::TlsToKafka, now), Some(0));
         for _ in 0..1_000 {

@@ -21,7 +21,8 @@ pub(crate) fn handle(
         by_token: true,
         ..proxy::claim(request)?
     };
-    let (broker, requester) = (ctx.broker, ctx.client.identity());
+    let broker = ctx.broker;
+    let requester = ctx.client.identity();
     let is_agreed = broker.config.replication.listener.as_ref() == Some(ctx.listener)
         && allows(
             broker,

@@ -6,21 +6,20 @@
 //! changes and the replies to their commands are queued here.
 
 use ottla_replica::listener::PartitionListener;
-use ottla_replica::manager::ReplicaManager;
-use ottla_replica::task::{Executor, Notifier, Task};
+use ottla_replica::task::{self, Notifier, Task};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use ottla_controller::{Command, CommandReply, MetadataDelta, MetadataImage};
+use ottla_metrics::Metrics;
 use ottla_protocol::types::Offset;
-use ottla_replica::assignments;
+use ottla_replica::assignments::{self, MetadataApplier};
 use parking_lot::Mutex;
 
 use crate::broker::Broker;
-use crate::controller_handle::ControllerHandle;
-use crate::controller_handle::Done;
+use crate::controller_handle::{ControllerHandle, Done};
 use crate::links::Runner;
 use crate::observe::changes;
 
@@ -130,6 +129,7 @@ impl Publisher {
     /// Applies the queued steps.
     fn run(&self, targets: &Targets, now: Instant) {
         let _alone = self.running.lock();
+        let applier = &targets.applier;
         let mut early = Vec::new();
         while !self.held.load(Ordering::Acquire) {
             let Some(step) = self.steps.lock().pop_front() else {
@@ -137,49 +137,35 @@ impl Publisher {
             };
             match step {
                 Step::Applied { image, delta } => {
-                    let replicas = &targets.replicas;
+                    let last = applier.metadata.image();
                     changes::count_isr_changes(
-                        &replicas.metrics,
-                        replicas.node_id,
-                        &replicas.metadata.image(),
+                        &targets.metrics,
+                        applier.node_id,
+                        &last,
                         &image,
                         &delta,
                     );
-                    changes::log_metadata(&targets.replicas.metadata.image(), &image, &delta);
-                    let same_acls =
-                        Arc::ptr_eq(&targets.replicas.metadata.image().acls, &image.acls);
-                    let configs = Arc::clone(&targets.replicas.metadata.image().configs);
-                    assignments::apply(replicas, &targets.listener, &image, &delta, now);
-                    if !Arc::ptr_eq(&configs, &image.configs)
+                    changes::log_metadata(&last, &image, &delta);
+                    assignments::apply(applier, &targets.listener, &image, &delta, now);
+                    if !Arc::ptr_eq(&last.configs, &image.configs)
                         && let Some(links) = &targets.links
                     {
                         links.look_again();
                     }
-                    if !same_acls {
+                    if !Arc::ptr_eq(&last.acls, &image.acls) {
                         // After an ACL change, the regex subscriptions of groups may match
                         // different topics.
-                        targets.replicas.metadata.topics_changed();
+                        applier.metadata.topics_changed();
                     }
                     let suspects = targets.controller.suspects();
                     suspects.judged(&image, &delta.brokers_changed, now);
                     self.put_back(&mut early);
                 }
-                Step::Answer {
-                    position,
-                    reply,
-                    done,
-                } => {
-                    // Defer the reply if this node has not applied the metadata that it refers to.
-                    if position > targets.replicas.metadata.image().applied {
-                        early.push(Step::Answer {
-                            position,
-                            reply,
-                            done,
-                        });
-                    } else {
-                        done(reply);
-                    }
+                // Defer the reply if this node has not applied the metadata that it refers to.
+                Step::Answer { position, .. } if position > applier.metadata.image().applied => {
+                    early.push(step)
                 }
+                Step::Answer { reply, done, .. } => done(reply),
             }
         }
         self.put_back(&mut early);
@@ -194,10 +180,10 @@ impl Publisher {
     }
 }
 
-/// The parts of a broker that a metadata change is applied to. A change may create, reconfigure or
-/// delete any replica, so this task needs the whole replica manager.
+/// The parts of a broker that a metadata change is applied to.
 struct Targets {
-    replicas: Arc<ReplicaManager>,
+    applier: Arc<MetadataApplier>,
+    metrics: Arc<Metrics>,
     listener: Arc<dyn PartitionListener>,
     links: Option<Arc<dyn Runner>>,
     controller: Arc<dyn ControllerHandle>,
@@ -206,7 +192,8 @@ struct Targets {
 impl Targets {
     fn of(broker: &Broker) -> Targets {
         Targets {
-            replicas: Arc::clone(&broker.replicas),
+            applier: broker.replicas.metadata_applier(),
+            metrics: Arc::clone(&broker.replicas.metrics),
             listener: broker.partition_listener(),
             links: broker.links.clone(),
             controller: Arc::clone(&broker.controller),
@@ -214,30 +201,13 @@ impl Targets {
     }
 }
 
-/// Applies the changes that wait in a [`Publisher`].
-pub(crate) struct PublisherTask {
-    publisher: Arc<Publisher>,
-    targets: Targets,
-}
-
-impl PublisherTask {
-    pub(crate) fn new(publisher: Arc<Publisher>, broker: &Broker) -> PublisherTask {
-        PublisherTask {
-            publisher,
-            targets: Targets::of(broker),
-        }
-    }
-}
-
-impl Task for PublisherTask {
-    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
-        self.publisher.run(&self.targets, executor.now());
+/// Applies the changes that are queued in `publisher` to `broker`.
+pub(crate) fn apply_task(publisher: Arc<Publisher>, broker: &Broker) -> impl Task + use<> {
+    let targets = Targets::of(broker);
+    task::from_fn(Some(Arc::clone(&publisher.notifier)), move |executor| {
+        publisher.run(&targets, executor.now());
         None
-    }
-
-    fn notifier(&self) -> Option<Arc<Notifier>> {
-        Some(Arc::clone(&self.publisher.notifier))
-    }
+    })
 }
 
 #[cfg(test)]

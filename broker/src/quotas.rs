@@ -41,7 +41,8 @@ fn limit_of(ctx: &RequestContext<'_>, kind: Kind) -> Option<Limit> {
     if !ctx.broker.metadata.has_quotas() {
         return None;
     }
-    let (image, identity) = (ctx.broker.metadata.image(), ctx.client.identity());
+    let image = ctx.broker.metadata.image();
+    let identity = ctx.client.identity();
     image
         .quotas
         .of_client(kind, identity.principal.name(), ctx.client_id.unwrap_or(""))

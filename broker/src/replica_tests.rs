@@ -7,3 +7,4 @@ mod journal;
 mod mover;
 mod recovery;
 mod strays;
+mod undelete;

@@ -53,72 +53,49 @@ pub enum Answer {
 }
 
 /// The reason why a connection was closed. Each reason has its own counter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CloseReason {
-    #[error("the client closed the connection")]
+    /// The client closed the connection.
     ClientClosed,
-    #[error("the length of a request is zero, negative or above socket.request.max.bytes")]
+    /// The request size is zero, negative or larger than socket.request.max.bytes.
     BadFrameLength,
-    #[error("a request header cannot be read")]
+    /// The request header could not be parsed.
     BadHeader,
-    #[error("an api key this broker does not serve")]
+    /// The request has an API key that this broker does not support.
     UnknownApi,
-    #[error("a version this broker does not serve")]
+    /// The request has a version that this broker does not support.
     UnsupportedVersion,
-    #[error("a request body cannot be decoded in its version")]
+    /// The request body could not be decoded.
     BadRequest,
-    #[error("a produce request with acks=0 failed")]
+    /// A produce request with acks=0 failed.
     ProduceFailedWithoutAcks,
-    #[error("a response cannot be encoded")]
+    /// The response could not be encoded.
     Unencodable,
-    #[error("no request for connections.max.idle.ms")]
+    /// The connection was idle for connections.max.idle.ms.
     Idle,
-    #[error("timed out waiting for the rest of a request")]
+    /// Timed out waiting for the rest of a request.
     SlowSender,
-    #[error("timed out waiting for the client to read its responses")]
+    /// Timed out waiting for the client to read its responses.
     SlowReader,
-    #[error("too many connections")]
+    /// Too many connections.
     TooManyConnections,
-    #[error("the TLS handshake failed")]
+    /// The TLS handshake failed.
     TlsHandshake,
-    #[error("the broker is shutting down")]
+    /// The broker is shutting down.
     Shutdown,
-    #[error("a network error")]
+    /// A network error occurred.
     Network,
-    #[error("internal error: a request handler panicked")]
+    /// Internal error: a request handler panicked.
     Panic,
-    #[error("the client did not log in")]
+    /// The client did not log in.
     NoLogin,
-    #[error("the client's login was refused")]
+    /// The client's login was refused.
     LoginFailed,
-    #[error("the client did not log in again before its session ended")]
+    /// The client did not re-authenticate before its session expired.
     SessionExpired,
 }
 
 impl CloseReason {
-    /// All reasons in declaration order, used to create the metric series.
-    pub const ALL: &[CloseReason] = &[
-        CloseReason::ClientClosed,
-        CloseReason::BadFrameLength,
-        CloseReason::BadHeader,
-        CloseReason::UnknownApi,
-        CloseReason::UnsupportedVersion,
-        CloseReason::BadRequest,
-        CloseReason::ProduceFailedWithoutAcks,
-        CloseReason::Unencodable,
-        CloseReason::Idle,
-        CloseReason::SlowSender,
-        CloseReason::SlowReader,
-        CloseReason::TooManyConnections,
-        CloseReason::TlsHandshake,
-        CloseReason::Shutdown,
-        CloseReason::Network,
-        CloseReason::Panic,
-        CloseReason::NoLogin,
-        CloseReason::LoginFailed,
-        CloseReason::SessionExpired,
-    ];
-
     /// The metric label.
     pub const fn label(self) -> &'static str {
         match self {
@@ -161,20 +138,37 @@ impl<T: 'static> Reply<T> {
 }
 
 impl<T: Send + 'static> Reply<T> {
-    /// Responds with the result of `look`, which is polled now and whenever `waiter` fires. Its
+    /// Responds with the result of `poll`, which is polled now and whenever `waiter` fires. Its
     /// argument is true once the deadline has passed, and it must then return a result.
     pub(crate) fn when(
         waiter: Arc<Waiter>,
         deadline: Instant,
-        mut look: impl FnMut(bool) -> Option<T> + Send + 'static,
+        mut poll: impl FnMut(bool) -> Option<T> + Send + 'static,
     ) -> Reply<T> {
-        match look(false) {
+        match poll(false) {
             Some(answer) => Reply::Now(answer),
-            None => Reply::Parked(Box::new(Looking {
-                waiter,
-                deadline,
-                look,
-            })),
+            None => Reply::parked(waiter, deadline, poll),
+        }
+    }
+
+    /// Like [`Reply::when`], but does not call `poll` until `waiter` fires or the deadline passes.
+    pub(crate) fn parked(
+        waiter: Arc<Waiter>,
+        deadline: Instant,
+        poll: impl FnMut(bool) -> Option<T> + Send + 'static,
+    ) -> Reply<T> {
+        Reply::Parked(Box::new(Polling {
+            waiter,
+            deadline,
+            poll,
+        }))
+    }
+
+    /// Responds at once if `parked` is already complete, and parks it otherwise.
+    pub(crate) fn now_or_parked(mut parked: impl Parked<T> + 'static, now: Instant) -> Reply<T> {
+        match parked.resume(now) {
+            Some(response) => Reply::Now(response),
+            None => Reply::Parked(Box::new(parked)),
         }
     }
 
@@ -193,13 +187,13 @@ impl<T: Send + 'static> Reply<T> {
     }
 }
 
-struct Looking<F> {
+struct Polling<F> {
     waiter: Arc<Waiter>,
     deadline: Instant,
-    look: F,
+    poll: F,
 }
 
-impl<T, F: FnMut(bool) -> Option<T> + Send> Parked<T> for Looking<F> {
+impl<T, F: FnMut(bool) -> Option<T> + Send> Parked<T> for Polling<F> {
     fn waiter(&self) -> &Arc<Waiter> {
         &self.waiter
     }
@@ -210,7 +204,7 @@ impl<T, F: FnMut(bool) -> Option<T> + Send> Parked<T> for Looking<F> {
 
     fn resume(&mut self, now: Instant) -> Option<T> {
         self.waiter.rearm();
-        (self.look)(now >= self.deadline)
+        (self.poll)(now >= self.deadline)
     }
 }
 

@@ -5,9 +5,8 @@
 //! has caught up with the registry's log, because its schema may have just been registered on
 //! another node. Catching up waits for a broker, so such batches are queued for a dedicated thread.
 
-use ottla_replica::task::{Executor, Notifier, Task};
+use ottla_replica::task::{self, Notifier, Task};
 use std::sync::Arc;
-use std::time::Instant;
 
 use ottla_config::SubjectStrategy;
 use ottla_protocol::batch::{Compression, RecordBatch};
@@ -39,7 +38,7 @@ pub(crate) enum SchemaRefusal {
     Records(Vec<(i32, String)>),
     #[error(transparent)]
     Unreadable(#[from] RecordError),
-    #[error("the schemas of the records cannot be looked up now: {0}")]
+    #[error("the schema registry is currently unavailable: {0}")]
     Away(String),
 }
 
@@ -153,18 +152,12 @@ impl Schemas {
     }
 }
 
-/// Catches up with the registry for the batches that name an unknown schema.
-pub(crate) struct SchemaLookupTask(pub(crate) Arc<Schemas>);
-
-impl Task for SchemaLookupTask {
-    fn run(&mut self, _: &dyn Executor) -> Option<Instant> {
-        self.0.complete_lookups();
+/// Catches up with the schema registry on behalf of batches that refer to an unknown schema id.
+pub(crate) fn lookup_task(schemas: Arc<Schemas>) -> impl Task {
+    task::from_fn(Some(Arc::clone(&schemas.notifier)), move |_| {
+        schemas.complete_lookups();
         None
-    }
-
-    fn notifier(&self) -> Option<Arc<Notifier>> {
-        Some(Arc::clone(&self.0.notifier))
-    }
+    })
 }
 
 struct Rule {
@@ -203,7 +196,9 @@ impl Rule {
             Part::Key => record.key()?,
             Part::Value => record.value()?,
         };
-        let (part, subject, header) = (self.part.name(), &self.subject, self.part.header());
+        let part = self.part.name();
+        let subject = &self.subject;
+        let header = self.part.header();
         let header = record
             .headers()
             .filter(|(name, _)| *name == header.as_bytes())
@@ -211,18 +206,20 @@ impl Rule {
         let named_in = header.and_then(|(_, value)| value).unwrap_or(bytes);
         let Some((id, _)) = SchemaId::split(named_in) else {
             return Some(format!(
-                "its {part} has no schema id, which confluent.{part}.schema.validation asks for"
+                "the record's {part} has no schema id, which confluent.{part}.schema.validation \
+                 requires"
             ));
         };
         if self.last_passed == Some(id) {
             return None;
         }
-        let (belongs, rest) = match self.is_by_record {
-            true => (
+        let (belongs, rest) = if self.is_by_record {
+            (
                 catalog.belongs_by_record(id, subject, may_parse),
-                "<its record's name>",
-            ),
-            false => (catalog.belongs(id, subject), ""),
+                "<record name>",
+            )
+        } else {
+            (catalog.belongs(id, subject), "")
         };
         match belongs {
             Some(true) => {
@@ -230,9 +227,11 @@ impl Rule {
                 None
             }
             Some(false) => Some(format!(
-                "schema {id} of its {part} is no version of {subject}{rest}"
+                "schema {id} of the record's {part} is not registered under {subject}{rest}"
             )),
-            None => Some(format!("schema {id} of its {part} is not in the registry")),
+            None => Some(format!(
+                "schema {id} of the record's {part} is not in the registry"
+            )),
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::schemas::Catalog;
 pub struct Services {
     /// Produce validates schema ids against this registry.
     pub schema_registry: Option<Arc<dyn Catalog>>,
-    /// States that are older than the local log are read from this archive.
+    /// The archive from which topic states that are older than the local log are read.
     pub archive: Option<Arc<dyn Archive>>,
     /// The links that copy topics from other clusters.
     pub links: Option<Arc<dyn Runner>>,

@@ -117,8 +117,8 @@ impl States {
         self.opening.load(Ordering::Acquire)
     }
 
-    /// With an authorizer, a client may not see all topics of a transaction, so the broker queries
-    /// the other brokers on its behalf.
+    /// Whether this broker queries other brokers on behalf of clients. It does so if there is an
+    /// authorizer, because a client may then not be allowed to see all topics of a transaction.
     fn queries_other_brokers(&self) -> bool {
         self.live_config.get().rights.has_authorizer
     }
@@ -156,7 +156,7 @@ fn by_index(
     question: &PartitionQuery,
     watch: Watch<'_>,
 ) -> Option<Result<Answer, Refusal>> {
-    // Without an authorizer or an archive, the lanes for these queries have no threads.
+    // Without an authorizer or an archive, no thread serves the queues for these queries.
     if (matches!(question.ask, Query::Torn(..) | Query::Decided(_))
         && !states.queries_other_brokers())
         || (question.ask.is_for_archive() && states.archive.as_ref().is_none())
@@ -171,10 +171,10 @@ fn by_index(
     let partition = hosted(states, question).ok()?;
     let answer = states.indexes.with(&partition, |index| {
         let ask = Query::State(basis.clone(), Via::Index, want.clone());
-        at_desk(states, &partition, watch, |desk| {
+        with_context(states, &partition, watch, |context| {
             QueryContext {
                 index: Some(index),
-                ..*desk
+                ..*context
             }
             .answer(&ask)
         })
@@ -185,7 +185,8 @@ fn by_index(
     }
 }
 
-/// Without an executor, a query that needs other brokers is refused.
+/// Answers a query by reading the log or the archive. Without an executor, a query that needs other
+/// brokers is rejected.
 fn by_log(
     states: &States,
     question: &PartitionQuery,
@@ -200,15 +201,17 @@ fn by_log(
     match &question.ask {
         Query::Committing(topic) => {
             let commits = states.transactions.committing(&partition, topic);
-            commits
-                .map(Answer::Committing)
-                .ok_or_else(|| not_now("its coordinator is not here"))
+            commits.map(Answer::Committing).ok_or_else(|| {
+                not_now("this broker is not the transaction coordinator for the partition")
+            })
         }
         Query::Torn(time_ms, bases) => {
             let mut client = client()?;
             let topic = layout(states, Some(&partition.topic)).pop();
             let topic = topic.filter(|topic| topic.partitions.len() >= bases.len());
-            let mut topic = topic.ok_or_else(|| not_now("the broker knows fewer partitions"))?;
+            let mut topic = topic.ok_or_else(|| {
+                not_now("the topic has fewer partitions in this broker's metadata")
+            })?;
             topic.partitions.truncate(bases.len());
             let mut bases = bases.clone();
             let found = torn::find(&mut client, &topic, *time_ms, &mut bases);
@@ -218,7 +221,8 @@ fn by_log(
         Query::Decided(time_ms) => {
             let mut client = client()?;
             let topic = layout(states, Some(&partition.topic)).pop();
-            let topic = topic.ok_or_else(|| not_now("the broker does not know it"))?;
+            let topic =
+                topic.ok_or_else(|| not_now("the topic is not in this broker's metadata"))?;
             let waited = decided::wait(&mut client, &topic, *time_ms);
             waited
                 .map(Answer::Decided)
@@ -227,28 +231,34 @@ fn by_log(
         ask if ask.is_for_archive() => {
             let archive = states.archive.as_ref().ok_or(Refusal::NoShortcut)?;
             match archive.answer(&partition.topic, question, limits(states), watch) {
-                Err(_) if !watch(0) => Err(not_now("the broker has ended the work")),
+                Err(_) if !watch(0) => Err(not_now("the broker cancelled the query")),
                 answer => answer,
             }
         }
-        ask => at_desk(states, &partition, watch, |desk| desk.answer(ask)),
+        ask => with_context(states, &partition, watch, |context| context.answer(ask)),
     }
 }
 
 /// Logs the error and returns a generic one, because the original may name a topic that the client
 /// is not allowed to see.
 fn hidden(topic: &TopicLayout, error: &StateError) -> Refusal {
-    tracing::info!(topic = topic.name, %error, "a cut cannot be made");
-    not_now("the transactions at the cut are not known; the broker's log says why")
+    tracing::info!(topic = topic.name, %error, "could not resolve the transactions at a cut");
+    not_now("the transactions at the cut could not be determined; see the broker's log")
 }
 
 fn hosted(states: &States, question: &PartitionQuery) -> Result<Arc<Partition>, Refusal> {
     let topic = states.partitions.topic_by_id(question.topic_id);
+    let topic = topic.filter(|topic| !topic.is_hidden());
     let partition = topic.and_then(|topic| topic.partition(question.partition).cloned());
-    partition.ok_or_else(|| not_now(format!("broker {} does not have it", states.node_id)))
+    partition.ok_or_else(|| {
+        not_now(format!(
+            "broker {} does not host the partition",
+            states.node_id
+        ))
+    })
 }
 
-fn at_desk<T>(
+fn with_context<T>(
     states: &States,
     partition: &Partition,
     watch: Watch<'_>,
@@ -262,7 +272,7 @@ fn at_desk<T>(
             watch,
             last_view: Default::default(),
             pinned: Default::default(),
-            courtesy: Default::default(),
+            yield_policy: Default::default(),
         },
         snapshots: &states.snapshots,
         index: None,

@@ -17,12 +17,12 @@ use ottla_protocol::types::BrokerId;
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 use parking_lot::Mutex;
 
-use crate::reply::{Parked, Reply};
+use crate::reply::Reply;
 
 /// How long a response waits for a suspected broker to be fenced or to reconnect.
 const WAIT_MAX: Duration = Duration::from_millis(300);
 /// How long a fenced broker is still listed in Metadata responses.
-const NAMED: Duration = Duration::from_secs(10);
+const STILL_LISTED_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct State {
@@ -31,7 +31,7 @@ struct State {
     gone: BTreeMap<BrokerId, Instant>,
 }
 
-/// The brokers suspected of having failed; see the module documentation.
+/// The brokers that are suspected of having failed; see the module documentation.
 #[derive(Default)]
 pub struct Suspects(Mutex<State>);
 
@@ -50,9 +50,10 @@ impl Suspects {
     pub fn judged(&self, image: &MetadataImage, changed: &BTreeSet<BrokerId>, now: Instant) {
         let mut state = self.0.lock();
         for node in changed {
-            match image.brokers.get(*node).is_some_and(|broker| broker.fenced) {
-                true => state.gone.insert(*node, now),
-                false => state.gone.remove(node),
+            if image.brokers.get(*node).is_some_and(|broker| broker.fenced) {
+                state.gone.insert(*node, now)
+            } else {
+                state.gone.remove(node)
             };
         }
         drop(state);
@@ -62,7 +63,7 @@ impl Suspects {
     /// Returns the brokers that were fenced recently.
     pub fn just_gone(&self, now: Instant) -> BTreeSet<BrokerId> {
         let mut state = self.0.lock();
-        let recently = |since: Instant| now.saturating_duration_since(since) < NAMED;
+        let recently = |since: Instant| now.saturating_duration_since(since) < STILL_LISTED_FOR;
         state.gone.retain(|_, since| recently(*since));
         state.gone.keys().copied().collect()
     }
@@ -93,36 +94,13 @@ impl Suspects {
     ) -> Reply<T> {
         let waiter = Waiter::new(signal);
         let mut state = self.0.lock();
-        match state.nodes.is_empty() {
-            true => waiter.fire(),
-            false => state.waiting.push(Arc::clone(&waiter)),
+        if state.nodes.is_empty() {
+            waiter.fire()
+        } else {
+            state.waiting.push(Arc::clone(&waiter))
         }
         drop(state);
-        Reply::Parked(Box::new(AwaitSuspects {
-            waiter,
-            deadline: now + WAIT_MAX,
-            answer: Some(answer),
-        }))
-    }
-}
-
-struct AwaitSuspects<F> {
-    waiter: Arc<Waiter>,
-    deadline: Instant,
-    answer: Option<F>,
-}
-
-impl<T, F: FnOnce() -> T + Send> Parked<T> for AwaitSuspects<F> {
-    fn waiter(&self) -> &Arc<Waiter> {
-        &self.waiter
-    }
-
-    fn deadline(&self) -> Option<Instant> {
-        Some(self.deadline)
-    }
-
-    fn resume(&mut self, _now: Instant) -> Option<T> {
-        Some(self.answer.take()?())
+        Reply::parked(waiter, now + WAIT_MAX, |_| Some(())).map(|()| answer())
     }
 }
 

@@ -1,37 +1,37 @@
-//! The table of a broker's background tasks. The server runs it on threads, and the simulator runs
-//! the same table by seed.
+//! The table of a broker's background tasks. The server runs the tasks on threads, and the
+//! simulator runs the same table in an order determined by its seed.
 //!
-//! A new duty is one file with a [`Task`] and one row here. A duty that needs sockets, or files
-//! outside the log directories, has its row in `server/src/tasks.rs` instead. Tasks start in the
-//! order of their rows and stop in the reverse order. A panic in a task ends the process.
+//! To add a background task, write one file with a [`Task`] and add one row here. A task that needs
+//! sockets, or files outside the log directories, has its row in `server/src/tasks.rs` instead.
+//! Tasks start in the order of their rows and stop in the reverse order. A panic in a task ends the
+//! process.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::scope::Scope;
-use ottla_replica::task::{Executor, Notifier, Task};
+use ottla_replica::task::{self, Task};
 use parking_lot::Mutex;
 
+use crate::balancer::Balancer;
 use crate::broker::Broker;
 use crate::controller_driver::ControllerDriver;
-use crate::controller_driver::task::ControllerTask;
-use crate::isr_and_elections::{IsrTask, PreferredElectionTask};
-use crate::publisher::PublisherTask;
-use crate::schemas::SchemaLookupTask;
+use crate::controller_driver::task::controller_task;
+use crate::isr_and_elections::{Parts, isr_task, preferred_election_task};
+use crate::purger::Purger;
 use crate::state::jobs::Lane;
 use crate::state::keeper::{IndexMaintainer, SnapshotScheduler};
-use crate::state::tombstones::TombstoneTask;
-use crate::state::workers::{LaneWorker, SpareWorker};
-use crate::validation_pool::ValidationTask;
+use crate::state::{States, tombstones, workers};
+use crate::{publisher, schemas, validation_pool};
 
-/// One row of a table of tasks. `C` is the context from which the tasks take their parts.
+/// One row of a task table. `C` is the context from which the tasks get the components that they
+/// need.
 pub struct TaskSpec<C> {
     pub name: &'static str,
     /// One sentence for `docs/internals/tasks.md`.
     pub duty: &'static str,
     pub kind: Kind,
-    /// Builds one task for each thread of the row; none if the node does not need the duty.
+    /// Builds one task for each thread of the row, or none if this node does not need the task.
     pub build: fn(&C) -> Tasks,
 }
 
@@ -40,13 +40,14 @@ pub type Tasks = Vec<Box<dyn Task>>;
 /// When a task starts, and how it is scheduled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// It starts before the logs are opened.
+    /// The task starts before the logs are opened.
     Core,
-    /// It starts when the logs are open.
+    /// The task starts when the logs are open.
     Normal,
-    /// It starts when the logs are open, and has a low CPU priority.
+    /// The task starts when the logs are open, and has a low CPU priority.
     LowPriority,
-    /// It starts when the logs are open, and calls another system. A shutdown does not wait for it.
+    /// The task starts when the logs are open, and calls an external system. A shutdown does not
+    /// wait for it.
     External,
 }
 
@@ -81,16 +82,15 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         duty: "Decompresses and validates batches, with one thread for each core.",
         kind: Kind::Core,
         build: |it| {
-            many(it.cores, || {
-                ValidationTask(Arc::clone(&it.broker.validation_pool))
-            })
+            let pool = &it.broker.validation_pool;
+            many(it.cores, || validation_pool::worker(Arc::clone(pool)))
         },
     },
     TaskSpec {
         name: "schema-ids",
         duty: "Looks up schema ids that this node does not know yet.",
         kind: Kind::Core,
-        build: |it| one(SchemaLookupTask(Arc::clone(&it.broker.schemas))),
+        build: |it| one(schemas::lookup_task(Arc::clone(&it.broker.schemas))),
     },
     TaskSpec {
         name: "metadata",
@@ -98,7 +98,7 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         kind: Kind::Core,
         build: |it| {
             let publisher = Arc::clone(&it.driver.lock().event_queue().publisher);
-            one(PublisherTask::new(publisher, &it.broker))
+            one(publisher::apply_task(publisher, &it.broker))
         },
     },
     TaskSpec {
@@ -106,31 +106,28 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         duty: "Runs raft and the controller.",
         kind: Kind::Core,
         build: |it| {
-            one(ControllerTask {
-                driver: Arc::clone(&it.driver),
-                clock: Arc::clone(&it.broker.clock),
-                fatal: Arc::clone(&it.broker.replicas.fatal),
-                has_stopped: false,
-            })
+            let clock = Arc::clone(&it.broker.clock);
+            let fatal = Arc::clone(&it.broker.replicas.fatal);
+            one(controller_task(Arc::clone(&it.driver), clock, fatal))
         },
     },
     TaskSpec {
         name: "transactions",
         duty: "Writes transaction markers, and aborts transactions that time out.",
         kind: Kind::Core,
-        build: |it| vec![it.broker.coordinators.transactions.timer_task()],
+        build: |it| one(Arc::clone(&it.broker.coordinators.transactions).timer_task()),
     },
     TaskSpec {
         name: "groups",
         duty: "Expires sessions and offsets, and completes rebalances.",
         kind: Kind::Core,
-        build: |it| vec![it.broker.coordinators.groups.timer_task()],
+        build: |it| one(Arc::clone(&it.broker.coordinators.groups).timer_task()),
     },
     TaskSpec {
         name: "state-tombstones",
         duty: "Checks which tombstones of a topic may expire. The row precedes those that delete them.",
         kind: Kind::LowPriority,
-        build: |it| one(TombstoneTask::new(Arc::clone(&it.broker.states))),
+        build: |it| one(tombstones::check_task(it.states())),
     },
     TaskSpec {
         name: "housekeeper",
@@ -142,7 +139,7 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         name: "state-store",
         duty: "Keeps the state store of the groups up to date, for the next start.",
         kind: Kind::Normal,
-        build: |it| vec![it.broker.coordinators.groups.state_store_task()],
+        build: |it| one(Arc::clone(&it.broker.coordinators.groups).state_store_task()),
     },
     TaskSpec {
         name: "state-quick",
@@ -166,7 +163,7 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         name: "state-spare",
         duty: "Helps `state-pass` on the last core, while no records are appended.",
         kind: Kind::LowPriority,
-        build: |it| SpareWorker::new(&it.broker.states, it.cores).map_or_else(Vec::new, one),
+        build: |it| workers::spare_worker(it.states(), it.cores).map_or_else(Vec::new, one),
     },
     TaskSpec {
         name: "state-cluster",
@@ -184,13 +181,13 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         name: "state-indexes",
         duty: "Keeps the key indexes up to date.",
         kind: Kind::LowPriority,
-        build: |it| one(IndexMaintainer::new(Arc::clone(&it.broker.states))),
+        build: |it| one(IndexMaintainer::new(it.states())),
     },
     TaskSpec {
         name: "state-snapshots",
         duty: "Takes and expires the snapshots of states.",
         kind: Kind::LowPriority,
-        build: |it| one(SnapshotScheduler::new(Arc::clone(&it.broker.states))),
+        build: |it| one(SnapshotScheduler::new(it.states())),
     },
     TaskSpec {
         name: "cleaner",
@@ -225,26 +222,27 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         name: "isr",
         duty: "Asks the controller to shrink and expand ISRs.",
         kind: Kind::Normal,
-        build: |it| {
-            it.if_clustered(one(IsrTask::new(
-                &it.broker.replicas,
-                &it.broker.controller,
-            )))
-        },
+        build: |it| it.if_clustered(one(isr_task(it.isr_parts()))),
     },
     TaskSpec {
         name: "elections",
         duty: "Runs preferred leader elections.",
         kind: Kind::Normal,
-        build: |it| {
-            let task = PreferredElectionTask::new(&it.broker.replicas, &it.broker.controller);
-            it.if_clustered(one(task))
-        },
+        build: |it| it.if_clustered(one(preferred_election_task(it.isr_parts()))),
+    },
+    TaskSpec {
+        name: "balancer",
+        duty: "Carries out decommissions and continuous balancing, on the first live broker.",
+        kind: Kind::LowPriority,
+        build: |it| it.if_clustered(one(Balancer::new(&it.broker))),
+    },
+    TaskSpec {
+        name: "topic-purger",
+        duty: "Purges deleted topics when their time is over, or when a disk runs short.",
+        kind: Kind::Normal,
+        build: |it| one(Purger::new(&it.broker)),
     },
 ];
-
-/// The minimum number of flush threads, and of cold-read threads, for each log directory.
-const IO_THREADS_MIN: usize = 2;
 
 pub fn one(task: impl Task + 'static) -> Tasks {
     vec![Box::new(task)]
@@ -280,28 +278,25 @@ impl TaskContext {
         }
     }
 
-    fn lane(&self, lane: Lane) -> Tasks {
-        let states = &self.broker.states;
-        many(LaneWorker::count(states, lane, self.cores), || LaneWorker {
-            states: Arc::clone(states),
-            lane,
-        })
+    fn isr_parts(&self) -> Parts {
+        Parts::new(&self.broker.replicas, &self.broker.controller)
     }
 
-    /// The share of `num.io.threads` that each log directory gets.
-    fn io_threads_per_dir(&self) -> usize {
-        let total = self.broker.config.io_threads.max(1);
-        let dirs = self.broker.replicas.log_dirs.iter().len();
-        total.div_ceil(dirs).max(IO_THREADS_MIN).min(total)
+    fn states(&self) -> Arc<States> {
+        Arc::clone(&self.broker.states)
+    }
+
+    fn lane(&self, lane: Lane) -> Tasks {
+        let count = workers::thread_count(&self.broker.states, lane, self.cores);
+        many(count, || workers::lane_worker(self.states(), lane))
     }
 }
 
-/// The queue after those of the log directories is for work that belongs to none, and has one
-/// thread.
+/// Builds the flush threads. Each log directory has a queue. With several directories, an extra
+/// queue with one thread takes the work that belongs to no directory.
 fn flushers(context: &TaskContext) -> Tasks {
     let replicas = &context.broker.replicas;
-    let threads = context.io_threads_per_dir();
-    replicas.flush.shared_by(threads);
+    let threads = replicas.flush.threads;
     let of_queue = |queue| {
         let is_of_dir = queue < replicas.log_dirs.iter().len();
         many(if is_of_dir { threads } else { 1 }, || {
@@ -311,26 +306,17 @@ fn flushers(context: &TaskContext) -> Tasks {
     (0..replicas.flush.lines()).flat_map(of_queue).collect()
 }
 
-/// A stalled disk keeps no more than its share of these threads.
+/// Builds the cold-read threads. A stalled disk can occupy only its own share of them.
 fn cold_readers(context: &TaskContext) -> Tasks {
     let replicas = &context.broker.replicas;
-    let mut count = context.io_threads_per_dir();
-    if replicas.log_dirs.are_several() {
-        replicas.cold_reads.bound(count);
-        count *= replicas.flush.lines();
-    }
-    many(count, || ForClients(replicas.cold_read_task()))
+    let count = replicas.flush.threads * replicas.flush.lines();
+    many(count, || catch_panics(replicas.cold_read_task()))
 }
 
-/// A task that works for single requests. A panic fails that request, and the task runs again.
-struct ForClients<T>(T);
-
-impl<T: Task> Task for ForClients<T> {
-    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
-        crate::panics::catch(|| self.0.run(executor)).unwrap_or_else(|| Some(executor.now()))
-    }
-
-    fn notifier(&self) -> Option<Arc<Notifier>> {
-        self.0.notifier()
-    }
+/// Wraps a task that does work for individual requests. A panic fails only that request, and the
+/// task runs again.
+fn catch_panics(mut inner: impl Task) -> impl Task {
+    task::from_fn(inner.notifier(), move |executor| {
+        crate::panics::catch(|| inner.run(executor)).unwrap_or_else(|| Some(executor.now()))
+    })
 }

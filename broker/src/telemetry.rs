@@ -41,7 +41,7 @@ pub(crate) fn subscription_name(resource: &ConfigResource) -> Option<&str> {
     }
 }
 
-/// The combined request of all subscriptions that match one client.
+/// The metrics and push interval that the matching subscriptions request from one client.
 pub(crate) struct Asked {
     pub(crate) id: i32,
     pub(crate) metrics: BTreeSet<String>,
@@ -59,7 +59,7 @@ impl Subscriptions {
     }
 
     pub(crate) fn asked_of(&self, image: &MetadataImage, client: &Client, instance: Uuid) -> Asked {
-        let tell = |selector| match selector {
+        let value_of = |selector| match selector {
             Selector::InstanceId => URL_SAFE_NO_PAD.encode(instance),
             Selector::ClientId => client.client_id().to_owned(),
             Selector::SoftwareName => client.software().0.to_owned(),
@@ -68,7 +68,7 @@ impl Subscriptions {
             Selector::SourcePort => client.peer.port().to_string(),
         };
         let all = self.all(image);
-        let matching: Vec<_> = all.iter().filter(|one| one.matches(tell)).collect();
+        let matching: Vec<_> = all.iter().filter(|one| one.matches(value_of)).collect();
         let mut metrics: BTreeSet<_> = matching
             .iter()
             .flat_map(|one| one.metrics.clone())

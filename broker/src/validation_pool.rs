@@ -4,10 +4,9 @@
 //! Neither sockets nor syncs wait for a codec. Batches that may expand a lot are validated one at a
 //! time, so the memory of the codecs does not grow with the number of threads.
 
-use ottla_replica::task::{Executor, Notifier, Task};
+use ottla_replica::task::{self, Notifier, Task};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Instant;
 
 use parking_lot::Mutex;
 
@@ -85,16 +84,10 @@ impl ValidationPool {
     }
 }
 
-/// One thread of the pool.
-pub(crate) struct ValidationTask(pub(crate) Arc<ValidationPool>);
-
-impl Task for ValidationTask {
-    fn run(&mut self, _: &dyn Executor) -> Option<Instant> {
-        while self.0.run_one() {}
+/// The task of one thread of the pool.
+pub(crate) fn worker(pool: Arc<ValidationPool>) -> impl Task {
+    task::from_fn(Some(Arc::clone(&pool.notifier)), move |_| {
+        while pool.run_one() {}
         None
-    }
-
-    fn notifier(&self) -> Option<Arc<Notifier>> {
-        Some(Arc::clone(&self.0.notifier))
-    }
+    })
 }

@@ -1,10 +1,10 @@
-//! Views: the state of a topic at a fixed cut, which any Kafka client reads as a topic by the name
-//! `orders@20261218T030000Z`. A view has the partitions and leaders of its topic.
+//! Views. A view is the state of a topic at a fixed cut, which any Kafka client can read as a topic
+//! with a name such as `orders@20261218T030000Z`. It has the partitions and leaders of its topic.
 //!
-//! Nothing of a view is stored or in the metadata: all follows from its name. This file remembers
-//! the names that were heard lately, so that their ids are understood, and is the one place where a
-//! view becomes its topic ([`Named`]). What takes time is handed as [`Work`] to threads that
-//! may wait (`server/src/tasks/views.rs`).
+//! A view is not stored and is not part of the metadata: everything is derived from its name. This
+//! module caches recently used view names, so that their ids can be resolved, and is the only place
+//! that maps a view to its topic ([`Named`]). Slow operations are handed as [`Work`] to threads
+//! that may block (`server/src/tasks/views.rs`).
 
 mod build;
 mod page;
@@ -71,7 +71,7 @@ impl<'a> Named<'a> {
     }
 }
 
-/// Work that needs its own thread.
+/// A blocking operation on views, which needs its own thread.
 pub enum Work {
     /// Resolves the cuts of views until none is left to check.
     Check(Checker),
@@ -81,7 +81,7 @@ pub enum Work {
 
 #[derive(Default)]
 pub struct Views {
-    heard: Mutex<ViewCache>,
+    cache: Mutex<ViewCache>,
     busy: Arc<Mutex<Busy>>,
     /// The work that waits for a thread. Its size is bounded by the counters in `busy`.
     pub pending: Mutex<Vec<Work>>,
@@ -117,7 +117,7 @@ impl ViewCache {
 struct Busy {
     to_check: VecDeque<Weak<View>>,
     checkers: usize,
-    keepers: usize,
+    state_permits: usize,
 }
 
 impl Views {
@@ -135,24 +135,29 @@ impl Views {
         let topic = image.topics.by_name(topic)?;
         let at = view_name::cut_of(name).ok()?;
         let id = view_name::id(topic.id, name);
-        let mut heard = self.heard.lock();
-        let known = heard.get(id);
-        let view = known.or_else(|| Some(heard.add(View::new(name, id, topic, at))));
+        let mut cache = self.cache.lock();
+        let known = cache.get(id);
+        let view = known.or_else(|| Some(cache.add(View::new(name, id, topic, at))));
         Some(Named { topic, view })
     }
 
     pub fn by_id<'a>(&self, image: &'a MetadataImage, id: TopicId) -> Option<Named<'a>> {
-        image.topics.by_id(id).map(Named::topic).or_else(|| {
-            let view = self.heard.lock().get(id)?;
-            Some(Named {
-                topic: image.topics.by_id(view.topic_id)?,
-                view: Some(view),
+        image
+            .topics
+            .visible_by_id(id)
+            .map(Named::topic)
+            .or_else(|| {
+                let view = self.cache.lock().get(id)?;
+                Some(Named {
+                    topic: image.topics.visible_by_id(view.topic_id)?,
+                    view: Some(view),
+                })
             })
-        })
     }
 
     /// Schedules a check of the view, unless one ran recently. The check announces the name to the
-    /// other brokers, resolves the cut and validates it against the window.
+    /// other brokers, resolves the cut and verifies that it is still within the topic's state
+    /// window.
     pub fn check(&self, view: &Arc<View>, now: Instant) {
         let mut busy = self.busy.lock();
         if busy.to_check.len() < CHECKS_WAITING_MAX && view.begin_check(now) {
@@ -189,10 +194,11 @@ impl Views {
     pub fn state(&self, view: &Arc<View>, now: Instant) -> Option<Arc<State>> {
         let state = view.ask_for_state(now);
         let mut busy = self.busy.lock();
-        if busy.keepers < STATES_MAX && view.begin_keeping() {
-            busy.keepers += 1;
+        if busy.state_permits < STATES_MAX && view.begin_keeping() {
+            busy.state_permits += 1;
             drop(busy);
-            let (view, busy) = (Arc::clone(view), Arc::clone(&self.busy));
+            let view = Arc::clone(view);
+            let busy = Arc::clone(&self.busy);
             self.begin(Work::Keep(StatePermit { view, busy }));
         }
         state
@@ -250,13 +256,13 @@ pub struct StatePermit {
 impl StatePermit {
     /// Whether all slots are in use, so that readers of other views may be waiting for this one.
     pub fn is_crowded(&self) -> bool {
-        self.busy.lock().keepers == STATES_MAX
+        self.busy.lock().state_permits == STATES_MAX
     }
 }
 
 impl Drop for StatePermit {
     fn drop(&mut self) {
-        self.busy.lock().keepers -= 1;
+        self.busy.lock().state_permits -= 1;
         self.view.end_keeping();
     }
 }

@@ -35,12 +35,9 @@ pub(crate) fn access(properties: &Properties) -> Outcome<Access> {
 pub(crate) fn protocol(properties: &Properties) -> Outcome<SecurityProtocol> {
     let name = properties.get(PROTOCOL).map_or("PLAINTEXT", String::as_str);
     SecurityProtocol::parse(name).ok_or_else(|| {
-        Error::new(
-            Reason::InvalidSecurityConfig,
-            ErrorKind::InvalidInput,
-            format!("\"{name}\" is not a valid {PROTOCOL}"),
-        )
-        .hint("write PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
+        let what = format!("\"{name}\" is not a valid {PROTOCOL}");
+        Error::new(Reason::InvalidSecurityConfig, ErrorKind::InvalidInput, what)
+            .hint("use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
     })
 }
 
@@ -58,6 +55,6 @@ pub(crate) fn login(properties: &Properties) -> Outcome<Option<Login>> {
 }
 
 fn unusable(protocol: &str, why: &impl ToString) -> Error {
-    let what = format!("the properties for {protocol} cannot be used");
+    let what = format!("the client properties for {protocol} cannot be used");
     Error::new(Reason::InvalidSecurityConfig, ErrorKind::InvalidInput, what).why(why.to_string())
 }

@@ -18,7 +18,7 @@ use ottla_config::load::{Entry, Providers, read_properties};
 use crate::access::{self, Properties};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, Origin};
-use crate::output::{OutputFormat, OutputParser, log_notice};
+use crate::output::{OutputFormat, OutputParser, log_notice, notice};
 use crate::profiles::Profile;
 use crate::{profiles, tips};
 
@@ -54,10 +54,10 @@ pub(crate) struct ClientArgs {
     /// A Kafka client property, for example -X client.id=me
     #[arg(short = 'X', value_name = "KEY=VALUE", global = true)]
     property: Vec<String>,
-    /// A Kafka client properties file; existing files work unchanged
+    /// A Kafka client properties file, as used with Kafka's own tools
     #[arg(long, value_name = "FILE", global = true)]
     command_config: Option<PathBuf>,
-    /// Timeout for each step of the command
+    /// Timeout for each connection attempt and each request
     #[arg(long, default_value = "10s", value_parser = duration, global = true)]
     pub(crate) timeout: Duration,
     /// Output format
@@ -118,11 +118,8 @@ impl ClientArgs {
     }
 
     fn read_given(&self) -> Outcome<Properties> {
-        let mut given = properties(
-            self.command_config.as_deref(),
-            &self.property,
-            ("-X", &[REGISTRY]),
-        )?;
+        let file = self.command_config.as_deref();
+        let mut given = properties(file, &self.property, "-X", &[REGISTRY], tips::use_file)?;
         if let Some(bootstrap) = &self.bootstrap {
             given.insert(BOOTSTRAP.to_owned(), bootstrap.clone());
         }
@@ -134,7 +131,8 @@ impl ClientArgs {
 
     /// Returns the configured schema registry, if any. If several URLs are listed, uses the first.
     pub(crate) fn registry(&self) -> Outcome<Option<Address>> {
-        let (given, all) = (self.given()?, self.properties()?);
+        let given = self.given()?;
+        let all = self.properties()?;
         let Some(url) = all.get(REGISTRY).and_then(|urls| urls.split(',').next()) else {
             return Ok(None);
         };
@@ -142,7 +140,7 @@ impl ClientArgs {
         if !given.contains_key(REGISTRY)
             && self
                 .profile_for(&given)?
-                .is_some_and(|one| one.is_of_project())
+                .is_some_and(|one| one.is_from_project())
         {
             address.origin = Origin::Project;
         }
@@ -150,7 +148,7 @@ impl ClientArgs {
     }
 
     /// Returns the schema registry URL to save in a new profile.
-    pub(crate) fn registry_to_keep(&self) -> Outcome<Option<String>> {
+    pub(crate) fn registry_to_save(&self) -> Outcome<Option<String>> {
         let pairs = self.property.iter().filter_map(|pair| pair.split_once('='));
         let typed = pairs
             .filter(|(key, _)| *key == REGISTRY)
@@ -162,19 +160,22 @@ impl ClientArgs {
             Some(url) if Address::named(url)?.user_info.is_some() => Err(Fault::usage(
                 "a profile cannot store the password of a registry",
             )
-            .hint("put basic.auth.user.info into the file of --command-config")),
+            .hint(
+                "put basic.auth.user.info into a properties file, and pass it with \
+                 --command-config",
+            )),
             url => Ok(url.map(str::to_owned)),
         }
     }
 
     /// Returns the properties file to reference from a new profile. A profile never stores
     /// passwords itself.
-    pub(crate) fn file_to_keep(&self) -> Outcome<Option<PathBuf>> {
+    pub(crate) fn file_to_save(&self) -> Outcome<Option<PathBuf>> {
         for pair in &self.property {
             let (key, value) = key_value(pair)?;
             if access::is_of_security(&key) && value != "PLAINTEXT" {
                 return Err(
-                    Fault::usage(format!("a profile does not keep -X {key}")).hint(
+                    Fault::usage(format!("a profile cannot store -X {key}")).hint(
                         "put the property into a file, and pass that file with --command-config",
                     ),
                 );
@@ -187,13 +188,13 @@ impl ClientArgs {
 
     /// Returns the current directory, to save in a new profile, if the properties may contain
     /// relative paths and their file is in another directory.
-    pub(crate) fn folder_to_keep(&self) -> Outcome<Option<PathBuf>> {
+    pub(crate) fn folder_to_save(&self) -> Outcome<Option<PathBuf>> {
         let given = self.given()?;
         let may_need = |(key, value): (&String, &String)| {
             is_relative_path(key, value) || key.starts_with("config.providers")
         };
         let folder = given.iter().any(may_need).then(std::env::current_dir);
-        let file = self.file_to_keep()?;
+        let file = self.file_to_save()?;
         let is_elsewhere = |here: &PathBuf| file.as_deref().and_then(Path::parent) != Some(here);
         Ok(folder.and_then(Result::ok).filter(is_elsewhere))
     }
@@ -233,9 +234,10 @@ impl ClientArgs {
     /// Returns the profile to use. The current profile is ignored if `given` has bootstrap servers,
     /// because they may belong to another cluster.
     fn profile_for(&self, given: &Properties) -> Outcome<Option<Profile>> {
-        match self.profile.is_some() || !given.contains_key(BOOTSTRAP) {
-            true => profiles::chosen(self.profile.as_deref()),
-            false => Ok(None),
+        if self.profile.is_some() || !given.contains_key(BOOTSTRAP) {
+            profiles::chosen(self.profile.as_deref())
+        } else {
+            Ok(None)
         }
     }
 
@@ -286,19 +288,21 @@ fn of_profile(file: &Path, folder: Option<&Path>) -> Outcome<Properties> {
 
 /// Reads a properties file and resolves its config provider placeholders. Relative paths in
 /// placeholders are resolved against `folder`.
-fn of_file(path: &Path, folder: &Path, has_login: fn(&Path)) -> Outcome<Properties> {
+fn of_file(path: &Path, folder: &Path, on_credentials: fn(&Path)) -> Outcome<Properties> {
     let entries = read_properties(path).map_err(|error| {
-        let exit = match error.is_not_found() {
-            true => Exit::NotFound,
-            false => Exit::Usage,
+        let exit = if error.is_not_found() {
+            Exit::NotFound
+        } else {
+            Exit::Usage
         };
         Fault::new("E1002", exit, error.to_string())
     })?;
     let texts = entries.iter().map(|entry| (&*entry.key, &*entry.value));
-    let (providers, mut properties) = (Providers::new(texts, &[], folder), Properties::new());
+    let providers = Providers::new(texts, &[], folder);
+    let mut properties = Properties::new();
     for Entry { key, value, .. } in entries {
         if access::is_of_security(&key) {
-            has_login(path);
+            on_credentials(path);
         }
         let is_used = access::is_of_security(&key) || [BOOTSTRAP, REGISTRY].contains(&&*key);
         let filled = match providers.fill(&value) {
@@ -313,42 +317,24 @@ fn of_file(path: &Path, folder: &Path, has_login: fn(&Path)) -> Outcome<Properti
     Ok(properties)
 }
 
-/// Returns the properties in `file`, overridden by the `pairs` given with `flag`. `more` lists
-/// additional keys that the caller uses, which cause no warning.
+/// Returns the properties in `file`, overridden by the `pairs` given with the command-line `flag`.
+/// `more_keys` lists additional keys that the caller uses; any other unused key causes a warning.
+/// `on_credentials` is called with the file if it has TLS or SASL properties.
 pub(crate) fn properties(
     file: Option<&Path>,
     pairs: &[String],
-    flag: (&str, &[&str]),
-) -> Outcome<Properties> {
-    gather(file, pairs, flag, tips::use_file)
-}
-
-/// Like `properties`, but for a second cluster: its file is not added to the commands that hints
-/// suggest.
-pub(crate) fn properties_of_another(
-    file: Option<&Path>,
-    pairs: &[String],
     flag: &str,
+    more_keys: &[&str],
+    on_credentials: fn(&Path),
 ) -> Outcome<Properties> {
-    gather(file, pairs, (flag, &[]), |_| ())
-}
-
-fn gather(
-    file: Option<&Path>,
-    pairs: &[String],
-    (flag, more): (&str, &[&str]),
-    has_login: fn(&Path),
-) -> Outcome<Properties> {
-    let read = file.map(|path| of_file(path, Path::new(""), has_login));
+    let read = file.map(|path| of_file(path, Path::new(""), on_credentials));
     let mut properties = read.transpose()?.unwrap_or_default();
-    let used = [&USED, more].concat();
+    let used = [&USED, more_keys].concat();
     for pair in pairs {
         let (key, value) = key_value(pair)?;
         if !used.contains(&key.as_str()) && !access::is_of_security(&key) {
             let used = used.join(", ");
-            log_notice(&format!(
-                "{flag} {key} has no effect here; the properties in use are: {used}"
-            ));
+            notice!("{flag} {key} has no effect here; the properties in use are: {used}");
         }
         properties.insert(key, value);
     }
@@ -382,9 +368,8 @@ pub(crate) fn addresses(bootstrap: &str) -> Result<Vec<String>, Error> {
         addresses.map(|address| address.split_once("://").map_or(address, |(_, rest)| rest));
     let addresses: Vec<String> = addresses.map(with_port).collect::<Result<_, _>>()?;
     if addresses.is_empty() {
-        return Err(
-            Error::invalid_input("no bootstrap server was given").hint("name one as host:port")
-        );
+        return Err(Error::invalid_input("no bootstrap server was given")
+            .hint("pass at least one broker address as host:port"));
     }
     Ok(addresses)
 }
@@ -402,7 +387,7 @@ fn with_port(address: &str) -> Result<String, Error> {
         Ok(1..) => Ok(address.to_owned()),
         _ => Err(
             Error::invalid_input(format!("\"{address}\" is not a valid broker address"))
-                .hint("write host:port, several separated by commas"),
+                .hint("use host:port, and separate several addresses with commas"),
         ),
     }
 }

@@ -1,4 +1,4 @@
-//! The command tree: one module per noun, each with its arguments and a `run`.
+//! The subcommands of `ottla`. Each has one module, with its arguments and a `run` function.
 
 pub(crate) mod acl;
 pub(crate) mod apply;
@@ -40,7 +40,7 @@ use crate::fault::{Exit, Fault, Outcome};
 use crate::output::confirmed;
 
 /// Returns the entries of `known` that match one of `typed`, ignoring case.
-pub(crate) fn spelled(typed: &[String], known: &[&str]) -> Vec<String> {
+pub(crate) fn canonical_names(typed: &[String], known: &[&str]) -> Vec<String> {
     let is_meant = |name: &&&str| typed.iter().any(|text| text.eq_ignore_ascii_case(name));
     let meant = known.iter().filter(is_meant);
     meant.map(|name| (*name).to_owned()).collect()
@@ -83,10 +83,31 @@ pub(crate) fn scratch_name(command: &str) -> String {
     )
 }
 
+/// Returns the `status` cell for a change, such as `DELETED`, `WOULD BE DELETED` or `FAILED`.
+pub(crate) fn change_status(done: &str, is_ok: bool, dry_run: bool) -> String {
+    match (is_ok, dry_run) {
+        (false, _) => "FAILED".to_owned(),
+        (true, true) => format!("WOULD BE {done}"),
+        (true, false) => done.to_owned(),
+    }
+}
+
 /// Asks the user to confirm a deletion, unless `--yes` was given.
 pub(crate) fn may_delete(what: &str, yes: bool) -> Outcome {
     if yes || confirmed(&format!("Delete {what}?")) {
         return Ok(());
     }
     Err(Fault::usage("nothing was deleted").hint("add --yes to delete without asking"))
+}
+
+/// Parses a number of bytes per second, such as `50MiB`.
+pub(crate) fn rate(text: &str) -> Result<u64, &'static str> {
+    let size = text.strip_suffix("/s").unwrap_or(text);
+    let bytes = size
+        .parse()
+        .ok()
+        .or_else(|| ottla_client::values::size_bytes(size));
+    bytes
+        .filter(|bytes| *bytes >= 1024)
+        .ok_or("expected an integer size of at least 1KiB, such as 50MiB")
 }

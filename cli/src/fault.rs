@@ -21,7 +21,7 @@ pub(crate) enum Exit {
     Unhealthy = 8,
 }
 
-/// A failure, told in up to three sentences.
+/// The failure of a command: what happened and, optionally, why and what to do next.
 #[derive(Debug, Clone)]
 pub(crate) struct Fault {
     /// Stable id, `E1101` and so on.
@@ -30,11 +30,11 @@ pub(crate) struct Fault {
     pub(crate) what: String,
     pub(crate) why: Option<String>,
     pub(crate) hint: Option<String>,
-    /// What a broker answered, where that is the cause.
+    /// The Kafka error code, if the failure was caused by a broker's error response.
     pub(crate) code: Option<ErrorCode>,
-    /// It is said already.
-    pub(crate) is_told: bool,
-    /// What else failed in the same command.
+    /// The failure has already been reported, so it is not printed again on exit.
+    pub(crate) is_reported: bool,
+    /// Further failures of the same command, which are printed before this one.
     pub(crate) others: Box<[Fault]>,
 }
 
@@ -47,7 +47,7 @@ impl Fault {
             why: None,
             hint: None,
             code: None,
-            is_told: false,
+            is_reported: false,
             others: Box::default(),
         }
     }
@@ -73,10 +73,10 @@ impl Fault {
         self
     }
 
-    /// Only its exit code is left to give.
+    /// Marks the failure as already reported, so that it only determines the exit code.
     #[must_use]
     pub(crate) fn told(mut self) -> Self {
-        self.is_told = true;
+        self.is_reported = true;
         self
     }
 }

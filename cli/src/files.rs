@@ -13,9 +13,10 @@ const TEXT_BYTES_MAX: u64 = 64 << 20;
 
 /// Opens a file, or standard input if `path` is `-`.
 pub(crate) fn open(path: &Path) -> Outcome<Box<dyn Read>> {
-    Ok(match path == Path::new("-") {
-        true => Box::new(io::stdin()),
-        false => Box::new(File::open(path).map_err(|error| not_read(path, &error))?),
+    Ok(if path == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path).map_err(|error| not_read(path, &error))?)
     })
 }
 
@@ -33,12 +34,12 @@ pub(crate) fn read_text(path: &Path) -> Outcome<String> {
     let size_bytes = read.map_err(|error| not_read(path, &error))?;
     let what = || format!("cannot read {}", path.display());
     if size_bytes as u64 == TEXT_BYTES_MAX {
-        return Err(Fault::new("E1002", Exit::Usage, what()).why("it has 64 MiB or more"));
+        return Err(Fault::new("E1002", Exit::Usage, what()).why("the file is 64 MiB or larger"));
     }
     let text = as_utf8(bytes).map_err(|why| Fault::usage(what()).why(why.to_string()))?;
     String::from_utf8(text).map_err(|_| {
         Fault::usage(what())
-            .why("it is neither UTF-8 nor UTF-16")
+            .why("the file is neither UTF-8 nor UTF-16")
             .hint("save it as UTF-8")
     })
 }
@@ -47,8 +48,8 @@ pub(crate) fn not_made(path: &Path, error: &io::Error) -> Fault {
     let fault = |exit| Fault::new("E1006", exit, format!("cannot write {}", path.display()));
     match error.kind() {
         ErrorKind::AlreadyExists => fault(Exit::Conflict)
-            .why("something else has that name")
-            .hint("move it away, or choose another place"),
+            .why("a file or directory with that name already exists")
+            .hint("move it away, or choose another path"),
         _ => fault(Exit::Failed).why(error.to_string()),
     }
 }

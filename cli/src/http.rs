@@ -90,19 +90,20 @@ impl HttpClient {
     /// Sends a request without a body, and parses the response as JSON.
     pub(crate) fn json(&self, method: &str, path: &str) -> Result<(u16, Value), String> {
         let (status, body) = self.ask(method, path, None)?;
-        let other = |_| format!("{} did not answer in JSON", self.address.url);
+        let other = |_| format!("{} did not respond with JSON", self.address.url);
         Ok((status, serde_json::from_slice(&body).map_err(other)?))
     }
 
     /// Returns the hint for a 401 response. `flag` is the flag that sets this server's address.
     pub(crate) fn login_hint(&self, flag: &str) -> String {
         let url = &self.address.url;
-        match self.address.takes_passwords() {
-            true => "check the login in the file of --command-config".to_owned(),
-            false => format!(
-                "no password was sent, since that address is not known to be safe: name one of \
-                 HTTPS with {flag}, or allow this one with {flag} {url}"
-            ),
+        if self.address.may_receive_passwords() {
+            "check the credentials in the --command-config file".to_owned()
+        } else {
+            format!(
+                "no password was sent, because that address is not known to be safe: pass an \
+                 HTTPS address with {flag}, or allow this one with {flag} {url}"
+            )
         }
     }
 
@@ -135,7 +136,7 @@ impl HttpClient {
 
     fn authorization(&self) -> std::io::Result<Option<String>> {
         Ok(match (&self.own_login, &self.login) {
-            _ if !self.address.takes_passwords() => None,
+            _ if !self.address.may_receive_passwords() => None,
             (Some(own), _) => Some(own.clone()),
             (None, Some(login)) if self.wants_login.get() => Some(match &login.source {
                 Some(source) => bearer(ottla_client::provider::token(source, login)?.expose()),

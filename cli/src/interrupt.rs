@@ -8,7 +8,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::log_notice;
+use crate::output::notice;
 
 const NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// Signals within this interval count as one. The `timeout` program signals its command and then
@@ -19,7 +19,7 @@ const SAME_REQUEST: Duration = Duration::from_millis(100);
 /// takes long, `doing` is printed.
 pub(crate) fn stop_signal(doing: &'static str) -> Outcome<Arc<AtomicBool>> {
     let stopped = Arc::new(AtomicBool::new(false));
-    let told = Arc::clone(&stopped);
+    let flag = Arc::clone(&stopped);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -44,10 +44,10 @@ pub(crate) fn stop_signal(doing: &'static str) -> Outcome<Arc<AtomicBool>> {
     std::thread::spawn(move || {
         runtime.block_on(async {
             next_signal().await;
-            told.store(true, Ordering::Relaxed);
+            flag.store(true, Ordering::Relaxed);
             let _its_echo = timeout(SAME_REQUEST, next_signal()).await;
             if timeout(NOTICE_DELAY, next_signal()).await.is_err() {
-                log_notice(&format!("{doing}; Ctrl-C again ends at once"));
+                notice!("{doing}; press Ctrl-C again to exit immediately");
                 next_signal().await;
             }
             std::process::exit(130);

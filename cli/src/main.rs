@@ -57,7 +57,7 @@ enum Command {
     /// Show consumer groups and their lag, reset and delete their offsets
     #[command(subcommand, visible_alias = "g")]
     Group(group::GroupCommand),
-    /// Show the cluster, its brokers and their disks, and configure them
+    /// Describe and configure the cluster, its brokers and their disks
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Check, dump, repair and adopt data directories, offline
@@ -79,7 +79,7 @@ enum Command {
     /// Register, check and compare the schemas of records
     #[command(subcommand)]
     Schema(schema::SchemaCommand),
-    /// Run a command on the records of a topic and produce what it prints, exactly once
+    /// Pipe the records of a topic through a command and produce its output, exactly once
     Transact(transact::TransactArgs),
     /// Show transactions, and abort those that hang
     #[command(subcommand)]
@@ -114,13 +114,14 @@ enum Command {
     /// Save cluster addresses as named profiles
     #[command(subcommand)]
     Profile(profile::ProfileCommand),
-    /// Make symbolic links that stand in for Kafka's scripts
+    /// Create symbolic links to this program that replace Kafka's shell scripts
     #[command(alias = "links")]
     InstallScripts(install_scripts::InstallScriptsArgs),
     /// Print a shell completion script for `ottla`
     ///
-    /// bash: source <(ottla completion bash). zsh: the same with zsh, after compinit. fish: ottla
-    /// completion fish | source. Add the line to the shell's startup file to enable it permanently.
+    /// For bash, run: source <(ottla completion bash). For zsh, run after compinit: source <(ottla
+    /// completion zsh). For fish, run: ottla completion fish | source. Add the line to the shell's
+    /// startup file to enable completion permanently.
     Completion(completion::CompletionArgs),
 }
 
@@ -174,7 +175,7 @@ fn end(outcome: Outcome, output: OutputFormat) -> ExitCode {
         Err(mut fault) => {
             error::add_next_step(&mut fault);
             let all = fault.others.iter().chain([&fault]);
-            for fault in all.filter(|fault| !fault.is_told) {
+            for fault in all.filter(|fault| !fault.is_reported) {
                 match output {
                     OutputFormat::Json | OutputFormat::Ndjson => {
                         log_verbatim(&as_json(fault).to_string());

@@ -13,12 +13,51 @@ use std::sync::OnceLock;
 use clap::ValueEnum;
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::error::{ContextKind, ContextValue};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::fault::{Exit, Fault, Outcome};
+use crate::progress::clear_progress;
 use crate::tips::runnable;
 
 pub(crate) const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+
+/// Builds the cells of a table row from values that can be serialized.
+macro_rules! cells {
+    ($($cell:expr),+ $(,)?) => {
+        vec![$(serde_json::json!($cell)),+]
+    };
+}
+
+/// Builds a [`Table`] from `"column" => cell` pairs. With a leading `for item in items;`, which
+/// `let` statements may follow, the table has one row per item; otherwise it has a single row.
+macro_rules! table {
+    (
+        for $item:pat in $items:expr;
+        $(let $name:pat = $value:expr;)*
+        $($column:literal => $cell:expr,)+
+    ) => {{
+        let mut table = $crate::output::Table::new(&[$($column),+]);
+        for $item in $items {
+            $(let $name = $value;)*
+            table.row($crate::output::cells![$($cell),+]);
+        }
+        table
+    }};
+    ($($column:literal => $cell:expr,)+) => {{
+        let mut table = $crate::output::Table::new(&[$($column),+]);
+        table.row($crate::output::cells![$($cell),+]);
+        table
+    }};
+}
+
+/// Formats a message and prints it with [`log_notice`].
+macro_rules! notice {
+    ($($arguments:tt)+) => {
+        $crate::output::log_notice(&format!($($arguments)+))
+    };
+}
+
+pub(crate) use {cells, notice, table};
 
 /// The values of `-o`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -51,7 +90,10 @@ impl TypedValueParser for OutputParser {
         let parsed = parser.parse_ref(command, argument, value);
         parsed.map_err(|mut error| {
             if command.get_name() == "consume" {
-                let tip = format!("where to begin is --offset {}", value.display());
+                let tip = format!(
+                    "to choose the start offset, use --offset {}",
+                    value.display()
+                );
                 let tips = ContextValue::StyledStrs(vec![tip.into()]);
                 error.insert(ContextKind::Suggested, tips);
             }
@@ -99,6 +141,24 @@ impl Table {
         put(&self.text(format));
     }
 
+    /// Like `print`, and explains an empty table with `notice` unless the output is for programs.
+    pub(crate) fn print_or(&self, format: OutputFormat, notice: &str) {
+        self.print(format);
+        if self.is_empty() && format == OutputFormat::Table {
+            log_notice(notice);
+        }
+    }
+
+    /// Prints the table below `headline`. The JSON formats print `document` instead of both.
+    pub(crate) fn print_below(&self, headline: &str, document: &Value, format: OutputFormat) {
+        put(&match format {
+            OutputFormat::Table => format!("{headline}\n{}", self.text(format)),
+            OutputFormat::Json => format!("{document:#}\n"),
+            OutputFormat::Ndjson => format!("{document}\n"),
+            OutputFormat::Csv => self.text(format),
+        });
+    }
+
     /// Returns the formatted table, including the final newline.
     pub(crate) fn text(&self, format: OutputFormat) -> String {
         let mut text = match format {
@@ -124,11 +184,7 @@ impl Table {
     pub(crate) fn objects(&self) -> impl Iterator<Item = Value> + '_ {
         self.rows.iter().map(|row| {
             let pairs = self.columns.iter().zip(row);
-            Value::Object(
-                pairs
-                    .map(|(key, cell)| ((*key).to_owned(), cell.clone()))
-                    .collect::<Map<_, _>>(),
-            )
+            pairs.map(|(key, cell)| (*key, cell.clone())).collect()
         })
     }
 
@@ -167,6 +223,17 @@ fn cell_text(cell: &Value) -> String {
         Value::String(text) => text.clone(),
         Value::Array(items) => items.iter().map(cell_text).collect::<Vec<_>>().join(","),
         other => other.to_string(),
+    }
+}
+
+/// Formats a size with a binary unit, such as `1.5 MiB`.
+pub(crate) fn size_text(bytes: u64) -> String {
+    match bytes.max(1).ilog(1024) {
+        0 => format!("{bytes} B"),
+        power => {
+            let unit = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power as usize - 1];
+            format!("{:.1} {unit}", bytes as f64 / 1024_u64.pow(power) as f64)
+        }
     }
 }
 
@@ -218,7 +285,7 @@ pub(crate) fn lost(error: &io::Error) -> Fault {
 /// Prints the UTC time that `text` was parsed as, unless `text` is already an explicit UTC time.
 pub(crate) fn log_parsed_time(text: &str, time_ms: i64) {
     if !text.ends_with('Z') {
-        log_notice(&format!("{text} is {}", show_time(time_ms)));
+        notice!("{text} is {}", show_time(time_ms));
     }
 }
 
@@ -231,6 +298,7 @@ pub(crate) fn log_parsed_position(text: &str, place: ReadPosition) {
 /// Prints a message for the user to standard error. Suggested commands in it are rewritten so that
 /// they can be run as shown.
 pub(crate) fn log_notice(text: &str) {
+    clear_progress();
     log_verbatim(&runnable(text));
 }
 

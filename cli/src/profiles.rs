@@ -31,7 +31,7 @@ pub(crate) struct Profile {
 }
 
 impl Profile {
-    pub(crate) fn is_of_project(&self) -> bool {
+    pub(crate) fn is_from_project(&self) -> bool {
         self.file.ends_with(PROJECT_FILE)
     }
 }
@@ -56,7 +56,8 @@ pub(crate) fn chosen(name: Option<&str>) -> Outcome<Option<Profile>> {
 
 impl Profiles {
     pub(crate) fn all() -> Outcome<Self> {
-        let (mut all, project) = (Self::of_user()?, Self::of_project()?);
+        let mut all = Self::of_user()?;
+        let project = Self::of_project()?;
         all.current = project.current.or(all.current);
         all.profiles.extend(project.profiles);
         Ok(all)
@@ -75,9 +76,11 @@ impl Profiles {
             .values()
             .any(|one| one.command_config.is_some())
         {
-            let what = format!("{PROJECT_FILE} may not have command_config");
-            return Err(Fault::new("E1007", Exit::Usage, what)
-                .hint("`ottla profile create NAME --command-config FILE` makes one of your own"));
+            let what = format!("{PROJECT_FILE} must not contain command_config");
+            return Err(Fault::new("E1007", Exit::Usage, what).hint(
+                "use `ottla profile create NAME --command-config FILE` to create a personal \
+                     profile instead",
+            ));
         }
         Ok(read)
     }
@@ -103,13 +106,8 @@ impl Profiles {
     }
 
     pub(crate) fn take(&mut self, name: &str) -> Outcome<Profile> {
-        let missing = || {
-            Fault::new(
-                "E1007",
-                Exit::NotFound,
-                format!("profile \"{name}\" does not exist"),
-            )
-        };
+        let what = format!("profile \"{name}\" does not exist");
+        let missing = || Fault::new("E1007", Exit::NotFound, what);
         self.profiles.remove(name).ok_or_else(missing)
     }
 
@@ -117,8 +115,12 @@ impl Profiles {
     /// file.
     pub(crate) fn save(&self) -> Outcome {
         let path = user_file().ok_or_else(|| {
-            Fault::new("E1006", Exit::Failed, "there is no folder for profiles")
-                .hint("set HOME or XDG_CONFIG_HOME")
+            Fault::new(
+                "E1006",
+                Exit::Failed,
+                "cannot determine the directory for the profiles file",
+            )
+            .hint("set HOME or XDG_CONFIG_HOME")
         })?;
         // Resolve symlinks, so that a link into a dotfiles repository is preserved.
         let path = path.canonicalize().unwrap_or(path);

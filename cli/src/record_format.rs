@@ -7,6 +7,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use memchr::memmem;
 use ottla_client::record::decoded::Shown;
 use ottla_client::record::{Record, Text, put_json};
 use ottla_client::values::show_time;
@@ -102,13 +103,17 @@ impl RecordFormat {
         let format = Self::parse(text)?;
         let is_field = |part: &Part| matches!(part, Part::Field(..));
         if format.parts.windows(2).any(|two| two.iter().all(is_field)) {
-            return Err(Fault::usage("two fields need some text between them"));
+            return Err(Fault::usage(
+                "two fields of an input format must be separated by literal text",
+            ));
         }
         let unreadable = [Field::Offset, Field::KeySize, Field::ValueSize];
         let is_unreadable =
             |part: &Part| matches!(part, Part::Field(field, _) if unreadable.contains(field));
         if format.parts.iter().any(is_unreadable) {
-            return Err(Fault::usage("%o, %K and %V cannot be read back"));
+            return Err(Fault::usage(
+                "%o, %K and %V cannot be used in an input format",
+            ));
         }
         Ok(format)
     }
@@ -120,11 +125,7 @@ impl RecordFormat {
 
     /// Like `read_line`, but also returns the rest of the line after the end of the format.
     pub(crate) fn read_start<'a>(&self, line: &'a [u8]) -> Result<(Record, &'a [u8]), String> {
-        let mut record = Record {
-            timestamp_ms: -1,
-            partition: -1,
-            ..Record::default()
-        };
+        let mut record = Record::new(None, None);
         let mut rest = line;
         for (index, part) in self.parts.iter().enumerate() {
             match part {
@@ -141,7 +142,7 @@ impl RecordFormat {
                     };
                     let end = match until {
                         b"" => rest.len(),
-                        until => find(rest, until).ok_or_else(|| mismatch(until, rest))?,
+                        until => memmem::find(rest, until).ok_or_else(|| mismatch(until, rest))?,
                     };
                     let (bytes, after) = rest.split_at(end);
                     read_field(*field, *form, bytes, &mut record)?;
@@ -179,8 +180,8 @@ fn form_of(name: &str) -> Outcome<Form> {
         "json" => Form::Json,
         "" | "raw" => Form::Raw,
         _ => {
-            return Err(Fault::usage(format!("{{{name}}} is not a form"))
-                .hint("the forms are {hex}, {base64}, {json} and {raw}"));
+            return Err(Fault::usage(format!("{{{name}}} is not a valid encoding"))
+                .hint("the encodings are {hex}, {base64}, {json} and {raw}"));
         }
     })
 }
@@ -188,7 +189,7 @@ fn form_of(name: &str) -> Outcome<Form> {
 fn unknown(what: &str, lead: char, letter: Option<char>) -> Fault {
     let shown = letter.map_or_else(String::new, String::from);
     Fault::usage(format!(
-        "\"{lead}{shown}\" is not a {what} of a record format"
+        "\"{lead}{shown}\" is not a valid {what} in a record format"
     ))
     .hint("fields: %t %p %o %k %v %h %d %K %V %%   escapes: \\n \\t \\r \\0 \\\\")
 }
@@ -205,12 +206,6 @@ fn mismatch(text: &[u8], rest: &[u8]) -> String {
 fn excerpt(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]);
     text.escape_debug().to_string()
-}
-
-fn find(haystack: &[u8], needle: &[u8]) -> Option<usize> {
-    haystack
-        .windows(needle.len())
-        .position(|window| window == needle)
 }
 
 fn write_field(field: Field, form: Form, record: &Record, into: &mut Vec<u8>) {

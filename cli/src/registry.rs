@@ -48,22 +48,30 @@ impl Registry {
             return below(Address::named(first)?);
         }
         let mut cluster = Cluster::connect(client_options(&properties, client.timeout)?)?;
-        let untold = || not_reached("no broker reports an HTTP address to this user");
-        let registry = below(Address::of_cluster(&mut cluster, &properties)?.ok_or_else(untold)?)?;
+        let no_address = || not_reached("no broker reports an HTTP address to this user");
+        let registry =
+            below(Address::of_cluster(&mut cluster, &properties)?.ok_or_else(no_address)?)?;
         // With port mapping, the port that a broker reports may lead to another cluster, so compare
         // the cluster ids.
         let ours = cluster.metadata(Some(&[]), false)?.cluster_id;
-        let (_, told) = registry
+        let (_, response) = registry
             .0
             .json("GET", "/v1/metadata/id")
             .map_err(not_reached)?;
-        match (ours, told["scope"]["clusters"]["kafka-cluster"].as_str()) {
+        match (
+            ours,
+            response["scope"]["clusters"]["kafka-cluster"].as_str(),
+        ) {
             (Some(ours), Some(theirs)) if ours.as_str() != theirs => Err(not_reached(format!(
                 "{} belongs to another cluster",
                 registry.0.address.url
             ))),
             _ => Ok(registry),
         }
+    }
+
+    pub(crate) fn at_url(url: &str, timeout: Duration) -> Outcome<Registry> {
+        Registry::at(Address::named(url)?, &Properties::default(), timeout)
     }
 
     /// Creates a client for `address`. As in Confluent's serializers, a property with the prefix
@@ -75,17 +83,16 @@ impl Registry {
                 value.clone(),
             ))
         });
-        let (own, mut properties) = (Properties::from_iter(own), all.clone());
+        let own = Properties::from_iter(own);
+        let mut properties = all.clone();
         if own.keys().any(|key| key.starts_with("ssl.")) {
             properties.retain(|key, _| !key.starts_with("ssl."));
         }
         properties.extend(own);
         let mut site = HttpClient::new(address, &properties, timeout)?;
         let value = |key| properties.get(key).map(String::as_bytes);
-        let (pair, token) = (
-            value("basic.auth.user.info").map(basic),
-            value("bearer.auth.token").map(bearer),
-        );
+        let pair = value("basic.auth.user.info").map(basic);
+        let token = value("bearer.auth.token").map(bearer);
         site.own_login = site.own_login.or(pair).or(token);
         Ok(Registry(site))
     }
@@ -103,13 +110,9 @@ impl Registry {
         let (status, answer) = self.0.ask(method, path, body).map_err(not_reached)?;
         let foreign = || {
             let url = &self.0.address.url;
-            Fault::new(
-                FOREIGN,
-                Exit::Unreachable,
-                format!("{url} is not a schema registry"),
-            )
-            .why(format!(
-                "{method} {path} got status {status}, and not a registry's answer"
+            let what = format!("{url} is not a schema registry");
+            Fault::new(FOREIGN, Exit::Unreachable, what).why(format!(
+                "{method} {path} returned status {status}, but not a schema registry response"
             ))
         };
         if (200..300).contains(&status) {
@@ -120,26 +123,30 @@ impl Registry {
             };
             return serde_json::from_slice(answer).map_err(|_| foreign());
         }
-        let told: Value = serde_json::from_slice(&answer).unwrap_or_default();
-        let mut fault = match (status, told["error_code"].as_i64()) {
+        let response: Value = serde_json::from_slice(&answer).unwrap_or_default();
+        let mut fault = match (status, response["error_code"].as_i64()) {
             (401, _) => Fault::new(
                 "E1905",
                 Exit::Auth,
                 "the registry requires a login, or rejected the one given",
             )
             .hint(self.0.login_hint("--registry")),
-            (403, _) => Fault::new(FORBIDDEN, Exit::Auth, "the registry does not allow it"),
+            (403, _) => Fault::new(FORBIDDEN, Exit::Auth, "the registry denied access"),
             (_, None | Some(404)) => return Err(foreign()),
             (404, _) => Fault::new(ABSENT, Exit::NotFound, "the registry has no such schema"),
             (409, _) => incompatible(),
             (_, Some(42201)) => invalid(),
-            (_, Some(42206)) => Fault::new("E1907", Exit::Conflict, "another schema refers to it"),
+            (_, Some(42206)) => Fault::new(
+                "E1907",
+                Exit::Conflict,
+                "another schema refers to this schema",
+            ),
             (_, Some(50002..=50004)) | (503, _) => {
-                not_reached("it cannot answer now").hint("try again")
+                not_reached("the registry is temporarily unavailable").hint("try again")
             }
-            _ => Fault::new("E1908", Exit::Failed, "the registry has refused"),
+            _ => Fault::new("E1908", Exit::Failed, "the registry rejected the request"),
         };
-        fault.why = told["message"].as_str().map(str::to_owned);
+        fault.why = response["message"].as_str().map(str::to_owned);
         Err(fault)
     }
 
@@ -218,7 +225,9 @@ impl Registry {
             Vec::from_iter(content.references.iter().rev().map(step))
         };
         let mut steps = steps_of(content, subject);
-        let (mut seen, mut all, mut size_bytes) = (BTreeSet::new(), Vec::new(), 0);
+        let mut seen = BTreeSet::new();
+        let mut all = Vec::new();
+        let mut size_bytes = 0;
         while let Some(step) = steps.pop() {
             match step {
                 Step::Done(name, content) => all.push((name, *content)),
@@ -226,7 +235,10 @@ impl Registry {
                     let one: Content = self.get(&(subject.version_path() + "?deleted=true"))?;
                     size_bytes += one.schema.len();
                     if seen.len() > REFERENCES_MAX || size_bytes > REFERENCED_BYTES_MAX {
-                        return Err(invalid().why("it refers to more than 1,000 schemas or 64 MiB"));
+                        return Err(invalid().why(
+                            "the schema refers to more than 1,000 schemas, \
+                             or to more than 64 MiB of schemas",
+                        ));
                     }
                     let needed = steps_of(&one, &subject.name);
                     steps.push(Step::Done(name, one.into()));
@@ -248,11 +260,8 @@ pub(crate) fn optional<T>(answer: Outcome<T>) -> Outcome<Option<T>> {
 }
 
 pub(crate) fn incompatible() -> Fault {
-    Fault::new(
-        "E1904",
-        Exit::Unhealthy,
-        "the schema is not compatible with the subject's",
-    )
+    let what = "the schema is not compatible with the subject's existing versions";
+    Fault::new("E1904", Exit::Unhealthy, what)
 }
 
 fn invalid() -> Fault {
@@ -260,5 +269,5 @@ fn invalid() -> Fault {
 }
 
 fn not_reached(why: impl Into<String>) -> Fault {
-    Fault::new("E1901", Exit::Unreachable, "no schema registry answers").why(why)
+    Fault::new("E1901", Exit::Unreachable, "cannot reach a schema registry").why(why)
 }

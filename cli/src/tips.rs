@@ -53,7 +53,8 @@ pub(crate) fn use_profile(name: &str) {
 
 static IS_STARTED_AS_SCRIPT: AtomicBool = AtomicBool::new(false);
 
-/// The program was started under the name of one of Kafka's scripts, which tips must not repeat.
+/// Makes suggested commands use the real path of this program, because it was started through a
+/// link with the name of one of Kafka's scripts.
 pub(crate) fn use_real_path() {
     IS_STARTED_AS_SCRIPT.store(true, Ordering::Relaxed);
 }

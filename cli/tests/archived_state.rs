@@ -77,7 +77,7 @@ fn an_archive_alone_answers_as_the_broker_did_also_for_a_topic_that_was_made_ane
         says 0 '1 added, 1 changed, 0 removed' alone ottla state diff t --from $first --to $second
         says 0 '0 added, 1 changed, 1 re' ottla state diff t --from $first --live --archive archive
         says 3 'has no key "" at' alone ottla state get t ''
-        says 3 'offsets lie beyond' alone ottla state dump t --at 0:99,1:0,2:0
+        says 3 'offsets are beyond' alone ottla state dump t --at 0:99,1:0,2:0
         says 3 E2091 alone ottla state dump other
         says 3 'before the topic' alone ottla state dump t --at 2020-01-01
 

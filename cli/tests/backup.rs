@@ -139,7 +139,7 @@ fn a_log_that_was_cut_under_the_archive_is_refused_and_other_topics_go_on() {
     for (from, to) in [("data", "lost"), ("old", "data")] {
         std::fs::rename(folder.path().join(from), folder.path().join(to)).unwrap();
     }
-    let script = r#"refused() { says 7 't-0 is not the log that was archived' create; }
+    let script = r#"refused() { says 7 't-0 has diverged from the log that was archived' create; }
         refused; put b=1; put b=2; refused; put b=3; refused
         says 0 't is left out' ottla backup list a
         ottla backup restore a --topics t --rename t=r; ottla consume r -e -f %k%v | is a0a1a2"#;
@@ -151,7 +151,7 @@ fn a_wrong_place_is_refused_with_its_cause_and_left_as_it_is() {
     let script = r#"says 3 'no archive is at a' verify
         says 3 'no topic matches "odrers"' create --topics odrers
         says 2 'no ottla.archive.url' ottla backup create
-        mkdir a; touch a/photo.jpg; says 4 'holds "photo.jpg"' create
+        mkdir a; touch a/photo.jpg; says 4 'contains "photo.jpg"' create
         ls -A a | is photo.jpg
         echo '{"format": 1, "cluster_id": "other"}' >a/ottla-archive.json
         says 4 'another cluster' create
@@ -231,7 +231,7 @@ fn a_prune_removes_what_no_kept_backup_needs_and_can_be_killed_anywhere() {
         keep=$(( $(date -d ${times[4]} +%s%3N) + 1 ))
         says 0 'would remove 3 backups and 3 objects' ottla backup prune a --keep $keep --dry-run
         says 2 'a number alone' ottla backup prune a --keep 30
-        says 0 'may have old records' ottla state dump t --archive a --at $keep
+        says 0 'may include old records' ottla state dump t --archive a --at $keep
         objects a | is 8
         kept() {
             ottla backup verify $1
@@ -245,7 +245,7 @@ fn a_prune_removes_what_no_kept_backup_needs_and_can_be_killed_anywhere() {
             kept k; ottla backup prune k --keep $keep; objects k | is 5
         done; done; ls killed
         ottla backup prune a --keep $keep; kept a; objects a | is 5
-        says 3 'a prune has kept' ottla state dump t --archive a --at ${times[3]}
+        says 3 'has not been pruned' ottla state dump t --archive a --at ${times[3]}
         says 3 'no topic' ottla state dump gone --archive a
         ottla backup prune a --keep 0s; put k=6; create; back r; verify; found | is ''"#;
     run(&tempdir().unwrap(), script);

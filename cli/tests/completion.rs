@@ -41,7 +41,7 @@ fn bash_completes_commands_options_and_values() {
 fn bash_completes_every_command() {
     let mut below = std::collections::BTreeMap::new();
     for command in crate::tree::commands("") {
-        let (noun, name) = command.split_once(' ').unwrap_or(("", &command));
+        let (noun, name) = command.rsplit_once(' ').unwrap_or(("", &command));
         let words = Vec::from_iter(
             ["ottla"]
                 .into_iter()

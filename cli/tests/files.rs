@@ -18,7 +18,8 @@ fn records_are_exported_and_put_back_as_csv_and_as_json() {
             ottla produce t --input $form <file; all json | diff before -
         done
         sed 's/,\(headers\|\[\]\|"\[.*\]"\)$/&,note/' table >noted
-        (ottla produce t --input csv <noted 2>&1 || :) | grep 'no field "note"' >/dev/null
+        (ottla produce t --input csv <noted 2>&1 || :) |
+            grep 'unknown record field "note"' >/dev/null
         create u -p 2; ottla produce u --input csv --value-column value <noted
         values() { ottla consume $1 -e -f '%k{hex} %v{hex}\n' | sort; }
         diff <(values t) <(values u)
@@ -50,9 +51,14 @@ Roe "R" Jane={"name":"Roe \"R\" Jane","amount":7}"#;
     }
     let fed = |text: &str, flags: &str| format!("printf '{text}' | ottla produce t0 {flags}");
     for (code, text, flags, told) in [
-        (0, r#""a,b",1"#, "-f %k,%v", "--input csv reads them"),
-        (0, r"a:1\rb:2\rc:3\r", "-K :", "CR and no LF"),
-        (0, "a:1;b:2;", "-f '%k:%v;'", "ignored, first \"b:2;\""),
+        (0, r#""a,b",1"#, "-f %k,%v", "use --input csv to parse them"),
+        (0, r"a:1\rb:2\rc:3\r", "-K :", "CR line endings without LF"),
+        (
+            0,
+            "a:1;b:2;",
+            "-f '%k:%v;'",
+            "ignored; first occurrence: \"b:2;\"",
+        ),
         (1, r"v\nx\ry\n", "-i csv", "CR outside of quotes"),
         (0, r"MSH|a\rPID|b\r", "", "1 record to"),
         (
@@ -65,7 +71,7 @@ Roe "R" Jane={"name":"Roe \"R\" Jane","amount":7}"#;
         (7, r#"a,b\n1,2\n"3,4\n5,6"#, "-i csv", "from line 3 on"),
         (1, r"a\ngr\xfcn", "-i csv", "not UTF-8"),
         (2, r"a\n1", "-i csv --key-column b", "no column \"b\""),
-        (1, r#"{"key":"a"}"#, "-i json", "no field \"value\""),
+        (1, r#"{"key":"a"}"#, "-i json", "field \"value\" is missing"),
         (
             1,
             r#"{"value":1,"value_schema_id":4}"#,

@@ -246,7 +246,10 @@ fn a_group_is_shown_with_its_members_and_its_lag_in_records_and_seconds() {
     let http = ["group", "describe", "billing", "--http", &broker.http];
     let last = rows(&broker, &http)[0]["last_rebalance"].clone();
     let reason = last["reason"].as_str().unwrap();
-    assert!(reason.contains("joins (its reason: not given)"), "{last}");
+    assert!(
+        reason.contains("joins (client reason: not given)"),
+        "{last}"
+    );
     let (code, said) = refused(
         &broker,
         &["group", "describe", "billing", "--http", "[::1]:1"],

@@ -66,6 +66,7 @@ is 201 admin /admin/topics -d '{"name": "shop-orders", "partitions": 1}'
 is 200 - /openapi.json
 routes=$(jq -r '.paths | to_entries[] | "\(.value | keys[] | ascii_upcase) \(.key)"' body |
     grep -vE ' /(live|ready|health|metrics|console/.*|openapi.json|docs)?$' |
+    grep -vE '^(POST|DELETE) /api/v1/session$' |
     sed 's/{topic}/salaries/; s/{[a-z]*}/1/g')
 [ "$(wc -l <<<"$routes")" -gt 25 ]
 while read -r method path; do is 401 - "$path" -X "$method"; done <<<"$routes"
@@ -91,11 +92,60 @@ HTTPS=$SCHEMAS is 403 - /subjects/salaries-value/versions -H "$(bearer 3600)"
 while read -r method path; do
     is 403 reader "$path" -X "$method"
 done < <(grep -E 'salaries|/api/v1|groups/1$' <<<"$routes" |
-    grep -vE '^PATCH|/(produce|consume)/|diff')
+    grep -vE '^PATCH|/(produce|consume)/|diff|session|/(revert|trim|partitions)$')
+is 403 reader /state/salaries/revert -d '{"at": "0:0"}'
+is 403 reader /admin/topics/salaries/trim -d '{}'
+is 403 reader /admin/topics/salaries/partitions -d '{"total": 9}'
+is 403 reader '/api/v1/charts?topic=salaries'
+is 403 reader '/api/v1/charts?group=other'
+is 200 reader '/api/v1/charts?topic=shop-orders'
 is 403 reader '/consume/salaries?group=shop'
 is 403 reader '/state/salaries/diff?from=0:0'
 is 403 reader /admin/topics/shop-orders/config -X PATCH -d '{"retention.ms": "1"}'
 is 403 reader /admin/topics -d '{"name": "shop-more"}'
+
+# The error of an administrative route names the user and the missing right.
+denied() { is 403 reader "${@:2}" && has "reader.* $1\|$1.*reader" && lacks admin; }
+while read -r method path; do
+    denied '\(ALTER\|DESCRIBE\)' "$path" -X "$method"
+done < <(grep -E '/admin/(users|acls|quotas|balance|moves|brokers|backups|links|del)' <<<"$routes")
+denied WRITE /state/shop-orders/revert -d '{"at": "0:0", "dry_run": true}'
+denied DELETE /admin/topics/shop-orders/trim -d '{}'
+denied DELETE /admin/topics/shop-orders/trim -d '{"dry_run": true}'
+denied ALTER /admin/topics/shop-orders/partitions -d '{"total": 9}'
+denied DELETE /admin/consumer-groups/shop -X DELETE
+denied DESCRIBE /admin/transactions/other -X DELETE
+
+# A cookie stands for a login until the logout, and another site cannot use it.
+cookie=(-b cookies -c cookies)
+guest='{"user": "guest", "password": "guest-secret"}'
+is 204 admin /admin/users -d '{"name": "guest", "password": "guest-secret"}'
+is 401 - /api/v1/session "${cookie[@]}" -d '{"user": "guest", "password": "wrong"}'
+is 403 - /api/v1/session "${cookie[@]}" -d "$guest" -H 'Origin: https://other.test'
+is 401 - /api/v1/session "${cookie[@]}"
+is 204 - /api/v1/session "${cookie[@]}" -d '{"user": "admin", "password": "admin-secret"}'
+grep -q '^#HttpOnly_' cookies
+rule='{"principal": "guest", "operation": "READ", "resource": "TOPIC", "name": "lobby"}'
+asked='principal=guest&operation=READ&resource=TOPIC&name=lobby'
+is 403 - /admin/acls "${cookie[@]}" -d "$rule" -H 'Origin: https://other.test'
+is 403 - /api/v1/session "${cookie[@]}" -X DELETE -H 'Origin: https://other.test'
+is 200 - "/admin/acls/check?$asked" "${cookie[@]}"
+has '"allowed":false'
+is 204 - /admin/acls "${cookie[@]}" -d "$rule"
+is 200 - "/admin/acls/check?$asked" "${cookie[@]}"
+has '"allowed":true.*lobby'
+is 204 - /api/v1/session -b cookies -X DELETE
+is 401 - /api/v1/session -b cookies
+
+# A session ends with its user.
+is 204 - /api/v1/session "${cookie[@]}" -d "$guest"
+is 200 - '/api/v1/session?topic=lobby' "${cookie[@]}"
+has '"user":"User:guest".*"cluster":\[\],"topic":\[[^]]*"READ"'
+is 204 admin "/admin/acls?$asked" -X DELETE
+is 404 admin "/admin/acls?$asked" -X DELETE
+is 204 admin /admin/users/guest -X DELETE
+sleep 3
+is 401 - /api/v1/session "${cookie[@]}"
 
 # Users share no producer, no receipt, no consumer and no state.
 paid=(/produce/shop-orders -H 'Idempotency-Key: 1' -d '{"key": "a", "value": "paid"}')
@@ -106,6 +156,8 @@ is 403 writer "${paid[@]}" -H 'Origin: https://other.test'
 is 200 writer /produce/shop-orders -d '{"key": "b", "value": "sent"}'
 is 200 reader '/consume/shop-orders?group=shop&consumer=c&timeout_ms=20000'
 has paid
+is 200 reader /consumers/shop/c/offsets -d '{"offsets": [{"partition": 0, "offset": 1}]}'
+denied DELETE /admin/consumer-groups/shop/offsets/shop-orders -X DELETE
 is 404 writer /consumers/shop/c -X DELETE
 is 403 writer '/consume/shop-orders?group=shop&consumer=c&timeout_ms=20000'
 is 200 reader '/state/shop-orders?limit=1'
@@ -154,5 +206,8 @@ if "$HAS_BROWSER"; then "$ROOT/scripts/console" login "http://127.0.0.1:$HTTP"; 
 jq -c 'select(.allowed | not) | [.principal, .host, .operation // .mechanism]' audit.log >body
 has '"User:writer","127.0.0.2","DESCRIBE"'
 has '"User:nobody","127.0.0.1","HTTP Basic"'
+grep User:admin audit.log >body
+has Logout
+has 'CreateAcls.*lobby\|lobby.*CreateAcls'
 cat audit.log broker.log >body
 lacks '[a-z]-secret'

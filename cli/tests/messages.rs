@@ -83,7 +83,7 @@ fn what_cannot_be_produced_is_named_and_everything_else_arrives() {
     assert_eq!(consumed(&broker, "t"), "a:1\nb:2\nd:4\n");
     for expected in [
         "line 2 was not produced: \":\" is missing in \"no colon\"",
-        "line 5 was not produced: it takes 3",
+        "line 5 was not produced: the batch has 3",
         "the first is line 3",
         "3 records produced, 2 not",
     ] {
@@ -124,7 +124,7 @@ fn a_record_too_large_for_a_request_loses_only_itself() {
     let output = produce(&broker, &["t"], input.as_bytes());
     let said = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(7), "{said}");
-    let named = "line 2 was not produced: it takes 100";
+    let named = "line 2 was not produced: the batch has 100";
     assert!(said.contains(named) && said.contains("socket.request.max.bytes"));
     assert_eq!(ok(&broker.ottla(&["consume", "t", "-e"])), "a\nb\n");
 }

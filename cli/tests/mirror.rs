@@ -334,13 +334,16 @@ fn what_is_no_stretch_of_this_log_is_refused_whole() {
         (followed_by(batch(4, 2, 0).slice(..70)), "whole batches"),
         (followed_by(changed(70, 0xff)), "checksum"),
         (followed_by(changed(16, 1)), "magic 1"),
-        (followed_by(batch(3, 2, 0)), "go back"),
+        (followed_by(batch(3, 2, 0)), "not increasing"),
         (followed_by(batch(8, 2, 0)), "beyond the end"),
-        (followed_by(control.build().unwrap().freeze()), "no marker"),
+        (
+            followed_by(control.build().unwrap().freeze()),
+            "not a transaction marker",
+        ),
         (batch_range(2, 3, &[batch(1, 2, 0)]), "logs differ"),
-        (batch_range(2, i64::MAX, &[]), "impossible"),
+        (batch_range(2, i64::MAX, &[]), "are invalid"),
         (batch_range(0, 9, &[]), "ends at 2"),
-        (with(Some(Bytes::from_static(b"\xff"))), "cannot be read"),
+        (with(Some(Bytes::from_static(b"\xff"))), "cannot be decoded"),
         (with(times(2, 4, 9 * THEN_MS)), "clocks"),
     ] {
         let fault = topic.try_write(bad).unwrap_err();

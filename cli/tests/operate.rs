@@ -35,6 +35,7 @@ impl Desk {
         let output = Command::new("bash")
             .args(["-c", &format!("ottla() {{ '{OTTLA}' \"$@\"; }}; {line}")])
             .env("OTTLA_BOOTSTRAP", &self.broker.address)
+            .envs([ottla_testkit::dev::IGNORE_LOW_DISK])
             .env("XDG_CONFIG_HOME", self.folder.path())
             .current_dir(self.folder.path())
             .output()
@@ -58,7 +59,7 @@ fn a_file_changes_what_it_names_and_nothing_when_a_part_is_refused() {
     let desk = Desk::new(&[]);
     desk.run("ottla topic create a -p 2 -c retention.ms=1h -c segment.ms=1h");
     for (topic, code, cause) in [
-        ("{name: a, partitions: 1}", 4, "cannot lose partitions"),
+        ("{name: a, partitions: 1}", 4, "cannot be decreased"),
         ("{name: a, partition: 3}", 2, "unknown field `partition`"),
         ("{name: a, config: {retention: 1}}", 2, "INVALID_CONFIG"),
         (
@@ -108,6 +109,7 @@ fn topics_of_the_file_come_when_the_brokers_they_need_have_started() {
         let mut server = Command::new(OTTLA);
         server
             .arg("server")
+            .envs([ottla_testkit::dev::IGNORE_LOW_DISK])
             .args(keys.split(' ').flat_map(|key| ["--override", key]));
         let process = server
             .current_dir(folder.path())
@@ -267,14 +269,14 @@ fn stand_ins_refuse_by_name_and_replace_nothing() {
     desk.ends(4, "ottla install-scripts real", "kafka-storage.sh");
     assert_eq!(desk.run("ls real"), "kafka-storage.sh\n");
     for (call, cause) in [
-        ("topics --list --topic-id x", "--topic-id is not served"),
+        ("topics --list --topic-id x", "--topic-id is not supported"),
         (
             "configs --describe --entity-type users",
-            "users is not served",
+            "users is not supported",
         ),
         (
             "console-consumer --topic a --property print.epoch=true",
-            "print.epoch is not served",
+            "print.epoch is not supported",
         ),
         (
             "consumer-groups --delete --all-groups --dry-run",
@@ -290,7 +292,7 @@ fn stand_ins_refuse_by_name_and_replace_nothing() {
     desk.ends(
         1,
         "bin/kafka-server-start -daemon gone",
-        "-daemon is not served",
+        "-daemon is not supported",
     );
     desk.write("p", "node.id=1\nlog.dirs=new\n");
     let format = "ottla kafka-storage format -c p -t MkU3OEVBNTcwNTJENDM2Qk";

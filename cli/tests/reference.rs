@@ -12,25 +12,25 @@ use crate::tree::{commands, printed};
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/cli.md");
 const HEAD: &str = "# Command line
 
-One binary: `ottla dev` and `ottla server` run a broker, everything else is a client of any Kafka
-cluster. Standard output is data, standard error is talk. `-o json` gives programs the same data;
-errors then are JSON too. This page is generated from the binary; examples are in
-[command-line.md](../command-line.md).
+`ottla dev` and `ottla server` run a broker. Most other commands are clients that work with any
+Kafka cluster. Data goes to standard output, and messages go to standard error. With `-o json`,
+data and errors are printed as JSON. This page is generated from the binary.
+[command-line.md](../command-line.md) has examples.
 
 | exit code | meaning |
 |---|---|
-| 0 | done |
-| 1 | failed; also when nobody reads on what `ottla consume` prints |
-| 2 | wrong use, or a configuration that is refused |
-| 3 | not found |
-| 4 | it exists already, or is in use |
-| 5 | not allowed |
-| 6 | unreachable, or no answer in time |
-| 7 | some of it worked, some failed |
-| 8 | what was checked is not sound |
+| 0 | The command succeeded. |
+| 1 | The command failed, or the reader of the output of `ottla consume` closed the pipe. |
+| 2 | The arguments or the configuration are invalid. |
+| 3 | The resource does not exist. |
+| 4 | The resource already exists, or is in use. |
+| 5 | Authentication or authorization failed. |
+| 6 | The cluster is unreachable, or did not respond in time. |
+| 7 | The command succeeded for some items and failed for others. |
+| 8 | A check ran and found a problem. |
 
-Every command takes `--help`, and all but the stand-ins for Kafka's scripts take these options,
-before or behind their name.
+Every command accepts `--help`. All commands except the replacements for Kafka's scripts also
+accept the following options, before or after the command's name.
 
 ```text
 ";

@@ -522,7 +522,11 @@ fn acls_that_lock_the_restore_out_leave_no_group_and_can_come_back_alone() {
     assert_eq!(target.run("group list"), source.run("group list"));
     // Simulates a restore that was killed just before it restored the ACLs.
     last.run("backup restore --topics t");
-    last.says("backup restore", 4, &["lacks ACLs", "--exclude '.*'"]);
+    last.says(
+        "backup restore",
+        4,
+        &["missing some ACLs", "--exclude '.*'"],
+    );
     last.says("backup restore --exclude .*", 0, &["restored 2 ACLs"]);
     for site in [target, last] {
         assert_eq!(site.run("acl list"), source.run("acl list"));
@@ -577,7 +581,7 @@ fn refusals_and_dry_runs_change_nothing(source: &Site, target: &Site) {
         target.says(
             &format!("backup restore --at {at}"),
             3,
-            &["it has \"t\" from 20"],
+            &["the archive has \"t\" from 20"],
         );
     }
     target.says("backup restore --topics t,typo", 3, &["no topic \"typo\""]);
@@ -733,7 +737,7 @@ fn a_lost_object_refuses_or_is_named_and_its_abort_marker_still_counts() {
     site.says(
         "backup restore --rename t=lost --dry-run",
         8,
-        &["2 to 2 are missing", "exact time"],
+        &["2 to 2 are missing", "restored exactly"],
     );
     site.says(
         "backup restore --rename t=lost --allow-missing",
@@ -805,7 +809,7 @@ fn a_compacted_topic_keeps_its_gaps_and_a_time_that_compaction_took_is_refused()
     });
     site.run("backup create");
     let early = format!("backup restore --suffix 2 --at {early_ms}");
-    site.says(&early, 8, &["were compacted", "oldest exact time"]);
+    site.says(&early, 8, &["were compacted", "the oldest time that"]);
     site.run("backup restore --suffix 2");
     assert_eq!(site.read("t2"), ["1=1", "3=3"]);
     assert_eq!(site.digest("t2"), site.digest("t"));

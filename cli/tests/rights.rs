@@ -108,6 +108,7 @@ impl Server {
             transaction.state.log.num.partitions=1
             node.id=1
             log.dirs=data
+            ottla.disk.warning.free.bytes=0
             ottla.http.listeners=http://127.0.0.1:0
             {more}"
         );

@@ -79,7 +79,7 @@ fn a_file_is_one_version_however_it_was_saved_and_each_refusal_has_its_exit_code
     is 0 schema list s -o csv; has s,1,1,AVRO,FORWARD_TRANSITIVE
     is 0 schema delete s -y
     is 0 schema delete s -y --permanent
-    is 6 schema list --registry $HTTP; has 'ends with /schema-registry'
+    is 6 schema list --registry $HTTP; has 'end with /schema-registry'
     is 2 profile create p --registry http://me:secret@$HTTP
     is 0 profile create p --registry http://$HTTP/of-profile
     export OTTLA_REGISTRY=http://$HTTP/of-environment
@@ -105,7 +105,7 @@ fn check_warns_of_values_that_change_and_a_topic_can_ask_for_subjects_named_by_r
     is 0 topic config t --set confluent.value.schema.validation=true
     is 0 topic config t --set confluent.value.subject.name.strategy=$class
     echo '{"name": "a", "n": 1}' >row
-    ottla produce t --value-schema t-value <row >out 2>err && false; has "its record's name"
+    ottla produce t --value-schema t-value <row >out 2>err && false; has '<record name>'
     is 0 schema create Item item.avsc
     is 0 produce t --value-schema Item <row
     "#);

@@ -52,6 +52,7 @@ impl Shell {
             .args(["90", "bash", "-c", &format!("{VERBS}{script}")])
             .env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()))
             .env("OTTLA_BOOTSTRAP", &self.broker.address)
+            .envs([ottla_testkit::dev::IGNORE_LOW_DISK])
             .envs([("HTTP", self.broker.http.as_str()), ("ROOT", ROOT)])
             .current_dir(self.folder.path())
             .output()

@@ -62,7 +62,7 @@ fn keys_that_two_clients_place_differently_have_one_value_and_are_put_back_for_e
         sh.tells(
             0,
             "ottla state revert t --at $(<good) --yes",
-            "nothing to put back",
+            "nothing to revert",
         );
         if index {
             sh.run("await \"ottla state verify t | grep 'index *equal'\"");
@@ -92,7 +92,7 @@ fn a_revert_is_all_or_nothing_and_names_what_others_wrote_meanwhile() {
     assert!(talk.contains("wrote to 3 keys"), "{talk}");
     sh.prints("ottla state get t big --raw | wc -c", "2000000");
     sh.tells(0, "ottla state get t big", "0… (2000000 bytes)");
-    sh.tells(1, "ottla state copy t --into u", "deleted again");
+    sh.tells(1, "ottla state copy t --into u", "was deleted");
     sh.tells(3, "ottla state dump u", "does not exist");
 }
 
@@ -165,7 +165,7 @@ fn any_bytes_come_through_every_form() {
     sh.tells(
         4,
         "ottla state history t -5 --to sqlite:t.db",
-        "has that name",
+        "with that name already exists",
     );
     let sql = "SELECT quote(key), quote(value) FROM state WHERE offset IN (1, 3)";
     sh.prints(&format!("sqlite3 t.db '{sql}'"), "X'FFFE'|X'80'\n'-5'|''");
@@ -227,7 +227,7 @@ fn a_file_has_one_digest_however_it_was_saved_and_what_is_wrong_with_it_is_named
         (
             8,
             r#"sed '$a{"key": "x", "value": ""}'"#,
-            "line 4 is not in that state",
+            "line 4 of the file is not in the topic's state",
         ),
         (8, "sed 1d", "key \"7\" is missing"),
         (8, "sed 3s/1/2/", "key \"ü\" has another value on line 3"),
@@ -519,7 +519,7 @@ fn keys_are_found_in_every_version_of_their_schema_and_an_archive_has_its_own_sc
     let decoded = r#""key":{"debit":5,"credit":900},"value":"new""#;
     other.tells(0, &format!("{get}/vault --decode -o ndjson"), decoded);
     let dump = format!("ottla state dump t --decode --archive {folder}/bare");
-    other.tells(7, &dump, "is of another cluster");
+    other.tells(7, &dump, "belongs to another cluster");
     let restore = format!("ottla backup restore {folder}/vault --topics t");
     other.tells(0, &restore, "seem to name schemas");
 }
@@ -536,6 +536,7 @@ fn dev(folder: TempDir, port: u16, flags: &str) -> (Shell, Vec<Pid>) {
     let mut process = Command::new(OTTLA)
         .args(format!("dev --data data --port {port} --http-port {http}").split(' '))
         .args(flags.split_whitespace())
+        .envs([ottla_testkit::dev::IGNORE_LOW_DISK])
         .current_dir(folder.path())
         .stderr(Stdio::piped())
         .spawn()

@@ -227,7 +227,7 @@ fn zeros_that_a_killed_broker_had_written_ahead_are_worth_a_note_and_no_damage()
     assert_eq!(checked.status.code(), Some(0), "{checked:?}");
     let said = json(&checked);
     let note = said.as_array().unwrap().iter();
-    let mut note = note.filter(|f| f["what"].to_string().contains("zeros behind the records"));
+    let mut note = note.filter(|f| f["what"].to_string().contains("zeros were written ahead"));
     let note = note.next().unwrap_or_else(|| panic!("{said}"));
     assert_eq!(note["severity"], "note", "{said}");
     let all = json(&ottla(&["storage", "check", dir, "--all", "-o", "json"]));
@@ -260,21 +260,18 @@ fn a_folder_without_data_of_a_broker_is_no_sound_one() {
         assert!(checked.stdout.is_empty(), "{checked:?}");
         String::from_utf8(checked.stderr).unwrap()
     };
-    assert!(check(&data).contains("it is empty"));
+    assert!(check(&data).contains("the directory is empty"));
     std::fs::write(data.join("notes.txt"), "mine").unwrap();
     assert!(check(&data).contains("notes.txt"));
     std::fs::create_dir(data.join("orders-0")).unwrap();
-    assert!(check(&data).contains("is no data directory"));
+    assert!(check(&data).contains("is not a data directory"));
     assert!(check(&folder.path().join("none")).contains("there is no directory"));
     let left: Vec<_> = std::fs::read_dir(&data).unwrap().collect();
     assert_eq!(left.len(), 2, "it is left as it was: {left:?}");
 
     directory(&data);
     let within = check(&data.join("orders-0"));
-    assert!(
-        within.contains("it is part of the data directory"),
-        "{within}"
-    );
+    assert!(within.contains("is inside the data directory"), "{within}");
 }
 
 #[test]

@@ -84,7 +84,7 @@ fn an_expression_for_all_topics_spares_the_internal_ones() {
     assert!(all().contains("__consumer_offsets,"));
     let deleted = broker.ottla(&["topic", "delete", "-e", ".*", "-y"]);
     let said = String::from_utf8(deleted.stderr).unwrap();
-    assert!(deleted.status.success() && said.contains("__consumer_offsets is internal"));
+    assert!(deleted.status.success() && said.contains("internal topic __consumer_offsets"));
     let left = all();
     assert!(
         left.contains("__consumer_offsets,") && !left.contains("\nt,"),

@@ -22,6 +22,8 @@ use crate::{OTTLA, free_port};
 
 const README: &str = include_str!("../../README.md");
 const EXAMPLES: &str = include_str!("../../docs/command-line.md");
+/// `compat-tests/tests/operations.rs` runs this page on a cluster.
+const OPERATIONS: &str = include_str!("../../docs/operations.md");
 const STATE: &str = include_str!("../../docs/state.md");
 const BACKUP: &str = include_str!("../../docs/backup.md");
 const RESTORE: &str = include_str!("../../docs/backup/restore.md");
@@ -137,9 +139,11 @@ fn every_command_of_the_page_on_restores_prints_what_it_shows() {
 fn every_command_has_an_example() {
     let mut commands = crate::tree::commands("");
     assert!(commands.len() > 50, "{commands:?}");
-    for step in [EXAMPLES, LINKS, BACKUP, RESTORE, STATE, SCHEMAS, SECURITY]
-        .into_iter()
-        .flat_map(steps)
+    for step in [
+        EXAMPLES, LINKS, BACKUP, RESTORE, STATE, SCHEMAS, SECURITY, OPERATIONS,
+    ]
+    .into_iter()
+    .flat_map(steps)
     {
         if let Step::Shell(line, _) = step {
             let calls = |name: &String| [format!("ottla {name} "), format!("{name}.sh ")];
@@ -209,6 +213,7 @@ fn execute(steps: &[Step]) {
         .args(["180", "bash", "-c", &here(&script)])
         .env("PATH", format!("{bin}:{path}:{}", tools.display()))
         .env("OTTLA_BOOTSTRAP", &broker.address)
+        .envs([ottla_testkit::dev::IGNORE_LOW_DISK])
         .env("XDG_CONFIG_HOME", directory.path())
         .current_dir(directory.path())
         .output()

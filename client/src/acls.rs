@@ -45,12 +45,9 @@ pub fn describe(cluster: &mut Cluster) -> Outcome<Vec<Acl>> {
         })
     });
     let mut acls = acls.collect::<Option<Vec<Acl>>>().ok_or_else(|| {
-        Error::new(
-            Reason::BrokerError,
-            ErrorKind::Other,
-            "the cluster has an ACL of an unknown kind",
-        )
-        .hint("use the tools of that cluster's release")
+        let what = "the cluster has an ACL of an unknown kind";
+        Error::new(Reason::BrokerError, ErrorKind::Other, what)
+            .hint("use the tools that come with that cluster's release")
     })?;
     acls.sort();
     Ok(acls)

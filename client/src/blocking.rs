@@ -13,7 +13,7 @@ use crate::stream::Stream;
 use crate::{ClientError, Connection, Software};
 
 /// The size of the read buffer.
-const PIECE_BYTES: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
@@ -49,11 +49,11 @@ pub struct Access {
     pub speaks_for: Option<Identity>,
 }
 
-/// See the module documentation.
+/// A blocking connection to one broker, with optional TLS and SASL authentication.
 pub struct Client {
     stream: Stream,
     connection: Connection,
-    piece: Vec<u8>,
+    read_buffer: Vec<u8>,
     /// When to re-authenticate, and with which credentials, if the broker limits the session
     /// lifetime.
     session: Option<(Instant, Login)>,
@@ -61,9 +61,9 @@ pub struct Client {
 
 /// Tries every address that the name resolves to. `timeout` covers all attempts together, and then
 /// becomes the socket's read and write timeout.
-fn reach(address: impl ToSocketAddrs, timeout: Duration) -> io::Result<TcpStream> {
+fn connect_socket(address: impl ToSocketAddrs, timeout: Duration) -> io::Result<TcpStream> {
     let give_up_at = Instant::now() + timeout;
-    let mut last = io::Error::other("the name has no address");
+    let mut last = io::Error::other("the host name does not resolve to any address");
     for candidate in address.to_socket_addrs()? {
         let left = give_up_at.saturating_duration_since(Instant::now());
         if left.is_zero() {
@@ -90,7 +90,7 @@ impl Client {
         timeout: Duration,
     ) -> io::Result<Client> {
         Ok(Client::on(
-            Stream::Plain(reach(address, timeout)?),
+            Stream::Plain(connect_socket(address, timeout)?),
             client_id,
         ))
     }
@@ -102,7 +102,7 @@ impl Client {
         timeout: Duration,
         access: &Access,
     ) -> Result<Client, CallError> {
-        let socket = reach(address, timeout).map_err(CallError::Unreachable)?;
+        let socket = connect_socket(address, timeout).map_err(CallError::Unreachable)?;
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let stream = Stream::new(socket, host.trim_matches(['[', ']']), access.tls.as_ref())?;
         let mut client = Client::on(stream, client_id);
@@ -119,7 +119,7 @@ impl Client {
         Client {
             stream,
             connection: Connection::new(client_id),
-            piece: vec![0; PIECE_BYTES],
+            read_buffer: vec![0; READ_BUFFER_BYTES],
             session: None,
         }
     }
@@ -217,12 +217,12 @@ impl Client {
                 return Ok(answer);
             }
             let read = match &mut self.stream {
-                Stream::Plain(socket) if self.connection.missing_bytes() > PIECE_BYTES => {
+                Stream::Plain(socket) if self.connection.missing_bytes() > READ_BUFFER_BYTES => {
                     self.connection.read_missing(socket)?
                 }
                 stream => {
-                    let read = stream.read(&mut self.piece)?;
-                    self.connection.received(&self.piece[..read]);
+                    let read = stream.read(&mut self.read_buffer)?;
+                    self.connection.received(&self.read_buffer[..read]);
                     read
                 }
             };

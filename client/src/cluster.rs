@@ -1,8 +1,8 @@
 //! A small blocking Kafka client. It discovers brokers and leaders, and routes requests to them one
 //! at a time.
 //!
-//! It works with any Kafka cluster, not only Ottla. The peer is untrusted, so every response is
-//! validated by the wire guard, like a request.
+//! It works with any Kafka cluster, not only Ottla. The peer is untrusted, so the lengths in every
+//! response are validated before it is decoded, as a broker does for requests.
 
 pub mod committed;
 mod configs;
@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
+use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::{self as api, Request, Response, StrBytes};
 
 pub use crate::blocking::Access;
@@ -49,7 +51,7 @@ pub struct Cluster {
     controller_id: i32,
     /// The id of the local broker, which is reached at the first bootstrap address instead of its
     /// advertised address.
-    own: Option<i32>,
+    local_broker: Option<i32>,
     /// The isolation level of ListOffsets requests.
     isolation_level: i8,
 }
@@ -64,7 +66,7 @@ impl Cluster {
             connections: BTreeMap::new(),
             coordinators: BTreeMap::new(),
             controller_id: -1,
-            own: None,
+            local_broker: None,
             isolation_level: 0,
         };
         cluster.seed()?;
@@ -75,7 +77,7 @@ impl Cluster {
     /// address, because behind a port mapping it cannot reach its own advertised address.
     pub fn connect_inside(node_id: i32, options: ClientOptions) -> Outcome<Self> {
         let mut cluster = Self::connect(options)?;
-        cluster.own = Some(node_id);
+        cluster.local_broker = Some(node_id);
         Ok(cluster)
     }
 
@@ -107,7 +109,7 @@ impl Cluster {
     }
 
     /// Closes all connections. Later requests open new ones.
-    pub(crate) fn hang_up(&mut self) {
+    pub(crate) fn close_connections(&mut self) {
         self.seed = None;
         self.connections.clear();
     }
@@ -182,7 +184,8 @@ impl Cluster {
             timeout,
             ..self.options.clone()
         };
-        let (options, ask) = (&options, &ask);
+        let options = &options;
+        let ask = &ask;
         let mut answers = Vec::new();
         for node_ids in node_ids.chunks(THREADS_MAX) {
             std::thread::scope(|scope| {
@@ -202,14 +205,15 @@ impl Cluster {
     }
 
     fn reachable_at(&self, node_id: i32) -> Outcome<&String> {
-        let address = match self.own == Some(node_id) {
-            true => self.options.bootstrap.first(),
-            false => self.addresses.get(&node_id),
+        let address = if self.local_broker == Some(node_id) {
+            self.options.bootstrap.first()
+        } else {
+            self.addresses.get(&node_id)
         };
         address.ok_or_else(|| {
             let what = format!("broker {node_id} is not known");
             Error::new(Reason::UnknownBroker, ErrorKind::Unavailable, what)
-                .why("the metadata names it, but gives no address for it")
+                .why("the cluster's metadata refers to this broker, but has no address for it")
                 .hint("the broker may be down; try again")
         })
     }
@@ -242,9 +246,9 @@ impl Cluster {
             })?;
             self.connections.insert(node_id, opened);
         }
-        self.connections
-            .get_mut(&node_id)
-            .ok_or_else(|| Error::invalid_input("unreachable connection"))
+        self.connections.get_mut(&node_id).ok_or_else(|| {
+            Error::invalid_input("internal error: the connection that was just opened is missing")
+        })
     }
 
     /// Fails if the user-supplied `node_id` is not a known broker. Call it after fetching metadata.
@@ -254,7 +258,7 @@ impl Cluster {
         }
         let what = format!("broker {node_id} is not known");
         Err(Error::new(Reason::UnknownBroker, ErrorKind::NotFound, what)
-            .hint("`ottla cluster describe` shows which brokers there are"))
+            .hint("`ottla cluster describe` lists the brokers"))
     }
 
     /// Fetches the metadata of `topics` (`None` means all), and refreshes the known brokers.
@@ -265,11 +269,8 @@ impl Cluster {
     ) -> Outcome<api::MetadataResponse> {
         let response = self.any(|version| {
             let mut request = api::MetadataRequest::default();
-            let named = |name: &String| {
-                let mut topic = api::metadata_request::MetadataRequestTopic::default();
-                topic.name = Some(topic_name(name));
-                topic
-            };
+            let named =
+                |name: &String| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
             // Version 0 has no null array. In that version, an empty list means all topics.
             request.topics = match topics {
                 None if version == 0 => Some(Vec::new()),
@@ -281,13 +282,7 @@ impl Cluster {
             }
             request
         })?;
-        if response.error_code != 0 {
-            return Err(Error::broker(
-                "asking for metadata",
-                response.error_code,
-                None,
-            ));
-        }
+        accepted("fetching metadata", response.error_code, None)?;
         self.addresses = response
             .brokers
             .iter()
@@ -295,7 +290,7 @@ impl Cluster {
             .collect();
         // Prefer the local broker: it acknowledges a change only after it has applied it, so its
         // next response reflects the change.
-        self.controller_id = self.own.unwrap_or(response.controller_id.0);
+        self.controller_id = self.local_broker.unwrap_or(response.controller_id.0);
         if !self.addresses.contains_key(&self.controller_id)
             && let Some(first) = self.addresses.keys().next()
         {
@@ -306,21 +301,16 @@ impl Cluster {
 
     /// Fetches the metadata of topics that must exist. The error for a missing topic suggests a
     /// similar name.
-    pub fn existing_topics(
-        &mut self,
-        names: &[String],
-    ) -> Outcome<Vec<api::metadata_response::MetadataResponseTopic>> {
+    pub fn existing_topics(&mut self, names: &[String]) -> Outcome<Vec<MetadataResponseTopic>> {
         let response = self.metadata(Some(names), false)?;
         for topic in &response.topics {
-            let name = topic.name.as_ref().map_or("", |name| name.0.as_str());
+            let name = name_of(topic);
             match topic.error_code {
                 0 => {}
                 3 => return Err(self.unknown_topic(name)),
                 code => {
-                    return Err(self.explained(
-                        name,
-                        Error::broker(&format!("topic \"{name}\""), code, None),
-                    ));
+                    let fault = Error::broker(&format!("topic \"{name}\""), code, None);
+                    return Err(self.explained(name, fault));
                 }
             }
         }
@@ -338,15 +328,12 @@ impl Cluster {
             .map(|response| response.topics)
             .unwrap_or_default();
         let closest = closest(name, all.iter().map(name_of));
-        let fault = Error::new(
-            Reason::UnknownTopicOrPartition,
-            ErrorKind::NotFound,
-            format!("topic \"{name}\" does not exist"),
-        )
-        .code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        let what = format!("topic \"{name}\" does not exist");
+        let fault = Error::new(Reason::UnknownTopicOrPartition, ErrorKind::NotFound, what)
+            .code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         match closest {
             Some(known) => fault.hint(format!("did you mean \"{known}\"?")),
-            None => fault.hint("`ottla topic list` shows what exists"),
+            None => fault.hint("`ottla topic list` shows the existing topics"),
         }
     }
 }
@@ -360,6 +347,10 @@ pub fn closest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&
 
 pub fn topic_name(name: &str) -> api::TopicName {
     api::TopicName(str_bytes(name))
+}
+
+pub fn group_id(name: &str) -> api::GroupId {
+    api::GroupId(str_bytes(name))
 }
 
 pub fn str_bytes(text: &str) -> StrBytes {
@@ -382,6 +373,6 @@ pub fn accepted(doing: &str, code: i16, message: Option<StrBytes>) -> Outcome {
 }
 
 /// Returns the name of a topic in a Metadata response.
-pub fn name_of(topic: &api::metadata_response::MetadataResponseTopic) -> &str {
+pub fn name_of(topic: &MetadataResponseTopic) -> &str {
     topic.name.as_ref().map_or("", |name| name.0.as_str())
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 
-use crate::cluster::{Cluster, error_text, str_bytes};
-use crate::error::{Error, ErrorKind, Outcome};
+use crate::cluster::{Cluster, accepted, str_bytes};
+use crate::error::{ErrorKind, Outcome};
 
 const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
@@ -80,66 +80,51 @@ pub fn change(
     validate_only: bool,
     cluster: &mut Cluster,
 ) -> Outcome {
-    let response = resource.ask(cluster, |_version| {
-        let configs = changed.iter().map(|(key, value)| {
-            let mut config = api::incremental_alter_configs_request::AlterableConfig::default();
-            config.name = str_bytes(key);
-            config.config_operation = match value {
-                Some(_) => OPERATION_SET,
-                None => OPERATION_DELETE,
-            };
-            config.value = value.as_deref().map(str_bytes);
-            config
-        });
-        let mut altered = api::incremental_alter_configs_request::AlterConfigsResource::default();
-        altered.resource_type = resource.kind();
-        altered.resource_name = str_bytes(&resource.name());
-        altered.configs = configs.collect();
-        let mut request = api::IncrementalAlterConfigsRequest::default();
-        request.resources = vec![altered];
-        request.validate_only = validate_only;
-        request
-    })?;
-    let mut results = response.responses.iter();
-    match results.find(|result| result.error_code != 0) {
-        None => Ok(()),
-        Some(refused) => {
-            let doing = format!("changing {}", resource.shown());
-            let message = error_text(refused.error_message.as_ref());
-            let mut fault = Error::broker(&doing, refused.error_code, message);
+    let configs = changed.iter().map(|(key, value)| {
+        api::incremental_alter_configs_request::AlterableConfig::default()
+            .with_name(str_bytes(key))
+            .with_config_operation(value.as_ref().map_or(OPERATION_DELETE, |_| OPERATION_SET))
+            .with_value(value.as_deref().map(str_bytes))
+    });
+    let altered = api::incremental_alter_configs_request::AlterConfigsResource::default()
+        .with_resource_type(resource.kind())
+        .with_resource_name(str_bytes(&resource.name()))
+        .with_configs(configs.collect());
+    let request = api::IncrementalAlterConfigsRequest::default()
+        .with_resources(vec![altered])
+        .with_validate_only(validate_only);
+    let doing = format!("changing {}", resource.shown());
+    for result in resource.ask(cluster, |_version| request)?.responses {
+        accepted(&doing, result.error_code, result.error_message).map_err(|mut fault| {
             // This includes read-only keys, for which Kafka returns INVALID_REQUEST.
             if fault.kind == ErrorKind::Other {
                 fault.kind = ErrorKind::InvalidInput;
             }
-            Err(fault)
-        }
+            fault
+        })?;
     }
+    Ok(())
 }
 
 pub fn describe(
     resource: &Resource<'_>,
     cluster: &mut Cluster,
 ) -> Outcome<Vec<DescribeConfigsResult>> {
+    let described = api::describe_configs_request::DescribeConfigsResource::default()
+        .with_resource_type(resource.kind())
+        .with_resource_name(str_bytes(&resource.name()))
+        .with_configuration_keys(None);
     let response = resource.ask(cluster, |version| {
-        let mut described = api::describe_configs_request::DescribeConfigsResource::default();
-        described.resource_type = resource.kind();
-        described.resource_name = str_bytes(&resource.name());
-        described.configuration_keys = None;
-        let mut request = api::DescribeConfigsRequest::default();
-        request.resources = vec![described];
-        request.include_synonyms = true;
-        request.include_documentation = version >= 3;
-        request
+        api::DescribeConfigsRequest::default()
+            .with_resources(vec![described])
+            .with_include_synonyms(true)
+            .with_include_documentation(version >= 3)
     })?;
-    let mut results = response.results.iter();
-    match results.find(|result| result.error_code != 0) {
-        None => Ok(response.results),
-        Some(refused) => Err(Error::broker(
-            &format!("describing {}", resource.shown()),
-            refused.error_code,
-            error_text(refused.error_message.as_ref()),
-        )),
+    let doing = format!("describing {}", resource.shown());
+    for result in &response.results {
+        accepted(&doing, result.error_code, result.error_message.clone())?;
     }
+    Ok(response.results)
 }
 
 pub fn source_name(source: i8) -> &'static str {

@@ -18,7 +18,7 @@ const ANSWER_BYTES_MAX: usize = 256 << 20;
 const UNSUPPORTED_VERSION: i16 = 35;
 /// The ApiVersions versions to try, in order. A broker that is too old for the first responds in
 /// the format of the last.
-const ASKED_WITH: [i16; 2] = [3, 0];
+const API_VERSIONS_ATTEMPTS: [i16; 2] = [3, 0];
 
 /// The client software name and version sent in ApiVersions.
 #[derive(Clone, Copy, Debug)]
@@ -34,9 +34,11 @@ pub enum ClientError {
     /// The response cannot be decoded, or matches no request.
     #[error("{0}")]
     Garbled(String),
-    #[error("it does not serve that API at all")]
+    #[error("the broker does not support any version of this API")]
     NotServed,
-    #[error("it serves versions {low} to {high}, this client speaks {min} to {max}")]
+    #[error(
+        "the broker supports versions {low} to {high}, but this client supports {min} to {max}"
+    )]
     TooDifferent {
         low: i16,
         high: i16,
@@ -139,11 +141,12 @@ impl Connection {
         };
         let (id, response) = messages::decode_response(frame, version)
             .map_err(|error| ClientError::Garbled(error.to_string()))?;
-        match self.awaited.pop_front() == Some(id) {
-            true => Ok(Some(response)),
-            false => Err(ClientError::Garbled(
-                "the reply belongs to another request".to_owned(),
-            )),
+        if self.awaited.pop_front() == Some(id) {
+            Ok(Some(response))
+        } else {
+            Err(ClientError::Garbled(
+                "the response has the correlation id of another request".to_owned(),
+            ))
         }
     }
 
@@ -153,7 +156,7 @@ impl Connection {
         };
         let length = u32::from_be_bytes(*length) as usize;
         if length > ANSWER_BYTES_MAX {
-            let why = format!("it announces a reply of {length} bytes");
+            let why = format!("the response is too large: its length prefix is {length} bytes");
             return Err(ClientError::Garbled(why));
         }
         let missing = self.missing_bytes();
@@ -164,9 +167,10 @@ impl Connection {
         }
         // Usually the buffer holds exactly one response, which can then take over the whole
         // allocation.
-        let mut frame = match self.input.len() == 4 + length {
-            true => std::mem::take(&mut self.input),
-            false => self.input.split_to(4 + length),
+        let mut frame = if self.input.len() == 4 + length {
+            std::mem::take(&mut self.input)
+        } else {
+            self.input.split_to(4 + length)
         };
         frame.advance(4);
         Ok(Some(frame.freeze()))
@@ -174,7 +178,7 @@ impl Connection {
 
     /// Encodes an ApiVersions request.
     pub fn ask_versions(&mut self, software: Software) -> Result<Bytes, ClientError> {
-        let version = self.asked_with()?;
+        let version = self.api_versions_version()?;
         let mut request = ApiVersionsRequest::default();
         if version >= 3 {
             request.client_software_name = StrBytes::from_static_str(software.name);
@@ -183,15 +187,19 @@ impl Connection {
         self.request(version, &request)
     }
 
-    fn asked_with(&self) -> Result<i16, ClientError> {
-        let refused = || ClientError::Garbled("it refuses every version of ApiVersions".to_owned());
-        ASKED_WITH.get(self.refusals).copied().ok_or_else(refused)
+    fn api_versions_version(&self) -> Result<i16, ClientError> {
+        let refused =
+            || ClientError::Garbled("the broker rejected every version of ApiVersions".to_owned());
+        API_VERSIONS_ATTEMPTS
+            .get(self.refusals)
+            .copied()
+            .ok_or_else(refused)
     }
 
     /// Decodes the ApiVersions response. Returns `None` if it is incomplete, `Some(true)` if the
     /// versions are now known, and `Some(false)` if the caller must send the request again.
     pub fn learn_versions(&mut self) -> Result<Option<bool>, ClientError> {
-        let version = self.asked_with()?;
+        let version = self.api_versions_version()?;
         let announced = self.input.get(8..10);
         if version > 0 && announced == Some(&UNSUPPORTED_VERSION.to_be_bytes()[..]) {
             return Ok(self.frame()?.map(|_| {
@@ -223,14 +231,15 @@ impl Connection {
         let &(low, high) = self.versions.get(&R::KEY).ok_or(ClientError::NotServed)?;
         let max = ours.max.min(highest);
         let version = high.min(max);
-        match version < low || version < ours.min {
-            true => Err(ClientError::TooDifferent {
+        if version < low || version < ours.min {
+            Err(ClientError::TooDifferent {
                 low,
                 high,
                 min: ours.min,
                 max,
-            }),
-            false => Ok(version),
+            })
+        } else {
+            Ok(version)
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Parses a cut for the command line and for HTTP: `latest`, a time, an age, or an offset for each
-//! partition. Ambiguous input is rejected.
+//! Parses a cut (a point in a topic's history) for the command line and for HTTP: `latest`, a time,
+//! an age, or an offset for each partition. Ambiguous input is rejected.
 
 use std::time::SystemTime;
 
@@ -11,15 +11,11 @@ use crate::time::{self, FORMS, When};
 
 pub fn parse(text: &str) -> Outcome<At> {
     read(text.trim()).map_err(|why| {
-        Error::new(
-            Reason::InvalidCut,
-            ErrorKind::InvalidInput,
-            format!("\"{text}\" is not a valid cut"),
-        )
-        .why(why)
-        .hint(format!(
-            "write {FORMS}, an offset for each partition (0:120,1:98), or latest"
-        ))
+        let what = format!("\"{text}\" is not a valid cut");
+        let hint = format!("use {FORMS}, an offset for each partition (0:120,1:98), or latest");
+        Error::new(Reason::InvalidCut, ErrorKind::InvalidInput, what)
+            .why(why)
+            .hint(hint)
     })
 }
 
@@ -38,9 +34,9 @@ fn read(text: &str) -> Result<At, String> {
         (10 | 13, None) => time(text),
         (1.., None) => Err("a number alone must be seconds or milliseconds since 1970".to_owned()),
         (1.., Some(b':')) if text.contains(char::is_alphabetic) => time(text),
-        (1.., Some(b':')) if !text.starts_with("0:") && !text.contains(',') => {
-            Err("a time needs its date, and offsets begin with partition 0".to_owned())
-        }
+        (1.., Some(b':')) if !text.starts_with("0:") && !text.contains(',') => Err(
+            "a time needs its date, and a list of offsets must begin with partition 0".to_owned(),
+        ),
         (1.., Some(b':')) => text.parse().map(At::Offsets),
         _ => time(text),
     }
@@ -91,7 +87,7 @@ mod tests {
             ("120", "a number alone"),
             ("20261218", "a number alone"),
             ("00:30", "needs its date"),
-            ("2026-02-30", "no such date"),
+            ("2026-02-30", "day is invalid"),
             ("2026-12-18T03:00+25:00", "UTC offset"),
             ("12/18/2026", "neither"),
             ("", "neither"),

@@ -1,4 +1,4 @@
-//! The error of the client, and of the services that are built on it.
+//! The error type of the client, and of the services that are built on it.
 //!
 //! Callers match on [`ErrorKind`] to decide what to do, or on [`Reason`] for one exact cause. The
 //! command line turns the kind into an exit code, and HTTP turns it into a status.
@@ -40,7 +40,7 @@ pub struct Error {
     pub what: String,
     pub why: Option<String>,
     pub hint: Option<String>,
-    /// What a broker answered, where that is the cause.
+    /// The Kafka error code, if the failure was caused by a broker's error response.
     pub code: Option<ErrorCode>,
 }
 
@@ -60,8 +60,17 @@ impl Error {
         Self::new(Reason::InvalidArgument, ErrorKind::InvalidInput, what)
     }
 
-    /// Whether the operation may succeed when it is repeated with fresh metadata. A write to a
-    /// mirror must be repeated from where the mirror ends now, as a part may have been written.
+    /// Returns what failed and why as one line, without the id and the hint.
+    pub fn summary(&self) -> String {
+        match &self.why {
+            Some(why) => format!("{}: {why}", self.what),
+            None => self.what.clone(),
+        }
+    }
+
+    /// Whether the operation may succeed when it is retried with fresh metadata. A write to a
+    /// mirror topic must be retried from the mirror's current end offset, because some of its
+    /// batches may have been written.
     pub fn is_retriable(&self) -> bool {
         let is_transient = |code: ErrorCode| code.retriable() && code != ErrorCode::CORRUPT_MESSAGE;
         self.is_unavailable()
@@ -73,11 +82,11 @@ impl Error {
         self.kind == ErrorKind::Unavailable
     }
 
-    /// The topic has only `count` partitions.
+    /// Builds the error for a partition that does not exist, in a topic with `count` partitions.
     pub fn no_partition(topic: &str, partition: i32, count: usize) -> Self {
         let what = format!("topic \"{topic}\" has no partition {partition}");
         Self::new(Reason::UnknownTopicOrPartition, ErrorKind::NotFound, what)
-            .why(format!("it has {count}, numbered from 0"))
+            .why(format!("the topic has {count}, numbered from 0"))
             .code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     }
 
@@ -99,63 +108,51 @@ impl Error {
         self
     }
 
-    /// An error code that a broker answered to `doing`, with its own message where it sent one.
+    /// Builds the error for a Kafka error `code` in a broker's response. `doing` describes the
+    /// operation, and `message` is the broker's error message, if it sent one.
     pub fn broker(doing: &str, code: i16, message: Option<&str>) -> Self {
         let error = ErrorCode(code);
-        let (reason, kind, hint) = match error {
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID => (
-                Reason::UnknownTopicOrPartition,
-                ErrorKind::NotFound,
-                Some("`ottla topic list` shows what exists"),
-            ),
-            ErrorCode::GROUP_ID_NOT_FOUND => (
-                Reason::UnknownGroup,
-                ErrorKind::NotFound,
-                Some("`ottla group list` shows what exists"),
-            ),
-            ErrorCode::TOPIC_ALREADY_EXISTS => (
-                Reason::TopicExists,
-                ErrorKind::Conflict,
-                Some("add --if-not-exists when an existing topic is fine"),
-            ),
+        let new = |reason, kind| Self::new(reason, kind, format!("{doing}: {}", error.name()));
+        let failure = match error {
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID => {
+                new(Reason::UnknownTopicOrPartition, ErrorKind::NotFound)
+                    .hint("`ottla topic list` shows the existing topics")
+            }
+            ErrorCode::GROUP_ID_NOT_FOUND => new(Reason::UnknownGroup, ErrorKind::NotFound)
+                .hint("`ottla group list` shows the existing groups"),
+            ErrorCode::TOPIC_ALREADY_EXISTS => new(Reason::TopicExists, ErrorKind::Conflict)
+                .hint("add --if-not-exists to accept an existing topic"),
             ErrorCode::TOPIC_AUTHORIZATION_FAILED
             | ErrorCode::GROUP_AUTHORIZATION_FAILED
             | ErrorCode::CLUSTER_AUTHORIZATION_FAILED
             | ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
             | ErrorCode::SASL_AUTHENTICATION_FAILED => {
-                (Reason::NotAuthorized, ErrorKind::AccessDenied, None)
+                new(Reason::NotAuthorized, ErrorKind::AccessDenied)
             }
-            ErrorCode::REQUEST_TIMED_OUT => (
-                Reason::TimedOut,
-                ErrorKind::Unavailable,
-                Some("the change may still happen; look again, or raise --timeout"),
-            ),
-            // All of them pass, and were waited for.
+            ErrorCode::REQUEST_TIMED_OUT => new(Reason::TimedOut, ErrorKind::Unavailable)
+                .hint("the change may still take effect; check the result, or raise --timeout"),
+            // These errors are transient, and the caller has already retried until its timeout.
             ErrorCode::LEADER_NOT_AVAILABLE
             | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
             | ErrorCode::COORDINATOR_NOT_AVAILABLE
-            | ErrorCode::NOT_COORDINATOR => (
-                Reason::TimedOut,
-                ErrorKind::Unavailable,
-                Some("the brokers may have just started; try again, or raise --timeout"),
-            ),
-            ErrorCode::INVALID_REPLICATION_FACTOR => (
-                Reason::InvalidReplicationFactor,
-                ErrorKind::Other,
-                Some("leave --replication-factor out, or start more brokers"),
-            ),
+            | ErrorCode::NOT_COORDINATOR => new(Reason::TimedOut, ErrorKind::Unavailable)
+                .hint("the brokers may have just started; try again, or raise --timeout"),
+            ErrorCode::INVALID_REPLICATION_FACTOR => {
+                new(Reason::InvalidReplicationFactor, ErrorKind::Other)
+                    .hint("omit --replication-factor, or start more brokers")
+            }
             ErrorCode::INVALID_TOPIC_EXCEPTION
             | ErrorCode::INVALID_PARTITIONS
-            | ErrorCode::INVALID_CONFIG => (Reason::InvalidSetting, ErrorKind::InvalidInput, None),
-            _ => (Reason::BrokerError, ErrorKind::Other, None),
+            | ErrorCode::INVALID_CONFIG => new(Reason::InvalidSetting, ErrorKind::InvalidInput),
+            _ => new(Reason::BrokerError, ErrorKind::Other),
         };
-        let mut failure = Self::new(reason, kind, format!("{doing}: {}", error.name()));
-        failure.why = message
-            .map(str::to_owned)
-            .or_else(|| Some(format!("Kafka error code {code}")));
-        failure.code = Some(error);
-        failure.hint = hint.map(str::to_owned);
-        failure
+        let why = message.map_or_else(|| format!("Kafka error code {code}"), str::to_owned);
+        failure.why(why).code(error)
+    }
+
+    /// Builds the error for an operation on a partition that has no leader.
+    pub(crate) fn leader_not_available(doing: &str) -> Self {
+        Self::broker(doing, ErrorCode::LEADER_NOT_AVAILABLE.0, None)
     }
 }
 
@@ -173,7 +170,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// Writes an error in the layout that all of Ottla's errors have.
+/// Formats an error as `error[ID]: what`, followed by optional `why:` and `hint:` lines.
 pub fn write_report(
     out: &mut fmt::Formatter<'_>,
     id: &str,

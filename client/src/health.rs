@@ -117,7 +117,8 @@ fn impact_on_partitions(cluster: &mut Cluster, survey: &Survey, id: i32) -> Outc
 fn impact_on_quorum(survey: &Survey, id: i32) -> Option<Problem> {
     let mut gone = unreliable(survey, id);
     gone.extend(&survey.voters_behind);
-    let (all, left) = (survey.voters.len(), survey.voters.difference(&gone).count());
+    let all = survey.voters.len();
+    let left = survey.voters.difference(&gone).count();
     let is_harmed = survey.voters.contains(&id) && left <= all / 2;
     let left = is_harmed.then(|| format!("{left} of {all} voters would be left"));
     health::STOP_LEAVES_NO_QUORUM.of(left)

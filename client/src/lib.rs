@@ -1,9 +1,10 @@
 //! A blocking Kafka client, for Ottla and for any other Kafka cluster.
 //!
-//! It has three layers. [`Connection`] is the protocol of one connection without a socket, and
-//! [`blocking::Client`] puts it on a socket. [`cluster::Cluster`] finds brokers, leaders and
-//! coordinators. The producer, the consumer and the administrative calls build on that. Every
-//! response passes the wire guard, because the other end is not trusted. The crate prints nothing.
+//! It has three layers. [`Connection`] is the protocol state of one connection without a socket,
+//! and [`blocking::Client`] adds the socket. [`cluster::Cluster`] finds brokers, leaders and
+//! coordinators. The producer, the consumer and the admin calls build on `Cluster`. The lengths in
+//! every response are validated before it is decoded, because the peer is not trusted. The crate
+//! prints nothing.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

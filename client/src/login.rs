@@ -18,7 +18,7 @@ pub(crate) fn log_in(client: &mut Client, login: &Login) -> Result<Option<Durati
     let mut login = login.clone();
     if let Some(source) = &login.source {
         login.secret = provider::token(source, &login).map_err(|error| {
-            CallError::Login(format!("no token from {}: {error}", source.place))
+            CallError::Login(format!("cannot get a token from {}: {error}", source.place))
         })?;
     }
     handshake(client, login.mechanism.name())?;
@@ -52,10 +52,10 @@ fn handshake(client: &mut Client, name: &'static str) -> Result<(), CallError> {
         ErrorCode::NONE => return Ok(()),
         ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
             format!(
-                "sasl.mechanism is {name}, and the listener takes {}",
+                "sasl.mechanism is {name}, but the listener accepts only {}",
                 offered.join(", ")
             )
         }
-        _ => "the listener has no SASL; set security.protocol to PLAINTEXT or SSL".to_owned(),
+        _ => "the listener does not use SASL; set security.protocol to PLAINTEXT or SSL".to_owned(),
     }))
 }

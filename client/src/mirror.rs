@@ -8,7 +8,6 @@
 mod fetch;
 mod write;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +17,7 @@ use ottla_protocol::error::ErrorCode;
 
 pub use ottla_protocol::mirror::MIRROR_OF;
 
-use crate::cluster::offsets::{At, Leaders};
+use crate::cluster::offsets::At;
 use crate::error::Error;
 
 /// The last version of Fetch and of Produce that identifies topics by name.
@@ -37,7 +36,8 @@ pub struct BatchRange {
     pub batches: Bytes,
     /// The encoded append times and state window. Apache Kafka sends none.
     pub append_metadata: Option<Bytes>,
-    /// [`ottla_protocol::private_tags::REMOVALS_TAG`], encoded; a mirror does not take it.
+    /// The encoded value of [`ottla_protocol::private_tags::REMOVALS_TAG`], which reports what
+    /// compaction has removed from the source. It is not written to a mirror.
     pub removals: Option<Bytes>,
     /// The mirror's log start offset advances to this offset, but not beyond `end`.
     pub log_start_offset: i64,
@@ -56,7 +56,10 @@ impl BatchRange {
             .compaction
             .below;
         let removals = self.removals.as_deref().and_then(Removals::decode);
-        Some((below.0, removals.map_or(below, |told| told.purged_below).0))
+        Some((
+            below.0,
+            removals.map_or(below, |removals| removals.purged_below).0,
+        ))
     }
 
     pub fn lost(from: i64, end: i64) -> Self {
@@ -80,24 +83,6 @@ impl BatchRange {
             Some(*batch.header())
         })
     }
-
-    /// Truncates the range at `end`. If `end` lies inside a batch, the range ends before that
-    /// batch.
-    pub fn cut_at(&mut self, mut end: i64) {
-        if end >= self.end {
-            return;
-        }
-        let mut size_bytes = 0;
-        for header in self.headers() {
-            if header.last_offset().0 >= end {
-                end = end.min(header.base_offset.0);
-                break;
-            }
-            size_bytes += header.size_bytes();
-        }
-        self.batches.truncate(size_bytes);
-        self.end = end.max(self.from);
-    }
 }
 
 /// The limits of one fetch. A batch that exceeds them is still returned.
@@ -120,24 +105,11 @@ impl Default for Limits {
     }
 }
 
-/// Groups partitions by broker. Partitions without a broker are listed under -1.
-fn by_broker<'a, T>(
-    brokers: &Leaders,
-    asked: impl Iterator<Item = (&'a At, T)>,
-) -> BTreeMap<i32, Vec<(&'a At, T)>> {
-    let mut grouped = BTreeMap::<_, Vec<_>>::new();
-    for (at, what) in asked {
-        let broker = brokers.get(at).copied().unwrap_or(-1);
-        grouped.entry(broker).or_default().push((at, what));
-    }
-    grouped
-}
-
 fn named((topic, partition): &At) -> String {
     format!("\"{topic}\" partition {partition}")
 }
 
 fn no_leader(at: &At) -> Error {
-    let why = "no broker answers as its leader";
+    let why = "the partition has no reachable leader";
     Error::broker(&named(at), ErrorCode::LEADER_NOT_AVAILABLE.0, Some(why))
 }

@@ -30,10 +30,12 @@ pub(crate) fn parts(
             request,
         )?]);
     }
-    let (mut parts, out) = (Vec::new(), &mut BytesMut::new());
+    let mut parts = Vec::new();
+    let out = &mut BytesMut::new();
     write_request_header(
         out,
-        (ProduceRequest::KEY, version),
+        ProduceRequest::KEY,
+        version,
         correlation_id,
         Some(client_id),
         true,

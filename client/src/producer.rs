@@ -1,8 +1,9 @@
-//! The idempotent producer. It takes many records at once and says what became of each.
+//! The idempotent producer. It sends many records at once, and returns a delivery result for each.
 //!
-//! A round sends one batch of every partition, in one request to each leader, so that they share a
-//! sync. After a retriable error a batch is sent again with the same sequence number. A batch that
-//! is refused for its content is sent again without the bad records.
+//! In each iteration it sends one batch for every partition, in a single request per leader, so
+//! that the batches share one fsync on the broker. After a retriable error, a batch is resent with
+//! the same sequence number. A batch that is rejected because of invalid records is resent without
+//! them.
 
 mod delivery;
 mod limit;
@@ -24,24 +25,26 @@ pub use delivery::{BATCH_SIZE_BYTES, DeliveryListener, DeliveryResult, can_resen
 
 use crate::cluster::offsets::At;
 use crate::cluster::transactions::Transactions;
-use crate::cluster::{Cluster, name_of, topic_name};
+use crate::cluster::{Cluster, accepted, name_of, topic_name};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::record::Record;
 use crate::retry::Backoff;
 use crate::values::epoch_ms;
 use delivery::Delivery;
 use limit::BatchLimit;
-use verdict::Verdict;
+use verdict::BatchResult;
 
-/// Topic-name based versions only: this client does not track topic ids.
+/// The highest Produce version used. It identifies topics by name, because this client does not
+/// track topic ids.
 const PRODUCE_VERSION_MAX: i16 = 11;
-/// Longer than one attempt may take, since a frozen leader answers none.
+/// The default time limit of a send. It exceeds the timeout of one attempt, so that there is time
+/// to retry after a leader has stopped responding.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long leaders are cached. New partitions of a topic are used after this time.
-const LEADERS_KEPT: Duration = Duration::from_secs(1);
+const METADATA_MAX_AGE: Duration = Duration::from_secs(1);
 /// Idle connections are reopened after this time. Brokers close them, and the result of a batch
 /// sent on a closed connection is unknown.
-const CONNECTIONS_KEPT: Duration = Duration::from_secs(10);
+const CONNECTIONS_MAX_IDLE: Duration = Duration::from_secs(10);
 /// Bounds the sequence number map as topics are created and deleted. Above this size, the producer
 /// gets a new id and starts with an empty map.
 const SEQUENCES_MAX: usize = 20_000;
@@ -51,16 +54,17 @@ pub struct ProducerConfig {
     pub compression: Compression,
     /// 0, 1, or -1 for all in-sync replicas.
     pub acks: i16,
-    /// Whether a missing topic is created, where the cluster allows that.
+    /// Whether a missing topic is auto-created, if the cluster allows that.
     pub creates_topics: bool,
     /// The time for all attempts of one send together.
     pub delivery_timeout: Duration,
-    /// How long a broker may wait for its replicas.
+    /// The timeout in Produce requests: how long the leader may wait for replication.
     pub request_timeout_ms: i32,
-    /// Whether leaders are looked up again every second, or only after an error.
+    /// If true, the cached leaders are refreshed every second; otherwise only after an error.
     pub expires_metadata: bool,
-    /// Whether the producer gets its id itself, and a new one after it has given up a batch.
-    /// Otherwise it is idempotent only after [`Producer::init_id`] or in a transaction.
+    /// Whether the producer requests a producer id automatically, and a new one after it has
+    /// abandoned a batch. Otherwise it is idempotent only after [`Producer::init_id`] or in a
+    /// transaction.
     pub renews_id: bool,
     /// Whether a rejected batch is split even after the timeout, or after an attempt whose result
     /// is unknown.
@@ -144,7 +148,7 @@ impl Producer {
         }
     }
 
-    /// Commits or aborts what was sent. The next send begins another transaction.
+    /// Commits or aborts the current transaction. The next send begins another transaction.
     pub fn end_transaction(&mut self, commit: bool) -> Outcome {
         match &mut self.transaction {
             Some(open) => open.end(&mut self.cluster, commit),
@@ -184,7 +188,8 @@ impl Producer {
         }
     }
 
-    /// Returns what became of each record. With an error nothing was sent.
+    /// Sends the records, and returns the delivery result of each. An error means that no record
+    /// was sent.
     pub fn send(&mut self, topic: &str, records: &[Record]) -> Outcome<Vec<DeliveryResult>> {
         self.send_to(topic, None, records, &mut ())
     }
@@ -198,8 +203,8 @@ impl Producer {
         listener: &mut dyn DeliveryListener,
     ) -> Outcome<Vec<DeliveryResult>> {
         let mut backoff = Backoff::within(self.config.delivery_timeout);
-        if std::mem::replace(&mut self.last_send, Instant::now()).elapsed() > CONNECTIONS_KEPT {
-            self.cluster.hang_up();
+        if std::mem::replace(&mut self.last_send, Instant::now()).elapsed() > CONNECTIONS_MAX_IDLE {
+            self.cluster.close_connections();
         }
         let mut leaders = backoff
             .clone()
@@ -279,8 +284,8 @@ impl Producer {
         }
     }
 
-    /// From now on the producer itself rejects batches that are too large for `topic` or its
-    /// broker. Returns the limit in bytes, if the cluster shows it.
+    /// Fetches the size limits of `topic` and its broker, so that the producer rejects larger
+    /// batches without sending them. Returns the limit in bytes, if the cluster reports it.
     pub fn limit_batches_to(&mut self, topic: &str) -> Option<usize> {
         let leader = *self
             .leaders_of(topic)
@@ -293,7 +298,7 @@ impl Producer {
 
     /// Returns the leaders of a topic. A missing topic is auto-created if the cluster allows that.
     fn leaders_of(&mut self, topic: &str) -> Outcome<Arc<[i32]>> {
-        if self.config.expires_metadata && self.leaders_since.elapsed() > LEADERS_KEPT {
+        if self.config.expires_metadata && self.leaders_since.elapsed() > METADATA_MAX_AGE {
             self.leaders.clear();
             self.leaders_since = Instant::now();
         }
@@ -303,14 +308,14 @@ impl Producer {
         let response = self
             .cluster
             .metadata(Some(&[topic.to_owned()]), self.config.creates_topics)?;
-        let mut told = response.topics.into_iter().next().unwrap_or_default();
+        let mut described = response.topics.into_iter().next().unwrap_or_default();
         let refused = |code: ErrorCode| Error::broker(&format!("topic \"{topic}\""), code.0, None);
-        match ErrorCode(told.error_code) {
-            _ if told.is_internal => {
-                let why = "only the cluster itself writes to it";
+        match ErrorCode(described.error_code) {
+            _ if described.is_internal => {
+                let why = "the topic is internal: only the brokers may write to it";
                 return Err(refused(ErrorCode::INVALID_TOPIC_EXCEPTION).why(why));
             }
-            ErrorCode::NONE if !told.partitions.is_empty() => {}
+            ErrorCode::NONE if !described.partitions.is_empty() => {}
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION if !self.cluster.makes_missing_topics() => {
                 return Err(self.cluster.unknown_topic(topic));
             }
@@ -319,8 +324,12 @@ impl Producer {
             }
             code => return Err(refused(code)),
         }
-        told.partitions.sort_by_key(|one| one.partition_index);
-        let leaders: Arc<[i32]> = told.partitions.iter().map(|one| one.leader_id.0).collect();
+        described.partitions.sort_by_key(|one| one.partition_index);
+        let leaders: Arc<[i32]> = described
+            .partitions
+            .iter()
+            .map(|one| one.leader_id.0)
+            .collect();
         self.leaders.insert(topic.to_owned(), Arc::clone(&leaders));
         Ok(leaders)
     }
@@ -331,7 +340,7 @@ impl Producer {
         leader: i32,
         partitions: &[i32],
         delivery: &Delivery<'_>,
-    ) -> Vec<(i32, Verdict)> {
+    ) -> Vec<(i32, BatchResult)> {
         let topic = delivery.topic;
         let mut verdicts = Vec::new();
         let mut data = TopicProduceData::default().with_name(topic_name(topic));
@@ -341,7 +350,7 @@ impl Producer {
                 Ok(_) if leader < 0 => {
                     let what = format!("partition {partition} of \"{topic}\" has no leader");
                     let error = Error::new(Reason::NoLeader, ErrorKind::Unavailable, what);
-                    verdicts.push((partition, Verdict::NotSent(error)));
+                    verdicts.push((partition, BatchResult::NotSent(error)));
                 }
                 Ok(batch) => {
                     let one = PartitionProduceData::default().with_index(partition);
@@ -362,17 +371,17 @@ impl Producer {
         let exchanged = connected.map(|()| self.exchange(leader, &request));
         verdicts.extend(sent.into_iter().map(|partition| {
             let verdict = match &exchanged {
-                Ok(Ok(Some(response))) => Verdict::of(response, topic, partition),
-                Ok(Ok(None)) => Verdict::Stored(-1),
-                Ok(Err(error)) => Verdict::Failed(error.clone()),
-                Err(error) => Verdict::NotSent(error.clone()),
+                Ok(Ok(Some(response))) => BatchResult::of(response, topic, partition),
+                Ok(Ok(None)) => BatchResult::Stored(-1),
+                Ok(Err(error)) => BatchResult::Failed(error.clone()),
+                Err(error) => BatchResult::NotSent(error.clone()),
             };
             (partition, verdict)
         }));
         verdicts
     }
 
-    /// With `acks=0` there is no response.
+    /// Sends a Produce request to `leader`. Returns `None` with `acks=0`, which gets no response.
     fn exchange(
         &mut self,
         leader: i32,
@@ -387,7 +396,11 @@ impl Producer {
         })
     }
 
-    fn first_batch(&self, delivery: &Delivery<'_>, partition: i32) -> Result<Bytes, Box<Verdict>> {
+    fn first_batch(
+        &self,
+        delivery: &Delivery<'_>,
+        partition: i32,
+    ) -> Result<Bytes, Box<BatchResult>> {
         let mut batch = BatchBuilder::new().compression(self.config.compression);
         if let Some((id, epoch)) = self.id {
             let sequence = self.sequences.get(&(delivery.topic.to_owned(), partition));
@@ -398,46 +411,47 @@ impl Producer {
         for index in &delivery.queues[&partition].batches[0] {
             delivery.records[*index].append_to(&mut batch, delivery.now_ms);
         }
-        let batch = built(&batch).map_err(Verdict::Failed)?;
+        let batch = built(&batch).map_err(BatchResult::Failed)?;
         match self
             .batch_limit
             .as_ref()
             .and_then(|limit| limit.violation(batch.len()))
         {
-            Some(why) => Err(Verdict::too_large(delivery.topic, partition, why).into()),
+            Some(why) => Err(BatchResult::too_large(delivery.topic, partition, why).into()),
             None => Ok(batch),
         }
     }
 
-    /// Applies the verdict on a partition's first batch. Returns whether that batch is to be sent
-    /// again after a delay.
+    /// Handles the result of sending a partition's first batch. Returns whether that batch must be
+    /// resent after a delay.
     fn settle(
         &mut self,
         delivery: &mut Delivery<'_>,
         partition: i32,
-        verdict: Verdict,
+        verdict: BatchResult,
         is_late: bool,
     ) -> bool {
         let is_safe_to_split = !delivery.queues[&partition].first_may_be_stored && !is_late;
-        let was_sent = !matches!(verdict, Verdict::NotSent(_));
+        let was_sent = !matches!(verdict, BatchResult::NotSent(_));
         let mut error = match verdict {
-            Verdict::Stored(base_offset) => {
+            BatchResult::Stored(base_offset) => {
                 let count = delivery.stored(partition, base_offset);
                 let at = (delivery.topic.to_owned(), partition);
                 let sequence = self.sequences.entry(at).or_default();
                 *sequence = sequence_after(*sequence, count);
                 return false;
             }
-            Verdict::Rejected(rejection) if is_safe_to_split || self.config.always_splits => {
+            BatchResult::Rejected(rejection) if is_safe_to_split || self.config.always_splits => {
                 delivery.split(partition, &rejection);
                 return false;
             }
-            Verdict::Rejected(rejection) => rejection.first_error(),
-            Verdict::NotSent(error) | Verdict::Failed(error) => error,
+            BatchResult::Rejected(rejection) => rejection.first_error(),
+            BatchResult::NotSent(error) | BatchResult::Failed(error) => error,
         };
         let may_retry = delivery.listener.on_failure(&error) && !is_late;
         if !was_sent {
-            // This code is retried, and says that nothing was appended.
+            // Report LEADER_NOT_AVAILABLE, which is retriable and implies that nothing was
+            // appended.
             let has_leader = error.reason != Reason::NoLeader;
             let why = if has_leader {
                 &error.what
@@ -454,12 +468,8 @@ impl Producer {
 
 fn built(batch: &BatchBuilder) -> Outcome<Bytes> {
     let batch = batch.build().map_err(|error| {
-        Error::new(
-            Reason::BatchBuildFailed,
-            ErrorKind::Other,
-            "a batch cannot be built",
-        )
-        .why(error.to_string())
+        let what = "cannot build a record batch";
+        Error::new(Reason::BatchBuildFailed, ErrorKind::Other, what).why(error.to_string())
     })?;
     Ok(batch.freeze())
 }
@@ -480,17 +490,15 @@ impl Cluster {
         expected_end: i64,
         records: &[(Bytes, Option<Bytes>)],
     ) -> Outcome<bool> {
-        let told = self.metadata(Some(&[topic.to_owned()]), false)?;
-        let mut told = told.topics.iter().flat_map(|topic| &topic.partitions);
-        let Some(led) = told.find(|one| one.partition_index == partition && one.leader_id.0 >= 0)
+        let described = self.metadata(Some(&[topic.to_owned()]), false)?;
+        let mut described = described.topics.iter().flat_map(|topic| &topic.partitions);
+        let Some(led) =
+            described.find(|one| one.partition_index == partition && one.leader_id.0 >= 0)
         else {
-            return Err(Error::broker(
-                "producing",
-                ErrorCode::LEADER_NOT_AVAILABLE.0,
-                None,
-            ));
+            return Err(Error::leader_not_available("producing"));
         };
-        let (mut batch, now_ms) = (BatchBuilder::new(), epoch_ms(SystemTime::now()));
+        let mut batch = BatchBuilder::new();
+        let now_ms = epoch_ms(SystemTime::now());
         for (key, value) in records {
             batch.append(now_ms, Some(key), value.as_deref(), &[]);
         }
@@ -505,13 +513,13 @@ impl Cluster {
             .with_topic_data(vec![data])
             .with_unknown_tagged_field(EXPECTED_END_TAG as i32, condition);
         let answer = self.on_broker(led.leader_id.0, PRODUCE_VERSION_MAX, |_version| request);
-        match Verdict::of(&answer?, topic, partition) {
-            Verdict::Stored(_) => Ok(true),
-            Verdict::Failed(error) if error.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
+        match BatchResult::of(&answer?, topic, partition) {
+            BatchResult::Stored(_) => Ok(true),
+            BatchResult::Failed(error) if error.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
                 Ok(false)
             }
-            Verdict::Rejected(rejection) => Err(rejection.first_error()),
-            Verdict::NotSent(error) | Verdict::Failed(error) => Err(error),
+            BatchResult::Rejected(rejection) => Err(rejection.first_error()),
+            BatchResult::NotSent(error) | BatchResult::Failed(error) => Err(error),
         }
     }
 
@@ -524,10 +532,8 @@ impl Cluster {
                     .with_transactional_id(None)
                     .with_transaction_timeout_ms(TRANSACTION_MS)
             })?;
-            match response.error_code {
-                0 => Ok((ProducerId(response.producer_id.0), response.producer_epoch)),
-                code => Err(Error::broker("asking for a producer id", code, None)),
-            }
+            accepted("requesting a producer id", response.error_code, None)?;
+            Ok((ProducerId(response.producer_id.0), response.producer_epoch))
         })
     }
 }

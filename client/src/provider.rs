@@ -73,7 +73,8 @@ pub fn token(source: &TokenSource, login: &Login) -> io::Result<Secret> {
     )?;
     let answer: serde_json::Value = serde_json::from_slice(&answer).unwrap_or_default();
     let token = answer["access_token"].as_str().map(Secret::new);
-    let token = token.ok_or_else(|| io::Error::other("the answer has no access_token"))?;
+    let token = token
+        .ok_or_else(|| io::Error::other("the identity provider's response has no access_token"))?;
     let seconds = (answer["expires_in"].as_u64().unwrap_or(0) / 2).min(KEPT_SECONDS_MAX);
     *kept() = Some((token.clone(), now + Duration::from_secs(seconds)));
     Ok(token)
@@ -85,16 +86,20 @@ fn body(answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> io::Re
         let sentence = tls::cause(&error).map(tls::describe);
         sentence.map_or(error, io::Error::other)
     })?;
-    match answer.status().is_redirection() {
-        true => Err(io::Error::other("it redirects; configure the final URL")),
-        false => bounded(answer.into_body().into_reader()),
+    if answer.status().is_redirection() {
+        Err(io::Error::other(
+            "the URL redirects; configure the final URL",
+        ))
+    } else {
+        bounded(answer.into_body().into_reader())
     }
 }
 
 fn bounded(source: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    match source.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
-        true => Err(io::Error::other("it is larger than 1 MiB")),
-        false => Ok(bytes),
+    if source.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
+        Err(io::Error::other("the content is larger than 1 MiB"))
+    } else {
+        Ok(bytes)
     }
 }

@@ -24,9 +24,10 @@ pub(crate) fn speak_for(client: &mut Client, user: &Identity) -> Result<(), Call
     let response = client.call(VERSION, &request)?;
     let why =
         "to send requests on behalf of HTTP users, brokers need CLUSTER_ACTION on the cluster";
-    match response.unknown_tagged_fields.contains_key(&PROXY_USER_TAG) {
-        true => Ok(()),
-        false => Err(io::Error::other(why).into()),
+    if response.unknown_tagged_fields.contains_key(&PROXY_USER_TAG) {
+        Ok(())
+    } else {
+        Err(io::Error::other(why).into())
     }
 }
 

@@ -1,5 +1,6 @@
 //! A record with its topic, partition and offset, and the JSON form that all output shares.
 
+pub mod brief;
 pub mod decoded;
 pub mod from_json;
 
@@ -29,6 +30,17 @@ pub struct Record {
 }
 
 impl Record {
+    /// Creates a record to produce. The producer chooses its partition and its timestamp.
+    pub fn new(key: Option<Vec<u8>>, value: Option<Vec<u8>>) -> Self {
+        Self {
+            partition: -1,
+            timestamp_ms: -1,
+            key,
+            value,
+            ..Self::default()
+        }
+    }
+
     pub fn shown_key(&self) -> Shown<'_> {
         Shown::new(self.key.as_deref(), &self.decoded.key)
     }

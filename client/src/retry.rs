@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::error::{Error, Outcome};
 
 const FIRST_DELAY: Duration = Duration::from_millis(10);
-/// The longest delay, and so the longest time for which a recovery goes unnoticed.
+/// The longest delay between two attempts. It bounds how long a recovered broker goes unnoticed.
 const MAX_DELAY: Duration = Duration::from_millis(500);
 
 /// The delays between the attempts of one operation.
@@ -62,7 +62,8 @@ impl Backoff {
         self.deadline.map_or(Duration::MAX, until)
     }
 
-    /// The jitter takes off up to half, so that clients that failed together do not retry together.
+    /// Returns the next delay. Random jitter shortens it by up to half, so that clients that failed
+    /// together do not retry together.
     fn next_delay(&mut self) -> Duration {
         let percent = 50 + (RandomState::new().hash_one(()) % 51) as u32;
         let delay = self.delay * percent / 100;

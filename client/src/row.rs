@@ -39,7 +39,8 @@ pub fn of_page<'a>(partition: i32, record: &RecordRef<'a>) -> Row<'a, impl Heade
 }
 
 pub fn of_entry(entry: &Entry) -> Row<'_, impl Headers<'_>> {
-    let (record, headers) = (&entry.record, entry.record.headers.iter());
+    let record = &entry.record;
+    let headers = entry.record.headers.iter();
     Row {
         partition: entry.partition,
         offset: record.offset.0,
@@ -169,7 +170,8 @@ pub struct Changed<'a> {
 impl<'a> Changed<'a> {
     /// Builds the line for a change. `old` and `new` are the decoded forms of its two records.
     pub fn new(Change { before, after }: &'a Change, [old, new]: &'a [Decoded; 2]) -> Self {
-        let (before, after) = (before.as_ref(), after.as_ref());
+        let before = before.as_ref();
+        let after = after.as_ref();
         let (change, named) = match (before, after) {
             (None, _) => ("added", new),
             (_, None) => ("removed", old),

@@ -51,21 +51,21 @@ impl Brokers for Remote<'_> {
             None => self.cluster.metadata(None, false).map(|all| all.topics),
         };
         Ok(topics
-            .map_err(passed_on)?
+            .map_err(to_state_error)?
             .into_iter()
             .map(layout_of)
             .collect())
     }
 
     fn call(&mut self, broker: BrokerId, request: Request) -> Result<Reply, StateError> {
-        let connection = self.cluster.connection(broker.0).map_err(passed_on)?;
+        let connection = self.cluster.connection(broker.0).map_err(to_state_error)?;
         if connection.version_of::<ListOffsetsRequest>(VERSION).ok() != Some(VERSION) {
             return Err(StateError::NotServed);
         }
         let response = self
             .cluster
             .on_broker(broker.0, VERSION, |_| request.to_wire());
-        Reply::from_wire(&response.map_err(passed_on)?)
+        Reply::from_wire(&response.map_err(to_state_error)?)
     }
 
     fn may_hide_topics(&self) -> bool {
@@ -102,7 +102,7 @@ fn layout_of(mut topic: MetadataResponseTopic) -> TopicLayout {
     }
 }
 
-fn passed_on(fault: Error) -> StateError {
+fn to_state_error(fault: Error) -> StateError {
     match (fault.kind, &fault.why) {
         (ErrorKind::Unavailable, Some(why)) => {
             StateError::Unreachable(format!("{}: {why}", fault.what))
@@ -114,7 +114,7 @@ fn passed_on(fault: Error) -> StateError {
 impl From<StateError> for Error {
     fn from(error: StateError) -> Error {
         let fault = |reason, kind| Error::new(reason, kind, error.to_string());
-        let see_window = "`ottla state window TOPIC` shows which cuts there are";
+        let see_window = "`ottla state window TOPIC` shows the range of available cuts";
         match &error {
             StateError::UnknownTopic(_) => {
                 fault(Reason::UnknownTopicOrPartition, ErrorKind::NotFound)
@@ -124,24 +124,29 @@ impl From<StateError> for Error {
                 fault(Reason::CutOutsideWindow, ErrorKind::NotFound)
                     .why("the topic did not exist yet, or records of that state have been removed")
                     .hint(
-                        "--partial (in HTTP partial=true) gives what the log still has; \
-                     ottla.state.window.ms keeps states for longer",
+                        "--partial (in HTTP partial=true) returns the part of the state that is \
+                         still in the log; raise ottla.state.window.ms to keep states for \
+                         longer",
                     )
             }
             StateError::NotArchived { lack, .. } => {
                 fault(Reason::StateNotArchived, ErrorKind::NotFound).why(match &lack.window {
                     Some(window) => format!(
-                        "its oldest cut is {} (offsets {}), its newest {} (offsets {})",
+                        "the archive's oldest cut is {} (offsets {}), and its newest is {} \
+                         (offsets {})",
                         time_text(window.from_ms),
                         window.from,
                         time_text(window.to_ms),
                         window.to
                     ),
-                    None => "it has no exact state of this topic".to_owned(),
+                    None => "the archive has no exact state of this topic".to_owned(),
                 })
             }
             StateError::Future { .. } => fault(Reason::CutOutOfRange, ErrorKind::InvalidInput)
-                .hint("a time without a zone is UTC; write yours as in 2026-12-18T04:00:00+01:00"),
+                .hint(
+                    "a time without a zone is UTC; add your UTC offset, as in \
+                     2026-12-18T04:00:00+01:00",
+                ),
             StateError::BeyondEnd { .. } | StateError::Partitions { .. } => {
                 fault(Reason::CutOutOfRange, ErrorKind::InvalidInput).hint(see_window)
             }
@@ -150,14 +155,14 @@ impl From<StateError> for Error {
                 refusal: Refusal::NotNow(_),
                 ..
             } => fault(Reason::StateUnavailable, ErrorKind::Unavailable)
-                .hint("`ottla cluster health` shows what is missing"),
+                .hint("`ottla cluster health` shows which brokers or partitions are unavailable"),
             StateError::Refused {
                 refusal: Refusal::NotAuthorized(_),
                 ..
             } => fault(Reason::NotAuthorized, ErrorKind::AccessDenied)
                 .code(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
             StateError::NotServed => fault(Reason::StateUnsupported, ErrorKind::Other)
-                .why("it is an older Ottla, or another kind of broker"),
+                .why("the broker is an older Ottla release, or is not Ottla"),
             StateError::Garbled(_) => fault(Reason::MalformedResponse, ErrorKind::Other),
             StateError::Client(own) if let Some(own) = own.downcast_ref::<Error>() => own.clone(),
             StateError::Refused { .. } | StateError::GivenUp | StateError::Client(_) => {

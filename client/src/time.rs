@@ -11,7 +11,7 @@ use crate::values::epoch_ms;
 
 pub(crate) const FORMS: &str = "a time (2026-12-18T03:00:00Z, '2026-12-18 04:00 Europe/Berlin', \
                                 'yesterday 14:00'), an age (15m), @1797562800";
-const NO_SUCH_TIME: &str = "there is no such date or time of day since 1970";
+const NO_SUCH_TIME: &str = "the date or time of day is invalid, or before 1970";
 const MONTHS: [&str; 12] = [
     "january",
     "february",
@@ -141,7 +141,9 @@ impl<'a> Words<'a> {
                 Some(at) => once(&mut self.month, at as i8 + 1, word),
                 None => once(&mut self.zone, word, word),
             },
-            _ => Err("it is neither a time nor an age; a date is written 2026-12-18".to_owned()),
+            _ => {
+                Err("the text is neither a time nor an age; write a date as 2026-12-18".to_owned())
+            }
         }
     }
 
@@ -154,9 +156,10 @@ impl<'a> Words<'a> {
             let time = format!("{zero}{clock}").parse().map_err(|_| NO_SUCH_TIME)?;
             once(&mut self.clock, time, word)?;
         }
-        match rest.is_empty() {
-            true => Ok(()),
-            false => self.add(rest),
+        if rest.is_empty() {
+            Ok(())
+        } else {
+            self.add(rest)
         }
     }
 
@@ -185,7 +188,8 @@ impl<'a> Words<'a> {
         let ambiguous = zone.to_ambiguous_timestamp(local);
         if ambiguous.is_ambiguous() {
             return Err(format!(
-                "clocks there were changed at {local}; write the UTC offset, as in +01:00"
+                "{local} is ambiguous or skipped, because the clocks in that zone were changed; \
+                 add the UTC offset, as in +01:00"
             ));
         }
         let time = ambiguous.compatible().ok().filter(|_| local.year() >= 1970);
@@ -206,7 +210,7 @@ impl<'a> Words<'a> {
             _ if self.clock.is_some() || self.has_date() => {
                 return Err("a time needs its date, with the year".to_owned());
             }
-            _ => return Err("it is neither a time nor an age".to_owned()),
+            _ => return Err("the text is neither a time nor an age".to_owned()),
         };
         let clock = self.clock.unwrap_or_default();
         let hour = match (self.is_pm, clock.hour()) {
@@ -223,7 +227,8 @@ impl<'a> Words<'a> {
 /// Resolves a zone name. An abbreviation is first matched against this machine's zone at that time,
 /// as `date` prints it.
 fn zone(name: &str, local: DateTime) -> Result<TimeZone, String> {
-    let (own, upper) = (TimeZone::system(), name.to_ascii_uppercase());
+    let own = TimeZone::system();
+    let upper = name.to_ascii_uppercase();
     let times = || own.to_ambiguous_timestamp(local);
     for time in [times().earlier(), times().later()].into_iter().flatten() {
         let info = own.to_offset_info(time);
@@ -237,7 +242,10 @@ fn zone(name: &str, local: DateTime) -> Result<TimeZone, String> {
     let fixed = known.and_then(|(minutes, _)| Offset::from_seconds(minutes * 60).ok());
     let named = || TimeZone::get(name).ok().filter(|_| name.contains('/'));
     fixed.map(TimeZone::fixed).or_else(named).ok_or_else(|| {
-        format!("\"{name}\" names no zone, or several; write one such as Asia/Kolkata or +05:30")
+        format!(
+            "\"{name}\" is an unknown or ambiguous time zone; use a name such as \
+             Asia/Kolkata, or an offset such as +05:30"
+        )
     })
 }
 
@@ -286,17 +294,11 @@ mod tests {
     #[test]
     fn what_could_be_misread_is_refused_with_its_reason() {
         for (text, reason) in [
-            (
-                "2026-10-25 02:30 Europe/Berlin",
-                "clocks there were changed",
-            ),
-            (
-                "2026-03-29 02:30 Europe/Berlin",
-                "clocks there were changed",
-            ),
-            ("2026-12-18 03:00 Berlin", "names no zone"),
-            ("2026-12-18 13:00 PM", "no such date"),
-            ("1969-12-31", "no such date"),
+            ("2026-10-25 02:30 Europe/Berlin", "ambiguous or skipped"),
+            ("2026-03-29 02:30 Europe/Berlin", "ambiguous or skipped"),
+            ("2026-12-18 03:00 Berlin", "unknown or ambiguous time zone"),
+            ("2026-12-18 13:00 PM", "day is invalid"),
+            ("1969-12-31", "day is invalid"),
             ("Dec 18 03:00", "with the year"),
             ("2026-12-18 yesterday", "needs its date"),
             ("tomorrow", "neither"),

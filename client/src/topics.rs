@@ -1,12 +1,15 @@
 //! Creates and deletes topics, and adds partitions.
 
+use bytes::Bytes;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
+use ottla_protocol::private_tags::PURGE_TAG;
 
-use crate::cluster::{Cluster, error_text, str_bytes, topic_name};
-use crate::error::{Error, Outcome};
+use crate::cluster::{self, Cluster, str_bytes, topic_name};
+use crate::error::Outcome;
 use crate::retry::Backoff;
 
 /// Builds a topic for CreateTopics. For `partitions` and `replication_factor`, -1 selects the
@@ -41,15 +44,16 @@ pub fn create_all(
     cluster.on_controller(|_version| request)
 }
 
+/// Converts one topic's result in a CreateTopics response to an error, if the topic was rejected.
+pub fn created(result: &CreatableTopicResult) -> Outcome {
+    let message = result.error_message.as_ref();
+    accepted("creating", &result.name, result.error_code, message)
+}
+
 pub fn create(cluster: &mut Cluster, topic: CreatableTopic, dry_run: bool) -> Outcome {
     let name = topic.name.0.to_string();
     for result in create_all(cluster, vec![topic], dry_run)?.topics {
-        accepted(
-            "creating",
-            &name,
-            result.error_code,
-            result.error_message.as_ref(),
-        )?;
+        created(&result)?;
     }
     if dry_run {
         Ok(())
@@ -69,12 +73,8 @@ pub fn add_partitions(cluster: &mut Cluster, name: &str, total: i32, dry_run: bo
         .with_validate_only(dry_run)
         .with_topics(vec![topic]);
     for result in cluster.on_controller(|_version| request)?.results {
-        accepted(
-            "altering",
-            name,
-            result.error_code,
-            result.error_message.as_ref(),
-        )?;
+        let message = result.error_message.as_ref();
+        accepted("altering", name, result.error_code, message)?;
     }
     if dry_run {
         Ok(())
@@ -85,7 +85,25 @@ pub fn add_partitions(cluster: &mut Cluster, name: &str, total: i32, dry_run: bo
 
 /// Deletes the topics, and returns the result for each.
 pub fn delete_all(cluster: &mut Cluster, names: &[String]) -> Outcome<Vec<(String, Outcome)>> {
-    let request = api::DeleteTopicsRequest::default().with_timeout_ms(cluster.timeout_ms());
+    delete_with(cluster, names, api::DeleteTopicsRequest::default())
+}
+
+/// Like [`delete_all`], but the topics cannot be undeleted.
+pub fn purge_all(cluster: &mut Cluster, names: &[String]) -> Outcome<Vec<(String, Outcome)>> {
+    let request = api::DeleteTopicsRequest::default();
+    delete_with(
+        cluster,
+        names,
+        request.with_unknown_tagged_field(PURGE_TAG, Bytes::new()),
+    )
+}
+
+fn delete_with(
+    cluster: &mut Cluster,
+    names: &[String],
+    request: api::DeleteTopicsRequest,
+) -> Outcome<Vec<(String, Outcome)>> {
+    let request = request.with_timeout_ms(cluster.timeout_ms());
     let names = names.iter().map(|name| topic_name(name));
     let named = |name| DeleteTopicState::default().with_name(Some(name));
     let response = cluster.on_controller(|version| match version {
@@ -104,14 +122,11 @@ pub fn delete_all(cluster: &mut Cluster, names: &[String]) -> Outcome<Vec<(Strin
 }
 
 pub fn accepted(doing: &str, topic: &str, code: i16, message: Option<&api::StrBytes>) -> Outcome {
-    match code {
-        0 => Ok(()),
-        code => Err(Error::broker(
-            &format!("{doing} topic \"{topic}\""),
-            code,
-            error_text(message),
-        )),
-    }
+    cluster::accepted(
+        &format!("{doing} topic \"{topic}\""),
+        code,
+        message.cloned(),
+    )
 }
 
 /// Waits until Metadata shows the partitions, or until the timeout. Apache Kafka acknowledges a

@@ -22,9 +22,9 @@ pub fn key_value(text: &str) -> Outcome<(String, String)> {
 /// Parses a duration, which must not be zero.
 pub fn duration(text: &str) -> Result<Duration, String> {
     match humantime::parse_duration(text) {
-        Ok(Duration::ZERO) => Err("it must be greater than zero".to_owned()),
+        Ok(Duration::ZERO) => Err("the duration must be greater than zero".to_owned()),
         Ok(duration) => Ok(duration),
-        Err(error) => Err(format!("{error}; write for example 500ms, 10s or 2m")),
+        Err(error) => Err(format!("{error}; use for example 500ms, 10s or 2m")),
     }
 }
 
@@ -39,7 +39,7 @@ pub fn config_value(key: &str, value: &str) -> Outcome<String> {
         let duration = humantime::parse_duration(value).map_err(|error| {
             Error::invalid_input(format!("{key}: \"{value}\" is not a duration"))
                 .why(error.to_string())
-                .hint("write milliseconds, or a duration such as 90s, 12h, 7d")
+                .hint("use milliseconds, or a duration such as 90s, 12h, 7d")
         })?;
         return Ok(duration.as_millis().to_string());
     }
@@ -48,7 +48,7 @@ pub fn config_value(key: &str, value: &str) -> Outcome<String> {
             .map(|bytes| bytes.to_string())
             .ok_or_else(|| {
                 Error::invalid_input(format!("{key}: \"{value}\" is not a size"))
-                    .hint("write bytes, or a size such as 64KiB, 128MiB, 1GiB")
+                    .hint("use a number of bytes, or a size such as 64KiB, 128MiB, 1GiB")
             });
     }
     Ok(value.to_owned())
@@ -84,7 +84,7 @@ pub fn time_ms(text: &str, now: SystemTime) -> Outcome<i64> {
         Err(why) => Err(
             Error::invalid_input(format!("\"{text}\" is not a point in time"))
                 .why(why)
-                .hint(format!("write {FORMS}")),
+                .hint(format!("use {FORMS}")),
         ),
     }
 }
@@ -94,7 +94,7 @@ pub fn time_ms(text: &str, now: SystemTime) -> Outcome<i64> {
 pub fn time_ms_or(text: &str, now: SystemTime, what: &str, others: &str) -> Outcome<i64> {
     time_ms(text, now).map_err(|fault| {
         let what = format!("\"{text}\" is {what}");
-        Error { what, ..fault }.hint(format!("write {others}, or {FORMS}"))
+        Error { what, ..fault }.hint(format!("use {others}, or {FORMS}"))
     })
 }
 
@@ -112,9 +112,10 @@ pub fn show_time(timestamp_ms: i64) -> String {
 /// Quotes `word` for a shell, if necessary.
 pub fn shell_word(word: &str) -> String {
     let is_plain = |letter: char| letter.is_alphanumeric() || "/._-+~".contains(letter);
-    match word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
+    if word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', "'\\''"))
     }
 }
 

@@ -1,5 +1,6 @@
-//! Explains why a broker rejected a view. Kafka responses carry only an error code, so the client
-//! resolves the cut again to find the cause.
+//! Explains why a broker rejected a view: a virtual topic, such as `orders@TIME`, that contains an
+//! earlier state of a topic. Kafka responses carry only an error code, so the client resolves the
+//! view's cut again to find the cause.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_state::topic::ResolvedCut;
@@ -20,10 +21,10 @@ impl Cluster {
         match view_name::cut_of(name).map(|at| ResolvedCut::at(&mut Remote::new(self), topic, &at))
         {
             Err(bad) => fault.why(bad.to_string()).hint(format!(
-                "`ottla state view {topic} --at 1h` prints such a name"
+                "`ottla state view {topic} --at 1h` prints a valid view name"
             )),
             Ok(Err(cause)) => cause.into(),
-            Ok(Ok(_)) => fault.hint("try again; the broker's log tells why it refused the view"),
+            Ok(Ok(_)) => fault.hint("try again; the broker's log shows why it rejected the view"),
         }
     }
 }

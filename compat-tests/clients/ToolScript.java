@@ -20,10 +20,12 @@ import org.apache.kafka.tools.ConsoleProducer;
 import org.apache.kafka.tools.DelegationTokenCommand;
 import org.apache.kafka.tools.FeatureCommand;
 import org.apache.kafka.tools.GetOffsetShell;
+import org.apache.kafka.tools.MetadataQuorumCommand;
 import org.apache.kafka.tools.ProducerPerformance;
 import org.apache.kafka.tools.TopicCommand;
 import org.apache.kafka.tools.consumer.ConsoleConsumer;
 import org.apache.kafka.tools.consumer.group.ConsumerGroupCommand;
+import org.apache.kafka.tools.reassign.ReassignPartitionsCommand;
 
 public final class ToolScript {
     private static final class Ended extends RuntimeException {
@@ -47,6 +49,8 @@ public final class ToolScript {
             case "acls" -> AclCommand.main(arguments);
             case "tokens" -> DelegationTokenCommand.main(arguments);
             case "load" -> ProducerPerformance.main(arguments);
+            case "quorum" -> MetadataQuorumCommand.main(arguments);
+            case "reassign" -> ReassignPartitionsCommand.main(arguments);
             default -> throw new IllegalArgumentException(tool);
         }
     }

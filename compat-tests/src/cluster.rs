@@ -89,7 +89,7 @@ impl Cluster {
         &self.settings[number as usize - 1]
     }
 
-    /// Changes apply to the broker's next start.
+    /// Returns a broker's settings for modification. Changes apply to its next start.
     pub fn settings_mut(&mut self, number: i32) -> &mut Settings {
         &mut self.settings[number as usize - 1]
     }

@@ -25,7 +25,8 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A rebalance of a healthy broker takes a fraction of this, even on a busy machine.
+/// The timeout for an expected event. A rebalance on a healthy broker takes a fraction of this,
+/// even on a busy machine.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
 /// The session timeout for scenarios in which no member dies permanently. It is longer than a JVM

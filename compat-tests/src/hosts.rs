@@ -11,7 +11,7 @@ use ottla_testkit::broker::Settings;
 const HUB: &str = "ottla-hub";
 const BRIDGE: &str = "ottla-br";
 
-/// The namespaces; removed when this is dropped.
+/// The network namespaces of the simulated hosts, which are removed on drop.
 pub struct Hosts {
     count: usize,
 }

@@ -158,23 +158,24 @@ impl Table {
 const HEAD: &str = "\
 # Clients that were checked
 
-Each row is a client as its makers publish it, unmodified; each cell is a small real scenario that
-it does against the built broker in the test suite. This page is written by
-`UPDATE=1 scripts/compat` and compared by `scripts/test`.
+Each row is an unmodified, published client. Each cell is a scenario that the test suite runs with
+that client against a real broker. `UPDATE=1 scripts/compat` writes this page, and `scripts/test`
+checks that it is current.
 
-\"yes\": works, checked. \"-\": not something this client does. \"not checked\": nobody has run it.
+\"yes\" means that the scenario passes, \"-\" that the client lacks the feature, and \"not checked\"
+that the scenario has not been run.
 
 ## Producers, consumers, administration
 
-Here consumers read partitions that they choose themselves.
+In these scenarios, consumers assign their partitions manually.
 
 ";
 
 const BETWEEN: &str = "
 ## Consumer groups
 
-The same clients and more as members of groups. Each is a process of its own that the test tells
-what to do, kills or ends. A broker is asked through another client what is committed.
+In these scenarios the clients are members of consumer groups. Each member is a separate process,
+which the test controls, kills or stops. The test reads the committed offsets with another client.
 
 ";
 

@@ -15,7 +15,8 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// An operation of a healthy broker takes a fraction of this, even on a busy machine.
+/// The timeout for client operations. An operation on a healthy broker takes a fraction of this,
+/// even on a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client configuration with `bootstrap` and further settings.
@@ -341,7 +342,7 @@ impl Producer {
     }
 
     /// Returns an idempotent producer with acks=all that keeps retrying across broker restarts.
-    pub fn patient(bootstrap: &str) -> Result<Producer> {
+    pub fn retrying(bootstrap: &str) -> Result<Producer> {
         let settings = [
             ("enable.idempotence", "true"),
             ("acks", "all"),

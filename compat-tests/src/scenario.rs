@@ -51,26 +51,48 @@ impl Scenario {
     /// Describes the scenario's steps and checks, for the generated page.
     pub fn description(self) -> &'static str {
         match self {
-            Scenario::Metadata => "cluster, brokers, controller, topics and their partitions",
-            Scenario::TopicAdmin => "create, list, add partitions, delete; refusals by their codes",
+            Scenario::Metadata => {
+                "The client reads the cluster id, the brokers, the controller, \
+                                   and the topics with their partitions."
+            }
+            Scenario::TopicAdmin => {
+                "The client creates, lists and deletes topics and adds \
+                                     partitions. Invalid requests get the expected error codes."
+            }
             Scenario::ProduceConsume => {
-                "keys, values, nulls, headers, timestamps, offsets and order, read from the start \
-                 and from the middle"
+                "Keys, values, nulls, headers, timestamps, offsets and order are preserved, when \
+                 reading from the start and from the middle."
             }
-            Scenario::Codecs => "none, gzip, snappy, lz4 and zstd, as far as the client has them",
-            Scenario::Offsets => "earliest, latest, by timestamp, newest timestamp",
-            Scenario::Idempotent => "idempotent producer: everything once and in order",
-            Scenario::Configs => "describe, alter, reset; a bad value is refused",
+            Scenario::Codecs => {
+                "The client produces and consumes with each codec that it \
+                                 supports: none, gzip, snappy, lz4 and zstd."
+            }
+            Scenario::Offsets => {
+                "The client looks up the earliest and the latest offset, an \
+                                  offset by timestamp, and the offset with the newest timestamp."
+            }
+            Scenario::Idempotent => {
+                "An idempotent producer stores every record once and in \
+                                     order."
+            }
+            Scenario::Configs => {
+                "The client describes, alters and resets configurations. An \
+                                  invalid value is rejected."
+            }
             Scenario::Large => {
-                "900 KB messages, fetched also with a limit below one; one over the topic's limit \
-                 is refused"
+                "Messages of 900 KB can be fetched, even with a smaller fetch limit. A message \
+                 above the topic's limit is rejected."
             }
-            Scenario::Acks => "acks 0, 1 and all",
-            Scenario::Errors => "an unknown topic, an offset out of range: the client's own errors",
+            Scenario::Acks => "The client produces with `acks` 0, 1 and all.",
+            Scenario::Errors => {
+                "An unknown topic and an offset out of range give the client's \
+                                 usual errors."
+            }
             Scenario::Transactions => {
-                "a topic is copied in transactions together with the group's offsets, one of them \
-                 is aborted and done again: a read_committed consumer sees every copy once and in \
-                 order, a read_uncommitted one the aborted ones, too"
+                "The client copies a topic in transactions that include the group's offsets. One \
+                 transaction is aborted and repeated. A read_committed consumer sees every copy \
+                 once and in order, and a read_uncommitted consumer also sees the aborted \
+                 copies."
             }
         }
     }

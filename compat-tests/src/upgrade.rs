@@ -44,7 +44,7 @@ pub fn expect_status(bootstrap: &str, level: i64, states: &[&str]) -> Result<()>
     }
 }
 
-/// Fails unless `--finalize` is refused because of that node.
+/// Fails unless `--finalize` is refused with a message that names `node`.
 pub fn expect_refusal(bootstrap: &str, node: i32) -> Result<()> {
     let output = ottla(bootstrap, "cluster upgrade --finalize")?;
     let names_it = output.stderr.contains(&format!("waits for node {node}"));

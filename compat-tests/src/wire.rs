@@ -197,7 +197,7 @@ pub fn record_batch(values: &[&[u8]]) -> Vec<u8> {
         .0
 }
 
-/// Produce v3 of one batch to one partition, acks=all.
+/// Builds a Produce v3 request of one batch to one partition, with acks=all.
 pub fn produce_request(topic: &str, partition: i32, batch: &[u8]) -> Vec<u8> {
     let body = header(PRODUCE, 3, 7).i16(-1).i16(-1).i32(10_000);
     let body = body.i32(1).string(topic).i32(1).i32(partition);

@@ -445,7 +445,7 @@ fn adopt(dirs: &[PathBuf]) -> Result<()> {
 fn adopt_in_part(first: &Path, second: &Path) -> Result<()> {
     let alone = ottla(&["storage", "adopt"], first)?;
     ensure!(
-        alone.status.code() == Some(1) && alone.stderr.contains("name all of log.dirs"),
+        alone.status.code() == Some(1) && alone.stderr.contains("pass all directories of log.dirs"),
         "{}",
         alone.all()
     );
@@ -562,7 +562,7 @@ fn zeros_at_the_end(file: &Path) -> Result<usize> {
 /// Replaces Kafka's partition directories with those that Ottla wrote.
 fn serve_by_kafka(killed: bool) -> Result<()> {
     let partitions = [("many", 0), ("many", 1), ("keyed", 0), ("codecs", 0)];
-    // Zeros are written ahead only without a journal.
+    // The broker writes zeros ahead of a log's end only if the journal is disabled.
     let journal_bytes = if killed { 0 } else { 1 << 20 };
     let ours = Broker::start_ours(|settings| {
         let settings = settings.with("ottla.journal.bytes", journal_bytes);

@@ -33,7 +33,6 @@ fn archiving(settings: Settings, url: impl ToString) -> Settings {
     settings
         .with("ottla.archive.url", url)
         .with("ottla.archive.interval.ms", 500)
-        .with("ottla.disk.warning.free.bytes", 0)
         .with("offsets.topic.num.partitions", 1)
         .with("log.retention.check.interval.ms", 100)
         .with("log.cleaner.backoff.ms", 100)
@@ -126,7 +125,7 @@ fn a_faulty_bucket_and_a_killed_broker_lose_nothing_acknowledged() -> Result<()>
     }
     s3.wait_until_ready()?;
     let (producer, stop) = (
-        Producer::patient(&cluster.bootstrap)?,
+        Producer::retrying(&cluster.bootstrap)?,
         AtomicBool::new(false),
     );
     let sent = std::thread::scope(|scope| {
@@ -347,15 +346,18 @@ fn followers_copy_and_what_is_unshared_or_offline_stops_no_other_topic() -> Resu
     let folder = tempfile::tempdir()?;
     let shared = folder.path().join("archive");
     let mut cluster = three(folder.path(), |settings| {
-        let own = settings.folder.join("archive");
-        let place = if settings.folder.ends_with("3") {
-            &own
-        } else {
-            &shared
-        };
-        archiving(settings, place.display())
+        archiving(settings, shared.display())
     })?;
+    // The first broker that registers may initialize the archive, so broker 3 changes afterwards.
     let b = &format!("127.0.0.1:{}", cluster.settings(1).port);
+    until_true("the archive is initialized", || {
+        Ok(ottla(&format!("cluster config -b {b}"))?.contains("ottla.archive.id"))
+    })?;
+    cluster.take(3)?.kill()?;
+    let own = cluster.settings(3).folder.join("archive");
+    *cluster.settings_mut(3) = archiving(cluster.settings(3).clone(), own.display());
+    cluster.begin(3)?;
+    cluster.wait_until_ready()?;
     create_on(b, "followed", &[1, 2])?;
     create_on(b, "alone", &[3])?;
     client::change(b, "followed", 0, "a=1")?;
@@ -369,7 +371,7 @@ fn followers_copy_and_what_is_unshared_or_offline_stops_no_other_topic() -> Resu
     says(cluster.settings(3), "E2060")?;
     says(cluster.settings(1), "broker 3 has not copied partition 0")?;
     ensure!(client::watermarks(b, "alone", 0)? == (0, 1));
-    ensure!(!cluster.settings(3).folder.join("archive").exists());
+    ensure!(!own.exists());
 
     cluster.take(3)?.kill()?;
     client::change(b, "followed", 0, "a=2")?;

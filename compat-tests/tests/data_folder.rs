@@ -324,7 +324,7 @@ fn changes_of_the_metadata_wait_for_room_on_its_disk_and_records_go_on() -> Resu
     while !broker
         .settings()
         .log_text()
-        .contains("changes of the metadata wait")
+        .contains("metadata changes are blocked")
     {
         ensure!(
             Instant::now() < deadline,

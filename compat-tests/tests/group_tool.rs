@@ -53,7 +53,7 @@ impl Tool {
     }
 }
 
-/// Collapses whitespace and removes client-generated IDs.
+/// Collapses whitespace and replaces client-generated IDs with placeholders.
 fn normal(line: &str) -> String {
     let is_uuid = |word: &str| {
         let dashes = word.bytes().filter(|byte| *byte == b'-').count();

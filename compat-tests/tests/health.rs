@@ -36,7 +36,7 @@ fn the_last_node_of_three_does_not_call_the_cluster_healthy() -> Result<()> {
     client::create_topic(&cluster.bootstrap, "t", 30, &[])?;
     cluster.wait_until_whole("t")?;
     eventually(|| says(cluster.broker(1)?, "cluster can-stop 1", 0, &[]))?;
-    // Both are frozen first, so that neither can fence the other.
+    // Freeze brokers 2 and 3 before killing them, so that neither can fence the other.
     for number in [2, 3] {
         signal(&cluster, number, "-STOP")?;
     }
@@ -48,7 +48,7 @@ fn the_last_node_of_three_does_not_call_the_cluster_healthy() -> Result<()> {
     says(one, "cluster can-stop 1", 8, &[])?;
     let ids = ["no_controller", "no_lease", "brokers_unreachable"];
     eventually(|| says(one, "cluster health", 8, &ids))?;
-    says(one, "cluster can-stop 1", 8, &["cannot tell", ids[0]])?;
+    says(one, "cluster can-stop 1", 8, &["cannot determine", ids[0]])?;
     let (_, health) = one.http_get("/health")?;
     ensure!(health.contains("degraded") && health.contains("start a majority"));
     let (_, metrics) = one.http_get("/metrics")?;
@@ -80,7 +80,7 @@ fn a_full_disk_of_another_broker_is_named_and_that_broker_is_not_counted_on() ->
     let settings = cluster.take(3)?.stop()?;
     let _full = Broker::start(settings.with("ottla.disk.reject.free.bytes", 1u64 << 60))?;
     let one = cluster.broker(1)?;
-    let words = ["node 3: a log directory has a full disk", "log_dir_full"];
+    let words = ["Node 3: A log directory has a full disk", "log_dir_full"];
     eventually(|| says(one, "cluster health", 8, &words))?;
     says(
         one,
@@ -109,7 +109,7 @@ fn a_log_that_the_metadata_does_not_know_is_listed_and_removed_on_request() -> R
     let broker = Broker::start(settings)?;
     let words = ["other-0.", "-stray", "--remove-strays"];
     eventually(|| says(&broker, "cluster logdirs", 0, &words))?;
-    says(&broker, "cluster health", 0, &["remark: node 1: folders"])?;
+    says(&broker, "cluster health", 0, &["remark: Node 1: A folder"])?;
     let mut names = std::fs::read_dir(&data)?
         .flatten()
         .map(|entry| entry.path());

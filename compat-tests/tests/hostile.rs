@@ -87,7 +87,7 @@ fn broken_frames_close_their_own_connection_only() -> Result<()> {
             "a client id past the end",
             &long_client_id.framed(),
         )?;
-        // Half a frame and then the end of the stream.
+        // Send part of a frame, and then close the stream.
         for cut in [1, 3, 4, 5, 9, 14] {
             let mut raw = Raw::connect(bootstrap)?;
             raw.send(&wire::metadata_request(1)[..cut])?;
@@ -211,7 +211,7 @@ fn thousands_of_damaged_requests_are_survived() -> Result<()> {
             let (key, min, max) = apis[rng.random_range(0..apis.len())];
             let mut body = wire::header(key, rng.random_range(min..=max), 1);
             let noise = rng.random_range(0..64);
-            // Small numbers are the interesting ones: counts, lengths, tags, nulls.
+            // Prefer small numbers, which are plausible as counts, lengths, tags and null markers.
             body.0
                 .extend((0..noise).map(|_| match rng.random_range(0..4) {
                     0 => rng.random::<u8>(),

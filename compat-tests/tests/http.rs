@@ -333,7 +333,9 @@ fn any_broker_serves_the_cluster_and_a_leader_that_freezes_or_dies_costs_no_requ
     let overview = one.get("/api/v1/cluster");
     assert_eq!(overview["verdict"], "degraded");
     assert!(
-        overview["reasons"].to_string().contains("are offline (3)"),
+        overview["reasons"]
+            .to_string()
+            .contains("Broker 3 is offline"),
         "{overview}"
     );
     cluster.take(2)?.kill()?;

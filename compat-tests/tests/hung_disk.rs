@@ -225,7 +225,7 @@ fn a_disk_that_hangs_holds_only_its_own_partitions_and_loses_nothing() -> Result
         acknowledged: Mutex::default(),
         requests: Requests::default(),
     };
-    let producer = Producer::patient(&bootstrap)?;
+    let producer = Producer::retrying(&bootstrap)?;
     client::create_topic(&bootstrap, "doomed", 2, &[])?;
     thread::scope(|scope| -> Result<()> {
         let mut healthy = Vec::new();

@@ -56,7 +56,7 @@ fn kills(rounds: u32, class: &str) -> Result<()> {
     let mut broker = Broker::start(settings)?;
     let bootstrap = broker.bootstrap().to_owned();
     client::create_topic(&bootstrap, TOPIC, PARTITIONS, &[])?;
-    let producer = Producer::patient(&bootstrap)?;
+    let producer = Producer::retrying(&bootstrap)?;
     let seed = rand::rngs::StdRng::from_os_rng().random::<u64>();
     println!("seed {seed}");
     let mut rng = rand::rngs::StdRng::seed_from_u64(seed);

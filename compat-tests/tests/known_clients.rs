@@ -15,8 +15,8 @@ use std::path::Path;
 use std::process::Command;
 
 const PREFIX: &str = "times";
-/// A program sends three batches of three records to each of its topics; librdkafka may send the
-/// first record after a flush by itself.
+/// The number of batches, of three records each, that a producer program sends to each of its
+/// topics. librdkafka may send the first record after a flush in a batch of its own.
 const BATCHES: usize = 3;
 
 /// Runs a producer program, and checks the stored batch headers against the records. Returns the

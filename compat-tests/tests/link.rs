@@ -264,7 +264,7 @@ fn a_quota_only_slows_a_link(a: &str, b: &str) -> Result<()> {
     ottla(b, &format!("link create slow --from {a} --topics large"))?;
     soon_equal(a, b, "large")?;
     let status = ottla(b, "link status slow")?;
-    ensure!(!status.contains("no broker answers"), "{status}");
+    ensure!(!status.contains("no reachable leader"), "{status}");
     Ok(())
 }
 
@@ -282,7 +282,7 @@ fn topics_settings_starts_positions_and_schemas_are_followed() -> Result<()> {
     ottla(b, &create("l", a))?;
     refused(b, &create("l", a), "exists already")?;
     refused(b, &create("second", a), "belongs to link")?;
-    refused(a, &create("circle", b), "promote it there first")?;
+    refused(a, &create("circle", b), "promote it in the source cluster")?;
     refused(b, "produce orders x", "link")?;
     let _active = read_one(b, "active", "orders")?;
     register(a, "orders-value")?;
@@ -309,7 +309,7 @@ fn topics_settings_starts_positions_and_schemas_are_followed() -> Result<()> {
     soon_equal(a, b, "orders")?;
     assert!(!ottla(b, "topic list")?.contains("unmatched"));
     ottla(b, "link pause l")?;
-    refused(b, "link promote l", "it is paused")?;
+    refused(b, "link promote l", "the link is paused")?;
     ottla(
         a,
         "produce orders -p 0 e f g; topic trim orders:0 --before 6 --yes",
@@ -426,7 +426,7 @@ fn a_source_that_is_not_what_it_was_stops_its_topics_and_deletes_nothing() -> Re
     for cause in [
         "was recreated",
         "was deleted",
-        "has other records below",
+        "has different records below",
         "ends below offset 2",
     ] {
         soon_says(b, "link status l", cause)?;
@@ -683,7 +683,7 @@ fn three_brokers_follow_three_while_one_of_each_is_killed() -> Result<()> {
     let (a, b) = (&source.bootstrap.clone(), &copy.bootstrap.clone());
     client::create_topic(a, "orders", 3, &[])?;
     ottla(b, &format!("link create l --from {a} --topics .*"))?;
-    let producer = client::Producer::patient(a)?;
+    let producer = client::Producer::retrying(a)?;
     for number in 0..900 {
         producer.send_value("orders", number % 3, number.to_string().as_bytes())?;
         std::thread::sleep(Duration::from_millis(1));
@@ -694,7 +694,7 @@ fn three_brokers_follow_three_while_one_of_each_is_killed() -> Result<()> {
         }
     }
     producer.flush(TIMEOUT)?;
-    // Broker 1 was the broker that creates the link's topics.
+    // Restart broker 1, which was the broker that creates the link's topics.
     source.begin(1)?;
     source.wait_until_whole("orders")?;
     client::create_topic(a, "later", 1, &[])?;

@@ -379,11 +379,11 @@ fn brokers_replicate_over_scram_before_any_user_is_stored() -> Result<()> {
 fn what_cannot_be_honoured_refuses_the_start_and_shows_no_secret() -> Result<()> {
     let handler = "listener.name.plaintext.plain.sasl.server.callback.handler.class";
     for (key, value, why) in [
-        (handler, "com.example.Ldap", "cannot be run here"),
+        (handler, "com.example.Ldap", "cannot load the Java class"),
         (
             "sasl.enabled.mechanisms",
             "PLAIN,GSSAPI",
-            "'GSSAPI' is not served",
+            "'GSSAPI' is not a supported mechanism",
         ),
         (
             JAAS,
@@ -403,7 +403,7 @@ fn what_cannot_be_honoured_refuses_the_start_and_shows_no_secret() -> Result<()>
         (
             JAAS,
             "PlainLoginModule required user_a='${env:A}';",
-            "filled",
+            "cannot be resolved",
         ),
         (
             "sasl.oauthbearer.expected.audience",
@@ -411,7 +411,7 @@ fn what_cannot_be_honoured_refuses_the_start_and_shows_no_secret() -> Result<()>
             "allow.unverified.audience",
         ),
         (JWKS, "", "needs an https:"),
-        (JWKS, "file:/dev/null", "no keys from"),
+        (JWKS, "file:/dev/null", "could not read signing keys from"),
     ] {
         let folder = tempfile::tempdir()?;
         let settings = secured(Settings::new(folder.path())?, "file:/dev/null").with(key, value);

@@ -368,7 +368,7 @@ fn a_collector_that_never_answers_costs_spans_and_nothing_else() -> Result<()> {
             broker
                 .settings()
                 .log_text()
-                .contains("spans are dropped until")
+                .contains("could not send spans to")
         );
         Ok(())
     })?;

@@ -261,7 +261,8 @@ fn kafka_connect_writes_every_number_once_though_its_worker_is_killed() -> Resul
     let (folder, broker) = (tempfile::tempdir()?, start_broker()?);
     let bootstrap = broker.bootstrap();
     let output = Output::create(bootstrap, "numbers", 1)?;
-    // The worker finds connectors by these files; without them it searches all jars for seconds.
+    // The Connect worker finds connectors through these service files. Without them, it spends
+    // seconds scanning all jars.
     let services = folder.path().join("META-INF/services");
     fs::create_dir_all(&services)?;
     let interface = "org.apache.kafka.connect.source.SourceConnector";

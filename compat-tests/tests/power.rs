@@ -60,7 +60,8 @@ fn power_cuts_lose_nothing_that_class_commit_acknowledged_without_a_journal() ->
     commit_loses_nothing(3, 0, "ottla_flush_zeros_written_bytes_total")
 }
 
-/// `written` names the metric which proves that the intended write path was exercised.
+/// Checks that power failures lose no acknowledged record of durability class `commit`. `written`
+/// names the metric which proves that the intended write path was exercised.
 fn commit_loses_nothing(partitions: i32, journal_bytes: u64, written: &str) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut disk = Disk::new(folder.path())?;
@@ -68,7 +69,7 @@ fn commit_loses_nothing(partitions: i32, journal_bytes: u64, written: &str) -> R
     let mut broker = Broker::start(settings)?;
     let bootstrap = broker.bootstrap().to_owned();
     client::create_topic(&bootstrap, "kept", partitions, &[])?;
-    let producer = Producer::patient(&bootstrap)?;
+    let producer = Producer::retrying(&bootstrap)?;
     let seed = rand::rngs::StdRng::from_os_rng().random::<u64>();
     println!("seed {seed}");
     let mut rng = rand::rngs::StdRng::seed_from_u64(seed);
@@ -249,8 +250,9 @@ fn produce_one_by_one(
     Ok((acknowledged, synced.unwrap_or(0)))
 }
 
-/// Cuts the power of a topic of this class `cuts` times, each time after at least `syncs` syncs.
-/// Fails if a record is lost that was older than the last sync. Returns the most records lost.
+/// Cuts the power `cuts` times while producing to a topic of durability class `class`, each time
+/// after at least `syncs` syncs. Fails if a record older than the last sync is lost. Returns the
+/// largest number of records lost in one failure.
 fn losses(class: &str, settings: &[(&str, &str)], syncs: usize, cuts: u32) -> Result<usize> {
     let folder = tempfile::tempdir()?;
     let mut disk = Disk::new(folder.path())?;
@@ -281,7 +283,8 @@ fn losses(class: &str, settings: &[(&str, &str)], syncs: usize, cuts: u32) -> Re
     Ok(most)
 }
 
-/// The unit tests of a partition's state check, on a virtual clock, when the syncs are due.
+/// This test does not check when the syncs happen. The unit tests of a partition's state do that,
+/// on a virtual clock.
 #[test]
 fn a_power_cut_costs_class_interval_only_what_came_since_its_last_sync() -> Result<()> {
     require!(power::MOUNTS);

@@ -86,7 +86,7 @@ fn accepted(codec: i16) -> Result<Vec<(String, Batch)>> {
         (Vec::new(), Some(Vec::new())),
     ];
     let mut based = Batch::new(codec, &(3..9).map(record).collect::<Vec<_>>())?;
-    // The first record is not at the base timestamp, and the header is wrong about the last.
+    // The first record is not at the base timestamp, and the header's maximum timestamp is wrong.
     based.max_timestamp += 12_345;
     // A sequence number without a producer ID, as aiokafka sends.
     let mut sequenced = Batch::new(codec, &ordinary[..2])?;

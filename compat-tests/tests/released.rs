@@ -36,7 +36,7 @@ fn appended_ms(commit: &str) -> RangeInclusive<i64> {
 #[derive(Deserialize)]
 struct Manifest {
     topics: BTreeMap<String, Partition>,
-    /// Topic, partition, offset (-1001: none).
+    /// Each group's committed offsets as topic, partition and offset. -1001 means no offset.
     groups: BTreeMap<String, Vec<(String, i32, i64)>>,
     configs: BTreeMap<String, Configs>,
 }
@@ -188,7 +188,8 @@ fn shown(record: &Record, by_broker: bool) -> String {
     )
 }
 
-/// The records hold letters, digits and dashes, which Python prints as they are.
+/// Formats bytes as Python prints them. The records contain only letters, digits and dashes, which
+/// need no escaping.
 fn python_bytes(bytes: Option<&[u8]>) -> String {
     bytes.map_or_else(
         || "None".to_owned(),
@@ -339,7 +340,8 @@ fn a_single_broker_of_46b5426_is_served_at_level_0_until_it_is_finalised() -> Re
         let folder = tempfile::tempdir()?;
         let broker = open("46b5426", left_by, folder.path())?;
         check_data(&broker, "46b5426", left_by)?;
-        // The controller would refuse the deletion if it used a record of level 1.
+        // This deletion must not need a metadata record of `ottla.version` level 1, which the
+        // controller would refuse at level 0.
         ottla_ok(broker.bootstrap(), "topic delete gzip --yes")?;
         ottla_ok(broker.bootstrap(), "produce new value")?;
         let settings = broker.stop()?;

@@ -77,7 +77,7 @@ fn under_load(
         PARTITIONS,
         &[("ottla.durability", class)],
     )?;
-    let producer = Producer::patient(&cluster.bootstrap)?;
+    let producer = Producer::retrying(&cluster.bootstrap)?;
     let next = AtomicU64::new(0);
     for number in ALL.into_iter().cycle().take(rounds as usize) {
         cluster.wait_until_whole(TOPIC)?;

@@ -70,7 +70,7 @@ fn leaders_that_die_freeze_or_stop_cost_nothing_acknowledged() -> Result<()> {
     ottla_compat_tests::upgrade::expect_status(&cluster.bootstrap, 1, &["ready"; 3])?;
     client::create_topic(&cluster.bootstrap, TOPIC, PARTITIONS, &[])?;
     cluster.wait_until_whole(TOPIC)?;
-    let producer = Producer::patient(&cluster.bootstrap)?;
+    let producer = Producer::retrying(&cluster.bootstrap)?;
     let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let sender = scope.spawn(|| numbers::send(&producer, &next, &stop));
@@ -142,7 +142,8 @@ fn one_broker_becomes_three_and_a_lost_disk_fills_itself() -> Result<()> {
     cluster.wait_until_ready()?;
     cluster.wait_until_whole(TOPIC)?;
 
-    // A minority rejects writes with an error, and recovers without intervention.
+    // With only a minority of the brokers running, writes fail with an error. The cluster recovers
+    // without intervention.
     let others: Vec<i32> = (1..=3).filter(|number| *number != lost).collect();
     for number in &others {
         cluster.take(*number)?.kill()?;
@@ -230,7 +231,7 @@ fn controllers_may_be_apart_and_a_topic_gets_more_replicas() -> Result<()> {
     std::thread::sleep(Duration::from_millis(500));
     let (code, said) = ottla(&bootstrap, &["cluster", "can-stop", "3"])?;
     ensure!(
-        code == 8 && said.contains("no other broker could lead"),
+        code == 8 && said.contains("would have no leader"),
         "{code}: {said}"
     );
     ensure!(client::read_all(&bootstrap, "t", 0)?.len() == 500);

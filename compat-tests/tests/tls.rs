@@ -60,7 +60,8 @@ impl Keys {
         let mut shell = Command::new("sh");
         shell.args(["-ec", &format!("ottla() {{ \"$0\" \"$@\"; }}\n{script}")]);
         shell.arg(ottla_binary()?).current_dir(self.0.path());
-        // cargo puts the tests' librdkafka, which has no TLS, on this path, and kcat would load it.
+        // cargo puts the tests' librdkafka, which has no TLS, on `LD_LIBRARY_PATH`, and kcat would
+        // load it.
         shell.env_remove("LD_LIBRARY_PATH");
         run(shell.env("XDG_CONFIG_HOME", self.0.path()), b"")
     }
@@ -172,7 +173,7 @@ fn who_is_refused_is_told_why() -> Result<()> {
         ),
         ("ssl.keystore.location=shop.crt", "has no private key"),
         ("ssl.keystore.location=locked.key", "needs ssl.key.password"),
-        ("ssl.keystore.password=wrong", "does not open with"),
+        ("ssl.keystore.password=wrong", "cannot be opened with"),
         (
             "ssl.truststore.location=forged.pem",
             "not signed by a trusted",
@@ -192,11 +193,11 @@ fn who_is_refused_is_told_why() -> Result<()> {
     keys.ok(&format!(
         "{by_name} -X ssl.endpoint.identification.algorithm="
     ))?;
-    eventually(|| has(&broker.settings().log_text(), "no secure connection"))?;
+    eventually(|| has(&broker.settings().log_text(), "secure connection"))?;
     let without = keys.broker("ssl.truststore.location=").err();
     has(
         &without.context("it has started")?.to_string(),
-        "whom to trust",
+        "needs a trust store",
     )
 }
 
@@ -360,7 +361,7 @@ fn a_controller_lets_in_only_nodes_that_are_known_and_allowed() -> Result<()> {
             "SASL_PLAINTEXT",
             "broker",
             ("broker", "x"),
-            Some("login is refused"),
+            Some("login was refused"),
         ),
     ] {
         let (folder, port) = (tempfile::tempdir()?, free_port()?);

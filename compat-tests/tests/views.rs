@@ -1,6 +1,6 @@
-//! Tests of earlier states through Kafka clients and the CLI: views on one broker and on three, and
-//! the history of the cluster and of a group. The tests of each individual client are in the group
-//! matrix.
+//! Tests of reading a topic's earlier state through Kafka clients and the CLI: views (`TOPIC@CUT`)
+//! on one broker and on three, and the history of the cluster and of a group. The tests of each
+//! individual client are in the group matrix.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
@@ -275,7 +275,7 @@ fn the_cluster_and_a_group_are_shown_as_they_were_and_the_group_goes_back() -> R
     ottla("group describe g --at 1d")?.fails_with("ottla.state.window.ms")?;
     ottla(&format!("group seek h --to-state {then}"))?.fails_with("no committed offsets")?;
     let moved = ottla(&format!("group seek g --to-state {then}"))?;
-    ensure!(moved.said.contains("remade is not moved"), "{moved:?}");
+    ensure!(moved.said.contains("remade is not reset"), "{moved:?}");
     ottla(&format!("group seek g2 --to-state {then}"))?.ok()?;
     ensure!(client::committed(at, "g", "kept")?[&0].0 == 1);
     ensure!(client::committed(at, "g2", "kept")?[&0].0 == 2);

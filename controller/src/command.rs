@@ -4,6 +4,7 @@
 //! in request order. Each error variant is named after its cause; the broker maps it to a Kafka
 //! error code. Brokers exchange commands and replies as JSON, so a new field needs a default.
 
+mod nodes;
 mod security;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use crate::decide::DiskTroubles;
 use crate::record::{BrokerEndpoint, BrokerEpoch, ConfigResource, FeatureRange, PartitionEpoch};
 use crate::version::Level;
 
+pub use nodes::{NodeChange, NodeError};
 pub use security::{SecurityChange, SecurityChanged, SecurityError};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -42,7 +44,8 @@ pub enum Command {
     /// Preferred leader election: elects the first replica of each partition if it is in the ISR.
     ElectPreferred {
         partitions: Vec<(TopicId, i32)>,
-        /// Filled in on the active controller.
+        /// The brokers with a stalled or full disk, which must not be elected. The active
+        /// controller fills this in.
         #[serde(skip)]
         troubles: DiskTroubles,
     },
@@ -50,7 +53,8 @@ pub enum Command {
     /// records.
     ElectUnclean {
         partitions: Vec<(TopicId, i32)>,
-        /// The reports for each partition; filled in on the active controller.
+        /// The log ends that the replicas have reported, for each partition. The active controller
+        /// fills this in.
         #[serde(skip)]
         ends: Vec<Vec<ReplicaEnd>>,
     },
@@ -72,6 +76,10 @@ pub enum Command {
     Reassign {
         partitions: Vec<Reassignment>,
         may_change_factor: bool,
+        /// Ottla has planned these moves. They get its rate limit, and the first replica of each
+        /// partition becomes the leader.
+        #[serde(default)]
+        is_limited: bool,
     },
     CreateTopics(CreateTopics),
     DeleteTopics {
@@ -97,14 +105,36 @@ pub enum Command {
     AlterSecurity {
         changes: Vec<SecurityChange>,
     },
-    /// Moves leaderships off stalled or full disks. The active controller submits this command to
-    /// itself; it is never sent to another node.
+    /// Like `DeleteTopics`, but the topics can be undeleted for this long.
+    HideTopics {
+        topics: Vec<TopicRef>,
+        retention_ms: i64,
+    },
+    /// The reply is `TopicsCreated`. The id is needed only if several hidden topics had the name.
+    UndeleteTopic {
+        name: Arc<str>,
+        topic_id: Option<TopicId>,
+        validate_only: bool,
+    },
+    /// Removes a hidden topic; with `only_due`, only if its time is over. The reply is
+    /// `TopicsDeleted`.
+    PurgeTopic {
+        topic_id: TopicId,
+        only_due: bool,
+    },
+    ChangeNode {
+        node_id: BrokerId,
+        change: NodeChange,
+    },
+    /// Moves leaderships off drained brokers and off stalled or full disks.
+    /// The active controller submits this command to itself; it is never sent to another node.
     #[serde(skip)]
     HandOver(DiskTroubles),
 }
 
 impl Command {
-    /// [`Command::ElectPreferred`] as a broker asks for it.
+    /// Builds a [`Command::ElectPreferred`] request, without the part that the active controller
+    /// fills in.
     pub fn elect_preferred(partitions: Vec<(TopicId, i32)>) -> Command {
         let troubles = DiskTroubles::default();
         Command::ElectPreferred {
@@ -113,7 +143,8 @@ impl Command {
         }
     }
 
-    /// [`Command::ElectUnclean`] as a broker asks for it.
+    /// Builds a [`Command::ElectUnclean`] request, without the part that the active controller
+    /// fills in.
     pub fn elect_unclean(partitions: Vec<(TopicId, i32)>) -> Command {
         let ends = Vec::new();
         Command::ElectUnclean { partitions, ends }
@@ -173,7 +204,7 @@ pub struct LogEnds {
 pub struct ReplicaEnd {
     pub broker_id: BrokerId,
     pub broker_epoch: BrokerEpoch,
-    /// `None`: the log is offline.
+    /// The end of the replica's log, or `None` if the log is offline.
     pub log: Option<LogEnd>,
     /// The broker knows of no loss of records that this replica had acknowledged.
     #[serde(default)]
@@ -195,12 +226,16 @@ pub struct Reassignment {
     pub partition: i32,
     /// The target replicas. `None` cancels the ongoing reassignment.
     pub replicas: Option<Vec<BrokerId>>,
+    /// If set, the partition is left alone unless these are its replicas, or the target of its
+    /// ongoing reassignment. A plan therefore never undoes a change that was made after it.
+    #[serde(default)]
+    pub expected: Option<Vec<BrokerId>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CreateTopics {
     pub topics: Vec<NewTopic>,
-    /// The values that replace -1 in `NewTopic`.
+    /// The partition count and replication factor for topics that specify -1.
     pub defaults: TopicDefaults,
     pub validate_only: bool,
 }
@@ -220,7 +255,8 @@ pub struct NewTopic {
     pub replication_factor: i16,
     /// The client's replica assignment per partition. If empty, the controller places the replicas.
     pub assignments: Vec<(i32, Vec<BrokerId>)>,
-    /// Already validated by the caller, which knows the configuration keys.
+    /// The topic's configuration. The caller has validated it, because only the caller knows the
+    /// keys.
     pub configs: BTreeMap<Arc<str>, Arc<str>>,
 }
 
@@ -308,7 +344,8 @@ pub enum CommandReply {
     FeaturesUpdated(Result<(), UpdateFeaturesError>),
     /// One result per change, in request order.
     SecurityAltered(Vec<Result<SecurityChanged, SecurityError>>),
-    /// This node did not execute the command as a whole.
+    NodeChanged(Result<(), NodeError>),
+    /// The controller rejected the whole command, or cannot report its outcome.
     Refused(Refusal),
 }
 
@@ -347,32 +384,37 @@ pub enum Refusal {
     Overloaded,
     /// Returned by the broker that received the request, which enforces the quota for its own
     /// clients.
-    #[error("the quota controller_mutation_rate is used up; try again later")]
+    #[error("the controller_mutation_rate quota is exceeded; try again later")]
     Throttled,
-    #[error("the change needs {size_bytes} bytes, the metadata log takes {size_bytes_max} at once")]
+    #[error("the change needs {size_bytes} bytes; a metadata log entry can hold {size_bytes_max}")]
     TooLarge {
         size_bytes: usize,
         size_bytes_max: usize,
     },
     #[error("this needs ottla.version {needed}: see `ottla cluster upgrade`")]
     NotFinalized { needed: Level },
-    /// Only a node of a later release can receive this reply.
-    #[error("the release of the metadata quorum's leader does not know this command")]
+    /// The quorum leader runs an older release than the node that sent the command.
+    #[error("the metadata quorum leader runs a release that does not support this command")]
     UnknownCommand,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum RegisterBrokerError {
-    #[error("this cluster is called {actual}")]
+    #[error("the cluster id does not match: this cluster has the id {actual}")]
     InconsistentClusterId { actual: Arc<str> },
-    #[error("broker ids are not negative")]
+    #[error("a broker id must not be negative")]
     InvalidBrokerId,
-    #[error("a broker registers at least one listener, and each only once")]
+    #[error("a broker must register at least one listener, and listener names must be unique")]
     InvalidEndpoints,
-    #[error("feature {name} is finalised at level {level}, which this broker does not run")]
+    #[error("feature {name} is finalised at level {level}, which this broker does not support")]
     UnsupportedFeature { name: Arc<str>, level: i16 },
-    #[error("the registration names more than {max} things")]
+    #[error("the registration has more than {max} listeners, features or log directories")]
     TooLarge { max: usize },
+    #[error(
+        "broker {0} was decommissioned: start it with empty log directories, or first run `ottla \
+         cluster decommission {0} --cancel`"
+    )]
+    Decommissioned(BrokerId),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
@@ -390,9 +432,9 @@ pub enum FencingError {
 /// The reason why an ISR change was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum AlterPartitionError {
-    #[error("there is no such partition")]
+    #[error("the partition does not exist")]
     UnknownPartition,
-    #[error("the broker does not lead the partition, or no longer in that leader epoch")]
+    #[error("the broker is not the partition's leader, or its leader epoch is stale")]
     NotLeader,
     #[error("the partition epoch is stale")]
     Outdated,
@@ -404,11 +446,13 @@ pub enum AlterPartitionError {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum ElectLeaderError {
-    #[error("there is no such partition")]
+    #[error("the partition does not exist")]
     UnknownPartition,
-    #[error("the partition has the leader it should have")]
+    #[error("no election is needed: the partition already has the requested leader")]
     NotNeeded,
-    #[error("the preferred replica is offline or not in sync, or its disk is stalled or full")]
+    #[error(
+        "the preferred replica is offline, drained or not in sync, or its disk is stalled or full"
+    )]
     NotAvailable,
     #[error("no replica of the partition is available")]
     NobodyThere,
@@ -416,15 +460,15 @@ pub enum ElectLeaderError {
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum ReassignError {
-    #[error("there is no such partition")]
+    #[error("the partition does not exist")]
     UnknownPartition,
     #[error(transparent)]
     InvalidAssignment(#[from] AssignmentError),
-    #[error("the partition has {current} replicas, and {wanted} are asked for")]
+    #[error("the partition has {current} replicas, but the reassignment has {wanted}")]
     OtherFactor { current: usize, wanted: usize },
-    #[error("no reassignment of the partition is under way")]
+    #[error("no reassignment of the partition is in progress")]
     NotUnderWay,
-    #[error("only new replicas are in sync: the reassignment cannot be undone now")]
+    #[error("the reassignment cannot be cancelled while only the new replicas are in sync")]
     NobodyLeft,
 }
 
@@ -435,17 +479,22 @@ pub enum AssignmentError {
     NotConsecutive,
     #[error("partition {partition} has no replica")]
     NoReplica { partition: i32 },
-    #[error("partition {partition} names broker {broker} twice")]
+    #[error("the assignment of partition {partition} lists broker {broker} twice")]
     DuplicateReplica { partition: i32, broker: BrokerId },
     #[error("partition {partition} is placed on broker {broker}, which is not registered")]
     UnknownBroker { partition: i32, broker: BrokerId },
+    #[error(
+        "partition {partition} is placed on broker {broker}, which is cordoned or being \
+         decommissioned"
+    )]
+    Cordoned { partition: i32, broker: BrokerId },
     #[error("partition {partition} has {replicas} replicas, the others have {expected}")]
     UnevenReplicas {
         partition: i32,
         replicas: usize,
         expected: usize,
     },
-    #[error("{assigned} assignments for {added} added partitions")]
+    #[error("{assigned} replica assignments were given for {added} new partitions")]
     WrongCount { assigned: usize, added: i32 },
 }
 
@@ -456,9 +505,9 @@ pub enum LimitExceeded {
     PartitionsPerRequest { max: usize },
     #[error("the cluster holds at most {max} partitions")]
     PartitionsTotal { max: usize },
-    #[error("a configuration value has at most {max} bytes")]
+    #[error("a configuration key or value must not be longer than {max} bytes")]
     ConfigValueSize { max: usize },
-    #[error("one resource has at most {max} configuration keys")]
+    #[error("a resource must not have more than {max} configuration keys")]
     ConfigKeys { max: usize },
 }
 
@@ -470,16 +519,25 @@ pub enum CreateTopicError {
     NameCollision { name: Arc<str>, existing: Arc<str> },
     #[error("topic '{name}' already exists")]
     AlreadyExists { name: Arc<str> },
-    #[error("topic '{name}' is named twice in the request")]
+    #[error("topic '{name}' appears twice in the request")]
     DuplicateInRequest { name: Arc<str> },
-    #[error("{requested} is not a number of partitions")]
+    #[error("{requested} is not a valid number of partitions")]
     InvalidPartitions { requested: i32 },
-    #[error("{requested} is not a replication factor")]
+    #[error("{requested} is not a valid replication factor")]
     InvalidReplicationFactor { requested: i16 },
-    #[error("replication factor {requested} needs more than the {alive} registered brokers")]
+    #[error(
+        "replication factor {requested} is larger than the {alive} registered brokers that are \
+         not cordoned"
+    )]
     NotEnoughBrokers { requested: i16, alive: usize },
-    #[error("with replicas assigned by hand, partitions and replication factor must be -1")]
+    #[error("with a manual replica assignment, partitions and replication factor must be -1")]
     CountsWithAssignment,
+    #[error("the name '{name}' is reserved for a deleted topic")]
+    ReservedName { name: Arc<str> },
+    #[error("no deleted topic '{name}' is kept")]
+    NotDeleted { name: Arc<str> },
+    #[error("several deleted topics had the name '{name}': choose one by its id")]
+    DeletedSeveralTimes { name: Arc<str> },
     #[error(transparent)]
     InvalidAssignment(#[from] AssignmentError),
     #[error(transparent)]
@@ -492,7 +550,7 @@ pub enum DeleteTopicError {
     UnknownName { name: Arc<str> },
     #[error("no topic has the id {id}")]
     UnknownId { id: TopicId },
-    #[error("the topic is named twice in the request")]
+    #[error("the topic appears twice in the request")]
     DuplicateInRequest,
 }
 
@@ -500,7 +558,7 @@ pub enum DeleteTopicError {
 pub enum CreatePartitionsError {
     #[error("topic '{name}' does not exist")]
     UnknownTopic { name: Arc<str> },
-    #[error("topic '{name}' is named twice in the request")]
+    #[error("topic '{name}' appears twice in the request")]
     DuplicateInRequest { name: Arc<str> },
     #[error("topic '{name}' has {current} partitions; {requested} would not be an increase")]
     NotAnIncrease {
@@ -508,7 +566,10 @@ pub enum CreatePartitionsError {
         current: i32,
         requested: i32,
     },
-    #[error("replication factor {needed} needs more than the {alive} registered brokers")]
+    #[error(
+        "replication factor {needed} is larger than the {alive} registered brokers that are not \
+         cordoned"
+    )]
     NotEnoughBrokers { needed: usize, alive: usize },
     #[error(transparent)]
     InvalidAssignment(#[from] AssignmentError),
@@ -524,7 +585,7 @@ pub enum AlterConfigsError {
     UnknownBroker(#[from] BrokerNotRegistered),
     #[error("an internal topic cannot be a mirror")]
     InternalMirror,
-    #[error("a topic can become a mirror 255 times; copy it into a new one")]
+    #[error("a topic can become a mirror at most 255 times; copy it into a new topic")]
     MirroredTooOften,
     #[error("a group name must not be empty")]
     EmptyGroupName,
@@ -550,16 +611,16 @@ pub enum AllocateProducerIdsError {
 pub enum UpdateFeaturesError {
     #[error("feature {name} is not known")]
     UnknownFeature { name: Arc<str> },
-    #[error("feature {name} is named twice")]
+    #[error("feature {name} appears twice in the request")]
     DuplicateInRequest { name: Arc<str> },
-    #[error("feature {name} has levels {min} to {max} here, not {level}")]
+    #[error("this release supports levels {min} to {max} of feature {name}, not level {level}")]
     UnsupportedLevel {
         name: Arc<str>,
         level: i16,
         min: i16,
         max: i16,
     },
-    #[error("node {broker} is down, or does not run feature {name} at level {level}")]
+    #[error("node {broker} is down, or does not support feature {name} at level {level}")]
     UnsupportedByBroker {
         name: Arc<str>,
         level: i16,
@@ -567,9 +628,9 @@ pub enum UpdateFeaturesError {
     },
     #[error("feature {name} is at level {current} and cannot be lowered")]
     CannotBeLowered { name: Arc<str>, current: i16 },
-    #[error("feature {name} is at level {current}; going down must be asked for")]
+    #[error("feature {name} is at level {current}; a lower level needs an explicit downgrade")]
     DowngradeNotAllowed { name: Arc<str>, current: i16 },
-    #[error("feature {name} is at level {current}, {requested} is not lower")]
+    #[error("feature {name} is at level {current}, so level {requested} is not a downgrade")]
     NotADowngrade {
         name: Arc<str>,
         current: i16,

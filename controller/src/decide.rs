@@ -9,11 +9,13 @@
 
 mod brokers;
 mod configs;
+mod deletions;
 mod disks;
 mod features;
 mod leader_election;
 mod longest_log;
 mod mirrors;
+mod nodes;
 mod partitions;
 mod placement;
 mod producer_ids;
@@ -24,6 +26,8 @@ mod topics;
 
 #[cfg(test)]
 pub(crate) mod tests;
+
+use std::collections::BTreeMap;
 
 use rand::Rng;
 
@@ -71,6 +75,14 @@ pub struct Decision {
     pub reply: CommandReply,
 }
 
+impl Decision {
+    /// A decision that changes no metadata.
+    pub(crate) fn unchanged(reply: CommandReply) -> Decision {
+        let records = Vec::new();
+        Decision { records, reply }
+    }
+}
+
 /// Decides `command` against `image`. `rng` generates topic ids and the starting point of replica
 /// placement.
 pub fn decide(
@@ -86,11 +98,11 @@ pub fn decide(
         Command::FenceBroker {
             broker_id,
             broker_epoch,
-        } => brokers::fence(image, limits, *broker_id, *broker_epoch),
+        } => brokers::set_fenced(image, limits, *broker_id, *broker_epoch, true),
         Command::UnfenceBroker {
             broker_id,
             broker_epoch,
-        } => brokers::unfence(image, limits, *broker_id, *broker_epoch),
+        } => brokers::set_fenced(image, limits, *broker_id, *broker_epoch, false),
         Command::AlterPartitions(request) => replicas::alter(image, limits, request),
         Command::ElectPreferred {
             partitions,
@@ -104,14 +116,35 @@ pub fn decide(
             broker_id,
             partitions,
             is_intact,
-        } => longest_log::handle_loss_report(image, limits, (*broker_id, *is_intact), partitions),
+        } => longest_log::handle_loss_report(image, limits, *broker_id, *is_intact, partitions),
         Command::ElectLongest { partitions } => longest_log::elect(image, limits, partitions),
         Command::Reassign {
             partitions,
             may_change_factor,
-        } => reassignment::reassign(image, limits, partitions, *may_change_factor),
+            is_limited,
+        } => reassignment::reassign(image, limits, partitions, *may_change_factor, *is_limited),
+        Command::ChangeNode { node_id, change } => nodes::change(image, limits, *node_id, *change),
         Command::CreateTopics(request) => topics::create(image, limits, request, now_ms, rng),
         Command::DeleteTopics { topics } => topics::delete(image, topics),
+        Command::HideTopics {
+            topics,
+            retention_ms,
+        } => deletions::hide(image, topics, *retention_ms, now_ms),
+        Command::UndeleteTopic {
+            name,
+            topic_id,
+            validate_only,
+        } => {
+            let decision = deletions::undelete(image, name, *topic_id);
+            if *validate_only {
+                Decision::unchanged(decision.reply)
+            } else {
+                decision
+            }
+        }
+        Command::PurgeTopic { topic_id, only_due } => {
+            deletions::purge(image, *topic_id, *only_due, now_ms)
+        }
         Command::CreatePartitions {
             topics,
             validate_only,
@@ -130,4 +163,19 @@ pub fn decide(
         } => features::update(image, updates, *validate_only),
         Command::AlterSecurity { changes } => security::alter(image, changes, now_ms),
     }
+}
+
+/// Yields the first item of a request for each key, in request order, and whether the key appears
+/// more than once. A duplicated key therefore gets a single result.
+fn first_of_each<'a, T, K: Ord + 'a>(
+    items: &'a [T],
+    key: impl Fn(&T) -> &K,
+) -> impl Iterator<Item = (&'a T, bool)> {
+    let mut counts = BTreeMap::<&K, usize>::new();
+    for item in items {
+        *counts.entry(key(item)).or_default() += 1;
+    }
+    items
+        .iter()
+        .filter_map(move |item| Some((item, counts.remove(key(item))? > 1)))
 }

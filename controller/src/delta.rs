@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_protocol::topic_name::hidden_name;
 use ottla_protocol::types::{BrokerId, TopicId};
 
 use crate::image::{MetadataImage, TopicImage};
@@ -17,7 +18,7 @@ use crate::record::{ConfigResource, MetadataRecord};
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MetadataDelta {
     pub topics_created: BTreeSet<TopicId>,
-    /// Topics that are in the old image but not in the new one, with their names.
+    /// Topics that are in the old image but not in the new one, each with a name that it had.
     pub topics_deleted: BTreeMap<TopicId, Arc<str>>,
     /// New or changed partitions. Includes those of created topics, but not those of deleted
     /// topics.
@@ -39,15 +40,9 @@ impl MetadataDelta {
 
     /// Merges a later delta into this one.
     pub fn merge(&mut self, later: MetadataDelta) {
-        for id in later.topics_created {
-            self.topics_created.insert(id);
-        }
+        self.topics_created.extend(later.topics_created);
         for (id, name) in later.topics_deleted {
-            self.partitions_changed.remove(&id);
-            // A topic that was created and deleted within one delta is omitted.
-            if !self.topics_created.remove(&id) {
-                self.topics_deleted.insert(id, name);
-            }
+            self.note_deleted(id, name);
         }
         for (id, partitions) in later.partitions_changed {
             self.partitions_changed
@@ -81,7 +76,7 @@ impl MetadataDelta {
                 self.brokers_changed.insert(*broker_id);
             }
             MetadataRecord::LeaderEpochsBumped { broker_id } => {
-                for topic in before.topics.iter() {
+                for topic in before.topics.all() {
                     self.note_led_by(topic, *broker_id);
                 }
             }
@@ -89,19 +84,37 @@ impl MetadataDelta {
                 self.topics_created.insert(*topic_id);
             }
             MetadataRecord::RemoveTopic { topic_id } => self.note_removed(before, *topic_id),
+            MetadataRecord::TopicDeletion { topic_id, deletion } => {
+                let Some(topic) = before.topics.by_id(*topic_id) else {
+                    return;
+                };
+                for (partition, _) in (0..).zip(&topic.partitions) {
+                    self.note_partition(topic.id, partition);
+                }
+                let deletion = deletion
+                    .as_ref()
+                    .or_else(|| before.topics.deletion(topic.id));
+                let names = deletion.map(|it| [it.name.clone(), hidden_name(topic.id).into()]);
+                self.configs_changed
+                    .extend(names.into_iter().flatten().map(ConfigResource::Topic));
+            }
             MetadataRecord::Partition(r) => self.note_partition(r.topic_id, r.partition),
             MetadataRecord::PartitionChange(r) => self.note_partition(r.topic_id, r.partition),
             MetadataRecord::UnsafeElection {
                 topic_id,
                 partition,
                 ..
+            }
+            | MetadataRecord::LimitedMove {
+                topic_id,
+                partition,
             } => self.note_partition(*topic_id, *partition),
             MetadataRecord::Config { resource, .. } => {
                 self.configs_changed.insert(resource.clone());
             }
             MetadataRecord::ProducerIds { .. } => self.producer_ids_changed = true,
             MetadataRecord::Security(_) => self.security_changed = true,
-            MetadataRecord::Removals { .. } => {}
+            MetadataRecord::Removals { .. } | MetadataRecord::Node { .. } => {}
         }
     }
 
@@ -120,15 +133,19 @@ impl MetadataDelta {
         }
     }
 
+    fn note_deleted(&mut self, topic_id: TopicId, name: Arc<str>) {
+        self.partitions_changed.remove(&topic_id);
+        // A topic that was created and deleted within one delta is omitted.
+        if !self.topics_created.remove(&topic_id) {
+            self.topics_deleted.insert(topic_id, name);
+        }
+    }
+
     fn note_removed(&mut self, before: &MetadataImage, topic_id: TopicId) {
         let Some(topic) = before.topics.by_id(topic_id) else {
             return;
         };
-        self.partitions_changed.remove(&topic_id);
-        // A topic that was created and deleted within one delta is omitted.
-        if !self.topics_created.remove(&topic_id) {
-            self.topics_deleted.insert(topic_id, topic.name.clone());
-        }
+        self.note_deleted(topic_id, topic.name.clone());
         let resource = ConfigResource::Topic(topic.name.clone());
         if !before.configs.of(&resource).is_empty() {
             self.configs_changed.insert(resource);
@@ -146,10 +163,10 @@ impl MetadataDelta {
                 || before.quotas != after.quotas,
             ..MetadataDelta::default()
         };
-        for topic in after.topics.iter() {
+        for topic in after.topics.all() {
             delta.compare_topic(before.topics.by_id(topic.id), topic);
         }
-        for topic in before.topics.iter() {
+        for topic in before.topics.all() {
             if after.topics.by_id(topic.id).is_none() {
                 delta.topics_deleted.insert(topic.id, topic.name.clone());
             }
@@ -191,8 +208,8 @@ impl MetadataDelta {
         other.topics_created.is_subset(&self.topics_created)
             && other
                 .topics_deleted
-                .iter()
-                .all(|(id, name)| self.topics_deleted.get(id) == Some(name))
+                .keys()
+                .all(|id| self.topics_deleted.contains_key(id))
             && other.partitions_changed.iter().all(|(id, partitions)| {
                 partitions.is_subset(self.partitions_changed.get(id).unwrap_or(&empty))
             })

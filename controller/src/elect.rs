@@ -1,7 +1,8 @@
 //! Leader election from the ISR, as a pure function.
 //!
 //! Only an ISR member may be elected, because only ISR members have every acknowledged record. If
-//! none is alive, there is no leader.
+//! none is alive, this function finds no leader. Elections from the ELR and unclean elections are
+//! in `decide/leader_election.rs`.
 
 use ottla_protocol::types::BrokerId;
 

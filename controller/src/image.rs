@@ -11,23 +11,25 @@
 mod brokers;
 mod configs;
 mod features;
+mod nodes;
 mod removals;
 mod security;
 mod topics;
 
 use std::sync::Arc;
 
-use ottla_protocol::types::{Offset, ProducerId, TopicId};
+use ottla_protocol::types::{BrokerId, Offset, ProducerId, TopicId};
 use ottla_security::acl::Acls;
 use ottla_security::credential::Credentials;
 use ottla_security::quota::Quotas;
 
-use crate::record::{MetadataRecord, PartitionRecord, RemovedReplica};
+use crate::record::{ConfigResource, MetadataRecord, PartitionRecord, RemovedReplica};
 use crate::version::Level;
 
 pub use brokers::{BrokerImage, BrokersImage};
 pub use configs::ConfigsImage;
 pub use features::FeaturesImage;
+pub use nodes::NodesImage;
 pub use removals::RemovalsImage;
 pub use topics::{PartitionImage, TopicImage, TopicsImage};
 
@@ -42,6 +44,7 @@ pub struct MetadataImage {
     pub term: u64,
     pub topics: Arc<TopicsImage>,
     pub brokers: Arc<BrokersImage>,
+    pub nodes: Arc<NodesImage>,
     pub configs: Arc<ConfigsImage>,
     pub features: Arc<FeaturesImage>,
     pub acls: Arc<Acls>,
@@ -61,6 +64,7 @@ impl MetadataImage {
             term: 0,
             topics: Arc::default(),
             brokers: Arc::default(),
+            nodes: Arc::default(),
             configs: Arc::default(),
             features: Arc::default(),
             acls: Arc::default(),
@@ -95,6 +99,12 @@ impl MetadataImage {
                 Arc::make_mut(&mut self.topics).create(*topic_id, name);
             }
             MetadataRecord::RemoveTopic { topic_id } => self.remove_topic(*topic_id),
+            MetadataRecord::TopicDeletion { topic_id, deletion } => {
+                let topics = Arc::make_mut(&mut self.topics);
+                if let Some((from, to)) = topics.set_deletion(*topic_id, deletion.as_ref()) {
+                    Arc::make_mut(&mut self.configs).rename_topic(from, to);
+                }
+            }
             MetadataRecord::Partition(r) => {
                 self.note_removed_replicas(r);
                 Arc::make_mut(&mut self.topics).set_partition(r);
@@ -124,7 +134,28 @@ impl MetadataImage {
             MetadataRecord::Removals { topics, replicas } => {
                 Arc::make_mut(&mut self.removals).add(topics, replicas);
             }
+            MetadataRecord::Node { node_id, state } => {
+                Arc::make_mut(&mut self.nodes).set(*node_id, state)
+            }
+            MetadataRecord::LimitedMove {
+                topic_id,
+                partition,
+            } => {
+                Arc::make_mut(&mut self.topics).limit_move(*topic_id, *partition);
+            }
         }
+    }
+
+    /// Whether the broker gets no new replicas, because it is cordoned or being decommissioned. The
+    /// dynamic configuration takes effect before the broker has reported it.
+    pub fn is_cordoned(&self, id: BrokerId) -> bool {
+        let configs = self.configs.of(&ConfigResource::Broker(id));
+        let state = self.nodes.of(id);
+        state.is_cordoned
+            || state.is_leaving()
+            || configs
+                .get("cordoned.log.dirs")
+                .is_some_and(|dirs| dirs.trim() == "*")
     }
 
     fn remove_topic(&mut self, topic_id: TopicId) {
@@ -138,8 +169,7 @@ impl MetadataImage {
 
     /// Records as removed the replicas that the partition currently has and `next` lacks.
     fn note_removed_replicas(&mut self, next: &PartitionRecord) {
-        let topic = self.topics.by_id(next.topic_id);
-        let Some(current) = topic.and_then(|topic| topic.partition(next.partition)) else {
+        let Some(current) = self.topics.partition(next.topic_id, next.partition) else {
             return;
         };
         let removed = current
@@ -170,6 +200,7 @@ impl MetadataImage {
         }
         self.features.snapshot(&mut records);
         self.brokers.snapshot(&mut records);
+        self.nodes.snapshot(&mut records);
         self.topics.snapshot(&mut records);
         self.removals.snapshot(&mut records);
         self.configs.snapshot(&mut records);
@@ -196,9 +227,10 @@ impl MetadataImage {
     pub fn check_invariants(&self) {
         self.topics.check_invariants();
         for resource in self.configs.resources() {
-            if let crate::record::ConfigResource::Topic(name) = resource {
+            if let ConfigResource::Topic(name) = resource {
                 assert!(
-                    self.topics.by_name(name).is_some(),
+                    self.topics.by_name(name).is_some()
+                        || self.topics.hidden().any(|(topic, _)| topic.name == *name),
                     "configuration for a topic that does not exist: {name}"
                 );
             }

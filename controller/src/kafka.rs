@@ -28,7 +28,7 @@ use record::{KafkaRecord, Partition, decode};
 const SNAPSHOT_SUFFIX: &str = ".checkpoint";
 const METADATA_VERSION: &str = "metadata.version";
 
-/// Why Kafka's metadata cannot be read.
+/// An error in reading Kafka's metadata log.
 #[derive(Debug, thiserror::Error)]
 pub enum KafkaMetadataError {
     #[error("{path}: {source}")]
@@ -36,9 +36,9 @@ pub enum KafkaMetadataError {
         path: String,
         source: std::io::Error,
     },
-    #[error("{KAFKA_METADATA_DIR} is not there: is metadata.log.dir another directory?")]
+    #[error("{KAFKA_METADATA_DIR} does not exist: is metadata.log.dir another directory?")]
     Missing,
-    #[error("{path}: damaged at {position}")]
+    #[error("{path}: damaged at byte {position}")]
     Damaged { path: String, position: u64 },
     #[error("the metadata log starts at {log}, after the end of the newest snapshot at {snapshot}")]
     Gap { snapshot: Offset, log: Offset },
@@ -95,12 +95,8 @@ impl KafkaMetadata {
         let mut metadata = KafkaMetadata::default();
         let mut from = Offset::ZERO;
         if let Some((end, name)) = snapshots.max() {
-            metadata.replay(
-                disk,
-                &format!("{dir}/{name}"),
-                (Offset::ZERO, Offset::ZERO),
-                false,
-            )?;
+            let path = format!("{dir}/{name}");
+            metadata.replay(disk, &path, Offset::ZERO, Offset::ZERO, false)?;
             from = end;
         }
         let mut segments: Vec<(Offset, &str)> = names
@@ -111,16 +107,15 @@ impl KafkaMetadata {
             })
             .collect();
         segments.sort_unstable();
-        match segments.first() {
-            Some((log, _)) if *log > from => {
-                let (snapshot, log) = (from, *log);
-                return Err(KafkaMetadataError::Gap { snapshot, log });
-            }
-            _ => {}
+        if let Some(&(log, _)) = segments.first()
+            && log > from
+        {
+            let snapshot = from;
+            return Err(KafkaMetadataError::Gap { snapshot, log });
         }
         for (at, (base, name)) in segments.iter().enumerate() {
             let last = at + 1 == segments.len();
-            metadata.replay(disk, &format!("{dir}/{name}"), (*base, from), last)?;
+            metadata.replay(disk, &format!("{dir}/{name}"), *base, from, last)?;
         }
         Ok(metadata)
     }
@@ -131,7 +126,8 @@ impl KafkaMetadata {
         &mut self,
         disk: &dyn Disk,
         path: &str,
-        (base, from): (Offset, Offset),
+        base: Offset,
+        from: Offset,
         may_be_torn: bool,
     ) -> Result<(), KafkaMetadataError> {
         let io = |source| KafkaMetadataError::Io {
@@ -264,7 +260,7 @@ impl KafkaMetadata {
         adopted.records.push(MetadataRecord::Cluster {
             cluster_id: Arc::from(cluster_id),
         });
-        self.check_alone(node, &mut adopted.refusals);
+        self.check_single_node(node, &mut adopted.refusals);
         self.adopt_features(&mut adopted);
         for (id, (name, partitions)) in &self.topics {
             adopted.records.push(MetadataRecord::Topic {
@@ -276,8 +272,7 @@ impl KafkaMetadata {
                     let refusal = format!("topic {name} has no partition {at}");
                     adopted.refusals.push(refusal);
                 }
-                let record = self.adopt_partition(node, (*id, name), *index, partition);
-                match record {
+                match self.adopt_partition(node, *id, name, *index, partition) {
                     Ok(record) => adopted.records.push(MetadataRecord::Partition(record)),
                     Err(refusal) => adopted.refusals.push(refusal),
                 }
@@ -289,13 +284,13 @@ impl KafkaMetadata {
         });
         self.security.adopt(leave_out, &mut adopted);
         if self.pending.is_some() {
-            let refusal = "a change of the metadata is half done; start Kafka once to finish it";
+            let refusal = "a metadata transaction is unfinished; start Kafka once to finish it";
             adopted.refusals.push(refusal.to_owned());
         }
         adopted
     }
 
-    fn check_alone(&self, node: BrokerId, refusals: &mut Vec<String>) {
+    fn check_single_node(&self, node: BrokerId, refusals: &mut Vec<String>) {
         for (what, ids) in [("broker", &self.brokers), ("controller", &self.controllers)] {
             let others: Vec<String> = ids
                 .iter()
@@ -305,7 +300,7 @@ impl KafkaMetadata {
             if !others.is_empty() {
                 let others = others.join(", ");
                 refusals.push(format!(
-                    "{what} {others} belongs to the cluster too; only a single node is adopted"
+                    "{what} {others} belongs to the cluster too; only a single node can be adopted"
                 ));
             }
         }
@@ -318,7 +313,7 @@ impl KafkaMetadata {
             let fits = |level: &i16| (feature.min..=feature.max).contains(level);
             if feature.name == METADATA_VERSION && theirs.is_some_and(|level| level > feature.max) {
                 adopted.refusals.push(format!(
-                    "metadata.version is {}, this release knows levels up to {}",
+                    "metadata.version is {}, but this release supports only levels up to {}",
                     theirs.unwrap_or_default(),
                     feature.max
                 ));
@@ -336,7 +331,7 @@ impl KafkaMetadata {
         for (name, level) in &self.features {
             let ours = FEATURES.iter().any(|feature| feature.name == name);
             if !ours && *level > 0 {
-                let note = format!("feature {name} (level {level}) is not served yet");
+                let note = format!("feature {name} (level {level}) is not supported yet");
                 adopted.notes.push(note);
             }
         }
@@ -345,7 +340,8 @@ impl KafkaMetadata {
     fn adopt_partition(
         &self,
         node: BrokerId,
-        (topic_id, name): (TopicId, &str),
+        topic_id: TopicId,
+        name: &str,
         index: i32,
         partition: &Partition,
     ) -> Result<PartitionRecord, String> {
@@ -425,7 +421,8 @@ type Batches = Vec<(u64, BatchHeader)>;
 /// Returns the position and header of each valid batch before the first corruption, and the byte
 /// range of that corruption.
 fn batches(file: &dyn DiskFile, base: Offset) -> std::io::Result<(Batches, Option<(u64, u64)>)> {
-    let (mut found, mut damage) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut damage = None;
     dump::segment(file, base, &mut |item| {
         match item {
             Item::Batch {

@@ -24,6 +24,7 @@
     )
 )]
 
+pub mod balance;
 pub mod command;
 pub mod decide;
 pub mod delta;

@@ -24,16 +24,18 @@ mod logging;
 mod members;
 mod proposals;
 mod quorum;
+mod recovery;
 mod restored;
 mod state;
 mod store;
 mod versions;
+mod voters;
 mod wire;
 
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -64,7 +66,9 @@ pub use bootstrap::{read_bootstrap, write_bootstrap};
 pub use error::{ControllerError, StepError};
 pub use examine::{Examined, examine};
 pub use history::History;
-pub use quorum::{ControllerOptions, Event, QuorumState, ReplicaState};
+pub use members::Announcement;
+pub use quorum::{ControllerOptions, Event, QuorumSettings, QuorumState, ReplicaState};
+pub use recovery::{PeerHistory, Recovery};
 pub use restored::LogEnd;
 
 /// The number of election timeouts after which a sent snapshot is considered lost.
@@ -85,14 +89,18 @@ pub struct Controller {
     image: Arc<MetadataImage>,
     /// The changes since the last `Applied` event.
     delta: MetadataDelta,
-    /// The position of the image in the last `Applied` event.
+    /// The metadata log position of the image in the last `Applied` event.
     announced: Offset,
     proposals: Proposals,
     /// The peers that were sent a snapshot, with the ticks left until it times out.
     snapshots_sent: BTreeMap<u64, u32>,
     /// The roles that nodes have announced for themselves; see `members.rs`.
     announced_nodes: BTreeMap<u64, AnnouncedNode>,
-    /// Ticks since the last message of each node's controller.
+    /// The stopped voters that this leader was asked to remove before the metadata could record it.
+    removals: BTreeSet<u64>,
+    /// The number of ticks since this controller was opened.
+    age_ticks: usize,
+    /// For each peer, the number of ticks since its last Raft message.
     silent: BTreeMap<u64, u32>,
     peer_versions: PeerVersions,
     voter_logs: VoterLogs,
@@ -126,7 +134,7 @@ pub fn metadata_files(
 
 impl Controller {
     /// Whether `disk` holds metadata, because this node has bootstrapped or joined a quorum.
-    pub fn has_begun(disk: &dyn Disk) -> Result<bool, ControllerError> {
+    pub fn has_metadata(disk: &dyn Disk) -> Result<bool, ControllerError> {
         state::has_snapshot(disk)
     }
 
@@ -172,6 +180,8 @@ impl Controller {
             proposals: Proposals::new(options.seed, options.commands_max),
             snapshots_sent: BTreeMap::new(),
             announced_nodes: BTreeMap::new(),
+            removals: BTreeSet::new(),
+            age_ticks: 0,
             silent: BTreeMap::new(),
             peer_versions: PeerVersions::default(),
             voter_logs,
@@ -205,6 +215,10 @@ impl Controller {
         for _ in 0..self.ticks.take(now) {
             self.peer_versions.tick();
             self.voter_logs.tick();
+            self.age_ticks = self.age_ticks.saturating_add(1);
+            for node in self.announced_nodes.values_mut() {
+                node.silent_ticks = node.silent_ticks.saturating_add(1);
+            }
             // A stalled leader sends no heartbeats, so the other voters elect a new one.
             if self.stopped || self.stalled.is_some() {
                 return;
@@ -217,8 +231,8 @@ impl Controller {
             for ticks in self.silent.values_mut() {
                 *ticks = ticks.saturating_add(1);
             }
-            // On a non-leader, the counter resets to zero here only if the election timeout
-            // expired.
+            // On a follower or candidate, `tick` resets `election_elapsed` to zero only if the
+            // election timeout has expired.
             let elected = elapsed > 0 && self.node.raft.election_elapsed == 0;
             if elected && self.node.raft.state != StateRole::Leader {
                 self.timeouts.election_began();
@@ -386,8 +400,10 @@ impl Controller {
         if raft.leader_id != 0 {
             self.voter_logs.leader_is_known();
         }
-        let (term, leads) = (raft.term, raft.state == StateRole::Leader);
+        let term = raft.term;
+        let leads = raft.state == StateRole::Leader;
         if !leads || self.proposals.led_before(term) {
+            self.removals.clear();
             let leader = self.leader();
             self.proposals.end(leader, &mut self.replies);
         }
@@ -417,7 +433,10 @@ impl Controller {
                 return Ok(());
             }
             let cause = error.io_cause();
-            tracing::info!(cause, "the disk takes changes of the metadata again");
+            tracing::info!(
+                cause,
+                "the metadata log is writable again; metadata changes resume"
+            );
             self.after_raft();
         }
         loop {
@@ -429,7 +448,8 @@ impl Controller {
             if let Some((_, error)) = &self.stalled {
                 tracing::error!(
                     cause = error.io_cause(),
-                    "the disk takes nothing for the metadata log: changes of the metadata wait"
+                    "cannot write to the metadata log; metadata changes are blocked until it is \
+                     writable"
                 );
                 return Ok(());
             }
@@ -561,13 +581,14 @@ impl Controller {
                 .map(|change| self.node.apply_conf_change(&change)),
         };
         let index = entry.index;
-        let unreadable = crate::record::RecordError::InvalidValue("change of members");
+        let unreadable = crate::record::RecordError::InvalidValue("quorum membership change");
         let members = changed
             .map_err(|_| ControllerError::UnreadableEntry {
                 index,
                 source: unreadable,
             })?
             .map_err(ControllerError::Consensus)?;
+        self.removals.retain(|id| members.voters.contains(id));
         self.node.mut_store().set_members(members);
         self.node.store().want_snapshot();
         Ok(())
@@ -577,7 +598,8 @@ impl Controller {
         let actual = &self.image.cluster_id;
         match &self.options.cluster_id {
             Some(expected) if !actual.is_empty() && expected != actual => {
-                let (expected, actual) = (expected.clone(), actual.clone());
+                let expected = expected.clone();
+                let actual = actual.clone();
                 Err(ControllerError::ClusterIdMismatch { expected, actual })
             }
             _ => Ok(()),
@@ -607,7 +629,10 @@ impl Controller {
                 self.bootstrap_cluster();
             }
         }
-        self.change_members();
+        // Raft accepts no proposals while the leadership is being transferred.
+        if self.node.raft.lead_transferee.is_some() {
+            return Ok(());
+        }
         while let Some(waiting) = self.proposals.pop() {
             let Some(decision) =
                 self.proposals
@@ -616,7 +641,14 @@ impl Controller {
                 break;
             };
             let decision = self.check_finalizing(&waiting.command, decision);
-            self.carry_out(waiting.ticket, waiting.now_ms, decision);
+            let decision = self.check_node_change(&waiting.command, decision);
+            self.execute_decision(waiting.ticket, waiting.now_ms, decision);
+        }
+        self.record_addresses();
+        self.change_members();
+        // A reply that is still waiting for its commit would be lost with the leadership.
+        if self.proposals.last_in_flight().is_none() {
+            self.step_down_if_unwanted();
         }
         Ok(())
     }
@@ -629,19 +661,20 @@ impl Controller {
             Some(cluster_id) => cluster_id.clone(),
             None => new_cluster_id(drawn.unwrap_or_default()),
         };
-        let mut records = bootstrap_at(&cluster_id, self.founding_level());
+        let mut records = bootstrap_at(&cluster_id, self.initial_level());
         records.extend_from_slice(&self.options.bootstrap_records);
         // The wall-clock time is not available here, and these records do not need a timestamp.
         if let Err(refusal) = self.propose(&records, 0) {
-            tracing::warn!(%refusal, "could not propose the bootstrap records of the new cluster yet");
+            tracing::warn!(%refusal, "could not propose the new cluster's bootstrap records yet");
         }
     }
 
-    fn carry_out(&mut self, ticket: u64, now_ms: i64, decision: Decision) {
+    fn execute_decision(&mut self, ticket: u64, now_ms: i64, decision: Decision) {
         let Decision { records, reply } = decision;
-        let due = match records.is_empty() {
-            true => Ok(self.proposals.last_in_flight()),
-            false => self.propose(&records, now_ms).map(Some),
+        let due = if records.is_empty() {
+            Ok(self.proposals.last_in_flight())
+        } else {
+            self.propose(&records, now_ms).map(Some)
         };
         match due {
             Ok(Some(index)) => self.proposals.reply_at(index, ticket, reply),
@@ -658,7 +691,8 @@ impl Controller {
         self.check_records(records)?;
         let data = encode_batch(records);
         if data.len() > ENTRY_BYTES_MAX {
-            let (size_bytes, size_bytes_max) = (data.len(), ENTRY_BYTES_MAX);
+            let size_bytes = data.len();
+            let size_bytes_max = ENTRY_BYTES_MAX;
             return Err(Refusal::TooLarge {
                 size_bytes,
                 size_bytes_max,
@@ -691,7 +725,7 @@ impl Controller {
         match self.node.mut_store().compact(&self.image) {
             Err(error) if error.is_retriable() => {
                 let cause = error.io_cause();
-                tracing::warn!(cause, "a snapshot of the metadata could not be written yet");
+                tracing::warn!(cause, "could not write a metadata snapshot; will retry");
                 self.try_again_at = now + RETRY_INTERVAL;
                 Ok(())
             }
@@ -763,9 +797,9 @@ fn position(index: u64) -> Offset {
     Offset(i64::try_from(index).unwrap_or(i64::MAX))
 }
 
-/// Decodes the records of one entry. Raft's own entries have none.
+/// Decodes the records of one entry. Raft's own entries and membership changes have none.
 fn decode_entry(entry: &Entry) -> Result<Vec<MetadataRecord>, ControllerError> {
-    if entry.data.is_empty() {
+    if entry.data.is_empty() || entry.entry_type != EntryType::EntryNormal as i32 {
         return Ok(Vec::new());
     }
     let index = entry.index;

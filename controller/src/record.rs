@@ -18,7 +18,7 @@ use ottla_security::quota::{Entity, Kind, Rate};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub(crate) use codec::{Reader, put_varint};
+pub(crate) use codec::{Field, Reader};
 pub use codec::{RecordError, decode_batch, encode_batch};
 
 /// The version of a partition's state. Leaders use it for compare-and-set.
@@ -142,6 +142,47 @@ pub struct RemovedReplica {
     pub leader_epoch: LeaderEpoch,
 }
 
+/// The operator's decisions about a node, and the settings that the node has reported. Unlike a
+/// broker registration, this state outlives the node's process, and controllers have it too.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NodeState {
+    /// Whether an operator added (`true`) or removed (`false`) the node as a voter. With `None`,
+    /// `controller.quorum.voters` decides.
+    pub votes: Option<bool>,
+    /// A drained broker keeps its replicas, but leads only partitions that no other broker can.
+    pub is_drained: bool,
+    /// The broker has reported that all its log directories are cordoned.
+    pub is_cordoned: bool,
+    /// The node's replicas are being moved away, so that it can be removed.
+    pub is_decommissioning: bool,
+    /// Set once the node is decommissioned, to the ids of the log directories that it had.
+    pub decommissioned_dirs: Option<Vec<Uuid>>,
+    pub controller_address: Option<ControllerAddress>,
+}
+
+impl NodeState {
+    /// Whether the node is being decommissioned, or has been.
+    pub fn is_leaving(&self) -> bool {
+        self.is_decommissioning || self.decommissioned_dirs.is_some()
+    }
+}
+
+/// The address at which other nodes reach a node's controller listener.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct ControllerAddress {
+    pub host: Arc<str>,
+    pub port: u16,
+}
+
+/// The deletion of a topic that is hidden, and can be undeleted until it is purged.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Deletion {
+    /// The name that the topic had.
+    pub name: Arc<str>,
+    pub deleted_ms: i64,
+    pub purge_ms: i64,
+}
+
 /// A change to ACLs, credentials or quotas. A value of `None` removes the item.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SecurityRecord {
@@ -216,6 +257,23 @@ pub enum MetadataRecord {
     Removals {
         topics: Vec<TopicId>,
         replicas: Vec<RemovedReplica>,
+    },
+    /// Replaces the state of a node.
+    Node {
+        node_id: BrokerId,
+        state: NodeState,
+    },
+    /// Ottla has started the partition's ongoing reassignment, so
+    /// `ottla.move.max.bytes.per.second` limits it. The mark ends with the reassignment.
+    LimitedMove {
+        topic_id: TopicId,
+        partition: i32,
+    },
+    /// Hides a topic under its reserved name or, with `None`, gives it its former name back. Its
+    /// configuration moves with it.
+    TopicDeletion {
+        topic_id: TopicId,
+        deletion: Option<Deletion>,
     },
 }
 

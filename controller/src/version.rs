@@ -23,14 +23,18 @@ pub const OTTLA_VERSION: &str = "ottla.version";
 pub struct Level(pub i16);
 
 impl Level {
-    /// What the first release with clusters (46b5426) reads, or safely ignores.
+    /// The formats that the first release with clusters (46b5426) can read, or safely ignores.
     pub const BASE: Level = Level(0);
-    /// The metadata records deleted topics and unclean elections, and cuts are based on append
-    /// times.
+    /// From this level on, deleted topics and unclean elections are recorded in the metadata, and
+    /// the cuts of state queries are based on append times.
     pub const HISTORY: Level = Level(1);
-    /// Log directories have a write-ahead journal.
+    /// From this level on, log directories have a write-ahead journal.
     pub const JOURNAL: Level = Level(1);
-    /// The highest level that this release runs.
+    /// From this level on, the metadata records the state of nodes (drained, cordoned,
+    /// decommissioned, added or removed as a voter), the moves that Ottla has started, and the
+    /// topics that can be undeleted.
+    pub const OPERATIONS: Level = Level(1);
+    /// The highest level that this release supports.
     pub const NEWEST: Level = Level::HISTORY;
 
     /// The level that the cluster has finalised.
@@ -71,6 +75,9 @@ impl MetadataRecord {
             MetadataRecord::UnsafeElection { .. } | MetadataRecord::Removals { .. } => {
                 Level::HISTORY
             }
+            MetadataRecord::Node { .. }
+            | MetadataRecord::LimitedMove { .. }
+            | MetadataRecord::TopicDeletion { .. } => Level::OPERATIONS,
         }
     }
 }
@@ -96,7 +103,11 @@ impl Command {
             | Command::AlterConfigs { .. }
             | Command::AllocateProducerIds { .. }
             | Command::UpdateFeatures { .. } => Level::BASE,
-            // It has no JSON form, so no level allows forwarding it.
+            Command::ChangeNode { .. }
+            | Command::HideTopics { .. }
+            | Command::UndeleteTopic { .. }
+            | Command::PurgeTopic { .. } => Level::OPERATIONS,
+            // `HandOver` has no JSON form, so no level allows forwarding it.
             Command::HandOver(_) => Level(i16::MAX),
             Command::AlterSecurity { changes } => {
                 let levels = changes.iter().map(SecurityChange::level);
@@ -119,7 +130,7 @@ impl SecurityChange {
     }
 }
 
-/// The release of a node's binary and the levels that it runs.
+/// The release of a node's binary and the range of levels that it supports.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Version {
     pub release: Arc<str>,
@@ -151,7 +162,7 @@ impl Version {
     }
 }
 
-/// What one node knows about the version of another node, or about its own.
+/// The version and liveness of one node, as known to this node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeVersion {
     pub node: BrokerId,

@@ -92,6 +92,41 @@ fn records() -> Vec<(&'static str, MetadataRecord)> {
             },
         ),
         (
+            "limited_move.1",
+            MetadataRecord::LimitedMove {
+                topic_id,
+                partition: 5,
+            },
+        ),
+        (
+            "topic_deletion.1",
+            MetadataRecord::TopicDeletion {
+                topic_id,
+                deletion: Some(ottla_controller::record::Deletion {
+                    name: "t".into(),
+                    deleted_ms: 1,
+                    purge_ms: 2,
+                }),
+            },
+        ),
+        (
+            "node.1",
+            MetadataRecord::Node {
+                node_id: BrokerId(300),
+                state: ottla_controller::record::NodeState {
+                    votes: Some(false),
+                    is_drained: true,
+                    is_cordoned: false,
+                    is_decommissioning: true,
+                    decommissioned_dirs: Some(vec![topic_id.0]),
+                    controller_address: Some(ottla_controller::record::ControllerAddress {
+                        host: "h".into(),
+                        port: 9093,
+                    }),
+                },
+            },
+        ),
+        (
             "removals.1",
             MetadataRecord::Removals {
                 topics: vec![topic_id],

@@ -24,7 +24,7 @@ pub struct Client {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinGroup {
     pub group: String,
-    /// Empty for a new member.
+    /// The member's id, which is empty for a new member.
     pub member_id: String,
     pub instance_id: Option<String>,
     pub client: Client,
@@ -45,7 +45,7 @@ pub struct JoinGroup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinReply {
     pub error: ErrorCode,
-    /// -1 if the reply is an error.
+    /// The group's generation, or -1 if the reply is an error.
     pub generation: i32,
     pub protocol_type: Option<String>,
     pub protocol_name: Option<String>,
@@ -137,10 +137,20 @@ pub struct LeaveGroup {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeavingMember {
-    /// May be empty when `instance_id` is given.
+    /// The member's id. It may be empty when `instance_id` is given.
     pub member_id: String,
     pub instance_id: Option<String>,
     pub reason: Option<String>,
+}
+
+impl LeavingMember {
+    pub(crate) fn into_result(self, error: ErrorCode) -> LeftMember {
+        LeftMember {
+            member_id: self.member_id,
+            instance_id: self.instance_id,
+            error,
+        }
+    }
 }
 
 /// The result of LeaveGroup for one member of the request.
@@ -195,7 +205,7 @@ pub struct FetchedOffset {
 /// The filters of ListGroups. An empty list matches all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListFilter {
-    /// Kafka's state names, compared case-insensitively.
+    /// The group states to list, by Kafka's names, compared case-insensitively.
     pub states: Vec<String>,
     pub types: Vec<String>,
 }

@@ -43,11 +43,12 @@ use ottla_protocol::types::TopicId;
 use crate::context::{CommandContext, GroupConfig, GroupLimits};
 use crate::records::{ConsumerRecord, GroupEpochValue, GroupRecord, RegexValue, TargetEpochValue};
 use crate::topics::Topics;
-use assignment::{Target, of_target, target_of};
+use assignment::{Target, target_of, target_record};
 use index::Index;
 use member::Member;
 use watch::Watch;
 
+pub(crate) use member::STATIC_LEAVE_EPOCH;
 pub(crate) use metadata::TopicHashes;
 pub(crate) use validate::check_heartbeat;
 
@@ -94,7 +95,7 @@ impl<'a> GroupContext<'a> {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ConsumerGroup {
     pub(crate) id: Arc<str>,
     epoch: i32,
@@ -107,7 +108,8 @@ pub(crate) struct ConsumerGroup {
     /// The target assignment by member id. A member's entry is removed when the member leaves.
     targets: BTreeMap<String, Target>,
     resolved: BTreeMap<String, RegexValue>,
-    /// A record written by Kafka before 4.1. It is deleted at the next opportunity.
+    /// The ConsumerGroupPartitionMetadata record that Kafka wrote before 4.1, if any. It is deleted
+    /// when the metadata hash is next checked.
     partition_metadata: Option<Bytes>,
     index: Index,
     watches: BTreeMap<Arc<str>, Watch>,
@@ -124,17 +126,8 @@ impl ConsumerGroup {
         ConsumerGroup {
             id,
             epoch: FIRST_EPOCH,
-            metadata_hash: 0,
             target_epoch: FIRST_EPOCH,
-            target_timestamp_ms: 0,
-            members: BTreeMap::new(),
-            targets: BTreeMap::new(),
-            resolved: BTreeMap::new(),
-            partition_metadata: None,
-            index: Index::default(),
-            watches: BTreeMap::new(),
-            seen_topics: None,
-            refreshed: None,
+            ..ConsumerGroup::default()
         }
     }
 
@@ -211,32 +204,24 @@ impl ConsumerGroup {
             Some(value) => self.resolved.insert(regex.to_owned(), value.clone()),
             None => self.resolved.remove(regex),
         };
-        let topics = |value: Option<&RegexValue>| {
-            value.map(|value| value.topics.clone()).unwrap_or_default()
-        };
-        let (old, new) = (topics(old.as_ref()), topics(value));
-        self.index.replace_matches(&old, &new);
+        let old = old.map(|old| old.topics).unwrap_or_default();
+        let new = value.map_or(&[][..], |value| &value.topics);
+        self.index.replace_matches(&old, new);
     }
 
     /// Returns the records that recreate this group when replayed.
     pub(crate) fn snapshot(&self) -> Vec<GroupRecord> {
         let mut records: Vec<ConsumerRecord> = self.members.values().map(Member::record).collect();
-        records.push(self.epoch_record(self.epoch, self.metadata_hash));
+        records.push(ConsumerRecord::group_epoch(self.epoch, self.metadata_hash));
         if let Some(value) = &self.partition_metadata {
             records.push(ConsumerRecord::PartitionMetadata(Some(value.clone())));
         }
-        let targets = self
-            .targets
-            .iter()
-            .map(|(member_id, target)| ConsumerRecord::Target {
-                member_id: member_id.clone(),
-                value: Some(of_target(target)),
-            });
-        records.extend(targets);
-        records.push(ConsumerRecord::TargetEpoch(Some(TargetEpochValue {
-            epoch: self.target_epoch,
-            timestamp_ms: self.target_timestamp_ms,
-        })));
+        let targets = self.targets.iter();
+        records.extend(targets.map(|(member_id, target)| target_record(member_id, target)));
+        records.push(ConsumerRecord::target_epoch(
+            self.target_epoch,
+            self.target_timestamp_ms,
+        ));
         records.extend(self.members.values().map(Member::current_record));
         let regexes = self
             .resolved
@@ -256,13 +241,6 @@ impl ConsumerGroup {
             record,
         });
         named.collect()
-    }
-
-    fn epoch_record(&self, epoch: i32, metadata_hash: i64) -> ConsumerRecord {
-        ConsumerRecord::GroupEpoch(Some(GroupEpochValue {
-            epoch,
-            metadata_hash,
-        }))
     }
 
     /// Returns tombstones for the whole group, in an order that Kafka can replay.

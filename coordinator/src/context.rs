@@ -1,6 +1,7 @@
-//! The context that the host provides for one command, and the replies and events that the
+//! The context that the broker provides for one command, and the replies and events that the
 //! coordinator returns through it.
 
+use ottla_protocol::error::ErrorCode;
 use uuid::Uuid;
 
 use crate::command::{JoinReply, SyncReply};
@@ -8,11 +9,11 @@ use crate::records::GroupRecord;
 use crate::topics::{NoTopics, Topics};
 use crate::writer::PartitionWriter;
 
-/// The host's handle for a request whose reply is delayed.
+/// The broker's handle for a request whose reply is delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// The limits in force, all from the broker's configuration; times in milliseconds.
+/// The group limits from the broker's configuration. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupLimits {
     pub min_session_timeout_ms: i32,
@@ -212,6 +213,15 @@ impl RemovalCause {
             RemovalCause::Sync => "sync_timeout",
         }
     }
+
+    /// Returns the text that explains a member's removal in the broker's log.
+    pub(crate) fn reason(self) -> &'static str {
+        match self {
+            RemovalCause::Session => "its session timed out",
+            RemovalCause::Rebalance => "it did not join again within the rebalance timeout",
+            RemovalCause::Sync => "it joined but did not sync within the rebalance timeout",
+        }
+    }
 }
 
 /// An event to log or to count in a metric.
@@ -255,18 +265,14 @@ impl<'a> CommandContext<'a> {
             writer,
             new_id,
             topics: &NoTopics,
-            configs: &|_| GroupConfig {
-                session_timeout_ms: None,
-                heartbeat_interval_ms: None,
-                assignment_interval_ms: None,
-            },
+            configs: &|_| GroupConfig::default(),
             answers: Vec::new(),
             events: Vec::new(),
             held: None,
         }
     }
 
-    /// Sets the cluster's topic metadata. A host that has topics must set it for every command.
+    /// Sets the cluster's topic metadata. A caller that has topics must set it for every command.
     #[must_use]
     pub fn with_topics(mut self, topics: &'a dyn Topics) -> CommandContext<'a> {
         self.topics = topics;
@@ -282,5 +288,21 @@ impl<'a> CommandContext<'a> {
 
     pub fn answer(&mut self, token: Token, answer: Answer) {
         self.answers.push((token, answer));
+    }
+
+    pub(crate) fn fail_join(&mut self, token: Token, error: ErrorCode, member_id: &str) {
+        self.answer(token, Answer::Join(JoinReply::error(error, member_id)));
+    }
+
+    pub(crate) fn fail_sync(&mut self, token: Token, error: ErrorCode) {
+        self.answer(token, Answer::Sync(SyncReply::error(error)));
+    }
+
+    pub(crate) fn note_rebalance(&mut self, group: &str, cause: RebalanceCause, reason: &str) {
+        self.events.push(GroupEvent::RebalanceStarted {
+            group: group.to_owned(),
+            cause,
+            reason: reason.to_owned(),
+        });
     }
 }

@@ -15,8 +15,8 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::TopicId;
 
 use crate::command::{
-    CommitOffsets, DescribedGroup, FetchOffsets, FetchedOffset, Heartbeat, JoinGroup, JoinReply,
-    LeaveGroup, LeavingMember, LeftMember, ListFilter, ListedGroup, Refusal, SyncGroup, SyncReply,
+    CommitOffsets, DescribedGroup, FetchOffsets, FetchedOffset, Heartbeat, JoinGroup, LeaveGroup,
+    LeavingMember, LeftMember, ListFilter, ListedGroup, Refusal, SyncGroup,
 };
 use crate::consumer::{ConsumerGroup, TopicHashes};
 use crate::context::{Answer, CommandContext, GroupEvent, Token};
@@ -37,7 +37,11 @@ const NAME_MAX_BYTES: usize = 32_767;
 /// by a unique suffix.
 pub(crate) const PREFIX_MAX_BYTES: usize = 16_384;
 
-/// See the crate's documentation.
+/// The maximum number of records in one batch that moves offsets to another topic name.
+const RENAMED_RECORDS_MAX: usize = 100;
+
+/// The coordinator of the groups and offsets in one partition of `__consumer_offsets`. See the
+/// crate's documentation.
 #[derive(Debug, Default)]
 pub struct GroupCoordinator {
     /// The classic groups.
@@ -65,9 +69,8 @@ impl GroupCoordinator {
                 partition,
                 value,
             } => {
-                let key = (topic.as_str(), *partition);
-                self.pending.replaced(group, key);
-                self.offsets.apply(group, key, value.as_ref());
+                self.pending.replaced(group, topic, *partition);
+                self.offsets.apply(group, topic, *partition, value.as_ref());
             }
             GroupRecord::Group { group, value: None } => {
                 self.groups.remove(group.as_str());
@@ -130,10 +133,7 @@ impl GroupCoordinator {
                 self.consumer_timer_fired(context, &id, at_ms, kind);
                 continue;
             };
-            let mut at = ClassicContext {
-                context,
-                timers: &mut self.timers,
-            };
+            let mut at = ClassicContext::new(context, &mut self.timers);
             match kind {
                 Kind::Join => group.join_timer_fired(&mut at),
                 Kind::Sync => group.sync_timer_fired(&mut at),
@@ -159,7 +159,7 @@ impl GroupCoordinator {
     /// Drops an empty group that was never written to the log, such as one whose pending members
     /// never joined.
     fn remove_if_unused(&mut self, id: &str) {
-        let nothing = |group: &Group| group.is_forgettable() && !group.is_persistent();
+        let nothing = |group: &Group| group.is_unused() && !group.is_persistent();
         if self.groups.get(id).is_some_and(nothing) {
             self.groups.remove(id);
         }
@@ -180,30 +180,27 @@ impl GroupCoordinator {
             None
         };
         if let Some(error) = error {
-            let reply = JoinReply::error(error, request.member_id);
-            return context.answer(token, Answer::Join(reply));
+            return context.fail_join(token, error, &request.member_id);
         }
         if let Some(consumers) = self.consumers.get(request.group.as_str()) {
             if !consumers.is_empty() {
-                return self.answer_join_consumer(context, token, &request);
+                let reply = self.join_consumer(context, &request);
+                return context.answer(token, Answer::Join(reply));
             }
-            let refused = match request.member_id.is_empty() {
-                true => self
-                    .delete_empty_consumer_group(context, &request.group)
-                    .err(),
-                false => Some(ErrorCode::UNKNOWN_MEMBER_ID),
+            let refused = if request.member_id.is_empty() {
+                // Delete the empty consumer group so that a classic group can take its id.
+                let tombstones = self.consumer_tombstones(&request.group);
+                self.write(context, &tombstones).err()
+            } else {
+                Some(ErrorCode::UNKNOWN_MEMBER_ID)
             };
             if let Some(error) = refused {
-                let reply = JoinReply::error(error, request.member_id);
-                return context.answer(token, Answer::Join(reply));
+                return context.fail_join(token, error, &request.member_id);
             }
         }
         let id: Arc<str> = Arc::from(request.group.as_str());
         let now_ms = context.now_ms;
-        let mut at = ClassicContext {
-            context,
-            timers: &mut self.timers,
-        };
+        let mut at = ClassicContext::new(context, &mut self.timers);
         self.groups
             .entry(Arc::clone(&id))
             .or_insert_with(|| Group::new(Arc::clone(&id), now_ms))
@@ -213,20 +210,13 @@ impl GroupCoordinator {
 
     pub fn sync(&mut self, context: &mut CommandContext<'_>, token: Token, request: SyncGroup) {
         if let Some(group) = self.consumers.get_mut(request.group.as_str()) {
-            let group_context = (context.now_ms, context.topics);
-            let reply = group.sync(&mut self.timers, group_context, &request);
+            let reply = group.sync(&mut self.timers, context.now_ms, context.topics, &request);
             return context.answer(token, Answer::Sync(reply));
         }
-        let mut at = ClassicContext {
-            context,
-            timers: &mut self.timers,
-        };
+        let mut at = ClassicContext::new(context, &mut self.timers);
         match self.groups.get_mut(request.group.as_str()) {
             Some(group) => group.sync(&mut at, token, request),
-            None => {
-                let reply = SyncReply::error(missing_group(&request.group));
-                context.answer(token, Answer::Sync(reply));
-            }
+            None => context.fail_sync(token, missing_group(&request.group)),
         }
     }
 
@@ -234,10 +224,7 @@ impl GroupCoordinator {
         if let Some(group) = self.consumers.get_mut(request.group.as_str()) {
             return group.classic_heartbeat(&mut self.timers, context.now_ms, &request.member);
         }
-        let mut at = ClassicContext {
-            context,
-            timers: &mut self.timers,
-        };
+        let mut at = ClassicContext::new(context, &mut self.timers);
         match self.groups.get_mut(request.group.as_str()) {
             Some(group) => group.heartbeat(&mut at, &request.member),
             None => missing_group(&request.group),
@@ -252,10 +239,7 @@ impl GroupCoordinator {
         if self.consumers.contains_key(request.group.as_str()) {
             return self.leave_consumer(context, request);
         }
-        let mut at = ClassicContext {
-            context,
-            timers: &mut self.timers,
-        };
+        let mut at = ClassicContext::new(context, &mut self.timers);
         let left = match self.groups.get_mut(request.group.as_str()) {
             Some(group) => group.leave(&mut at, request.members),
             None => match missing_group(&request.group) {
@@ -275,7 +259,7 @@ impl GroupCoordinator {
         request: CommitOffsets,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         let allowed = self.check_commit(context, &request)?;
-        self.write_commit(context, request, &allowed)
+        self.write_allowed(context, request, &allowed, GroupCoordinator::write)
     }
 
     /// Validates a commit. Returns one error for the whole request, or an error code for each
@@ -303,22 +287,10 @@ impl GroupCoordinator {
             None => return Err(ErrorCode::ILLEGAL_GENERATION),
         }
         if let Some(group) = self.groups.get_mut(request.group.as_str()) {
-            let mut at = ClassicContext {
-                context,
-                timers: &mut self.timers,
-            };
+            let mut at = ClassicContext::new(context, &mut self.timers);
             group.renew_session(&mut at, &request.member.member_id);
         }
         Ok(vec![ErrorCode::NONE; request.offsets.len()])
-    }
-
-    fn write_commit(
-        &mut self,
-        context: &mut CommandContext<'_>,
-        request: CommitOffsets,
-        allowed: &[ErrorCode],
-    ) -> Result<Vec<ErrorCode>, ErrorCode> {
-        self.write_allowed(context, request, allowed, GroupCoordinator::write)
     }
 
     /// Writes the offsets that passed validation, and returns an error code for every offset of the
@@ -334,15 +306,23 @@ impl GroupCoordinator {
         request
             .offsets
             .retain(|_| each.next().is_none_or(|error| error.is_ok()));
-        let (records, results) = Offsets::commit_records(context.now_ms, context.limits, &request);
+        let (mut records, results) =
+            Offsets::commit_records(context.now_ms, context.limits, &request);
+        records.extend(
+            self.offsets
+                .displaced_records(&records, |id| context.topics.is_hidden(id)),
+        );
         write(self, context, &records).map_err(|error| match error {
             ErrorCode::UNKNOWN_SERVER_ERROR => ErrorCode::INVALID_COMMIT_OFFSET_SIZE,
             error => error,
         })?;
         let mut results = results.into_iter();
-        let all = allowed.iter().map(|error| match error.is_ok() {
-            true => results.next().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
-            false => *error,
+        let all = allowed.iter().map(|error| {
+            if error.is_ok() {
+                results.next().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)
+            } else {
+                *error
+            }
         });
         Ok(all.collect())
     }
@@ -419,7 +399,7 @@ impl GroupCoordinator {
             }
         });
         let results = results.collect();
-        let records = self.offsets.delete_records(group, &allowed);
+        let records = self.offsets.delete_records(context.topics, group, &allowed);
         self.write(context, &records)?;
         Ok(results)
     }
@@ -441,16 +421,12 @@ impl GroupCoordinator {
         let pending = self.pending.of_group(group);
         records.extend(pending.map(|(topic, partition)| tombstone(group, topic, *partition)));
         records.extend(self.consumer_tombstones(group));
-        if self.groups.get(group).is_some_and(Group::is_persistent) {
-            records.push(GroupRecord::Group {
-                group: group.to_owned(),
-                value: None,
-            });
-        }
+        let classic = self.groups.get(group).filter(|group| group.is_persistent());
+        records.extend(classic.map(Group::tombstone_record));
         if let Err(error) = self.write(context, &records) {
             return error;
         }
-        // This also invalidates the group's pending member ids.
+        // Removing the group also invalidates its pending member ids.
         self.groups.remove(group);
         ErrorCode::NONE
     }
@@ -498,6 +474,23 @@ impl GroupCoordinator {
         let records = self.offsets.topics_deleted_records(topics);
         // If the write fails, the offsets are removed when they expire.
         let _ = self.write(context, &records);
+    }
+
+    /// Moves the committed offsets of a topic that was hidden or undeleted to its new name.
+    pub fn topic_renamed(
+        &mut self,
+        context: &mut CommandContext<'_>,
+        id: TopicId,
+        from: &str,
+        to: &str,
+    ) {
+        let records = self.offsets.renamed_records(id, from, to, context.now_ms);
+        // If the write fails, the offsets are still found under the former name.
+        for batch in records.chunks(RENAMED_RECORDS_MAX) {
+            if self.write(context, batch).is_err() {
+                return;
+            }
+        }
     }
 
     fn knows(&self, group: &str) -> bool {
@@ -556,7 +549,7 @@ impl GroupCoordinator {
         }
         for group in self.groups.values_mut() {
             // A failed append is retried at the next expiry check.
-            let _ = group.append_if_owed(context.writer);
+            let _ = group.append_if_stale(context.writer);
         }
         let empty = self.consumers.values().filter(|group| group.is_empty());
         let empty = empty.filter(|group| !self.has_offsets(&group.id));
@@ -567,11 +560,8 @@ impl GroupCoordinator {
         let gone: Vec<GroupRecord> = self
             .groups
             .values()
-            .filter(|group| group.is_forgettable() && !self.has_offsets(&group.id))
-            .map(|group| GroupRecord::Group {
-                group: group.id.to_string(),
-                value: None,
-            })
+            .filter(|group| group.is_unused() && !self.has_offsets(&group.id))
+            .map(Group::tombstone_record)
             .collect();
         let _ = self.write(context, &gone);
     }
@@ -617,12 +607,8 @@ fn fits_records(request: &JoinGroup) -> bool {
 
 /// Returns UNKNOWN_MEMBER_ID for each member that tries to leave a group that does not exist.
 fn unknown_members(leaving: Vec<LeavingMember>) -> Vec<LeftMember> {
-    let left = leaving.into_iter().map(|member| LeftMember {
-        member_id: member.member_id,
-        instance_id: member.instance_id,
-        error: ErrorCode::UNKNOWN_MEMBER_ID,
-    });
-    left.collect()
+    let unknown = |member: LeavingMember| member.into_result(ErrorCode::UNKNOWN_MEMBER_ID);
+    leaving.into_iter().map(unknown).collect()
 }
 
 fn group_not_found(group: &str) -> Refusal {

@@ -32,7 +32,7 @@ use crate::records::{GroupRecord, GroupValue};
 use crate::timers::Timers;
 use crate::writer::PartitionWriter;
 pub(crate) use member::Member;
-pub(crate) use migrate::Migrant;
+pub(crate) use migrate::ConvertedMember;
 
 /// The protocol type of consumers. Subscriptions are parsed only for this type.
 pub(crate) const CONSUMER: &str = "consumer";
@@ -43,14 +43,19 @@ pub(crate) struct ClassicContext<'t, 'a> {
     pub(crate) timers: &'t mut Timers,
 }
 
-impl ClassicContext<'_, '_> {
+impl<'t, 'a> ClassicContext<'t, 'a> {
+    pub(crate) fn new(context: &'t mut CommandContext<'a>, timers: &'t mut Timers) -> Self {
+        ClassicContext { context, timers }
+    }
+
     pub(crate) fn now_ms(&self) -> i64 {
         self.context.now_ms
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum State {
+    #[default]
     Empty,
     Preparing,
     Completing,
@@ -80,12 +85,12 @@ struct JoinPhase {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Initial {
-    /// How much longer the delay may still be extended.
+    /// How much longer the initial rebalance delay may still be extended.
     remaining_ms: i64,
     new_member: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Group {
     pub(crate) id: Arc<str>,
     state: State,
@@ -96,7 +101,7 @@ pub(crate) struct Group {
     protocol: Option<String>,
     leader: Option<String>,
     members: BTreeMap<String, Member>,
-    /// Instance id -> member id.
+    /// The member id of each static member, by instance id.
     static_members: BTreeMap<String, String>,
     /// The member ids issued with MEMBER_ID_REQUIRED, and when they expire.
     pending: BTreeMap<String, i64>,
@@ -120,23 +125,8 @@ impl Group {
     pub(crate) fn new(id: Arc<str>, now_ms: i64) -> Group {
         Group {
             id,
-            state: State::Empty,
             state_since_ms: now_ms,
-            generation: 0,
-            protocol_type: None,
-            protocol: None,
-            leader: None,
-            members: BTreeMap::new(),
-            static_members: BTreeMap::new(),
-            pending: BTreeMap::new(),
-            pending_sync: BTreeSet::new(),
-            support: BTreeMap::new(),
-            waiting_joins: 0,
-            join_phase: None,
-            sync_deadline_ms: None,
-            subscribed: None,
-            arrivals: 0,
-            durable: None,
+            ..Group::default()
         }
     }
 
@@ -189,7 +179,7 @@ impl Group {
     }
 
     /// Returns true if the group has neither members nor pending member ids.
-    pub(crate) fn is_forgettable(&self) -> bool {
+    pub(crate) fn is_unused(&self) -> bool {
         self.is_empty() && self.pending.is_empty()
     }
 
@@ -217,7 +207,7 @@ impl Group {
     }
 
     /// Appends a record for an empty group whose last record in the log still lists members.
-    pub(crate) fn append_if_owed(
+    pub(crate) fn append_if_stale(
         &mut self,
         writer: &mut dyn PartitionWriter<GroupRecord>,
     ) -> Result<(), ErrorCode> {
@@ -320,13 +310,13 @@ impl Group {
 
     /// Selects the protocol that most members prefer among those that all members support.
     fn choose_protocol(&self) -> Option<String> {
-        let everybody = self.members.len();
+        let member_count = self.members.len();
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
             let vote = member
                 .protocols
                 .iter()
-                .find(|(name, _)| self.support.get(name) == Some(&everybody));
+                .find(|(name, _)| self.support.get(name) == Some(&member_count));
             if let Some((name, _)) = vote {
                 *votes.entry(name).or_default() += 1;
             }
@@ -369,9 +359,7 @@ impl Group {
         if member.generation < 0 && self.state == State::Empty {
             return Ok(());
         }
-        let names_itself =
-            member.generation >= 0 || !member.member_id.is_empty() || member.instance_id.is_some();
-        if names_itself {
+        if !member.is_anonymous() {
             self.check_generation(member)?;
         } else if self.state != State::Empty {
             return Err(ErrorCode::UNKNOWN_MEMBER_ID);

@@ -3,10 +3,14 @@
 //! The state changes only through [`Offsets::apply`]. Commands only generate records, which the
 //! coordinator appends and then applies. Topic name strings are shared between the groups.
 
+mod hidden;
+
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::topic_name::{hidden_id, hidden_name};
 use ottla_protocol::types::{LeaderEpoch, TopicId};
 
 use crate::command::{CommitOffsets, CommittedOffset, FetchedOffset};
@@ -43,7 +47,8 @@ impl Offsets {
     pub(crate) fn apply(
         &mut self,
         group: &str,
-        (topic, partition): (&str, i32),
+        topic: &str,
+        partition: i32,
         value: Option<&OffsetValue>,
     ) {
         match value {
@@ -129,25 +134,29 @@ impl Offsets {
         (records, results)
     }
 
-    /// Fetches the offsets of `partitions`, or all committed offsets for `None`. Offsets that were
-    /// committed for a deleted topic of the same name are ignored.
+    /// Fetches the offsets of `partitions`, or all committed offsets for `None`.
     pub(crate) fn fetch(
         &self,
         topics: &dyn Topics,
         group: &str,
         partitions: Option<&[(String, i32)]>,
     ) -> Vec<FetchedOffset> {
-        let counts = |topic: &str, value: &&OffsetValue| {
-            let now = topics.by_name(topic);
-            now.is_none_or(|now| value.is_of(now.id))
-        };
         let Some(asked) = partitions else {
-            let all = self.groups.get(group).into_iter().flatten();
-            let all = all.flat_map(|(topic, partitions)| {
-                let counting = partitions.iter().filter(|(_, value)| counts(topic, value));
-                counting.map(|(partition, value)| FetchedOffset {
-                    topic: topic.to_string(),
-                    partition: *partition,
+            let mut stored = BTreeSet::new();
+            for (topic, partitions) in self.groups.get(group).into_iter().flatten() {
+                let undeleted = hidden_id(topic).and_then(|id| topics.by_id(id));
+                let name = undeleted.map_or(Cow::Borrowed(&**topic), |topic| topic.name);
+                stored.extend(
+                    partitions
+                        .keys()
+                        .map(|partition| (name.clone(), *partition)),
+                );
+            }
+            let all = stored.into_iter().filter_map(|(topic, partition)| {
+                let value = self.visible(topics, group, &topic, partition)?;
+                Some(FetchedOffset {
+                    topic: topic.into_owned(),
+                    partition,
                     committed: Some(committed(value)),
                     unstable: false,
                 })
@@ -155,11 +164,11 @@ impl Offsets {
             return all.collect();
         };
         let asked = asked.iter().map(|(topic, partition)| {
-            let value = self.get(group, topic, *partition);
+            let value = self.visible(topics, group, topic, *partition);
             FetchedOffset {
                 topic: topic.clone(),
                 partition: *partition,
-                committed: value.filter(|value| counts(topic, value)).map(committed),
+                committed: value.map(committed),
                 unstable: false,
             }
         });
@@ -173,15 +182,19 @@ impl Offsets {
     /// Returns tombstones for those of `partitions` that have a committed offset.
     pub(crate) fn delete_records(
         &self,
+        topics: &dyn Topics,
         group: &str,
         partitions: &[(String, i32)],
     ) -> Vec<GroupRecord> {
-        let committed = partitions
-            .iter()
-            .filter(|(topic, partition)| self.get(group, topic, *partition).is_some());
-        committed
-            .map(|(topic, partition)| tombstone(group, topic, *partition))
-            .collect()
+        let mut records = Vec::new();
+        for (topic, partition) in partitions {
+            let reserved = topics.by_name(topic).map(|topic| hidden_name(topic.id));
+            for name in [topic].into_iter().chain(&reserved) {
+                let value = self.get(group, name, *partition);
+                records.extend(value.map(|_| tombstone(group, name, *partition)));
+            }
+        }
+        records
     }
 
     /// Returns tombstones for all offsets of the group.
@@ -192,13 +205,13 @@ impl Offsets {
     /// Returns tombstones for the offsets of these topics in all groups. Offsets of recreated
     /// topics with the same names are kept.
     pub(crate) fn topics_deleted_records(&self, topics: &[(String, TopicId)]) -> Vec<GroupRecord> {
-        let gone: BTreeMap<&str, TopicId> = topics
-            .iter()
-            .map(|(name, id)| (name.as_str(), *id))
-            .collect();
+        let mut gone = BTreeMap::<&str, Vec<TopicId>>::new();
+        for (name, id) in topics {
+            gone.entry(name).or_default().push(*id);
+        }
         let is_gone = |topic: &str, value: &OffsetValue| {
-            let id = gone.get(topic);
-            id.is_some_and(|id| value.is_of(*id))
+            let ids = gone.get(topic);
+            ids.is_some_and(|ids| ids.iter().any(|id| value.is_of(*id)))
         };
         self.groups
             .keys()

@@ -35,7 +35,8 @@ impl PendingOffsets {
         &mut self,
         producer: ProducerId,
         group: &str,
-        (topic, partition): (&str, i32),
+        topic: &str,
+        partition: i32,
         value: OffsetValue,
     ) {
         let of_group = self.groups.entry(group.to_owned()).or_default();
@@ -48,7 +49,7 @@ impl PendingOffsets {
     }
 
     /// Drops the partition's pending offsets, because a later record has replaced them.
-    pub(crate) fn replaced(&mut self, group: &str, (topic, partition): (&str, i32)) {
+    pub(crate) fn replaced(&mut self, group: &str, topic: &str, partition: i32) {
         if let Some(of_group) = self.groups.get_mut(group) {
             of_group.remove(&(topic.to_owned(), partition));
             if of_group.is_empty() {

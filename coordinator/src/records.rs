@@ -30,14 +30,14 @@ pub enum GroupRecord {
     },
 }
 
-/// OffsetCommitValue.
+/// A committed offset (Kafka's OffsetCommitValue).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetValue {
     pub offset: Offset,
     pub leader_epoch: LeaderEpoch,
     pub metadata: String,
     pub commit_timestamp_ms: i64,
-    /// `None` if the broker's retention time applies.
+    /// When the offset expires, or `None` if the broker's retention time applies.
     pub expire_timestamp_ms: Option<i64>,
     /// `TopicId::ZERO` when unknown (versions before 4 of the record).
     pub topic_id: TopicId,
@@ -87,7 +87,7 @@ pub enum Decoded {
 pub enum RecordError {
     #[error("the record is malformed for its version: {0}")]
     Malformed(#[from] DecodeError),
-    #[error("version {version} of the value is newer than this broker")]
+    #[error("record value version {version} is not supported by this broker")]
     ValueVersion { version: i16 },
     #[error("the record has an unknown transaction state")]
     UnknownState,

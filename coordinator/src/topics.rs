@@ -1,10 +1,11 @@
-//! A read-only view of the cluster's topic metadata, which the host provides for each command.
+//! Read-only access to the cluster's topic metadata, which the broker provides for each command.
 
 use std::borrow::Cow;
 
 use ottla_protocol::types::TopicId;
 
-/// A topic, or a view of a topic.
+/// A topic that a group can subscribe to: a real topic, or a view (a topic's state at a point in
+/// time).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic<'a> {
     pub id: TopicId,
@@ -21,6 +22,12 @@ pub trait Topics {
     fn by_name(&self, name: &str) -> Option<Topic<'_>>;
 
     fn by_id(&self, id: TopicId) -> Option<Topic<'_>>;
+
+    /// Whether the topic was deleted and can still be undeleted. The other methods do not find it.
+    fn is_hidden(&self, id: TopicId) -> bool {
+        let _ = id;
+        false
+    }
 
     /// Returns all topic names, for resolving regular expressions. Includes internal topics but not
     /// views.

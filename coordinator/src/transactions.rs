@@ -2,8 +2,8 @@
 //! `__transaction_state`.
 //!
 //! A transaction ends in two steps. First the decision is written to the log
-//! ([`State::PrepareCommit`], [`State::PrepareAbort`]), which makes it final. The host then writes
-//! a transaction marker to every partition of the transaction ([`PendingMarkers`]) and calls
+//! ([`State::PrepareCommit`], [`State::PrepareAbort`]), which makes it final. The broker then
+//! writes a transaction marker to every partition of the transaction ([`PendingMarkers`]) and calls
 //! [`TransactionCoordinator::ended`]. As with groups, a change is first appended and then applied.
 //! Replies and markers must wait until all records appended before them are committed.
 //!
@@ -48,14 +48,14 @@ pub struct Producer {
     pub epoch: i16,
 }
 
-/// The limits in force, from the broker's configuration.
+/// The transaction limits from the broker's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionLimits {
     pub max_timeout_ms: i32,
     pub id_expiration_ms: i64,
 }
 
-/// The time, limits and services that the host provides for one command.
+/// The time, limits and services that the broker provides for one command.
 pub struct TransactionContext<'a> {
     /// The time for timeouts, from a clock that is never adjusted.
     pub now_ms: i64,
@@ -74,8 +74,8 @@ pub struct TransactionContext<'a> {
 pub struct PendingMarkers {
     pub producer: Producer,
     pub committed: bool,
-    /// The timestamp of the decision. It is the same after a replay of the log, and unique for a
-    /// producer id and epoch.
+    /// The timestamp of the commit or abort decision. It is the same after a replay of the log, and
+    /// unique for a producer id and epoch.
     pub stamp_ms: i64,
     pub generation: Generation,
     pub partitions: Partitions,
@@ -94,7 +94,8 @@ struct Transaction {
     changed_ms: i64,
 }
 
-/// See the module's documentation.
+/// The coordinator of the transactional ids in one partition of `__transaction_state`. See the
+/// module's documentation.
 #[derive(Debug, Default)]
 pub struct TransactionCoordinator {
     ids: BTreeMap<Arc<str>, Transaction>,
@@ -115,10 +116,10 @@ impl TransactionCoordinator {
         match value {
             Some(value) => {
                 let known = self.ids.get(id.as_str());
-                let goes_on = |one: &&Transaction| {
+                let stays_open = |one: &&Transaction| {
                     one.value.state == State::Ongoing && value.state == State::Ongoing
                 };
-                let due_ms = known.filter(goes_on).map(|one| one.due_ms);
+                let due_ms = known.filter(stays_open).map(|one| one.due_ms);
                 let same_epoch = known.filter(|one| one.value.producer == value.producer);
                 let connections = same_epoch.map(|one| one.connections.clone());
                 let transaction = Transaction {
@@ -161,7 +162,7 @@ impl TransactionCoordinator {
     }
 
     /// Returns the transactional ids whose transaction markers still have to be written.
-    pub fn endings(&self) -> Vec<Arc<str>> {
+    pub fn prepared_ids(&self) -> Vec<Arc<str>> {
         let ids = self
             .ids
             .iter()
@@ -197,7 +198,7 @@ impl TransactionCoordinator {
             let is_due = self.ids.get(&id).is_some_and(|one| {
                 one.value.state == State::Ongoing && one.due_ms <= context.now_ms
             });
-            // The append failed, so retry in a second.
+            // If the abort cannot be appended to the log, retry in a second.
             if is_due && self.abort_and_fence(context, &id).is_err() {
                 self.timeouts.remove(&(at_ms, Arc::clone(&id)));
                 self.timeouts.insert((context.now_ms + 1_000, id));
@@ -247,7 +248,8 @@ impl TransactionCoordinator {
         context: &mut TransactionContext<'_>,
         id: &str,
         producer: Producer,
-        (generation, partitions): (Generation, &Partitions),
+        generation: Generation,
+        partitions: &Partitions,
     ) -> Result<(), ErrorCode> {
         let value = &self.of(id, producer)?.value;
         if value.state.is_prepared() {
@@ -279,9 +281,10 @@ impl TransactionCoordinator {
         if value.state.is_prepared() {
             return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
         }
-        match value.state == State::Ongoing && value.partitions.contains_all(partitions) {
-            true => Ok(()),
-            false => Err(ErrorCode::TRANSACTION_ABORTABLE),
+        if value.state == State::Ongoing && value.partitions.contains_all(partitions) {
+            Ok(())
+        } else {
+            Err(ErrorCode::TRANSACTION_ABORTABLE)
         }
     }
 
@@ -337,9 +340,10 @@ impl TransactionCoordinator {
         let found = self.ids.get(id);
         let found = found.filter(|one| one.value.producer.id == producer.id);
         let found = found.ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
-        match found.value.producer.epoch == producer.epoch {
-            true => Ok(found),
-            false => Err(ErrorCode::PRODUCER_FENCED),
+        if found.value.producer.epoch == producer.epoch {
+            Ok(found)
+        } else {
+            Err(ErrorCode::PRODUCER_FENCED)
         }
     }
 

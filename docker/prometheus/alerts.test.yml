@@ -25,6 +25,7 @@ tests:
       - { series: 'ottla_health_problems{problem="replicas_offline"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="log_dir_low"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="records_quarantined"}', values: 0x10 1x60 }
+      - { series: 'ottla_health_problems{problem="moves_starved"}', values: 0x10 1x60 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -47,6 +48,7 @@ tests:
           - { labels: '{alertname="OttlaReplicasOffline"}', value: 1 }
           - { labels: '{alertname="OttlaDiskLow"}', value: 1 }
           - { labels: '{alertname="OttlaRecordsAtRisk"}', value: 1 }
+          - { labels: '{alertname="OttlaMovesStalled"}', value: 1 }
   - interval: 1m
     input_series:
       - { series: 'ottla_health_problems{problem="reassignment_waiting"}', values: 1x400 }

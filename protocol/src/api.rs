@@ -4,7 +4,7 @@
 //! own table of the versions that it serves and advertises, which is checked against this one.
 
 mod facts;
-use facts::{FACTS, NEVER};
+use facts::FACTS;
 
 /// The properties of one API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,10 +21,6 @@ pub struct ApiFacts {
 impl ApiFacts {
     pub fn has_version(&self, version: i16) -> bool {
         (self.min..=self.max).contains(&version)
-    }
-
-    pub fn has_flexible_versions(&self) -> bool {
-        self.flexible_from != NEVER
     }
 }
 

@@ -1,6 +1,8 @@
-//! Append times and the window's edges, as they are sent to followers, mirrors and archives.
+//! The encoding of a log's append times and of the edges of its state window, as they are sent to
+//! followers, mirrors and archives. A cut is a point in a topic's history, and the window is the
+//! range of cuts at which the topic's state can still be read.
 //!
-//! Numbers are Kafka's varlongs. What is read may be anything: it is checked, and takes memory in
+//! Numbers are Kafka's varlongs. The input is untrusted: decoding validates it, and uses memory in
 //! proportion to its length.
 
 use bytes::{Bytes, BytesMut};
@@ -20,34 +22,39 @@ pub struct Span {
     pub time_ms: i64,
 }
 
-/// A lower bound of the window, caused by a removal of records.
+/// A lower bound of the state window (the part of the history at which state can still be read),
+/// caused by a deletion or a compaction of records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Edge {
     /// All removed records were below this offset.
     pub below: Offset,
-    /// The oldest cut that does not need the removed records. `time_ms` is the earliest such time.
+    /// The offset of the oldest point in history whose state does not need the removed records.
+    /// `time_ms` is the earliest time with that property.
     pub cut: Offset,
     pub time_ms: Option<i64>,
 }
 
-/// The append times and window that accompany batches copied from one log to another.
+/// The append times and the bounds of the state window that accompany batches copied from one log
+/// to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendTimeMetadata {
     pub deletion: Edge,
-    /// The compaction edge; the default unless these batches were compacted.
+    /// The bound of the window that compaction has caused. It has the default value unless these
+    /// batches were compacted.
     pub compaction: Edge,
     pub marker_skew_ms: Option<i64>,
     pub spans: Vec<Span>,
 }
 
-/// Information on a log's removals that a [`AppendTimeMetadata`] does not carry.
+/// Information on the records removed from a log that [`AppendTimeMetadata`] does not carry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Removals {
     /// All tombstones and markers that compaction has expired were below this offset.
     pub purged_below: Offset,
-    /// The log start at the beginning of the window.
+    /// The log start offset at the oldest point in history whose state can still be read.
     pub kept_from: Offset,
-    /// The deletions that precede the one in the append-time metadata, oldest first.
+    /// The window bounds caused by deletions before the one in [`AppendTimeMetadata::deletion`],
+    /// oldest first.
     pub earlier: Vec<Edge>,
 }
 
@@ -124,7 +131,8 @@ pub fn optional(reader: &mut Reader<'_>) -> Option<Option<i64>> {
     Some((number >= 0).then_some(number))
 }
 
-/// Encodes as many spans as certainly fit into `max_bytes`, and returns their number.
+/// Encodes the skew and as many spans as certainly fit into `max_bytes`. Returns the number of
+/// spans written.
 pub fn put_times(
     out: &mut BytesMut,
     skew_ms: Option<i64>,
@@ -148,7 +156,8 @@ pub fn put_times(
 }
 
 pub fn read_spans(reader: &mut Reader<'_>) -> Option<Vec<Span>> {
-    let (mut spans, mut last) = (Vec::new(), Span::default());
+    let mut spans = Vec::new();
+    let mut last = Span::default();
     while reader.remaining() > 0 {
         let (from, count) = match reader.varlong().ok()? {
             gap @ ..0 => (Offset(last.end.0.checked_sub(gap)?), optional(reader)??),

@@ -32,7 +32,7 @@ pub const MAGIC: i8 = 2;
 const LEADER_EPOCH_AT: usize = 12;
 const MAGIC_AT: usize = 16;
 const CRC_AT: usize = 17;
-/// The CRC covers everything from here on.
+/// The position of the attributes in the header. The CRC covers everything from this position on.
 const ATTRIBUTES_AT: usize = 21;
 const MAX_TIMESTAMP_AT: usize = 35;
 
@@ -57,7 +57,7 @@ pub enum BatchError {
     Codec { codec: i16 },
     #[error("the batch is larger than {} bytes", i32::MAX)]
     TooLarge,
-    #[error("the {} codec failed", codec.name())]
+    #[error("compression with {} failed", codec.name())]
     Compress { codec: Compression },
 }
 
@@ -257,7 +257,7 @@ impl<'a> RecordBatchView<'a> {
         self.bytes
     }
 
-    /// The records, compressed as one block if the batch is.
+    /// Returns the encoded records, which are one compressed block if the batch is compressed.
     pub fn records(&self) -> &'a [u8] {
         &self.bytes[BATCH_HEADER_BYTES..]
     }

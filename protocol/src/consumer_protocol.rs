@@ -4,32 +4,41 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::{BufMut, BytesMut};
+
+use crate::wire::{Reader, put_array_len, put_string};
+
+/// The version that this module writes.
+const VERSION: i16 = 0;
+/// The length that stands for null user data.
+const NO_USER_DATA: i32 = -1;
+
 /// Partitions by topic.
 pub type Assignment = BTreeMap<String, BTreeSet<i32>>;
 
 /// Returns the topics of a `ConsumerProtocolSubscription` of any version, or `None` if the bytes
 /// are malformed.
 pub fn subscription(bytes: &[u8]) -> Option<Vec<String>> {
-    let mut reader = Reader(bytes);
-    reader.version()?;
-    let count = reader.count()?;
-    (0..count).map(|_| reader.text()).collect()
+    let reader = &mut Reader::new(bytes);
+    read_version(reader)?;
+    let count = read_count(reader)?;
+    (0..count).map(|_| read_topic(reader)).collect()
 }
 
 /// Returns the partitions that a member keeps during a rebalance, which a subscription lists from
 /// version 1 on.
 pub fn owned(bytes: &[u8]) -> Option<Assignment> {
-    let mut reader = Reader(bytes);
-    if reader.version()? < 1 {
+    let reader = &mut Reader::new(bytes);
+    if read_version(reader)? < 1 {
         return Some(Assignment::new());
     }
-    for _ in 0..reader.count()? {
-        reader.text()?;
+    for _ in 0..read_count(reader)? {
+        read_topic(reader)?;
     }
     // Skip the user data. A length of -1 means null.
-    let size = reader.int()?.max(0);
-    reader.take(usize::try_from(size).ok()?)?;
-    reader.partitions()
+    let size = reader.i32().ok()?.max(0);
+    reader.take(usize::try_from(size).ok()?).ok()?;
+    read_partitions(reader)
 }
 
 /// Returns the partitions of a `ConsumerProtocolAssignment` of any version. Empty bytes are an
@@ -38,93 +47,62 @@ pub fn assignment(bytes: &[u8]) -> Option<Assignment> {
     if bytes.is_empty() {
         return Some(Assignment::new());
     }
-    let mut reader = Reader(bytes);
-    reader.version()?;
-    reader.partitions()
+    let reader = &mut Reader::new(bytes);
+    read_version(reader)?;
+    read_partitions(reader)
 }
 
 /// Encodes a subscription to `topics`.
 pub fn put_subscription(topics: &BTreeSet<String>) -> Vec<u8> {
-    let mut bytes = VERSION_0.to_vec();
-    put_count(topics.len(), &mut bytes);
+    let mut bytes = BytesMut::new();
+    bytes.put_i16(VERSION);
+    put_array_len(&mut bytes, false, topics.len());
     for topic in topics {
-        put_text(topic, &mut bytes);
+        put_string(&mut bytes, false, topic);
     }
-    bytes.extend_from_slice(&NO_USER_DATA);
-    bytes
+    bytes.put_i32(NO_USER_DATA);
+    bytes.into()
 }
 
 /// Encodes the assignment that a group's leader sends to a member.
 pub fn put_assignment(assignment: &Assignment) -> Vec<u8> {
-    let mut bytes = VERSION_0.to_vec();
-    put_count(assignment.len(), &mut bytes);
+    let mut bytes = BytesMut::new();
+    bytes.put_i16(VERSION);
+    put_array_len(&mut bytes, false, assignment.len());
     for (topic, partitions) in assignment {
-        put_text(topic, &mut bytes);
-        put_count(partitions.len(), &mut bytes);
+        put_string(&mut bytes, false, topic);
+        put_array_len(&mut bytes, false, partitions.len());
         for partition in partitions {
-            bytes.extend_from_slice(&partition.to_be_bytes());
+            bytes.put_i32(*partition);
         }
     }
-    bytes.extend_from_slice(&NO_USER_DATA);
-    bytes
+    bytes.put_i32(NO_USER_DATA);
+    bytes.into()
 }
 
-const VERSION_0: [u8; 2] = [0, 0];
-const NO_USER_DATA: [u8; 4] = (-1_i32).to_be_bytes();
-
-fn put_count(count: usize, into: &mut Vec<u8>) {
-    into.extend_from_slice(&i32::try_from(count).unwrap_or(i32::MAX).to_be_bytes());
+fn read_version(reader: &mut Reader<'_>) -> Option<i16> {
+    reader.i16().ok().filter(|version| *version >= 0)
 }
 
-/// Writes a topic name, which is always far shorter than the protocol's limit for strings.
-fn put_text(text: &str, into: &mut Vec<u8>) {
-    into.extend_from_slice(&i16::try_from(text.len()).unwrap_or(i16::MAX).to_be_bytes());
-    into.extend_from_slice(text.as_bytes());
+/// Reads an element count. Each element takes at least two bytes, which bounds the count.
+fn read_count(reader: &mut Reader<'_>) -> Option<usize> {
+    reader.array_len(false, 2).ok()
 }
 
-struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(count)?;
-        self.0 = rest;
-        Some(taken)
-    }
-
-    fn short(&mut self) -> Option<i16> {
-        Some(i16::from_be_bytes(self.take(2)?.try_into().ok()?))
-    }
-
-    fn int(&mut self) -> Option<i32> {
-        Some(i32::from_be_bytes(self.take(4)?.try_into().ok()?))
-    }
-
-    fn version(&mut self) -> Option<i16> {
-        self.short().filter(|version| *version >= 0)
-    }
-
-    /// Reads an element count. Each element takes at least two bytes, which bounds the count.
-    fn count(&mut self) -> Option<usize> {
-        let count = usize::try_from(self.int()?).ok()?;
-        (count <= self.0.len() / 2).then_some(count)
-    }
-
-    fn partitions(&mut self) -> Option<Assignment> {
-        let mut all = Assignment::new();
-        for _ in 0..self.count()? {
-            let topic = self.text()?;
-            let count = self.count()?;
-            let partitions: Option<BTreeSet<i32>> = (0..count).map(|_| self.int()).collect();
-            all.entry(topic).or_default().extend(partitions?);
+fn read_partitions(reader: &mut Reader<'_>) -> Option<Assignment> {
+    let mut all = Assignment::new();
+    for _ in 0..read_count(reader)? {
+        let partitions = all.entry(read_topic(reader)?).or_default();
+        for _ in 0..read_count(reader)? {
+            partitions.insert(reader.i32().ok()?);
         }
-        Some(all)
     }
+    Some(all)
+}
 
-    fn text(&mut self) -> Option<String> {
-        let length = usize::try_from(self.short()?).ok()?;
-        let bytes = self.take(length)?;
-        Some(String::from_utf8_lossy(bytes).into_owned())
-    }
+fn read_topic(reader: &mut Reader<'_>) -> Option<String> {
+    let len = reader.string_len(false).ok()??;
+    Some(String::from_utf8_lossy(reader.take(len).ok()?).into_owned())
 }
 
 #[cfg(test)]

@@ -25,13 +25,13 @@ pub enum DecodeError {
     CountBeyondBody { count: usize },
     #[error("the arrays of the request have more than {max} elements")]
     TooManyElements { max: u32 },
-    #[error("{count} tagged fields in one section")]
+    #[error("a section has too many tagged fields ({count})")]
     TooManyTaggedFields { count: u32 },
     #[error("tagged field {tag} has bytes after its value")]
     TagSize { tag: u32 },
     #[error("tagged field {tag} does not exist in this version")]
     TagVersion { tag: u32 },
-    #[error("a struct that may be null starts with {found}, not with 1 or -1")]
+    #[error("a nullable struct must start with 1 or -1, not {found}")]
     StructMarker { found: i8 },
     #[error("decoding would take {needed} bytes of memory, {allowed} are allowed for the frame")]
     MemoryBudget { needed: u64, allowed: u64 },
@@ -39,7 +39,7 @@ pub enum DecodeError {
     UnknownApi { key: i16 },
     #[error("version {version} of API key {key} is not supported")]
     UnsupportedVersion { key: i16, version: i16 },
-    #[error("the message codec refused the body")]
+    #[error("the message body could not be decoded")]
     Codec,
 }
 
@@ -48,7 +48,7 @@ pub enum DecodeError {
 pub enum EncodeError {
     /// A field is set that the version does not have. This is a bug in the code that built the
     /// message.
-    #[error("API key {key} version {version} cannot carry the message")]
+    #[error("the message has a field that version {version} of API key {key} does not support")]
     NotInVersion { key: i16, version: i16 },
     /// Clients reject null records in a Fetch response, so the records must be empty instead.
     #[error("a partition of the Fetch response has null records")]

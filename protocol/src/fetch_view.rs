@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use crate::error::DecodeError;
 use crate::private_tags::{OBJECTIONS_TAG, VERBATIM_TAG};
-use crate::produce_view::{Memory, text};
+use crate::request_topics::{RequestTopic, TopicParser, text};
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use crate::wire::Reader;
 
@@ -27,10 +27,9 @@ const DIRECTORY_ID_FROM: i16 = 17;
 const HIGH_WATERMARK_FROM: i16 = 18;
 /// The minimum encoded size of a partition: its index, fetch offset and size limit.
 const PARTITION_MIN_BYTES: usize = 16;
-/// The minimum encoded size of a topic: an empty name and no partitions.
-const TOPIC_MIN_BYTES: usize = 2;
 
-/// A follower's report that it has committed records from `offset` on that its leader lacks.
+/// A follower's report that it has committed records from `offset` on that its leader lacks. It
+/// asks the leader to resign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Objection {
     pub topic_id: TopicId,
@@ -63,40 +62,28 @@ impl Objection {
 pub struct FetchRequest {
     /// [`BrokerId::NONE`] for consumers; from the ReplicaState tag in version 15 and later.
     pub replica_id: BrokerId,
-    /// -1 if not given; from version 15.
+    /// The follower's broker epoch, or -1 if not given; from version 15.
     pub replica_epoch: i64,
     pub max_wait_ms: i32,
     pub min_bytes: i32,
     pub max_bytes: i32,
-    /// 0 read uncommitted, 1 read committed. Not checked here.
+    /// 0 for read_uncommitted, 1 for read_committed. The parser does not validate the value.
     pub isolation_level: i8,
     /// 0 without a session; from version 7.
     pub session_id: i32,
     /// -1 without a session; from version 7.
     pub session_epoch: i32,
-    /// See [`VERBATIM_TAG`].
+    /// Whether the request asks for batches as they are stored, with their append times. See
+    /// [`VERBATIM_TAG`].
     pub is_verbatim: bool,
-    topics: Vec<FetchTopic>,
+    topics: Vec<RequestTopic>,
     partitions: Vec<FetchPartition>,
-    forgotten: Vec<ForgottenTopic>,
+    forgotten: Vec<RequestTopic>,
     forgotten_partitions: Vec<i32>,
     rack_id: Range<usize>,
     cluster_id: Option<Range<usize>>,
     objections: Range<usize>,
 }
-
-/// One topic of the request, identified by name up to version 12 and by id from version 13.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FetchTopic {
-    name_at: u32,
-    name_len: u32,
-    pub topic_id: TopicId,
-    first_partition: u32,
-    partition_count: u32,
-}
-
-/// A topic whose partitions are removed from the fetch session; from version 7.
-pub type ForgottenTopic = FetchTopic;
 
 /// One partition to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,19 +101,6 @@ pub struct FetchPartition {
     pub replica_directory_id: uuid::Uuid,
     /// `i64::MAX` if the replica does not send it; from version 18.
     pub high_watermark: Offset,
-}
-
-impl FetchTopic {
-    /// Returns the position of the name in the body. The range is empty if the topic is given by
-    /// id.
-    pub fn name_range(&self) -> Range<usize> {
-        self.name_at as usize..(self.name_at + self.name_len) as usize
-    }
-
-    /// Returns the name. `body` must be the body that the request was parsed from.
-    pub fn name<'b>(&self, body: &'b [u8]) -> &'b str {
-        text(body, self.name_range())
-    }
 }
 
 impl Default for FetchRequest {
@@ -181,10 +155,22 @@ impl FetchRequest {
             self.session_id = reader.i32()?;
             self.session_epoch = reader.i32()?;
         }
-        let mut memory = Memory::new(body.len());
-        self.parse_topics(&mut reader, version, &mut memory)?;
+        let mut parser = TopicParser::new(body.len(), flexible, version >= TOPIC_ID_FROM);
+        parser.parse(
+            &mut reader,
+            &mut self.topics,
+            &mut self.partitions,
+            PARTITION_MIN_BYTES,
+            |reader| parse_partition(reader, version),
+        )?;
         if version >= SESSION_FROM {
-            self.parse_forgotten(&mut reader, version, &mut memory)?;
+            parser.parse(
+                &mut reader,
+                &mut self.forgotten,
+                &mut self.forgotten_partitions,
+                size_of::<i32>(),
+                Reader::i32,
+            )?;
         }
         if version >= RACK_FROM {
             let len = reader.string(flexible)?.len();
@@ -214,78 +200,19 @@ impl FetchRequest {
         };
     }
 
-    fn parse_topics(
-        &mut self,
-        reader: &mut Reader<'_>,
-        version: i16,
-        memory: &mut Memory,
-    ) -> Result<(), DecodeError> {
-        let flexible = version >= FLEXIBLE_FROM;
-        let count = reader.array_len(flexible, TOPIC_MIN_BYTES)?;
-        memory.add(count, size_of::<FetchTopic>())?;
-        self.topics.reserve_exact(count);
-        for _ in 0..count {
-            let mut topic = parse_topic_name(reader, version)?;
-            let count = reader.array_len(flexible, PARTITION_MIN_BYTES)?;
-            // A vector that grows by doubling may allocate twice the capacity that it needs.
-            memory.add(count, 2 * size_of::<FetchPartition>())?;
-            topic.first_partition = self.partitions.len() as u32;
-            topic.partition_count = count as u32;
-            self.partitions.reserve(count);
-            for _ in 0..count {
-                self.partitions.push(parse_partition(reader, version)?);
-            }
-            if flexible {
-                reader.skip_tagged_fields()?;
-            }
-            self.topics.push(topic);
-        }
-        Ok(())
-    }
-
-    fn parse_forgotten(
-        &mut self,
-        reader: &mut Reader<'_>,
-        version: i16,
-        memory: &mut Memory,
-    ) -> Result<(), DecodeError> {
-        let flexible = version >= FLEXIBLE_FROM;
-        let count = reader.array_len(flexible, TOPIC_MIN_BYTES)?;
-        memory.add(count, size_of::<ForgottenTopic>())?;
-        self.forgotten.reserve_exact(count);
-        for _ in 0..count {
-            let mut topic = parse_topic_name(reader, version)?;
-            let count = reader.array_len(flexible, size_of::<i32>())?;
-            memory.add(count, 2 * size_of::<i32>())?;
-            topic.first_partition = self.forgotten_partitions.len() as u32;
-            topic.partition_count = count as u32;
-            self.forgotten_partitions.reserve(count);
-            for _ in 0..count {
-                self.forgotten_partitions.push(reader.i32()?);
-            }
-            if flexible {
-                reader.skip_tagged_fields()?;
-            }
-            self.forgotten.push(topic);
-        }
-        Ok(())
-    }
-
     fn parse_tags(&mut self, reader: &mut Reader<'_>, version: i16) -> Result<(), DecodeError> {
         // Each tagged value has its own reader, so add `start` to get a position in the body.
-        let mut cluster_id_len = None;
-        let mut cluster_id_end = 0;
-        let (mut replica_id, mut replica_epoch) = (self.replica_id, self.replica_epoch);
         reader.tagged_fields_at(|tag, start, value| {
             match tag {
                 0 => {
-                    cluster_id_len = value.nullable_string(true)?.map(str::len);
-                    cluster_id_end = start + value.position();
+                    let id = value.nullable_string(true)?;
+                    let end = start + value.position();
+                    self.cluster_id = id.map(|id| end - id.len()..end);
                 }
                 1 if version < REPLICA_STATE_FROM => return Err(DecodeError::TagVersion { tag }),
                 1 => {
-                    replica_id = BrokerId(value.i32()?);
-                    replica_epoch = value.i64()?;
+                    self.replica_id = BrokerId(value.i32()?);
+                    self.replica_epoch = value.i64()?;
                     value.skip_tagged_fields()?;
                 }
                 VERBATIM_TAG => self.is_verbatim = true,
@@ -296,32 +223,28 @@ impl FetchRequest {
                 _ => return Ok(()),
             }
             value.end_of_tag(tag)
-        })?;
-        self.cluster_id = cluster_id_len.map(|len| cluster_id_end - len..cluster_id_end);
-        (self.replica_id, self.replica_epoch) = (replica_id, replica_epoch);
-        Ok(())
+        })
     }
 
-    pub fn topics(&self) -> &[FetchTopic] {
+    pub fn topics(&self) -> &[RequestTopic] {
         &self.topics
     }
 
-    pub fn partitions(&self, topic: &FetchTopic) -> &[FetchPartition] {
-        let first = topic.first_partition as usize;
-        &self.partitions[first..first + topic.partition_count as usize]
+    pub fn partitions(&self, topic: &RequestTopic) -> &[FetchPartition] {
+        topic.partitions_in(&self.partitions)
     }
 
     /// Returns the topics that have partitions to remove from the fetch session.
-    pub fn forgotten(&self) -> &[ForgottenTopic] {
+    pub fn forgotten(&self) -> &[RequestTopic] {
         &self.forgotten
     }
 
-    pub fn forgotten_partitions(&self, topic: &ForgottenTopic) -> &[i32] {
-        let first = topic.first_partition as usize;
-        &self.forgotten_partitions[first..first + topic.partition_count as usize]
+    pub fn forgotten_partitions(&self, topic: &RequestTopic) -> &[i32] {
+        topic.partitions_in(&self.forgotten_partitions)
     }
 
-    /// Returns a follower's objections. `body` must be the body that the request was parsed from.
+    /// Returns a follower's reports of committed records that the leader lacks. `body` must be the
+    /// body that the request was parsed from.
     pub fn objections<'b>(&self, body: &'b [u8]) -> impl Iterator<Item = Objection> + use<'b> {
         let mut reader = Reader::new(body.get(self.objections.clone()).unwrap_or_default());
         std::iter::from_fn(move || Objection::read(&mut reader).ok())
@@ -337,23 +260,6 @@ impl FetchRequest {
     pub fn cluster_id<'b>(&self, body: &'b [u8]) -> Option<&'b str> {
         self.cluster_id.clone().map(|range| text(body, range))
     }
-}
-
-fn parse_topic_name(reader: &mut Reader<'_>, version: i16) -> Result<FetchTopic, DecodeError> {
-    let (mut name_at, mut name_len, mut topic_id) = (0, 0, TopicId::ZERO);
-    if version >= TOPIC_ID_FROM {
-        topic_id = reader.topic_id()?;
-    } else {
-        name_len = reader.string(version >= FLEXIBLE_FROM)?.len() as u32;
-        name_at = reader.position() as u32 - name_len;
-    }
-    Ok(FetchTopic {
-        name_at,
-        name_len,
-        topic_id,
-        first_partition: 0,
-        partition_count: 0,
-    })
 }
 
 fn parse_partition(reader: &mut Reader<'_>, version: i16) -> Result<FetchPartition, DecodeError> {
@@ -383,12 +289,8 @@ fn parse_partition(reader: &mut Reader<'_>, version: i16) -> Result<FetchPartiti
             match tag {
                 0 if version < DIRECTORY_ID_FROM => return Err(DecodeError::TagVersion { tag }),
                 1 if version < HIGH_WATERMARK_FROM => return Err(DecodeError::TagVersion { tag }),
-                0 => {
-                    parsed.replica_directory_id = value.topic_id()?.0;
-                }
-                1 => {
-                    parsed.high_watermark = Offset(value.i64()?);
-                }
+                0 => parsed.replica_directory_id = value.topic_id()?.0,
+                1 => parsed.high_watermark = Offset(value.i64()?),
                 _ => return Ok(()),
             }
             value.end_of_tag(tag)

@@ -50,14 +50,14 @@ pub struct FetchPartitionResponse<'a> {
     pub log_start_offset: Offset,
     /// `None` is encoded as null, for a read-uncommitted request.
     pub aborted_transactions: Option<&'a [AbortedTransaction]>,
-    /// From version 11.
+    /// The replica that the consumer should fetch from instead, if any; from version 11.
     pub preferred_read_replica: BrokerId,
     pub diverging_epoch: Option<DivergingEpoch>,
-    /// From version 12.
+    /// The leader hint for a client that sent the request to the wrong broker; from version 12.
     pub current_leader: Option<CurrentLeader>,
-    /// See [`APPEND_TIMES_TAG`]; from version 12.
+    /// The encoded append times of the batches ([`APPEND_TIMES_TAG`]); from version 12.
     pub append_metadata: Option<&'a [u8]>,
-    /// See [`REMOVALS_TAG`]; from version 12.
+    /// The encoded information on removed records ([`REMOVALS_TAG`]); from version 12.
     pub removals: Option<&'a [u8]>,
 }
 
@@ -84,9 +84,9 @@ impl FetchPartitionResponse<'_> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FetchResponseHead {
     pub throttle_time_ms: i32,
-    /// 0 is none; from version 7.
+    /// The top-level error code, or 0 for none; from version 7.
     pub error_code: i16,
-    /// From version 7.
+    /// The id of the fetch session; from version 7.
     pub session_id: i32,
 }
 
@@ -119,13 +119,12 @@ impl<B: Body> FetchWriter<B> {
             buf.put_i32(head.session_id);
         }
         put_array_len(&mut buf, flexible, topic_count);
-        let bodies = Vec::new();
         FetchWriter {
             version,
             flexible,
             in_topic: false,
             buf,
-            bodies,
+            bodies: Vec::new(),
             body_bytes: 0,
         }
     }
@@ -173,7 +172,8 @@ impl<B: Body> FetchWriter<B> {
     }
 
     fn partition_head(&mut self, partition: &FetchPartitionResponse<'_>) {
-        let (buf, flexible) = (&mut self.buf, self.flexible);
+        let buf = &mut self.buf;
+        let flexible = self.flexible;
         buf.put_i32(partition.partition_index);
         buf.put_i16(partition.error.code());
         buf.put_i64(partition.high_watermark.0);
@@ -231,11 +231,6 @@ impl<B: Body> FetchWriter<B> {
         if std::mem::take(&mut self.in_topic) {
             put_no_tags(&mut self.buf, self.flexible);
         }
-    }
-
-    /// Returns the number of record bytes added so far.
-    pub fn body_bytes(&self) -> usize {
-        self.body_bytes
     }
 
     /// Returns the whole frame as pieces. `endpoints` are the addresses of the leaders that the

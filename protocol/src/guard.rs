@@ -260,7 +260,8 @@ impl<'a> Walk<'a, '_> {
 
     fn charge(&mut self, bytes: u64) -> Result<(), DecodeError> {
         self.cost.memory_bytes += bytes;
-        let (needed, allowed) = (self.cost.memory_bytes, self.allowed_bytes);
+        let needed = self.cost.memory_bytes;
+        let allowed = self.allowed_bytes;
         if needed > allowed {
             Err(DecodeError::MemoryBudget { needed, allowed })
         } else {

@@ -94,7 +94,8 @@ fn client_id<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a str>, DecodeError
 /// Writes a request header. A `client_id` longer than `i16::MAX` bytes is truncated.
 pub fn write_request_header(
     buf: &mut BytesMut,
-    (api_key, api_version): (i16, i16),
+    api_key: i16,
+    api_version: i16,
     correlation_id: i32,
     client_id: Option<&str>,
     flexible: bool,
@@ -118,7 +119,7 @@ mod tests {
 
     fn frame(client_id: Option<&str>, flexible: bool) -> BytesMut {
         let mut buf = BytesMut::new();
-        write_request_header(&mut buf, (3, 12), 77, client_id, flexible);
+        write_request_header(&mut buf, 3, 12, 77, client_id, flexible);
         buf
     }
 

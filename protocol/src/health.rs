@@ -27,16 +27,18 @@ pub enum Severity {
 pub struct Kind {
     pub id: &'static str,
     pub severity: Severity,
-    pub cause: &'static str,
+    /// A sentence that describes the problem, followed by its plural form if it has one. `{count}`
+    /// stands for the number of affected items, and `{ids}` for their node ids.
+    causes: &'static [&'static str],
     /// What the operator should do.
     pub next: &'static str,
 }
 
 macro_rules! kinds {
     ($(#[$doc:meta])* $list:ident:
-     $($name:ident $id:literal $severity:ident $cause:literal $next:literal;)*) => {
+     $($name:ident $id:literal $severity:ident $($cause:literal)|+ $next:literal;)*) => {
         $(pub const $name: Kind =
-            Kind { id: $id, severity: Severity::$severity, cause: $cause, next: $next };)*
+            Kind { id: $id, severity: Severity::$severity, causes: &[$($cause),+], next: $next };)*
         $(#[$doc])*
         pub const $list: &[Kind] = &[$($name),*];
     };
@@ -46,78 +48,107 @@ kinds! {
     /// The kinds that a node reports.
     NODE_KINDS:
     NO_CONTROLLER "no_controller" Unavailable
-        "no active controller is known, so the metadata may be stale"
+        "No active controller is known, so the metadata may be stale"
         "start a majority of the voters, and check that this node reaches their controller \
          listeners";
     NO_LEASE "no_lease" Unknown
-        "no controller confirms its heartbeats: acks=1 is refused, metadata may be stale"
+        "No controller confirms the broker's heartbeats: acks=1 is refused, metadata may be stale"
         "check that a majority of the voters runs and that this broker reaches them";
     METADATA_STALLED "metadata_stalled" Degraded
-        "the metadata log cannot be written, so the metadata is stale"
+        "The metadata log cannot be written, so the metadata is stale"
         "free space on the disk of the metadata log, or repair that disk";
     VOTERS_BEHIND "voters_behind" Degraded
-        "controllers that lag behind the metadata log"
+        "Controller {ids} is offline or lags behind the metadata log"
+        | "Controllers {ids} are offline or lag behind the metadata log"
         "start these nodes, or check their disks and controller listeners; stop no other voter";
     VOTER_IS_OBSERVER "voter_is_observer" Remark
-        "this node is configured as a voter, but is only an observer of the quorum"
-        "a new or restored node votes once it has caught up; take a node that was removed from the \
-         quorum out of controller.quorum.voters";
+        "This node is configured as a voter, but is only an observer of the quorum"
+        "a new or restored node votes once it has caught up; otherwise run `ottla cluster voter \
+         add`, or take the node out of controller.quorum.voters";
+    VOTERS_DIFFER "voters_differ" Remark
+        "controller.quorum.voters disagrees with the quorum about node {ids}"
+        | "controller.quorum.voters disagrees with the quorum about nodes {ids}"
+        "correct the key before this node's next start, or change the quorum with `ottla cluster \
+         voter`";
+    BROKERS_DRAINED "brokers_drained" Remark
+        "Broker {ids} is drained" | "Brokers {ids} are drained"
+        "run `ottla cluster undrain` when the maintenance is over";
+    DECOMMISSIONING "decommissioning" Remark
+        "Node {ids} is being decommissioned" | "Nodes {ids} are being decommissioned"
+        "wait; `ottla cluster moves` shows the progress";
+    BALANCER_STALLED "balancer_stalled" Degraded
+        "A decommission or the automatic balancing cannot continue"
+        "remove the named cause, and it continues by itself";
+    MOVES_STARVED "moves_starved" Degraded
+        "1 throttled replica is not catching up" | "{count} throttled replicas are not catching up"
+        "raise the limit above the rate of the producers, with `ottla cluster moves --rate` or \
+         `kafka-reassign-partitions --additional --throttle`";
     BROKERS_FENCED "brokers_fenced" Degraded
-        "registered brokers that are offline"
+        "Broker {ids} is offline" | "Brokers {ids} are offline"
         "start these fenced brokers (the end of a broker's log says why it stopped), or \
-         unregister those that were removed permanently";
+         decommission those that are gone for good";
     LOGS_RECOVERING "logs_recovering" Degraded
-        "the broker is still opening its logs"
+        "The broker is still opening its logs"
         "wait; GET /ready on the broker shows the progress";
     PARTITIONS_OFFLINE "partitions_offline" Unavailable
-        "partitions without a leader: nothing is read or written"
+        "1 partition has no leader, so it cannot be read or written"
+        | "{count} partitions have no leader, so they cannot be read or written"
         "start the brokers that they wait for, or run `kafka-leader-election --election-type \
          unclean`, which may lose records";
     PARTITIONS_COMPARING_LOGS "partitions_comparing_logs" Unavailable
-        "partitions without a leader until their replicas have compared their logs"
+        "1 partition has no leader until its replicas have compared their logs"
+        | "{count} partitions have no leader until their replicas have compared their logs"
         "start the brokers that they wait for now, because the election does not wait for all of \
          them indefinitely; or run `kafka-leader-election --election-type unclean`, which \
          may lose records";
     UNDER_MIN_ISR "under_min_isr" Degraded
-        "partitions with too few replicas in sync: acks=all is refused"
+        "1 partition has too few in-sync replicas, so it refuses acks=all"
+        | "{count} partitions have too few in-sync replicas, so they refuse acks=all"
         "start or repair the brokers that are not in sync, and stop no other";
     UNDER_REPLICATED "under_replicated" Degraded
-        "partitions with a replica that is not in sync"
+        "1 partition has a replica that is not in sync"
+        | "{count} partitions have a replica that is not in sync"
         "replicas catch up by themselves; if they do not, check their brokers' disks and network";
     REASSIGNMENT_WAITING "reassignment_waiting" Remark
-        "reassignments that wait for replicas to be in sync"
-        "wait, start the brokers that they wait for, or run `kafka-reassign-partitions --cancel`";
+        "1 reassignment is waiting for replicas to catch up"
+        | "{count} reassignments are waiting for replicas to catch up"
+        "wait, start the brokers that they wait for, or run `ottla cluster moves --cancel`";
     REPLICAS_OFFLINE "replicas_offline" Degraded
-        "replicas that are offline after a disk error"
+        "1 replica is offline after a disk error"
+        | "{count} replicas are offline after a disk error"
         "the broker's log names the error; repair the disk, then restart the broker";
     LOG_DIR_OFFLINE "log_dir_offline" Degraded
-        "a log directory is offline"
+        "A log directory is offline" | "{count} log directories are offline"
         "repair or replace the disk, then restart the broker";
     LOG_DIR_HUNG "log_dir_hung" Degraded
-        "the disk of a log directory does not answer"
+        "The disk of a log directory does not respond"
+        | "The disks of {count} log directories do not respond"
         "check the device and the kernel's log; the broker continues when the disk answers";
     LOG_DIR_READ_ONLY "log_dir_read_only" Degraded
-        "a log directory is read-only: records are refused"
+        "A log directory is read-only, so it refuses records"
+        | "{count} log directories are read-only, so they refuse records"
         "repair the file system and mount it writable";
     LOG_DIR_FULL "log_dir_full" Degraded
-        "a log directory has a full disk: records and new topics are refused"
+        "A log directory has a full disk, so it refuses records and new topics"
+        | "{count} log directories have a full disk, so they refuse records and new topics"
         "add space, delete topics, or lower retention.ms or retention.bytes";
     LOG_DIR_LOW "log_dir_low" Degraded
-        "a log directory has little room on its disk"
+        "A log directory is low on disk space" | "{count} log directories are low on disk space"
         "add space, delete topics, or lower retention.ms or retention.bytes";
     SEGMENTS_DAMAGED "segments_damaged" Degraded
-        "segments are damaged"
+        "A log segment is damaged" | "Log segments are damaged in {count} places"
         "stop the broker and run `ottla storage repair`";
     RECORDS_QUARANTINED "records_quarantined" Degraded
-        "committed records that the leader lacked were moved to quarantine"
-        "produce the records again if they are needed, then move or remove the named folder on that \
-         broker";
+        "Committed records that the leader lacked were moved to quarantine"
+        "produce the records again if they are needed, then move or remove the named folder on \
+         that broker";
     POSSIBLE_DATA_LOSS "possible_data_loss" Degraded
-        "the log of the only replica in sync was missing or older than before: records may be lost"
+        "Records may be lost: the log of the only in-sync replica was missing or older than before"
         "read the note in the named folder on that broker, restore the records if they are needed, \
          then move or remove the folder";
     STRAY_FOLDERS "stray_folders" Remark
-        "folders that belong to no replica of this broker take up space"
+        "A folder takes up space but belongs to no replica of this broker"
+        | "{count} folders take up space but belong to no replica of this broker"
         "`ottla cluster logdirs --strays` lists them, and --remove-strays removes them. If the \
          cluster has lost metadata, they may be the last copy of their records";
 }
@@ -126,22 +157,22 @@ kinds! {
     /// The kinds that only a client can detect.
     CLIENT_KINDS:
     BROKERS_UNREACHABLE "brokers_unreachable" Unknown
-        "brokers that do not answer"
+        "Broker {ids} does not respond" | "Brokers {ids} do not respond"
         "start them, or check their advertised.listeners and the network from here";
     NOT_AUTHORIZED "not_authorized" Unknown
-        "this user lacks the rights to check everything"
+        "This user lacks the rights to check everything"
         "ask as a user who has the named rights";
     UPGRADE_NOT_FINALIZED "upgrade_not_finalized" Remark
-        "an upgrade is not finalized"
+        "An upgrade is not finalized"
         "`ottla cluster upgrade` shows what it waits for";
     STOP_LEAVES_NO_LEADER "stop_leaves_no_leader" Unavailable
-        "partitions that no other broker could lead"
+        "1 partition would have no leader" | "{count} partitions would have no leader"
         "wait until another replica is in sync, or add replicas with `ottla topic alter`";
     STOP_LEAVES_UNDER_MIN_ISR "stop_leaves_under_min_isr" Degraded
-        "partitions that would refuse acks=all"
+        "1 partition would refuse acks=all" | "{count} partitions would refuse acks=all"
         "wait until more replicas are in sync on healthy brokers";
     STOP_LEAVES_NO_QUORUM "stop_leaves_no_quorum" Unavailable
-        "the metadata would have no majority"
+        "The metadata quorum would have no majority"
         "bring the other voters back first";
 }
 
@@ -152,7 +183,7 @@ impl Kind {
             id: self.id.to_owned(),
             severity: self.severity,
             node: None,
-            cause: self.cause.to_owned(),
+            cause: self.causes[0].to_owned(),
             next: self.next.to_owned(),
             count: 1,
             of: Vec::new(),
@@ -164,11 +195,28 @@ impl Kind {
         let mut names = names.into_iter().fuse();
         let of: Vec<String> = names.by_ref().take(NAMES_MAX).collect();
         let count = of.len() + names.count();
+        let cause = match self.causes {
+            [_, plural] if count > 1 => plural,
+            causes => causes[0],
+        };
+        let cause = cause.replace("{count}", &count.to_string());
         (count > 0).then(|| Problem {
+            cause: cause.replace("{ids}", &node_ids(&of, count)),
             count,
             of,
             ..self.problem()
         })
+    }
+}
+
+/// Lists the node ids with which `names` begin, as in "1, 2 and 3". `count` includes the nodes that
+/// are not in `names`.
+fn node_ids(names: &[String], count: usize) -> String {
+    let ids = Vec::from_iter(names.iter().filter_map(|name| name.split(':').next()));
+    match &ids[..] {
+        _ if count > ids.len() => format!("{} and {} more", ids.join(", "), count - ids.len()),
+        [first @ .., last] if count > 1 => format!("{} and {last}", first.join(", ")),
+        _ => ids.concat(),
     }
 }
 
@@ -180,6 +228,8 @@ pub struct Problem {
     pub severity: Severity,
     /// The node that has the problem; `None` if it is a problem of the cluster.
     pub node: Option<i32>,
+    /// A sentence such as "Broker 3 is offline". It never names a topic, because it is also shown
+    /// to users who may not see topic names.
     pub cause: String,
     pub next: String,
     /// How many partitions, brokers or files it affects.
@@ -205,7 +255,7 @@ impl Problem {
     /// Returns the cause, prefixed with the node id if there is one.
     pub fn title(&self) -> String {
         match self.node {
-            Some(node) => format!("node {node}: {}", self.cause),
+            Some(node) => format!("Node {node}: {}", self.cause),
             None => self.cause.clone(),
         }
     }
@@ -219,11 +269,12 @@ impl Problem {
         names.join(", ")
     }
 
-    /// The title and at most `most` names in one line.
+    /// Returns the title, followed by at most `most` names unless the title already has them all.
     pub fn summary(&self, most: usize) -> String {
-        match self.of.is_empty() {
-            true => self.title(),
-            false => format!("{} ({})", self.title(), self.names(most)),
+        if self.of.iter().all(|name| self.cause.contains(name)) {
+            self.title()
+        } else {
+            format!("{} ({})", self.title(), self.names(most))
         }
     }
 }
@@ -258,6 +309,31 @@ mod tests {
         let problem = BROKERS_FENCED.of((0..500).map(|n| n.to_string())).unwrap();
         assert_eq!((problem.count, problem.of.len()), (500, NAMES_MAX));
         assert_eq!(problem.names(2), "0, 1, and 498 more");
+    }
+
+    #[test]
+    fn a_problem_is_a_sentence_that_names_its_brokers_and_counts_its_partitions() {
+        let summary = |kind: Kind, names: &[&str]| {
+            let problem = kind.of(names.iter().map(ToString::to_string));
+            problem.unwrap().summary(5)
+        };
+        assert_eq!(summary(BROKERS_FENCED, &["3"]), "Broker 3 is offline");
+        assert_eq!(
+            summary(BROKERS_FENCED, &["2", "3"]),
+            "Brokers 2 and 3 are offline"
+        );
+        assert_eq!(
+            summary(BROKERS_FENCED, &["1", "2", "3"]),
+            "Brokers 1, 2 and 3 are offline"
+        );
+        assert_eq!(
+            summary(BROKERS_UNREACHABLE, &["3: timed out"]),
+            "Broker 3 does not respond (3: timed out)"
+        );
+        assert_eq!(
+            summary(STOP_LEAVES_NO_LEADER, &["t-0", "t-1"]),
+            "2 partitions would have no leader (t-0, t-1)"
+        );
     }
 
     #[test]

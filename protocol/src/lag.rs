@@ -5,8 +5,9 @@
 /// exists from an offset on. If none does, the lag is 0, because consuming could never reduce it.
 pub fn lag(committed: i64, start: i64, end: i64, has_record: impl FnOnce(i64) -> bool) -> i64 {
     let from = committed.max(start);
-    match from < end && has_record(from) {
-        true => end - from,
-        false => 0,
+    if from < end && has_record(from) {
+        end - from
+    } else {
+        0
     }
 }

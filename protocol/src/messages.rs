@@ -1,9 +1,10 @@
-//! The one door to the message structs of kafka-protocol.
+//! The only module through which the message structs of kafka-protocol are decoded and encoded.
 //!
-//! That crate trusts lengths from the wire, so its decoders are called here and nowhere else, after
-//! the guard has walked the body. Bytes after the last field are ignored, as Kafka does: clients in
-//! wide use send some. Record batches, Produce and Fetch have their own codecs in this crate, and
-//! messages that have a version which kafka-protocol lacks are generated into `newer/`.
+//! That crate trusts the lengths on the wire, so its decoders are called only here, after
+//! [`crate::guard`] has validated the body. Bytes after the last field are ignored, as in Kafka,
+//! because widely used clients send some. Record batches, Produce and Fetch have their own codecs
+//! in this crate, and messages that have a version which kafka-protocol lacks are generated into
+//! `newer/`.
 
 use std::any::Any;
 
@@ -24,11 +25,12 @@ mod codec;
 mod newer;
 mod table;
 
-/// Key and version of messages whose bytes are those of the version before, the last one that
-/// their struct knows. (The other side of the API may have changed, and is then generated.)
+/// The API key and version of messages that are encoded exactly like the previous version, which is
+/// the latest one that their struct supports. If only the request or only the response has changed,
+/// the changed one is generated into `newer/`.
 const SAME_BYTES: &[(i16, i16)] = &[(2, 11), (18, 5), (80, 1)];
 
-/// Whether a message of this version is written as in the version before.
+/// Whether a message of this version is encoded exactly like the previous version.
 pub const fn has_same_bytes(key: i16, version: i16) -> bool {
     let mut index = 0;
     while index < SAME_BYTES.len() {
@@ -40,7 +42,7 @@ pub const fn has_same_bytes(key: i16, version: i16) -> bool {
     false
 }
 
-/// What the struct of a message calls this version.
+/// Returns the version to pass to the message struct's codec for this version on the wire.
 pub fn struct_version<T: Message>(key: i16, version: i16) -> i16 {
     if has_same_bytes(key, version) {
         version.min(T::VERSIONS.max)
@@ -97,8 +99,8 @@ pub fn decode_response<R: Response>(
     let body = frame.split_off(body_start);
     let mut budget = Budget::default();
     if R::KEY == crate::fetch_view::FETCH_KEY {
-        // An idle partition with its append-time metadata takes 47 bytes on the wire, but 624 in
-        // memory with its map of tags.
+        // Allow more memory for a Fetch response: an idle partition with its append-time metadata
+        // takes 47 bytes on the wire, but 624 in memory with its map of tags.
         budget.memory_per_byte *= 2;
     }
     check_response(R::KEY, version, &body, &budget)?;
@@ -147,7 +149,7 @@ pub fn encode_request<R: Request>(
     let flexible = api::request_is_flexible(R::KEY, version);
     encode_frame(R::KEY, version, request, |buf| {
         let client_id = Some(client_id);
-        write_request_header(buf, (R::KEY, version), correlation_id, client_id, flexible);
+        write_request_header(buf, R::KEY, version, correlation_id, client_id, flexible);
     })
 }
 

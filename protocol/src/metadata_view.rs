@@ -53,9 +53,12 @@ impl<'a> MetadataView<'a> {
         for _ in 0..count.unwrap_or(0) {
             AskedTopic::read(&mut reader, version)?;
         }
-        let mut flag = |given: bool, default: bool| match given {
-            true => reader.i8().map(|byte| byte != 0),
-            false => Ok(default),
+        let mut flag = |given: bool, default: bool| {
+            if given {
+                reader.i8().map(|byte| byte != 0)
+            } else {
+                Ok(default)
+            }
         };
         let cluster = (OPERATIONS_FROM..NO_CLUSTER_OPERATIONS_FROM).contains(&version);
         Ok(MetadataView {

@@ -9,8 +9,8 @@ use crate::wire::Reader;
 /// The topic key that makes a topic a mirror. Its value names the link or restore that writes the
 /// topic.
 pub const MIRROR_OF: &str = "ottla.mirror.of";
-/// The acks of a Produce request with [`Order`]s. A broker that skips their tag refuses this value
-/// and stores nothing.
+/// The `acks` value of a Produce request that carries mirror operations ([`Order`]). A broker that
+/// does not know their tag rejects this value and stores nothing.
 pub const MIRROR_ACKS: i16 = -2;
 
 /// Leader epochs are divided into blocks of this size. Every second block is reserved for mirrors.
@@ -20,7 +20,8 @@ impl LeaderEpoch {
     /// The first leader epoch of a partition that is created as a mirror.
     pub const FIRST_OF_MIRROR: LeaderEpoch = LeaderEpoch(BLOCK_EPOCHS);
 
-    /// Returns true if the leader of this epoch appends the batches of another log.
+    /// Returns true if this is a mirror epoch, whose leader appends batches copied from another
+    /// log.
     pub fn is_of_mirror(self) -> bool {
         self.0 > 0 && self.0 & BLOCK_EPOCHS != 0
     }
@@ -28,10 +29,17 @@ impl LeaderEpoch {
     /// Returns the next leader epoch of the same kind (mirror or ordinary).
     #[must_use]
     pub fn successor(self) -> LeaderEpoch {
-        let next = LeaderEpoch(self.0.saturating_add(1));
-        match next.is_of_mirror() == self.is_of_mirror() {
-            true => next,
-            false => next.of_other_kind().unwrap_or(self),
+        self.advanced_by(1)
+    }
+
+    /// Returns an epoch of the same kind that is at least `count` later.
+    #[must_use]
+    pub fn advanced_by(self, count: u16) -> LeaderEpoch {
+        let next = LeaderEpoch(self.0.saturating_add(count.into()));
+        if next.is_of_mirror() == self.is_of_mirror() {
+            next
+        } else {
+            next.of_other_kind().unwrap_or(self)
         }
     }
 
@@ -48,12 +56,13 @@ impl LeaderEpoch {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
     GetEnd,
-    /// Like `GetEnd`, but only once the partition accepts producers.
+    /// Like `GetEnd`, but succeeds only once the partition has stopped being a mirror and accepts
+    /// producers.
     GetEndIfReleased,
     Append(Placement),
 }
 
-/// The position in the log of the accompanying batches.
+/// Where the batches of a mirror append belong in the log, and the state of their source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
     /// The log must end at this offset before the append. It ends at `end` afterwards.

@@ -33,13 +33,15 @@ macro_rules! private_tags {
 private_tags! {
     /// In the request, an int64: the leader appends only if the log ends at this offset.
     EXPECTED_END_TAG: u32 = 10_000 in Produce, level 0;
-    /// In the request of a link or a restore: one [`Order`](crate::mirror::Order) per partition.
+    /// In the request of a cluster link or a restore: one mirror operation
+    /// ([`Order`](crate::mirror::Order)) per partition.
     ORDERS_TAG: u32 = 10_001 in Produce, level 0;
 
     /// Empty in the request. It asks for committed batches as they are stored, with their append
     /// times. A follower may also answer.
     VERBATIM_TAG: u32 = 10_000 in Fetch, level 0;
-    /// In a partition of the response: append times and the state window.
+    /// In a partition of the response: the append times, and the bounds of the history at which the
+    /// topic's state can still be read.
     APPEND_TIMES_TAG: i32 = 10_002 in Fetch, level 0;
     /// In a follower's request: its [`Objection`](crate::fetch_view::Objection)s. A leader that
     /// does not know the tag ignores it, which counts as a refusal to resign.
@@ -49,8 +51,8 @@ private_tags! {
 
     /// In the request and the response: a query for the lag at committed offsets.
     LAG_TAG: i32 = 10_000 in ListOffsets, level 0;
-    /// In the request and the response: a query about the state of a partition. Cuts by stamps and
-    /// partial states need level 1.
+    /// In the request and the response: a query about the state of a partition. Queries for a part
+    /// of the state, and for a cut (a point in history) that is given by timestamps, need level 1.
     STATE_QUERY_TAG: i32 = 10_001 in ListOffsets, level 0;
     /// In the request and the response: a query about the cluster's metadata at an earlier time.
     METADATA_HISTORY_TAG: i32 = 10_002 in ListOffsets, level 0;
@@ -58,11 +60,11 @@ private_tags! {
     /// the broker has accepted the user.
     PROXY_USER_TAG: i32 = 10_003 in ListOffsets, level 0;
 
-    /// In a marker: its producer epoch belongs to the next transaction.
+    /// In a transaction marker: the marker's producer epoch belongs to the next transaction.
     OWN_EPOCH_TAG: i32 = 10_000 in WriteTxnMarkers, level 0;
-    /// In a marker without [`OWN_EPOCH_TAG`]: the number of the transaction.
+    /// In a transaction marker without [`OWN_EPOCH_TAG`]: the number of the transaction.
     NUMBER_TAG: i32 = 10_001 in WriteTxnMarkers, level 0;
-    /// In a marker: the timestamp that it gets in the log.
+    /// In a transaction marker: the timestamp with which the marker is written to the log.
     STAMP_TAG: i32 = 10_002 in WriteTxnMarkers, level 0;
 
     /// The stored keys of a SCRAM credential, which a backup reads and a restore writes.
@@ -72,6 +74,28 @@ private_tags! {
     REPORT_TAG: i32 = 10_000 in DescribeCluster, level 0;
     /// Empty in the request. In the response: the [`StrayFolder`](crate::health::StrayFolder)s.
     STRAYS_TAG: i32 = 10_001 in DescribeCluster, level 0;
+    /// Empty in the request. In the response, as JSON: the recorded states of the nodes.
+    NODES_TAG: i32 = 10_002 in DescribeCluster, level 0;
+    /// Empty in the request. In the response, as JSON: the topics that can be undeleted.
+    HIDDEN_TOPICS_TAG: i32 = 10_003 in DescribeCluster, level 0;
+    /// In the request, as JSON: the subject of a chart. In the response, as JSON: this broker's
+    /// samples of it.
+    SAMPLES_TAG: i32 = 10_004 in DescribeCluster, level 0;
+    /// Empty in the request. In the response, as JSON: the progress of this broker's archiving.
+    ARCHIVING_TAG: i32 = 10_005 in DescribeCluster, level 0;
+
+    /// In the only topic of the request: undelete it. The value is its id, or zeros.
+    UNDELETE_TAG: i32 = 10_000 in CreateTopics, level 0;
+    /// In the request: the topics cannot be undeleted. If the value is the byte 1, the only topic
+    /// is the id of one that is already deleted.
+    PURGE_TAG: i32 = 10_000 in DeleteTopics, level 0;
+
+    /// Empty in the request: the reassignments are moves that Ottla has planned, and get its rate
+    /// limit. Empty in the response, where it confirms this.
+    LIMITED_TAG: i32 = 10_000 in AlterPartitionReassignments, level 0;
+    /// In a request without topics, as JSON: a node id and a change to that node, such as a drain.
+    /// Empty in the response, where it confirms that the broker has understood the request.
+    NODE_CHANGE_TAG: i32 = 10_001 in AlterPartitionReassignments, level 0;
 
     /// In the request: the [`StrayFolder`](crate::health::StrayFolder)s to remove. In the response
     /// it is empty, and means that the broker has accepted the request.

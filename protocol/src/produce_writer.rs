@@ -33,26 +33,10 @@ pub struct ProducePartitionResponse<'a> {
     pub log_start_offset: Offset,
     /// The invalid records, by their index in the batch; from version 8.
     pub record_errors: &'a [(i32, Option<&'a str>)],
-    /// From version 8.
+    /// A description of the error; from version 8.
     pub error_message: Option<&'a str>,
-    /// From version 10.
+    /// The leader hint for a client that sent the request to the wrong broker; from version 10.
     pub current_leader: Option<CurrentLeader>,
-}
-
-impl ProducePartitionResponse<'_> {
-    /// Returns an error response for a batch that was not appended.
-    pub fn failed(index: i32, error: ErrorCode) -> Self {
-        ProducePartitionResponse {
-            index,
-            error,
-            base_offset: Offset(-1),
-            log_append_time_ms: -1,
-            log_start_offset: Offset(-1),
-            record_errors: &[],
-            error_message: None,
-            current_leader: None,
-        }
-    }
 }
 
 /// A response being written.
@@ -93,7 +77,8 @@ impl ProduceWriter {
 
     /// Writes one partition of the current topic.
     pub fn partition(&mut self, partition: &ProducePartitionResponse<'_>) {
-        let (buf, version) = (&mut self.buf, self.version);
+        let buf = &mut self.buf;
+        let version = self.version;
         buf.put_i32(partition.index);
         buf.put_i16(partition.error.code());
         buf.put_i64(partition.base_offset.0);

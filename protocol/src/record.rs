@@ -59,7 +59,7 @@ pub enum RecordError {
     Batch(#[from] BatchError),
     #[error("a record is malformed: {0}")]
     Malformed(#[from] DecodeError),
-    #[error("the {} data is damaged", codec.name())]
+    #[error("the records could not be decompressed: the {} data is damaged", codec.name())]
     Decompress { codec: Compression },
     #[error("the batch decompresses to more than {limit_bytes} bytes")]
     TooLarge { limit_bytes: u64 },
@@ -194,15 +194,13 @@ impl<'a> Records<'a> {
                     .map_err(|_| RecordError::Decompress { codec })?,
             ),
         };
-        let left = header.record_count;
-        let buffer = Vec::new();
         Ok(Records {
             header,
             source,
             codec,
-            left,
+            left: header.record_count,
             ended: false,
-            buffer,
+            buffer: Vec::new(),
         })
     }
 
@@ -217,7 +215,7 @@ impl<'a> Records<'a> {
             return self.check_end().err().map(Err);
         }
         self.left -= 1;
-        // The flag stays set on every error path, so that an error is reported only once.
+        // `ended` stays set on every error path, so that an error is reported only once.
         self.ended = true;
         if self.codec != Compression::None
             && let Err(error) = self.read_body()
@@ -260,24 +258,17 @@ impl<'a> Records<'a> {
         let Source::Stream(stream) = &mut self.source else {
             return Ok(());
         };
-        let codec = self.codec;
-        let failed = |stream: &Decompressor<'_>| match stream.exceeded() {
-            true => RecordError::TooLarge {
-                limit_bytes: stream.limit_bytes(),
-            },
-            false => RecordError::Decompress { codec },
-        };
         let mut prefix = [0; 5];
         for len in 0..prefix.len() {
             let Ok(Some(byte)) = stream.byte() else {
-                return Err(failed(stream));
+                return Err(stream.error());
             };
             prefix[len] = byte;
             if byte < 0x80 || len == prefix.len() - 1 {
                 let body_len = record_len(&mut Reader::new(&prefix[..=len]))?;
                 return stream
                     .fill(body_len, &mut self.buffer)
-                    .map_err(|_| failed(stream));
+                    .map_err(|_| stream.error());
             }
         }
         Ok(())
@@ -340,10 +331,8 @@ fn parse_body<'r>(header: &BatchHeader, body: &'r [u8]) -> Result<RecordRef<'r>,
     let header_count = record_len(&mut reader)?;
     let headers_at = reader.position();
     if header_count > reader.remaining() / 2 {
-        return Err(DecodeError::CountBeyondBody {
-            count: header_count,
-        }
-        .into());
+        let count = header_count;
+        return Err(DecodeError::CountBeyondBody { count }.into());
     }
     for _ in 0..header_count {
         self::header(&mut reader)?;

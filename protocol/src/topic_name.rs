@@ -8,8 +8,12 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::types::TopicId;
+
 /// The longest legal name; leaves room for `-<partition>` and a suffix in a 255-byte file name.
 pub const MAX_NAME_LEN: usize = 249;
+
+const HIDDEN_PREFIX: &str = "__deleted.";
 
 /// Why a name is not legal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
@@ -50,6 +54,16 @@ pub fn validate(name: &str) -> Result<(), TopicNameError> {
 pub fn collides(a: &str, b: &str) -> bool {
     let same = |c: u8| if c == b'.' { b'_' } else { c };
     a.len() == b.len() && a.bytes().map(same).eq(b.bytes().map(same))
+}
+
+/// Returns the reserved name that a topic has while it is hidden: deleted, but not yet purged.
+pub fn hidden_name(id: TopicId) -> String {
+    format!("{HIDDEN_PREFIX}{id}")
+}
+
+/// Returns the topic id in a name from [`hidden_name`].
+pub fn hidden_id(name: &str) -> Option<TopicId> {
+    TopicId::parse(name.strip_prefix(HIDDEN_PREFIX)?)
 }
 
 #[cfg(test)]

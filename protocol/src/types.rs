@@ -9,6 +9,7 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -64,7 +65,7 @@ impl Sub for Offset {
 pub struct LeaderEpoch(pub i32);
 
 impl LeaderEpoch {
-    /// Unknown or not given.
+    /// The value for a leader epoch that is unknown or not given.
     pub const NONE: LeaderEpoch = LeaderEpoch(-1);
 }
 
@@ -123,42 +124,15 @@ impl TopicId {
 
     /// Parses the 22 characters that [`fmt::Display`] prints.
     pub fn parse(text: &str) -> Option<TopicId> {
-        let text = text.as_bytes();
-        if text.len() != 22 {
-            return None;
-        }
-        let mut bits = 0u128;
-        for (index, &byte) in text.iter().enumerate() {
-            let digit = BASE64_URL.iter().position(|&c| c == byte)? as u128;
-            if index < 21 {
-                bits = (bits << 6) | digit;
-            } else if digit & 0x0f == 0 {
-                // The last character carries two bits. Its four padding bits must be zero.
-                bits = (bits << 2) | (digit >> 4);
-            } else {
-                return None;
-            }
-        }
-        Some(TopicId(Uuid::from_u128(bits)))
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
+        Uuid::from_slice(&bytes).ok().map(TopicId)
     }
 }
-
-const BASE64_URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// Kafka's form: url-safe base64 of the sixteen bytes, without padding.
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bits = self.0.as_u128();
-        let mut text = [0u8; 22];
-        for (index, slot) in text.iter_mut().enumerate() {
-            let digit = if index < 21 {
-                bits >> (122 - 6 * index)
-            } else {
-                bits << 4
-            };
-            *slot = BASE64_URL[(digit & 0x3f) as usize];
-        }
-        f.pad(std::str::from_utf8(&text).unwrap_or_default())
+        f.pad(&BASE64_URL_SAFE_NO_PAD.encode(self.0))
     }
 }
 

@@ -283,7 +283,7 @@ pub fn varlong_size(value: i64) -> usize {
     (64 - (zigzag | 1).leading_zeros() as usize).div_ceil(7)
 }
 
-/// An array's count.
+/// Writes the element count of an array.
 pub fn put_array_len(buf: &mut BytesMut, flexible: bool, count: usize) {
     if flexible {
         put_unsigned_varint(buf, count as u32 + 1);
@@ -292,7 +292,7 @@ pub fn put_array_len(buf: &mut BytesMut, flexible: bool, count: usize) {
     }
 }
 
-/// A null array or null byte field.
+/// Writes a null array or a null byte field.
 pub fn put_null_array(buf: &mut BytesMut, flexible: bool) {
     if flexible {
         buf.put_u8(0);

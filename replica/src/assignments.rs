@@ -7,82 +7,190 @@
 //! queue, so a stalled disk does not block metadata updates.
 
 mod create;
+pub(crate) mod rename;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
 
-use ottla_config::{self as config, Compression, Durability, TimestampType, TopicConfig};
+use ottla_config::{self as config, Compression, Config, Durability, TimestampType, TopicConfig};
 use ottla_controller::MetadataDelta;
 use ottla_controller::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_controller::record::ConfigResource;
+use ottla_controller::version::Level;
 use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::batch::{Compression as BatchCompression, TimestampType as BatchTimestampType};
 use ottla_protocol::record::Codec;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_storage::journal::ALL_SEGMENTS;
-use ottla_storage::log::{Log, LogConfig, LogError, Validation};
+use ottla_storage::log::{Log, LogConfig, LogError, TailBudget, Validation};
 use ottla_storage::{checkpoint, layout};
+use parking_lot::Mutex;
 use rand::Rng;
+use rand::rngs::StdRng;
 use uuid::Uuid;
 
-use crate::flusher::Job;
-use crate::listener::PartitionListener;
-use crate::log_dirs::{DirAssignment, LogDir};
+use crate::clock::Clock;
+use crate::deleted_topics::DeletedTopics;
+use crate::flusher::FlushQueue;
+use crate::following::Following;
+use crate::listener::{NameChange, PartitionListener};
+use crate::live_config::{LiveConfig, with_overrides};
+use crate::log_dirs::{DirAssignment, LogDir, LogDirs};
 use crate::log_starts;
-use crate::manager::ReplicaManager;
-use crate::partition::map::HostedTopic;
-use crate::partition::{Assignment, Configured, Partition, flush_policy};
+use crate::metadata::MetadataCache;
+use crate::partition::map::{HostedTopic, PartitionMap};
+use crate::partition::{
+    Assignment, Configured, NewPartition, Partition, PartitionContext, flush_policy,
+};
+use crate::strays::Strays;
 use crate::trust::Trust;
+
+/// The parts of the broker that create, reconfigure and delete its replicas. Each is documented at
+/// the field of the same name of the replica manager.
+pub struct MetadataApplier {
+    pub node_id: BrokerId,
+    pub metadata: Arc<MetadataCache>,
+    pub(crate) config: Arc<Config>,
+    pub(crate) live_config: Arc<LiveConfig>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) partitions: Arc<PartitionMap>,
+    pub(crate) partition_context: Arc<PartitionContext>,
+    pub(crate) deleted_topics: Arc<DeletedTopics>,
+    pub(crate) following: Arc<Following>,
+    pub(crate) flush: Arc<FlushQueue>,
+    pub(crate) log_dirs: Arc<LogDirs>,
+    pub(crate) strays: Arc<Strays>,
+    pub(crate) tail_budget: Arc<TailBudget>,
+    pub(crate) zeros_from_bytes: Arc<AtomicU32>,
+    pub(crate) memory_bytes: u64,
+    pub(crate) rng: Arc<Mutex<StdRng>>,
+}
+
+impl MetadataApplier {
+    /// Enables the journals once the cluster's feature level allows them. The journals of the last
+    /// run must already have been replayed.
+    pub(crate) fn size_journals(&self, image: &MetadataImage) {
+        let writes = &self.live_config.get().disk_writes;
+        let is_allowed = Level::of(image) >= Level::JOURNAL;
+        let size_bytes = if is_allowed { writes.journal_bytes } else { 0 };
+        for dir in self.log_dirs.iter() {
+            dir.journal.set_size_bytes(size_bytes);
+        }
+        let interval = Duration::from_millis(writes.journal_interval_ms);
+        self.flush.space_commits(interval);
+    }
+
+    /// Applies the dynamic configuration that `image` sets for this broker or as the cluster
+    /// default.
+    fn configure(&self, image: &MetadataImage) {
+        let live = with_overrides(&self.config, image);
+        self.log_dirs
+            .limit_dirty(live.disk_writes.dirty_max_bytes, self.memory_bytes);
+        self.log_dirs.cordon(&live.cordoned_log_dirs);
+        self.live_config.set(live);
+    }
+}
+
+/// A log, or the error from opening or creating it, in its log directory.
+pub(crate) struct PlacedLog {
+    pub(crate) log: Result<Log, LogError>,
+    pub(crate) seat: DirAssignment,
+}
 
 /// Applies the changes between the published image and `image`, then publishes `image`.
 pub fn apply(
-    replicas: &Arc<ReplicaManager>,
+    applier: &Arc<MetadataApplier>,
     listener: &Arc<dyn PartitionListener>,
     image: &Arc<MetadataImage>,
     delta: &MetadataDelta,
     now: Instant,
 ) {
-    let own = ConfigResource::Broker(replicas.node_id);
+    let own = ConfigResource::Broker(applier.node_id);
     let configured = [own, ConfigResource::BrokerDefault];
     if configured
         .iter()
         .any(|resource| delta.configs_changed.contains(resource))
     {
-        replicas.configure(image);
+        applier.configure(image);
     }
-    replicas.size_journals(image);
-    replicas.deleted_topics.add(delta.topics_deleted.values());
-    let deleted: Vec<_> = delta
-        .topics_deleted
-        .keys()
-        .filter_map(|id| delete_topic(replicas, &**listener, *id))
-        .collect();
-    if !deleted.is_empty() {
-        forget_offsets(replicas, listener, &deleted, now);
-    }
+    applier.size_journals(image);
+    apply_names(applier, listener, image, delta, now);
     for id in delta.partitions_changed.keys() {
         if let Some(topic) = image.topics.by_id(*id) {
-            host_topic(replicas, &**listener, image, topic, now);
+            host_topic(applier, &**listener, image, topic, now);
         }
     }
-    replicas.metadata.publish(Arc::clone(image));
-    replicas.following.tell();
+    applier.metadata.publish(Arc::clone(image));
+    applier.following.tell();
     if concerns_groups(delta) {
-        replicas.metadata.topics_changed();
+        applier.metadata.topics_changed();
     }
     for resource in &delta.configs_changed {
         match resource {
-            ConfigResource::Topic(name) => configure_topic(replicas, image, name, now),
+            ConfigResource::Topic(name) => configure_topic(applier, image, name, now),
             ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
-                for topic in replicas.partitions.topics() {
-                    configure_topic(replicas, image, &topic.name, now);
+                for topic in applier.partitions.topics() {
+                    configure_topic(applier, image, &topic.name, now);
                 }
             }
             ConfigResource::Group(_) => {}
         }
     }
-    replicas.metadata.note_applied();
+    applier.metadata.note_applied();
+}
+
+/// Removes the deleted topics, and renames those that were hidden or undeleted. Each name is given
+/// up before another topic takes it.
+fn apply_names(
+    applier: &Arc<MetadataApplier>,
+    listener: &Arc<dyn PartitionListener>,
+    image: &MetadataImage,
+    delta: &MetadataDelta,
+    now: Instant,
+) {
+    let before = applier.metadata.image();
+    let mut changes = Vec::new();
+    for (id, name) in &delta.topics_deleted {
+        delete_topic(applier, &**listener, *id);
+        // Offsets may be stored under either name of a hidden topic.
+        let former = before.topics.by_id(*id).map(|topic| &topic.name);
+        let visible = before.topics.deletion(*id).map(|deletion| &deletion.name);
+        let names = BTreeSet::from_iter([Some(name), former, visible].into_iter().flatten());
+        changes.extend(names.into_iter().map(|name| NameChange {
+            id: *id,
+            from: Arc::clone(name),
+            to: None,
+        }));
+    }
+    let changed = delta.partitions_changed.keys();
+    let changed = changed.filter_map(|id| before.topics.by_id(*id).zip(image.topics.by_id(*id)));
+    let (hidden, undeleted): (Vec<_>, Vec<_>) = changed
+        .filter(|(former, topic)| former.name != topic.name)
+        .partition(|(_, topic)| image.topics.deletion(topic.id).is_some());
+    for renamed in [hidden, undeleted] {
+        let topics: Vec<_> = renamed.iter().map(|(_, topic)| *topic).collect();
+        rename::topics(applier, image, &topics);
+        changes.extend(renamed.iter().map(|(former, topic)| NameChange {
+            id: topic.id,
+            from: Arc::clone(&former.name),
+            to: Some(Arc::clone(&topic.name)),
+        }));
+    }
+    if changes.is_empty() {
+        return;
+    }
+    applier
+        .deleted_topics
+        .add(changes.iter().map(|change| &change.from));
+    // The group coordinators delete or move the committed offsets, each on its own disk.
+    for dir in applier.log_dirs.iter() {
+        let listener = Arc::clone(listener);
+        let place = Arc::clone(dir);
+        let changes = changes.clone();
+        dir.run_on_disk_queue(move || listener.names_changed(&place, &changes, now));
+    }
 }
 
 /// Whether the delta may require consumer groups to rebalance.
@@ -93,9 +201,9 @@ fn concerns_groups(delta: &MetadataDelta) -> bool {
 }
 
 /// Converts a partition's metadata into this broker's view of the assignment.
-pub fn assignment(replicas: &ReplicaManager, partition: &PartitionImage) -> Assignment {
+pub fn assignment(me: BrokerId, partition: &PartitionImage) -> Assignment {
     Assignment {
-        me: replicas.node_id,
+        me,
         leader: partition.leader,
         leader_epoch: partition.leader_epoch,
         partition_epoch: partition.partition_epoch,
@@ -109,112 +217,107 @@ pub fn assignment(replicas: &ReplicaManager, partition: &PartitionImage) -> Assi
 /// Opens the topic's newly assigned replicas on this broker, and updates the leader or follower
 /// role of all of them.
 fn host_topic(
-    replicas: &Arc<ReplicaManager>,
+    applier: &Arc<MetadataApplier>,
     listener: &dyn PartitionListener,
     image: &MetadataImage,
     topic: &TopicImage,
     now: Instant,
 ) {
-    let known = replicas.partitions.topic_by_id(topic.id);
+    let known = applier.partitions.topic_by_id(topic.id);
     let mut partitions: Vec<Option<Arc<Partition>>> = vec![None; topic.partitions.len()];
-    let (mut missing, mut given_away) = (Vec::new(), Vec::new());
+    let mut missing = Vec::new();
+    let mut reassigned = Vec::new();
     for (index, assigned) in (0i32..).zip(&topic.partitions) {
         let here = known.as_ref().and_then(|topic| topic.partition(index));
-        if !assigned.replicas.contains(&replicas.node_id) {
-            given_away.extend(here.map(|partition| (Arc::clone(partition), assigned)));
+        if !assigned.replicas.contains(&applier.node_id) {
+            reassigned.extend(here.cloned());
             continue;
         }
         match here {
             Some(partition) => {
-                take_role(replicas, partition, assigned, now);
+                apply_role(applier, partition, assigned, now);
                 partitions[index as usize] = Some(Arc::clone(partition));
             }
             None => missing.push(index),
         }
     }
-    let is_new = !(missing.is_empty() && given_away.is_empty());
-    let config = Arc::new(topic_config(replicas, image, &topic.name));
-    for (index, placed) in create::logs(replicas, topic, missing, &config) {
+    let is_new = !(missing.is_empty() && reassigned.is_empty());
+    let config = Arc::new(topic_config(&applier.config, image, &topic.name));
+    for (index, placed) in create::logs(applier, topic, missing, &config) {
         let assigned = &topic.partitions[index as usize];
-        let name = (Arc::clone(&topic.name), topic.id, index);
-        let role = (assignment(replicas, assigned), Offset::ZERO);
-        partitions[index as usize] = Some(partition(replicas, name, placed, role, &config));
+        let role = assignment(applier.node_id, assigned);
+        let new = partition(applier, topic, index, placed, role, Offset::ZERO, &config);
+        partitions[index as usize] = Some(new);
     }
-    let (name, id) = (Arc::clone(&topic.name), topic.id);
-    let hosted = Arc::new(HostedTopic {
-        name,
-        id,
-        partitions,
-    });
+    let hosted = Arc::new(HostedTopic::new(topic, partitions));
     if is_new {
-        replicas.partitions.insert(Arc::clone(&hosted));
+        applier.partitions.insert(Arc::clone(&hosted));
     }
-    for (partition, assigned) in given_away {
-        let count = topic.partitions.len();
-        give_away(replicas, listener, &partition, (assigned, count), now);
+    for partition in reassigned {
+        remove_replica(applier, listener, topic, &partition, now);
     }
     listener.hosted(&hosted);
 }
 
 /// Stops a replica that was reassigned to other brokers and deletes its log.
-fn give_away(
-    replicas: &Arc<ReplicaManager>,
+fn remove_replica(
+    applier: &Arc<MetadataApplier>,
     listener: &dyn PartitionListener,
+    topic: &TopicImage,
     partition: &Arc<Partition>,
-    (assigned, count): (&PartitionImage, usize),
     now: Instant,
 ) {
-    tracing::info!(?partition, "the partition has moved to other brokers");
-    take_role(replicas, partition, assigned, now);
-    replicas.following.set(partition, None);
+    tracing::info!(
+        ?partition,
+        "the partition was reassigned to other brokers; deleting the local replica"
+    );
+    let assigned = &topic.partitions[partition.index as usize];
+    apply_role(applier, partition, assigned, now);
+    applier.following.set(partition, None);
     // Notify the partition listener that another broker leads the partition.
-    let mut partitions = vec![None; count];
-    partitions[partition.index as usize] = Some(Arc::clone(partition));
-    listener.hosted(&HostedTopic {
-        name: Arc::clone(&partition.topic),
-        id: partition.topic_id,
-        partitions,
-    });
+    listener.hosted(&HostedTopic::with_only(topic, partition));
     partition.retire();
-    let (place, replicas) = (partition.log_dir(), Arc::clone(replicas));
+    let place = partition.log_dir();
+    let dir = Arc::clone(&place);
+    let applier = Arc::clone(applier);
     let partition = Arc::clone(partition);
-    place.run_on_disk_queue(move || remove_logs(&replicas, &[partition]));
+    place.run_on_disk_queue(move || remove_logs(&applier, &dir, &[partition]));
 }
 
 /// Makes the replica leader or follower. If its disk is stalled, the change is queued; the
 /// partition ignores it if it has received a newer assignment by then.
-fn take_role(
-    replicas: &ReplicaManager,
+fn apply_role(
+    applier: &MetadataApplier,
     partition: &Arc<Partition>,
     assigned: &PartitionImage,
     now: Instant,
 ) {
-    let role = assignment(replicas, assigned);
+    let role = assignment(applier.node_id, assigned);
     if partition.assign_with_timeout(role.clone(), now).is_err() {
         let later = Arc::clone(partition);
         let role = role.clone();
         let work = move || later.assign(role, now);
         partition.log_dir().disk_queue.push(work);
     }
-    finish_release(replicas, partition, &role);
-    follow(replicas, partition, &role);
+    finish_release(applier, partition, &role);
+    follow(applier, partition, &role);
 }
 
 /// Aborts the source's open transactions in a partition that was a mirror. If the write fails now,
 /// log maintenance retries it.
-fn finish_release(replicas: &ReplicaManager, partition: &Arc<Partition>, role: &Assignment) {
+fn finish_release(applier: &MetadataApplier, partition: &Arc<Partition>, role: &Assignment) {
     if role.leader_epoch > LeaderEpoch::FIRST_OF_MIRROR {
-        let times = (replicas.clock.now(), replicas.clock.wall_ms());
+        let times = (applier.clock.now(), applier.clock.wall_ms());
         let aborts = partition.abort_foreign_transactions(times);
-        replicas.flush.arrange_replicated(partition, aborts);
+        applier.flush.arrange_replicated(partition, aborts);
     }
 }
 
 /// Updates the leader from which the replica fetchers fetch this partition.
-fn follow(replicas: &ReplicaManager, partition: &Arc<Partition>, role: &Assignment) {
+fn follow(applier: &MetadataApplier, partition: &Arc<Partition>, role: &Assignment) {
     let follows = role.leader != role.me && role.leader != BrokerId::NONE;
     if role.replicas.len() > 1 {
-        replicas
+        applier
             .following
             .set(partition, follows.then_some(role.leader));
     }
@@ -227,126 +330,137 @@ fn follow(replicas: &ReplicaManager, partition: &Arc<Partition>, role: &Assignme
 /// missing at the next startup, its partitions must not be mistaken for new ones. A replicated log
 /// also gets its folder immediately, so that a startup can treat a missing folder as data loss.
 pub fn new_log(
-    replicas: &ReplicaManager,
+    applier: &MetadataApplier,
     place: &LogDir,
     name: &TopicPartition,
-    (topic_id, is_replicated): (TopicId, bool),
+    topic_id: TopicId,
+    is_replicated: bool,
     config: LogConfig,
 ) -> Result<Log, LogError> {
-    let io = |source| LogError::Io {
+    log_starts::put(place, name, Offset::ZERO).map_err(|error| LogError::Io {
         path: checkpoint::LOG_START_OFFSETS.to_owned(),
-        source,
-    };
-    log_starts::begin(place, name).map_err(|e| io(std::io::Error::other(e)))?;
+        source: std::io::Error::other(error),
+    })?;
     let dir = layout::partition_dir(name);
     let mut log = Log::create(Arc::clone(&place.disk), &dir, topic_id, config)?;
-    if is_replicated || replicas.log_dirs.are_several() {
+    if is_replicated || applier.log_dirs.are_several() {
         log.create_now()?;
     }
     Ok(log)
 }
 
 /// Builds a partition on the given log, or an offline partition if the log could not be opened.
-pub fn partition(
-    replicas: &ReplicaManager,
-    name: (Arc<str>, TopicId, i32),
-    (log, seat): (Result<Log, LogError>, DirAssignment),
-    (role, committed): (Assignment, Offset),
+/// `committed` is the checkpointed high watermark.
+pub(crate) fn partition(
+    applier: &MetadataApplier,
+    topic: &TopicImage,
+    index: i32,
+    placed: PlacedLog,
+    role: Assignment,
+    committed: Offset,
     config: &Arc<TopicConfig>,
 ) -> Arc<Partition> {
-    let policy = flush_policy(config, &replicas.live_config());
-    let config = Arc::clone(config);
-    let known = role.clone();
-    let partition = Arc::new(match log {
-        Ok(log) => Partition::open(name, (log, seat), (role, committed), config, policy),
-        Err(error) => {
-            tracing::error!(
-                topic = &*name.0, partition = name.2, log_dir = %seat.path, %error,
-                "a partition is offline because its log cannot be opened"
-            );
-            Partition::offline(name, seat, role, config, policy)
-        }
-    });
-    partition.lead_under(Arc::clone(&replicas.lease));
-    if replicas.deleted_topics.contains(&partition.topic) {
-        partition.expect_earlier_producers();
+    if let Err(error) = &placed.log {
+        tracing::error!(
+            topic = &*topic.name, partition = index, log_dir = %placed.seat.path, %error,
+            "a partition is offline because its log cannot be opened"
+        );
     }
-    partition.date_by(Arc::clone(&replicas.clock));
-    partition.order_keys_by(Arc::clone(&replicas.key_order));
-    finish_release(replicas, &partition, &known);
-    follow(replicas, &partition, &known);
+    let partition = Arc::new(Partition::new(NewPartition {
+        topic: Arc::clone(&topic.name),
+        topic_id: topic.id,
+        index,
+        log: placed.log.ok(),
+        seat: placed.seat,
+        assignment: role.clone(),
+        committed,
+        config: Arc::clone(config),
+        policy: flush_policy(config, &applier.live_config.get()),
+        has_predecessor: applier.deleted_topics.contains(&topic.name),
+        context: Arc::clone(&applier.partition_context),
+    }));
+    finish_release(applier, &partition, &role);
+    follow(applier, &partition, &role);
     partition
 }
 
-/// Removes the topic's local replicas. Returns its name and id if it was hosted here.
-fn delete_topic(
-    replicas: &Arc<ReplicaManager>,
-    listener: &dyn PartitionListener,
-    id: TopicId,
-) -> Option<(String, TopicId)> {
-    let topic = replicas.partitions.remove(id)?;
+/// Removes the topic's local replicas.
+fn delete_topic(applier: &Arc<MetadataApplier>, listener: &dyn PartitionListener, id: TopicId) {
+    let Some(topic) = applier.partitions.remove(id) else {
+        return;
+    };
     listener.unhosted(&topic.name);
     let partitions: Vec<_> = topic.partitions.iter().flatten().cloned().collect();
     for partition in &partitions {
-        replicas.following.set(partition, None);
+        applier.following.set(partition, None);
         partition.retire();
     }
     // Read each partition's directory only once, so that a partition that moves meanwhile is still
     // matched with one directory.
     let places: Vec<_> = partitions.iter().map(|one| one.log_dir()).collect();
-    for dir in replicas.log_dirs.iter() {
+    for dir in applier.log_dirs.iter() {
         let here = partitions.iter().zip(&places);
         let here = here.filter(|(_, place)| Arc::ptr_eq(place, dir));
         let here: Vec<_> = here.map(|(partition, _)| Arc::clone(partition)).collect();
         if !here.is_empty() {
-            let replicas = Arc::clone(replicas);
-            dir.run_on_disk_queue(move || remove_logs(&replicas, &here));
+            let applier = Arc::clone(applier);
+            let place = Arc::clone(dir);
+            dir.run_on_disk_queue(move || remove_logs(&applier, &place, &here));
         }
     }
-    Some((topic.name.to_string(), id))
 }
 
-/// Has the group coordinators delete the committed offsets of these topics, each on its own disk.
-fn forget_offsets(
-    replicas: &Arc<ReplicaManager>,
-    listener: &Arc<dyn PartitionListener>,
-    topics: &[(String, TopicId)],
-    now: Instant,
-) {
-    for dir in replicas.log_dirs.iter() {
-        let listener = Arc::clone(listener);
-        let place = Arc::clone(dir);
-        let topics = topics.to_vec();
-        dir.run_on_disk_queue(move || listener.topics_deleted(&place, &topics, now));
-    }
-}
-
-fn remove_logs(replicas: &ReplicaManager, partitions: &[Arc<Partition>]) {
+/// Closes and removes the logs. `dir` is the directory in which they were last seen.
+fn remove_logs(applier: &MetadataApplier, dir: &Arc<LogDir>, partitions: &[Arc<Partition>]) {
+    let mut names = Vec::new();
     for partition in partitions {
         partition.forget();
-        let name = TopicPartition::new(Arc::clone(&partition.topic), partition.index);
-        let place = partition.log_dir();
-        remove_log(replicas, &place, &name);
-        place.disk_queue.step();
+        if partition.is_in(dir) {
+            names.push(partition.name());
+        } else {
+            remove_log(applier, &partition.log_dir(), &partition.name());
+        }
+        dir.disk_queue.step();
     }
+    remove_folders(applier, dir, &names);
 }
 
-/// Renames the log's folder and queues its deletion. In a failed directory the log remains, and the
-/// next startup finds that it belongs to no topic.
-pub fn remove_log(replicas: &ReplicaManager, place: &LogDir, name: &TopicPartition) {
+pub fn remove_log(applier: &MetadataApplier, place: &LogDir, name: &TopicPartition) {
+    remove_folders(applier, place, std::slice::from_ref(name));
+}
+
+/// Renames the logs' folders, syncs once, and queues their deletion. In a failed directory a log
+/// remains, and the next startup finds that it belongs to no topic.
+fn remove_folders(applier: &MetadataApplier, place: &LogDir, names: &[TopicPartition]) {
     let disk = &place.disk;
-    let dir = layout::partition_dir(name);
-    if !place.is_online() || !disk.exists(&dir).unwrap_or(true) {
+    if !place.is_online() {
         return;
     }
-    let unique = Uuid::from_u128(replicas.rng.lock().random());
-    let path = layout::deleted_dir(name, unique);
-    match rename_folder(place, &dir, &path) {
-        Ok(()) => replicas.flush.push(Job::RemoveDir {
-            disk: Arc::clone(disk),
-            path,
-        }),
-        Err(error) => tracing::error!(dir, %error, "could not rename the folder of a deleted log"),
+    let folders = Vec::from_iter(names.iter().map(layout::partition_dir));
+    let mut renamed = Vec::new();
+    let result = place.journal.release_folders(&folders).and_then(|()| {
+        for (name, folder) in names.iter().zip(&folders) {
+            place.disk_queue.step();
+            if !disk.exists(folder).unwrap_or(true) {
+                continue;
+            }
+            let path = layout::deleted_dir(name, Uuid::from_u128(applier.rng.lock().random()));
+            match disk.rename(folder, &path) {
+                Ok(()) => renamed.push(path),
+                Err(error) => tracing::error!(folder, %error, "could not rename a deleted log"),
+            }
+        }
+        if renamed.is_empty() {
+            Ok(())
+        } else {
+            disk.sync_dir("")
+        }
+    });
+    match result {
+        Ok(()) => renamed
+            .into_iter()
+            .for_each(|path| applier.flush.remove_dir(disk, path)),
+        Err(error) => tracing::error!(log_dir = %place.path, %error, "could not remove logs"),
     }
 }
 
@@ -358,8 +472,8 @@ fn rename_folder(place: &LogDir, from: &str, to: &str) -> std::io::Result<()> {
 }
 
 /// Renames a folder that belongs to no known partition to a stray name, which is never opened.
-pub fn set_aside(replicas: &ReplicaManager, place: &LogDir, dir: &str) {
-    let unique = Uuid::from_u128(replicas.rng.lock().random());
+pub fn set_aside(applier: &MetadataApplier, place: &LogDir, dir: &str) {
+    let unique = Uuid::from_u128(applier.rng.lock().random());
     let path = layout::stray_dir(dir, unique);
     match rename_folder(place, dir, &path) {
         Ok(()) => tracing::warn!(
@@ -370,62 +484,61 @@ pub fn set_aside(replicas: &ReplicaManager, place: &LogDir, dir: &str) {
         ),
         Err(error) => tracing::error!(dir, %error, "could not rename the folder of a stray log"),
     }
-    replicas.strays.found(place, &path);
+    applier.strays.found(place, &path);
 }
 
 fn configure_topic(
-    replicas: &Arc<ReplicaManager>,
+    applier: &Arc<MetadataApplier>,
     image: &MetadataImage,
     name: &Arc<str>,
     now: Instant,
 ) {
-    let Some(topic) = replicas.partitions.topic(name) else {
+    let Some(topic) = applier.partitions.topic(name) else {
         return;
     };
     for partition in topic.partitions.iter().flatten() {
-        let configured = configured(replicas, image, name);
+        let configured = configured(applier, image, name);
         if let Ok(due) = partition.set_config_with_timeout(configured, now) {
-            replicas.flush.arrange(partition, due);
+            applier.flush.arrange(partition, due);
             continue;
         }
         // The disk is stalled. Apply the configuration that is current when it recovers.
-        let (replicas, later) = (Arc::clone(replicas), Arc::clone(partition));
+        let applier = Arc::clone(applier);
+        let later = Arc::clone(partition);
         partition.log_dir().disk_queue.push(move || {
-            let configured = self::configured(&replicas, &replicas.metadata.image(), &later.topic);
-            let due = later.set_config(configured, replicas.clock.now());
-            replicas.flush.arrange(&later, due);
+            let configured = self::configured(&applier, &applier.metadata.image(), &later.topic);
+            let due = later.set_config(configured, applier.clock.now());
+            applier.flush.arrange(&later, due);
         });
     }
 }
 
-fn configured(replicas: &ReplicaManager, image: &MetadataImage, name: &Arc<str>) -> Configured {
-    let topic = topic_config(replicas, image, name);
+fn configured(applier: &MetadataApplier, image: &MetadataImage, name: &Arc<str>) -> Configured {
+    let topic = topic_config(&applier.config, image, name);
     Configured {
-        policy: flush_policy(&topic, &replicas.live_config()),
-        log: log_config(replicas, &topic),
+        policy: flush_policy(&topic, &applier.live_config.get()),
+        log: log_config(applier, &topic),
         topic: Arc::new(topic),
     }
 }
 
 /// Whether this topic stores coordinator state.
-pub(crate) fn keeps_coordinators(topic: &str) -> bool {
+pub(crate) fn is_coordinator_topic(topic: &str) -> bool {
     [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&topic)
 }
 
 /// Returns a topic's effective configuration, with all layers applied. Coordinator logs always use
 /// the durability class `commit`, because a consumer relies on an acknowledged offset commit.
-pub fn topic_config(
-    replicas: &ReplicaManager,
-    image: &MetadataImage,
-    topic: &Arc<str>,
-) -> TopicConfig {
+pub fn topic_config(broker: &Config, image: &MetadataImage, topic: &Arc<str>) -> TopicConfig {
     let mut config = TopicConfig::effective(
         image.configs.of(&ConfigResource::Topic(Arc::clone(topic))),
-        image.configs.of(&ConfigResource::Broker(replicas.node_id)),
+        image
+            .configs
+            .of(&ConfigResource::Broker(BrokerId(broker.node_id))),
         image.configs.of(&ConfigResource::BrokerDefault),
-        &replicas.config,
+        broker,
     );
-    if keeps_coordinators(topic) {
+    if is_coordinator_topic(topic) {
         config.durability = Durability::Commit;
     }
     config
@@ -434,9 +547,10 @@ pub fn topic_config(
 /// Returns the segment roll interval. For a compacted topic it is capped by the maximum compaction
 /// lag.
 fn max_segment_ms(topic: &TopicConfig) -> i64 {
-    match topic.cleanup_policy.compact && topic.max_compaction_lag_ms > 0 {
-        true => topic.segment_ms.min(topic.max_compaction_lag_ms),
-        false => topic.segment_ms,
+    if topic.cleanup_policy.compact && topic.max_compaction_lag_ms > 0 {
+        topic.segment_ms.min(topic.max_compaction_lag_ms)
+    } else {
+        topic.segment_ms
     }
 }
 
@@ -455,8 +569,8 @@ fn recompression(topic: &TopicConfig) -> Option<Codec> {
 }
 
 /// Extracts the log's settings from the topic and broker configuration.
-pub fn log_config(replicas: &ReplicaManager, topic: &TopicConfig) -> LogConfig {
-    let live = replicas.live_config();
+pub fn log_config(applier: &MetadataApplier, topic: &TopicConfig) -> LogConfig {
+    let live = applier.live_config.get();
     LogConfig {
         segment_size_bytes: topic.segment_bytes,
         segment_ms: max_segment_ms(topic),
@@ -479,8 +593,8 @@ pub fn log_config(replicas: &ReplicaManager, topic: &TopicConfig) -> LogConfig {
         },
         recompression: recompression(topic),
         record_limits: live.record_limits,
-        tail_budget: Arc::clone(&replicas.tail_budget),
-        zeros_from_bytes: replicas.zeros_from_bytes.load(Ordering::Relaxed),
+        tail_budget: Arc::clone(&applier.tail_budget),
+        zeros_from_bytes: applier.zeros_from_bytes.load(Ordering::Relaxed),
         ..LogConfig::default()
     }
 }

@@ -1,38 +1,27 @@
-//! Writes the files in which a log directory tells the next start about its logs.
+//! Writes a log directory's checkpoint files, from which the next startup reads each log's recovery
+//! point, log start offset, cleaner offset and high watermark.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_protocol::types::{Offset, TopicPartition};
+use ottla_protocol::types::Offset;
 use ottla_storage::checkpoint::{self, CheckpointError, PartitionOffsets};
 use ottla_storage::layout::SUSPECT_MARKER;
 
-use crate::log_dirs::LogDir;
-use crate::log_starts::LogStarts;
+use crate::log_dirs::{LogDir, Rename};
+use crate::log_starts::{self, LogStarts};
 use crate::partition::map::PartitionMap;
 use crate::trust::Trust;
 
-/// Writes the checkpoint files of a directory. Only one thread at a time may do that.
+/// Writes one directory's checkpoint files. The entries of offline partitions are dropped, which
+/// only costs a full validation of their logs.
 pub(crate) fn write(
     partitions: &PartitionMap,
     log_starts: &LogStarts,
     dir: &Arc<LogDir>,
 ) -> Result<(), CheckpointError> {
-    let written = write_files(partitions, log_starts, dir);
-    if let Err(CheckpointError::Io { file, source }) = &written {
-        dir.report(file, source);
-    }
-    written
-}
-
-/// Writes one directory's checkpoint files. The entries of offline partitions are dropped, which
-/// only costs a full validation of their logs.
-fn write_files(
-    partitions: &PartitionMap,
-    log_starts: &LogStarts,
-    dir: &Arc<LogDir>,
-) -> Result<(), CheckpointError> {
+    let _writing = dir.checkpointing.lock();
     let mut recovery_points = PartitionOffsets::new();
     let mut high_watermarks = PartitionOffsets::new();
     let mut compacted = PartitionOffsets::new();
@@ -43,18 +32,42 @@ fn write_files(
         if marks.high_watermark == Offset::ZERO && marks.recovery_point == Offset::ZERO {
             continue;
         }
-        let name = TopicPartition::new(Arc::clone(&partition.topic), partition.index);
+        let name = partition.name();
         if marks.compacted_to > Offset::ZERO {
             compacted.insert(name.clone(), marks.compacted_to);
         }
         recovery_points.insert(name.clone(), marks.recovery_point);
         high_watermarks.insert(name, marks.high_watermark);
     }
-    let disk = &*dir.disk;
-    checkpoint::write_offsets(disk, checkpoint::RECOVERY_POINTS, &recovery_points)?;
+    dir.write_offsets(checkpoint::RECOVERY_POINTS, &recovery_points)?;
     log_starts.write(dir)?;
-    checkpoint::write_offsets(disk, checkpoint::CLEANER_OFFSETS, &compacted)?;
-    checkpoint::write_offsets(disk, checkpoint::HIGH_WATERMARKS, &high_watermarks)
+    dir.write_offsets(checkpoint::CLEANER_OFFSETS, &compacted)?;
+    dir.write_offsets(checkpoint::HIGH_WATERMARKS, &high_watermarks)
+}
+
+/// Copies the entries of logs that are about to be renamed to their new names. This also removes
+/// the entries of earlier logs with those names.
+pub(crate) fn copy_entries(dir: &LogDir, renames: &[Rename]) -> Result<(), CheckpointError> {
+    let _writing = dir.checkpointing.lock();
+    log_starts::pin(dir, renames)?;
+    for file in [
+        checkpoint::RECOVERY_POINTS,
+        checkpoint::CLEANER_OFFSETS,
+        checkpoint::HIGH_WATERMARKS,
+    ] {
+        let Some(before) = checkpoint::read_offsets(&*dir.disk, file)? else {
+            continue;
+        };
+        let mut offsets = before.clone();
+        for (from, to) in renames {
+            offsets.remove(to);
+            offsets.extend(before.get(from).map(|offset| (to.clone(), *offset)));
+        }
+        if offsets != before {
+            dir.write_offsets(file, &offsets)?;
+        }
+    }
+    Ok(())
 }
 
 /// Removes [`SUSPECT_MARKER`] when no log is suspect any more. Blocks on the disk.

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_metrics::CleanerSample;
-use ottla_protocol::types::TopicId;
 use ottla_storage::log::OldFiles;
 use ottla_storage::log::compact::{
     Cleanable, CompactionError, CompactionLimits, CompactionStats, compact,
@@ -24,8 +23,10 @@ use rand::rngs::StdRng;
 
 use crate::clock::Clock;
 use crate::flusher::{FlushQueue, Job};
+use crate::following::Key;
 use crate::hold::Hold;
 use crate::live_config::LiveConfig;
+use crate::log_dirs::LogDirs;
 use crate::partition::map::PartitionMap;
 use crate::partition::{Partition, PartitionError};
 use crate::retention::Retention;
@@ -38,37 +39,30 @@ mod pace;
 pub(crate) use pace::Throttle;
 pub use pace::YieldPolicy;
 
-type Id = (TopicId, i32);
-
 /// The reason why an administrator's compaction request was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CompactRefused {
     #[error("there is no such topic on this broker")]
     UnknownTopic,
-    #[error("its cleanup.policy does not contain compact")]
+    #[error("the topic's cleanup.policy does not contain compact")]
     NotCompacted,
     #[error("log.cleaner.enable is false")]
     Disabled,
-}
-
-#[derive(Debug, Default)]
-struct Counters {
-    sample: Mutex<CleanerSample>,
-    /// By the number of the task.
-    max_dirty_percent: Mutex<BTreeMap<usize, u64>>,
 }
 
 /// The state of compaction in one broker.
 pub struct Cleaner {
     partitions: Arc<PartitionMap>,
     live_config: Arc<LiveConfig>,
-    asked: Mutex<BTreeSet<Id>>,
+    requested: Mutex<BTreeSet<Key>>,
     /// The partitions that are being compacted.
-    at_work_on: Mutex<BTreeSet<Id>>,
+    in_progress: Mutex<BTreeSet<Key>>,
     /// The logs that cannot be compacted, with the error.
-    uncleanable: Mutex<BTreeMap<Id, String>>,
-    counters: Counters,
-    /// One for the task of each log directory.
+    uncleanable: Mutex<BTreeMap<Key, String>>,
+    sample: Mutex<CleanerSample>,
+    /// The highest dirty ratio that each cleaner task found in its last scan, by task number.
+    dirty_percents: Mutex<BTreeMap<usize, u64>>,
+    /// The notifiers that wake the cleaner tasks, one for each log directory.
     notifiers: Vec<Arc<Notifier>>,
 }
 
@@ -80,18 +74,19 @@ struct Candidate {
 
 impl Cleaner {
     pub(crate) fn new(
-        partitions: Arc<PartitionMap>,
-        live_config: Arc<LiveConfig>,
-        log_dirs: usize,
+        partitions: &Arc<PartitionMap>,
+        live_config: &Arc<LiveConfig>,
+        log_dirs: &LogDirs,
     ) -> Cleaner {
         Cleaner {
-            notifiers: (0..log_dirs).map(|_| Arc::default()).collect(),
-            partitions,
-            live_config,
-            asked: Mutex::default(),
-            at_work_on: Mutex::default(),
+            notifiers: log_dirs.iter().map(|_| Arc::default()).collect(),
+            partitions: Arc::clone(partitions),
+            live_config: Arc::clone(live_config),
+            requested: Mutex::default(),
+            in_progress: Mutex::default(),
             uncleanable: Mutex::default(),
-            counters: Counters::default(),
+            sample: Mutex::default(),
+            dirty_percents: Mutex::default(),
         }
     }
 
@@ -101,23 +96,24 @@ impl Cleaner {
         if !self.live_config.get().log_cleaner.enable {
             return Err(CompactRefused::Disabled);
         }
-        let hosted = self.partitions.topic(topic);
+        let hosted = self.partitions.topic(topic).filter(|it| !it.is_hidden());
         let hosted = hosted.ok_or(CompactRefused::UnknownTopic)?;
         let partitions: Vec<_> = hosted.partitions.iter().flatten().collect();
-        let compacted = |partition: &&&Arc<Partition>| partition.config().cleanup_policy.compact;
-        if partitions.iter().find(compacted).is_none() {
+        let compacted = |partition: &&Arc<Partition>| partition.config().cleanup_policy.compact;
+        if !partitions.iter().any(compacted) {
             return Err(CompactRefused::NotCompacted);
         }
-        let mut asked = self.asked.lock();
-        asked.extend(partitions.iter().map(|partition| id(partition)));
-        drop(asked);
+        let mut requested = self.requested.lock();
+        requested.extend(partitions.iter().map(|partition| partition.key()));
+        drop(requested);
         self.notifiers.iter().for_each(|notifier| notifier.notify());
         Ok(partitions.len())
     }
 
-    /// Whether the partition is being compacted. Once a move has started, no new round begins.
-    pub fn is_at_work_on(&self, partition: &Partition) -> bool {
-        self.at_work_on.lock().contains(&id(partition))
+    /// Whether the partition is being compacted. Once a move to another log directory has started,
+    /// no new compaction round begins.
+    pub fn is_compacting(&self, partition: &Partition) -> bool {
+        self.in_progress.lock().contains(&partition.key())
     }
 
     fn succeeded(&self, partition: &Partition, stats: &CompactionStats, took: Duration) {
@@ -136,10 +132,10 @@ impl Cleaner {
             tracing::error!(
                 ?partition,
                 batches = stats.unreadable,
-                "batches were kept as they are because their records cannot be read"
+                "compaction kept some batches unchanged because their records cannot be read"
             );
         }
-        let mut sample = self.counters.sample.lock();
+        let mut sample = self.sample.lock();
         sample.rounds += 1;
         sample.read_bytes += stats.read_bytes;
         sample.written_bytes += stats.written_bytes;
@@ -161,37 +157,34 @@ impl Cleaner {
                      requested"
                 );
                 let mut uncleanable = self.uncleanable.lock();
-                uncleanable.insert(id(partition), error.to_string());
+                uncleanable.insert(partition.key(), error.to_string());
             }
             _ => {
                 tracing::warn!(?partition, %error, "compaction of a log failed and will be retried")
             }
         }
-        self.counters.sample.lock().failures += 1;
+        self.sample.lock().failures += 1;
     }
 
     /// Returns the logs that are marked as uncleanable, with their errors.
-    pub fn uncleanable(&self) -> BTreeMap<Id, String> {
+    pub fn uncleanable(&self) -> BTreeMap<Key, String> {
         self.uncleanable.lock().clone()
     }
 
-    fn max_dirty_percent(&self) -> u64 {
-        let all = self.counters.max_dirty_percent.lock();
-        all.values().copied().max().unwrap_or(0)
-    }
-
     pub fn sample(&self) -> CleanerSample {
+        let dirtiest = self.dirty_percents.lock().values().copied().max();
         CleanerSample {
             uncleanable: self.uncleanable.lock().len() as u64,
-            max_dirty_percent: self.max_dirty_percent(),
-            ..*self.counters.sample.lock()
+            max_dirty_percent: dirtiest.unwrap_or(0),
+            ..*self.sample.lock()
         }
     }
 }
 
-/// Compacts the logs in its scope that are due or were asked for.
+/// The task that compacts the logs of its directories, when they are due or an administrator has
+/// requested it.
 pub struct CleanerTask {
-    /// The number of its first log directory.
+    /// The index of the task's first log directory, which identifies the task.
     pub(crate) number: usize,
     pub(crate) logs: ScopedLogs,
     pub(crate) cleaner: Arc<Cleaner>,
@@ -208,7 +201,7 @@ impl Task for CleanerTask {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         let config = self.live_config.get();
         if config.log_cleaner.enable && config.log_cleaner.threads > 0 {
-            self.compact_asked(executor);
+            self.compact_requested(executor);
             for candidate in self.candidates() {
                 if executor.is_stopping() {
                     break;
@@ -233,11 +226,14 @@ impl Task for CleanerTask {
 }
 
 impl CleanerTask {
-    fn compact_asked(&self, executor: &dyn Executor) {
-        for partition in self.take_asked() {
-            self.cleaner.uncleanable.lock().remove(&id(&partition));
+    fn compact_requested(&self, executor: &dyn Executor) {
+        for partition in self.take_requested() {
+            self.cleaner.uncleanable.lock().remove(&partition.key());
             if let Err(error) = self.seal(&partition) {
-                tracing::warn!(?partition, %error, "could not roll the active segment of a log before compacting it");
+                tracing::warn!(
+                    ?partition, %error,
+                    "could not roll the active segment of a log before compacting it"
+                );
             }
             self.compact_fully(&partition, executor);
         }
@@ -245,9 +241,9 @@ impl CleanerTask {
 
     /// Takes the compaction requests for partitions in `scope`, and drops those for partitions that
     /// are no longer hosted.
-    fn take_asked(&self) -> Vec<Arc<Partition>> {
+    fn take_requested(&self) -> Vec<Arc<Partition>> {
         let mut taken = Vec::new();
-        self.cleaner.asked.lock().retain(|id| {
+        self.cleaner.requested.lock().retain(|id| {
             let partition = self.logs.all_partitions.get_by_id(*id);
             let stays = partition
                 .as_ref()
@@ -261,9 +257,10 @@ impl CleanerTask {
     /// Returns the logs that are due for compaction, dirtiest first.
     fn candidates(&self) -> Vec<Candidate> {
         let now_ms = self.clock.wall_ms();
-        let (mut due, mut dirtiest) = (Vec::new(), 0.0f64);
+        let mut due = Vec::new();
+        let mut dirtiest = 0.0f64;
         for partition in compacted(&self.logs) {
-            let Some(cleanable) = self.look(&partition, now_ms) else {
+            let Some(cleanable) = self.cleanable_range(&partition, now_ms) else {
                 continue;
             };
             let ratio = cleanable.dirty_ratio();
@@ -277,18 +274,25 @@ impl CleanerTask {
             .lock()
             .retain(|id, _| self.logs.all_partitions.get_by_id(*id).is_some());
         let percent = (dirtiest * 100.0) as u64;
-        let mut all = self.cleaner.counters.max_dirty_percent.lock();
-        all.insert(self.number, percent);
-        drop(all);
+        self.cleaner
+            .dirty_percents
+            .lock()
+            .insert(self.number, percent);
         due.sort_by(|a, b| b.ratio.total_cmp(&a.ratio));
         due
     }
 
     /// Returns the log's cleanable range, or `None` if the log is not compacted or cannot be
     /// cleaned now.
-    fn look(&self, partition: &Arc<Partition>, now_ms: i64) -> Option<Cleanable> {
+    fn cleanable_range(&self, partition: &Arc<Partition>, now_ms: i64) -> Option<Cleanable> {
         // Records that are compacted away while the log is being moved could reappear in the copy.
-        if self.cleaner.uncleanable.lock().contains_key(&id(partition)) || partition.is_moving() {
+        if self
+            .cleaner
+            .uncleanable
+            .lock()
+            .contains_key(&partition.key())
+            || partition.is_moving()
+        {
             return None;
         }
         match partition.cleanable(self.hold.on(partition), now_ms) {
@@ -310,15 +314,15 @@ impl CleanerTask {
     fn compact_fully(&self, partition: &Arc<Partition>, executor: &dyn Executor) {
         // Register before checking whether the log is being moved. The mover does these two steps
         // in the opposite order.
-        self.cleaner.at_work_on.lock().insert(id(partition));
+        self.cleaner.in_progress.lock().insert(partition.key());
         self.compact_rounds(partition, executor);
-        self.cleaner.at_work_on.lock().remove(&id(partition));
+        self.cleaner.in_progress.lock().remove(&partition.key());
     }
 
     fn compact_rounds(&self, partition: &Arc<Partition>, executor: &dyn Executor) {
         loop {
             let now_ms = self.clock.wall_ms();
-            let Some(cleanable) = self.look(partition, now_ms) else {
+            let Some(cleanable) = self.cleanable_range(partition, now_ms) else {
                 return;
             };
             if cleanable.dirty_bytes == 0 {
@@ -340,12 +344,12 @@ impl CleanerTask {
     ) -> Result<CompactionStats, CompactionError> {
         let config = self.live_config.get();
         let topic = partition.config();
-        // The tasks of all directories share what the configuration allows.
+        // The cleaner tasks of all directories share the configured memory and I/O rate equally.
         let threads = self.logs.all_dirs.iter().len();
         let limits = CompactionLimits {
             map_memory_bytes: config.log_cleaner.dedupe_buffer_size / threads,
             map_load_factor: config.log_cleaner.io_buffer_load_factor,
-            // The size is split between a read buffer and a write buffer.
+            // `log.cleaner.io.buffer.size` is split between a read buffer and a write buffer.
             io_buffer_bytes: config.log_cleaner.io_buffer_size / 2,
             delete_retention_ms: topic.delete_retention_ms,
             now_ms: self.clock.wall_ms(),
@@ -354,11 +358,10 @@ impl CleanerTask {
         let began = self.clock.now();
         let share = config.log_cleaner.io_max_bytes_per_second / threads as f64;
         let mut throttle = Throttle::new(share, began);
-        let courtesy = YieldPolicy::default();
+        let yield_policy = YieldPolicy::default();
         let mut pace = |bytes| {
-            courtesy.let_others_run(&*self.clock);
-            let wait = throttle.passed(bytes, self.clock.now());
-            (wait.is_zero() || executor.sleep(wait)) && !executor.is_stopping()
+            yield_policy.let_others_run(&*self.clock);
+            throttle.wait(bytes, &*self.clock, executor)
         };
         let delay = Duration::from_millis(topic.file_delete_delay_ms.unsigned_abs());
         let mut old_files = |old: OldFiles| {
@@ -406,10 +409,6 @@ fn compacted(logs: &ScopedLogs) -> Vec<Arc<Partition>> {
         here.take_while(|one| one.config().cleanup_policy.compact)
     });
     partitions.cloned().collect()
-}
-
-fn id(partition: &Partition) -> Id {
-    (partition.topic_id, partition.index)
 }
 
 #[cfg(test)]

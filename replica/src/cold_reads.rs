@@ -25,18 +25,18 @@ pub struct ColdReads {
 }
 
 struct Queue {
-    lines: Vec<Line>,
+    lines: Vec<DirQueue>,
     /// The maximum number of threads that one directory's queue may occupy.
     share: usize,
     /// The queue to poll first, for round-robin order.
     next: usize,
-    /// The number of wake-ups that found work only in queues at their thread limit. As many jobs
-    /// still need a wake-up.
+    /// The number of wake-ups that were used up without starting a read, because every queue with
+    /// work was at its thread limit. Each is repeated when a read finishes.
     owed: usize,
 }
 
 #[derive(Default)]
-struct Line {
+struct DirQueue {
     jobs: VecDeque<Job>,
     running: usize,
 }
@@ -83,22 +83,18 @@ impl Drop for Running<'_> {
 }
 
 impl ColdReads {
-    pub fn new(lines: usize) -> ColdReads {
+    /// Creates `lines` queues, each of which may occupy at most `share` threads.
+    pub fn new(lines: usize, share: usize) -> ColdReads {
         ColdReads {
             queue: Mutex::new(Queue {
-                lines: (0..lines).map(|_| Line::default()).collect(),
-                share: usize::MAX,
+                lines: (0..lines).map(|_| DirQueue::default()).collect(),
+                share,
                 next: 0,
                 owed: 0,
             }),
             is_served: AtomicBool::new(false),
             notifier: Arc::default(),
         }
-    }
-
-    /// Sets the maximum number of threads that one directory's queue may occupy.
-    pub fn bound(&self, share: usize) {
-        self.queue.lock().share = share.max(1);
     }
 
     /// Switches to queued reads. The caller must run [`ColdReads::run_one`] each time the returned
@@ -130,15 +126,15 @@ impl ColdReads {
     }
 }
 
-/// Runs one read at a time. Several of them may share the queues.
+/// The task that runs queued cold reads, one at a time. Several such tasks may share the queues.
 pub struct ColdReadTask {
-    pub(crate) reads: Arc<ColdReads>,
+    pub(crate) cold_reads: Arc<ColdReads>,
     pub(crate) notifier: Arc<Notifier>,
 }
 
 impl Task for ColdReadTask {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
-        self.reads.run_one().then(|| executor.now())
+        self.cold_reads.run_one().then(|| executor.now())
     }
 
     fn notifier(&self) -> Option<Arc<Notifier>> {
@@ -156,8 +152,7 @@ mod tests {
 
     #[test]
     fn a_line_that_hangs_keeps_no_more_threads_than_its_share() {
-        let reads = Arc::new(ColdReads::new(2));
-        reads.bound(1);
+        let reads = Arc::new(ColdReads::new(2, 1));
         let notifier = reads.serve();
         let done = Arc::new(AtomicUsize::new(0));
         let other_threads = Arc::clone(&reads);
@@ -185,8 +180,7 @@ mod tests {
     #[test]
     fn under_any_schedule_every_read_is_carried_out() {
         explore(|| {
-            let reads = Arc::new(ColdReads::new(2));
-            reads.bound(1);
+            let reads = Arc::new(ColdReads::new(2, 1));
             let notifier = reads.serve();
             // Each notification gets one call on a thread of its own. If one is missing, the
             // dispatcher waits forever, which counts as a deadlock.

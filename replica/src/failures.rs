@@ -22,7 +22,8 @@ pub(crate) struct DirFailures {
 }
 
 impl DirFailures {
-    /// From now on the directories report here. They hold weak references, to avoid a cycle.
+    /// Registers this handler with every log directory. The directories hold weak references, to
+    /// avoid a cycle.
     pub(crate) fn watch(self: &Arc<Self>) {
         for dir in self.log_dirs.iter() {
             let failures = Arc::downgrade(self);
@@ -45,8 +46,8 @@ impl DirFailures {
             (Trouble::Suspected, _) => dir.examine(),
             (Trouble::DiskStalled, _) => dir.await_answer(),
         });
-        // Run it first: the probe that ends the rejection of requests must not wait behind the
-        // disk's backlog.
+        // Queue the job at the front: the probe that ends the rejection of requests must not wait
+        // behind the disk's backlog.
         self.flush.push_first(Job::Call { place, work });
     }
 

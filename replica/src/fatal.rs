@@ -1,4 +1,4 @@
-//! The error after which the broker cannot go on.
+//! The fatal error that makes the broker shut down.
 
 use std::sync::{Arc, OnceLock};
 
@@ -23,7 +23,7 @@ impl FatalError {
         self.reason.get().map(String::as_str)
     }
 
-    /// It is notified once, when the reason is set.
+    /// Returns the notifier that is notified once, when the reason is set.
     pub fn notifier(&self) -> Arc<Notifier> {
         Arc::clone(&self.notifier)
     }

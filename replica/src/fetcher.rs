@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use ottla_controller::record::BrokerEpoch;
 use ottla_protocol::batch::{RecordBatch, RecordBatchView};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::Objection;
@@ -29,12 +28,17 @@ use ottla_protocol::private_tags::{APPEND_TIMES_TAG, OBJECTIONS_TAG, REMOVALS_TA
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::{AppendTimeMetadata, Removals};
 
-use crate::following::Key;
+use crate::clock::Clock;
+use crate::flusher::FlushQueue;
+use crate::following::{Following, Key};
 use crate::isr_changes::SILENT_FETCHES;
-use crate::manager::ReplicaManager;
+use crate::live_config::LiveConfig;
+use crate::log_starts::LogStarts;
+use crate::metadata::MetadataCache;
 use crate::partition::{
     Divergence, FollowFrom, LeaderOffsets, Partition, PartitionError, Truncation,
 };
+use crate::throttle::{COMPACTED_PAUSE_MAX, Throttles};
 
 /// The Fetch version that followers use. It has topic ids and the follower's broker epoch.
 pub const FETCH_VERSION: i16 = 17;
@@ -47,14 +51,28 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// A leader does not compact past a follower that has made progress within this time.
 const COPY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
+/// The parts of the broker that a replica fetcher works on.
+#[derive(Clone)]
+pub struct FetcherParts {
+    pub node_id: BrokerId,
+    pub live_config: Arc<LiveConfig>,
+    pub clock: Arc<dyn Clock>,
+    pub following: Arc<Following>,
+    pub(crate) metadata: Arc<MetadataCache>,
+    pub(crate) flush: Arc<FlushQueue>,
+    pub(crate) log_starts: Arc<LogStarts>,
+    pub(crate) throttles: Arc<Throttles>,
+}
+
 struct Followed {
     partition: Arc<Partition>,
     /// The fetch position that the leader's session has for this partition.
-    told: Option<FollowFrom>,
+    sent: Option<FollowFrom>,
     paused_until: Option<Instant>,
     /// The log was truncated fully, and its new log start offset is not checkpointed yet.
     is_start_unsaved: bool,
-    /// Set if this replica has committed records that the leader lacks.
+    /// Set if this replica has refused to truncate committed records that the leader lacks. It is
+    /// sent to the leader with the next request.
     objection: Option<Objection>,
     /// The leader epoch and send time of the last request that returned records.
     copied_at: Option<(LeaderEpoch, Instant)>,
@@ -73,7 +91,7 @@ pub struct Fetcher {
     left: BTreeSet<Key>,
     version: u64,
     /// The log ends from the last response, which must be flushed before the next request.
-    unkept: Vec<(Arc<Partition>, Offset)>,
+    unflushed: Vec<(Arc<Partition>, Offset)>,
     /// The time at which the last request was sent.
     asked_at: Option<Instant>,
 }
@@ -88,7 +106,7 @@ impl Fetcher {
             moved: BTreeSet::new(),
             left: BTreeSet::new(),
             version: 0,
-            unkept: Vec::new(),
+            unflushed: Vec::new(),
             asked_at: None,
         }
     }
@@ -99,39 +117,45 @@ impl Fetcher {
         self.session_epoch = 0;
         self.left.clear();
         for (key, followed) in &mut self.followed {
-            followed.told = None;
+            followed.sent = None;
             self.moved.insert(*key);
         }
     }
 
     /// Returns the appends from the last response that are not flushed yet. The next request must
     /// wait for them.
-    pub fn unkept(&mut self) -> &[(Arc<Partition>, Offset)] {
+    pub fn unflushed(&mut self) -> &[(Arc<Partition>, Offset)] {
         let pending = |(partition, end): &(Arc<Partition>, Offset)| {
             matches!(partition.is_flushed(*end), Ok(false))
         };
-        self.unkept.retain(pending);
-        &self.unkept
+        self.unflushed.retain(pending);
+        &self.unflushed
     }
 
     /// Builds the next Fetch request, or returns `None` while there is nothing to fetch from this
     /// leader.
-    pub fn request(&mut self, replicas: &ReplicaManager, now: Instant) -> Option<FetchRequest> {
-        self.look_again(replicas, now);
-        self.save_log_starts(replicas, now);
+    pub fn request(&mut self, parts: &FetcherParts, now: Instant) -> Option<FetchRequest> {
+        self.refresh(parts, now);
+        self.save_log_starts(parts, now);
         if self.followed.is_empty() {
             return None;
         }
-        let config = replicas.live_config();
-        let epoch = registration(replicas).unwrap_or(BrokerEpoch(-1));
-        let topics = self.news(limit(config.replication.fetch_max_bytes), now);
+        let config = parts.live_config.get();
+        if let Some(rate) = config.replication.follower_rate {
+            self.pause_throttled(parts, rate, now);
+        }
+        let epoch = parts.metadata.broker_epoch(parts.node_id);
+        let topics = self.changed_partitions(limit(config.replication.fetch_max_bytes), now);
         let forgotten = self.forgotten();
         // The leader would answer an empty request immediately.
-        if topics.is_empty() && self.session_epoch == 0 {
+        let is_session_empty = || self.followed.values().all(|one| one.sent.is_none());
+        if topics.is_empty()
+            && (self.session_epoch == 0 || forgotten.is_empty() && is_session_empty())
+        {
             return None;
         }
         let replica = ReplicaState::default()
-            .with_replica_id(WireBrokerId(replicas.node_id.0))
+            .with_replica_id(WireBrokerId(parts.node_id.0))
             .with_replica_epoch(epoch.0);
         self.asked_at = Some(now);
         Some(
@@ -148,24 +172,53 @@ impl Fetcher {
         )
     }
 
+    /// Pauses the replicas that are listed as throttled and are not in sync, while the budget of
+    /// `follower.replication.throttled.rate` is spent.
+    fn pause_throttled(&mut self, parts: &FetcherParts, rate: u64, now: Instant) {
+        let Some(wait) = parts.throttles.follower.wait(rate, 0, now) else {
+            return;
+        };
+        let image = parts.metadata.image();
+        let me = parts.node_id;
+        for (key, followed) in &mut self.followed {
+            let partition = &followed.partition;
+            let assigned = image.topics.partition(key.0, key.1);
+            if followed.paused_until.is_some() || assigned.is_none_or(|p| p.isr.contains(&me)) {
+                continue;
+            }
+            let config = partition.config();
+            let is_late = |(_, at)| now >= at + COMPACTED_PAUSE_MAX;
+            let is_overdue =
+                config.cleanup_policy.compact && followed.copied_at.is_some_and(is_late);
+            if config.follower_throttled.contains(key.1, me) && !is_overdue {
+                // The lag is unknown until the leader has responded once.
+                let lag = partition.behind().max(1);
+                parts.throttles.note_lag(partition, me, lag, false, now);
+                followed.paused_until = Some(now + wait);
+                self.moved.insert(*key);
+            }
+        }
+    }
+
     /// Checkpoints the log start offsets of fully truncated replicas before they accept records,
     /// because recovery truncates a log that starts above every checkpointed offset. Blocks on disk
     /// I/O.
-    fn save_log_starts(&mut self, replicas: &ReplicaManager, now: Instant) {
+    fn save_log_starts(&mut self, parts: &FetcherParts, now: Instant) {
         let mut saved = BTreeMap::new();
         let is_due = |one: &&mut Followed| one.is_start_unsaved && one.paused_until.is_none();
         for followed in self.followed.values_mut().filter(is_due) {
             let dir = followed.partition.log_dir();
-            let write = || replicas.log_starts.write(&dir).is_ok();
-            match *saved.entry(Arc::clone(&dir.path)).or_insert_with(write) {
-                true => followed.is_start_unsaved = false,
-                false => followed.paused_until = Some(now + BACKOFF),
+            let write = || parts.log_starts.write(&dir).is_ok();
+            if *saved.entry(Arc::clone(&dir.path)).or_insert_with(write) {
+                followed.is_start_unsaved = false
+            } else {
+                followed.paused_until = Some(now + BACKOFF)
             }
         }
     }
 
     /// Returns the partitions whose fetch position the session does not have yet.
-    fn news(&mut self, max_bytes: i32, now: Instant) -> Vec<FetchTopic> {
+    fn changed_partitions(&mut self, max_bytes: i32, now: Instant) -> Vec<FetchTopic> {
         let mut topics = BTreeMap::<TopicId, Vec<FetchPartition>>::new();
         for key in std::mem::take(&mut self.moved) {
             let Some(followed) = self.followed.get_mut(&key) else {
@@ -173,7 +226,7 @@ impl Fetcher {
             };
             let from = followed.partition.follow_from();
             if followed.paused_until.is_some() || from.is_none() {
-                if followed.told.take().is_some() {
+                if followed.sent.take().is_some() {
                     self.left.insert(key);
                 }
                 if from.is_none() {
@@ -181,10 +234,10 @@ impl Fetcher {
                 }
                 continue;
             }
-            let Some(from) = from.filter(|from| followed.told != Some(*from)) else {
+            let Some(from) = from.filter(|from| followed.sent != Some(*from)) else {
                 continue;
             };
-            followed.told = Some(from);
+            followed.sent = Some(from);
             self.left.remove(&key);
             let asked = FetchPartition::default()
                 .with_partition(key.1)
@@ -246,24 +299,25 @@ impl Fetcher {
     }
 
     /// Picks up metadata changes, and resumes the partitions whose backoff has ended.
-    fn look_again(&mut self, replicas: &ReplicaManager, now: Instant) {
+    fn refresh(&mut self, parts: &FetcherParts, now: Instant) {
         for (key, followed) in &mut self.followed {
             if followed.paused_until.is_some_and(|until| until <= now) {
                 followed.paused_until = None;
                 self.moved.insert(*key);
             }
         }
-        let version = replicas.following.version();
+        let version = parts.following.version();
         if version == self.version {
             return;
         }
         self.version = version;
-        let now_followed = replicas.following.of(self.leader);
-        let (left, moved) = (&mut self.left, &mut self.moved);
+        let now_followed = parts.following.of(self.leader);
+        let left = &mut self.left;
+        let moved = &mut self.moved;
         self.followed.retain(|key, followed| {
             let stays = now_followed.get(key);
             let stays = stays.is_some_and(|partition| Arc::ptr_eq(partition, &followed.partition));
-            if !stays && followed.told.is_some() {
+            if !stays && followed.sent.is_some() {
                 left.insert(*key);
             }
             stays
@@ -272,7 +326,7 @@ impl Fetcher {
             moved.insert(key);
             self.followed.entry(key).or_insert_with(|| Followed {
                 partition,
-                told: None,
+                sent: None,
                 paused_until: None,
                 is_start_unsaved: false,
                 objection: None,
@@ -286,7 +340,7 @@ impl Fetcher {
     /// [`Fetcher::log_start_request`].
     pub fn received(
         &mut self,
-        replicas: &ReplicaManager,
+        parts: &FetcherParts,
         response: FetchResponse,
         times: (Instant, i64),
     ) -> Vec<Key> {
@@ -311,6 +365,7 @@ impl Fetcher {
             self.reconnected();
         }
         let mut lost = Vec::new();
+        let throttled_rate = parts.live_config.get().replication.follower_rate;
         for topic in response.responses {
             for data in topic.partitions {
                 let key = (TopicId(topic.topic_id), data.partition_index);
@@ -318,11 +373,22 @@ impl Fetcher {
                 let Some(followed) = self.followed.get_mut(&key) else {
                     continue;
                 };
-                let Some(told) = followed.told else { continue };
+                let Some(sent) = followed.sent else { continue };
                 let partition = Arc::clone(&followed.partition);
+                if let (Some(rate), Some(records)) = (throttled_rate, &data.records)
+                    && partition
+                        .config()
+                        .follower_throttled
+                        .contains(key.1, parts.node_id)
+                {
+                    parts
+                        .throttles
+                        .follower
+                        .spend(rate, records.len() as u64, times.0);
+                }
                 let asked_at = self.asked_at.unwrap_or(times.0);
-                match take(replicas, followed, (told, asked_at), data, times) {
-                    Ok(Some(end)) => self.unkept.push((partition, end)),
+                match take(parts, followed, sent, asked_at, data, times) {
+                    Ok(Some(end)) => self.unflushed.push((partition, end)),
                     Ok(None) => {}
                     Err(Refused::Lost) => lost.push(key),
                     Err(refused) => {
@@ -332,7 +398,7 @@ impl Fetcher {
                             "could not replicate a partition; backing off"
                         );
                         followed.paused_until =
-                            Some(times.0 + backoff(replicas, &partition, &refused));
+                            Some(times.0 + backoff(parts, &partition, &refused));
                     }
                 }
             }
@@ -345,7 +411,7 @@ impl Fetcher {
         let followed = self.followed.get(key)?;
         let partition = ListOffsetsPartition::default()
             .with_partition_index(key.1)
-            .with_current_leader_epoch(followed.told?.leader_epoch.0)
+            .with_current_leader_epoch(followed.sent?.leader_epoch.0)
             .with_timestamp(EARLIEST);
         let name = StrBytes::from_string(followed.partition.topic.to_string());
         let topic = ListOffsetsTopic::default()
@@ -366,15 +432,22 @@ impl Fetcher {
         let (Some(followed), Some(answer)) = (self.followed.get_mut(&key), answer) else {
             return;
         };
-        let told = followed.told.map(|from| from.leader_epoch);
-        let (partition, offset) = (&followed.partition, Offset(answer.offset));
+        let sent = followed.sent.map(|from| from.leader_epoch);
+        let partition = &followed.partition;
+        let offset = Offset(answer.offset);
         followed.is_start_unsaved = true;
-        match partition.truncate_fully_and_start_at(told.unwrap_or(LeaderEpoch::NONE), offset) {
+        match partition.truncate_fully_and_start_at(sent.unwrap_or(LeaderEpoch::NONE), offset) {
             Ok(()) => {
-                tracing::info!(?partition, %offset, "truncated fully, to the leader's log start")
+                tracing::info!(
+                    ?partition, %offset,
+                    "truncated the log fully, to the leader's log start offset"
+                )
             }
             Err(error) => {
-                tracing::warn!(?partition, %error, "could not truncate the log fully to the leader's log start offset")
+                tracing::warn!(
+                    ?partition, %error,
+                    "could not truncate the log fully to the leader's log start offset"
+                )
             }
         }
         self.moved.insert(key);
@@ -384,22 +457,17 @@ impl Fetcher {
 /// Returns the backoff after an error. A replica whose disk is full stops fetching until the leader
 /// has shrunk the ISR. If it kept fetching, producers would wait for it until
 /// `replica.lag.time.max.ms` expires.
-fn backoff(replicas: &ReplicaManager, partition: &Partition, refused: &Refused) -> Duration {
+fn backoff(parts: &FetcherParts, partition: &Partition, refused: &Refused) -> Duration {
     let is_unwritten = matches!(refused, Refused::Here(PartitionError::Append(_)));
     if !is_unwritten || partition.log_dir().space.room().takes_records() {
         return BACKOFF;
     }
-    let wait_ms = replicas.live_config().replication.fetch_wait_max_ms;
+    let wait_ms = parts.live_config.get().replication.fetch_wait_max_ms;
     Duration::from_millis(wait_ms) * (SILENT_FETCHES + 2)
 }
 
 fn limit(bytes: u64) -> i32 {
     i32::try_from(bytes).unwrap_or(i32::MAX)
-}
-
-fn registration(replicas: &ReplicaManager) -> Option<BrokerEpoch> {
-    let image = replicas.metadata.image();
-    Some(image.brokers.get(replicas.node_id)?.epoch)
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -417,9 +485,10 @@ enum Refused {
 /// Processes one partition of a Fetch response. Returns the end offset of the appended records if
 /// they must be flushed before they are acknowledged.
 fn take(
-    replicas: &ReplicaManager,
+    parts: &FetcherParts,
     followed: &mut Followed,
-    (told, asked_at): (FollowFrom, Instant),
+    sent: FollowFrom,
+    asked_at: Instant,
     mut data: PartitionData,
     times: (Instant, i64),
 ) -> Result<Option<Offset>, Refused> {
@@ -428,10 +497,8 @@ fn take(
         ErrorCode::OFFSET_OUT_OF_RANGE => return Err(Refused::Lost),
         error => return Err(Refused::ByLeader(error)),
     }
-    let diverging = &data.diverging_epoch;
-    if diverging.end_offset >= 0 {
-        let theirs = (LeaderEpoch(diverging.epoch), Offset(diverging.end_offset));
-        diverge(replicas, followed, told.leader_epoch, theirs, times.1)?;
+    if data.diverging_epoch.end_offset >= 0 {
+        diverge(parts, followed, sent.leader_epoch, &data, times.1)?;
         return Ok(None);
     }
     followed.objection = None;
@@ -449,7 +516,7 @@ fn take(
         .last()
         .map(|last| last.header().last_offset().next());
     if end.is_some() {
-        let is_recent = |(epoch, at)| epoch == told.leader_epoch && times.0 < at + COPY_PAUSE_MAX;
+        let is_recent = |(epoch, at)| epoch == sent.leader_epoch && times.0 < at + COPY_PAUSE_MAX;
         if !followed.copied_at.is_some_and(is_recent)
             && partition.may_miss_deletions(&leader, times.1)?
         {
@@ -460,11 +527,11 @@ fn take(
             );
             return Err(Refused::Lost);
         }
-        followed.copied_at = Some((told.leader_epoch, asked_at));
+        followed.copied_at = Some((sent.leader_epoch, asked_at));
     }
-    let mut done = partition.append_as_follower(told.leader_epoch, batches, leader, times)?;
+    let mut done = partition.append_as_follower(sent.leader_epoch, batches, leader, times)?;
     let error = done.error.take();
-    replicas.flush.arrange_replicated(partition, done);
+    parts.flush.arrange_replicated(partition, done);
     if let Some(error) = error {
         return Err(error.into());
     }
@@ -475,19 +542,20 @@ fn take(
 
 /// Truncates the log to the point where it diverges from that of the leader of `leader_epoch`.
 fn diverge(
-    replicas: &ReplicaManager,
+    parts: &FetcherParts,
     followed: &mut Followed,
     leader_epoch: LeaderEpoch,
-    (epoch, end_offset): (LeaderEpoch, Offset),
+    data: &PartitionData,
     now_ms: i64,
 ) -> Result<(), PartitionError> {
-    let (partition, image) = (&followed.partition, replicas.metadata.image());
+    let partition = &followed.partition;
+    let image = parts.metadata.image();
     let objection = followed
         .objection
         .filter(|one| one.leader_epoch == leader_epoch);
     let divergence = Divergence {
-        epoch,
-        end_offset,
+        epoch: LeaderEpoch(data.diverging_epoch.epoch),
+        end_offset: Offset(data.diverging_epoch.end_offset),
         overruled: objection.map(|one| one.offset),
         unsafe_election: image
             .topics
@@ -497,7 +565,10 @@ fn diverge(
     followed.objection = None;
     match truncation {
         Truncation::Done(offset) => {
-            tracing::info!(?partition, %offset, "truncated the log to where it diverges");
+            tracing::info!(
+                ?partition, %offset,
+                "truncated the log to the offset where it diverges from the leader's log"
+            );
         }
         Truncation::Quarantined(offset, folder) => {
             let dir = partition.log_dir();
@@ -519,15 +590,16 @@ fn diverge(
                 leader_epoch,
                 offset,
             });
-            // The next request must name the partition again.
-            followed.told = None;
+            // The next Fetch request must list the partition again, to carry the objection.
+            followed.sent = None;
         }
     }
     Ok(())
 }
 
 fn batches(records: Bytes) -> Result<Vec<RecordBatch>, Refused> {
-    let (mut rest, mut sizes) = (&records[..], Vec::new());
+    let mut rest = &records[..];
+    let mut sizes = Vec::new();
     while !rest.is_empty() {
         let view = RecordBatchView::parse(rest).map_err(|_| Refused::Damaged)?;
         if !view.crc_is_valid() {
@@ -538,12 +610,8 @@ fn batches(records: Bytes) -> Result<Vec<RecordBatch>, Refused> {
     }
     // This does not copy if the response has records for only one partition.
     let mut rest = BytesMut::from(records);
-    let cut = |size: usize| batch(rest.split_to(size));
+    let cut = |size| RecordBatch::from_bytes(rest.split_to(size)).map_err(|_| Refused::Damaged);
     sizes.into_iter().map(cut).collect()
-}
-
-fn batch(bytes: BytesMut) -> Result<RecordBatch, Refused> {
-    RecordBatch::from_bytes(bytes).map_err(|_| Refused::Damaged)
 }
 
 #[cfg(test)]
@@ -568,7 +636,7 @@ mod tests {
         let (replicas, partition) = (&test.replicas, test.partition("t", 0));
         let (leader, now) = (BrokerId(9), replicas.clock.now());
         let mut role = assignment(
-            replicas,
+            replicas.node_id,
             &test.image().topics.by_name("t").unwrap().partitions[0],
         );
         (role.leader, role.leader_epoch) = (leader, epoch);
@@ -577,7 +645,7 @@ mod tests {
         partition.assign(role, now);
         replicas.following.set(&partition, Some(leader));
         let mut fetcher = Fetcher::new(leader);
-        fetcher.request(replicas, now).unwrap();
+        fetcher.request(&replicas.fetcher_parts(), now).unwrap();
         (partition, fetcher)
     }
 
@@ -600,14 +668,18 @@ mod tests {
         let response = FetchResponse::default()
             .with_session_id(1)
             .with_responses(vec![topic]);
-        fetcher.received(&test.replicas, response, (test.replicas.clock.now(), 1));
-        assert_eq!(fetcher.unkept().len(), 1);
+        fetcher.received(
+            &test.replicas.fetcher_parts(),
+            response,
+            (test.replicas.clock.now(), 1),
+        );
+        assert_eq!(fetcher.unflushed().len(), 1);
         // The fetcher for the next leader would truncate like this.
         partition
             .truncate_fully_and_start_at(epoch, Offset(0))
             .unwrap();
         test.settle();
-        assert!(fetcher.unkept().is_empty());
+        assert!(fetcher.unflushed().is_empty());
     }
 
     #[test]
@@ -621,7 +693,7 @@ mod tests {
             (partition.topic_id, 0),
             ListOffsetsResponse::default().with_topics(vec![topic]),
         );
-        fetcher.request(replicas, now).unwrap();
+        fetcher.request(&replicas.fetcher_parts(), now).unwrap();
         let batch = one_record(Offset(400), epoch);
         let marks = LeaderOffsets {
             high_watermark: Offset(400),

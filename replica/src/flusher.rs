@@ -23,7 +23,7 @@ mod task;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_metrics::Metrics;
@@ -34,14 +34,14 @@ use crate::clock::Clock;
 use crate::log_dirs::{LogDir, LogDirs};
 use crate::partition::state::FlushDue;
 use crate::partition::{Flush, Partition, PartitionWriteBack, Replicated};
-use crate::sync::{AtomicUsize, Mutex};
+use crate::sync::Mutex;
 use crate::task::Notifier;
 use journal::Due;
 use queue::Queue;
 pub use task::{FlushTask, WriteBackTask};
 
 /// The minimum interval between warnings about a lack of file descriptors or disk space.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const WARN_EVERY: Duration = Duration::from_secs(10);
 
 /// Work that may block on the disk.
 pub enum Job {
@@ -69,15 +69,15 @@ pub enum Job {
 
 /// The jobs of one log directory.
 #[derive(Default)]
-struct Line {
+struct DirQueue {
     queue: Mutex<Queue>,
     due: Mutex<Due>,
     /// The number of running flushes that sync their own files instead of the journal.
-    own_syncs: std::sync::atomic::AtomicUsize,
+    own_syncs: AtomicUsize,
     write_backs: Mutex<VecDeque<(Arc<Partition>, PartitionWriteBack)>>,
     notifier: Arc<Notifier>,
     /// It is set once a task serves `write_backs`. Until then the caller does the work.
-    has_write_back_task: std::sync::atomic::AtomicBool,
+    has_write_back_task: AtomicBool,
     write_back_notifier: Arc<Notifier>,
 }
 
@@ -85,28 +85,34 @@ struct Line {
 pub struct FlushQueue {
     /// One queue per directory, in order. With several directories, an extra last queue belongs to
     /// none.
-    lines: Vec<Line>,
+    lines: Vec<DirQueue>,
     dirs: LogDirs,
-    /// The number of threads that serve each queue.
-    threads: AtomicUsize,
+    /// The number of threads that serve each log directory's queue.
+    pub threads: usize,
     /// The time of the last warning about a lack of file descriptors or disk space.
-    told_scarce: Mutex<Option<Instant>>,
+    last_warning: Mutex<Option<Instant>>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
 }
 
 impl FlushQueue {
     /// Creates the queues. The clock is used only for metrics.
-    pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>, dirs: &LogDirs) -> FlushQueue {
-        let lines = match dirs.are_several() {
-            true => dirs.iter().len() + 1,
-            false => 1,
+    pub fn new(
+        clock: Arc<dyn Clock>,
+        metrics: Arc<Metrics>,
+        dirs: &LogDirs,
+        threads: usize,
+    ) -> FlushQueue {
+        let lines = if dirs.are_several() {
+            dirs.iter().len() + 1
+        } else {
+            1
         };
         FlushQueue {
-            lines: (0..lines).map(|_| Line::default()).collect(),
+            lines: (0..lines).map(|_| DirQueue::default()).collect(),
             dirs: dirs.clone(),
-            threads: AtomicUsize::new(1),
-            told_scarce: Mutex::new(None),
+            threads,
+            last_warning: Mutex::new(None),
             clock,
             metrics,
         }
@@ -116,11 +122,6 @@ impl FlushQueue {
     /// there are several directories.
     pub fn lines(&self) -> usize {
         self.lines.len()
-    }
-
-    /// Sets how many threads call [`FlushQueue::run_one_of`] for each directory.
-    pub fn shared_by(&self, threads: usize) {
-        self.threads.store(threads.max(1), Ordering::Relaxed);
     }
 
     /// Queues the early write-back of a byte range.
@@ -141,7 +142,7 @@ impl FlushQueue {
         let queued = std::mem::take(&mut *self.lines[line].write_backs.lock());
         for (_, write_back) in &queued {
             if let Err(error) = write_back.work.start() {
-                tracing::debug!(%error, "a write-back hint failed");
+                tracing::debug!(%error, "could not start the write-back of preallocated zeros");
             }
         }
         for (partition, write_back) in &queued {
@@ -159,6 +160,12 @@ impl FlushQueue {
         let line = &self.lines[self.line_for(&job)];
         line.queue.lock().push(job);
         line.notifier.notify();
+    }
+
+    /// Queues the deletion of a folder that no log uses.
+    pub(crate) fn remove_dir(&self, disk: &Arc<dyn Disk>, path: String) {
+        let disk = Arc::clone(disk);
+        self.push(Job::RemoveDir { disk, path });
     }
 
     /// Pushes a job to the front of its queue.
@@ -237,11 +244,14 @@ impl FlushQueue {
     /// Queues one directory's partitions whose flush timers have expired. Returns when the next
     /// timer expires.
     pub fn fire_timers_of(&self, line: usize, now: Instant) -> Option<Instant> {
-        let next = [self.ring_partitions(line, now), self.ring_commit(line, now)];
+        let next = [
+            self.fire_partition_timers(line, now),
+            self.fire_commit_timer(line, now),
+        ];
         next.into_iter().flatten().min()
     }
 
-    fn ring_partitions(&self, line: usize, now: Instant) -> Option<Instant> {
+    fn fire_partition_timers(&self, line: usize, now: Instant) -> Option<Instant> {
         loop {
             let partition = {
                 let mut queue = self.lines[line].queue.lock();
@@ -266,11 +276,8 @@ impl FlushQueue {
     /// Executes one job from a queue, blocking on the disk. Returns false if there was none. After
     /// true, the caller must call it again, because no other thread is woken for the next flush.
     pub fn run_one_of(&self, line: usize) -> bool {
-        let (queue, threads) = (
-            &self.lines[line].queue,
-            self.threads.load(Ordering::Relaxed),
-        );
-        let round = queue.lock().take_round(threads);
+        let queue = &self.lines[line].queue;
+        let round = queue.lock().take_round(self.threads);
         let Some(is_checkpoint) = round.first().map(Job::is_checkpoint) else {
             return false;
         };
@@ -311,12 +318,12 @@ impl FlushQueue {
 
     /// Removes one job from the queues, for a scheduler that executes it itself.
     pub fn take(&self) -> Option<Job> {
-        let pop = |line: &Line| line.queue.lock().pop();
+        let pop = |line: &DirQueue| line.queue.lock().pop();
         self.lines.iter().find_map(pop)
     }
 
     pub fn is_empty(&self) -> bool {
-        let is_empty = |line: &Line| line.queue.lock().is_empty();
+        let is_empty = |line: &DirQueue| line.queue.lock().is_empty();
         self.lines.iter().all(is_empty)
     }
 
@@ -326,43 +333,39 @@ impl FlushQueue {
     }
 
     pub fn run(&self, job: Job) {
+        let begin_and_flush =
+            |partition: Arc<Partition>, begin: fn(&Partition) -> Option<Flush>| {
+                if let Some(flush) = begin(&partition) {
+                    self.flush(partition, flush, None);
+                }
+            };
         match job {
             Job::Commit(dir) => self.commit(dir),
             Job::Sync(partition, flush) => self.flush(partition, *flush, None),
-            Job::Flush(partition) => {
-                if let Some(flush) = partition.begin_flush() {
-                    self.flush(partition, flush, None);
-                }
-            }
-            Job::Checkpoint(partition) => {
-                if let Some(flush) = partition.begin_checkpoint() {
-                    self.flush(partition, flush, None);
-                }
-            }
+            Job::Flush(partition) => begin_and_flush(partition, Partition::begin_flush),
+            Job::Checkpoint(partition) => begin_and_flush(partition, Partition::begin_checkpoint),
             Job::IdleCheckpoint(partition) => {
-                if let Some(flush) = partition.begin_idle_checkpoint() {
-                    self.flush(partition, flush, None);
-                }
+                begin_and_flush(partition, Partition::begin_idle_checkpoint)
             }
             Job::RemoveFiles(old) => {
                 if let Err(error) = old.remove() {
-                    tracing::warn!(?old, %error, "files of old segments could not be removed");
+                    tracing::warn!(?old, %error, "could not delete the files of old segments");
                 }
             }
             Job::RemoveDir { disk, path } => {
                 if let Err(error) = disk.remove_dir_all(&path) {
-                    tracing::warn!(path, %error, "a deleted log could not be removed");
+                    tracing::warn!(path, %error, "could not remove the folder of a deleted log");
                 }
             }
             Job::Call { work, .. } => work(),
         }
     }
 
-    fn is_time_to_tell(&self) -> bool {
-        let (mut told, now) = (self.told_scarce.lock(), self.clock.now());
-        let is_time = told.is_none_or(|at| now.saturating_duration_since(at) >= TELL_EVERY);
+    fn may_warn(&self) -> bool {
+        let (mut last_warning, now) = (self.last_warning.lock(), self.clock.now());
+        let is_time = last_warning.is_none_or(|at| now.saturating_duration_since(at) >= WARN_EVERY);
         if is_time {
-            *told = Some(now);
+            *last_warning = Some(now);
         }
         is_time
     }
@@ -376,10 +379,10 @@ impl FlushQueue {
             );
             return;
         }
-        if self.is_time_to_tell() {
+        if self.may_warn() {
             tracing::warn!(
                 partition = ?partition, %error,
-                "no descriptor was left for a sync: it will be retried, and producers are \
+                "a sync is postponed because no file descriptor is available, and producers are \
                  waiting; raise the limit of open files"
             );
         }
@@ -400,7 +403,10 @@ impl FlushQueue {
             self.failed(&partition, error);
         }
         if let Some(error) = flush.checkpoint_error().filter(is_failure) {
-            tracing::warn!(partition = ?partition, %error, "a checkpoint was not written");
+            tracing::warn!(
+                partition = ?partition, %error,
+                "could not write the checkpoint of a log"
+            );
         }
         let due = partition.finish_flush(flush, result, self.clock.now());
         let dir = partition.log_dir();

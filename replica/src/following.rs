@@ -34,7 +34,7 @@ impl Following {
 
     /// Sets the broker that the partition is fetched from. `None` stops following.
     pub(crate) fn set(&self, partition: &Arc<Partition>, leader: Option<BrokerId>) {
-        let key = (partition.topic_id, partition.index);
+        let key = partition.key();
         let mut by_leader = self.by_leader.lock();
         let known = leader.and_then(|leader| by_leader.get(&leader)?.get(&key));
         // Signal a change even if the leader is the same, because the leader epoch may differ.
@@ -58,7 +58,8 @@ impl Following {
         }
     }
 
-    /// It is notified when [`Following::take_changed`] has something new.
+    /// Returns the notifier that is notified when [`Following::take_changed`] has a new leader to
+    /// return.
     pub fn notifier(&self) -> Arc<Notifier> {
         Arc::clone(&self.notifier)
     }

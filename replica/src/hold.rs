@@ -6,6 +6,7 @@
 //! module does not access the archive and stores nothing: the backups are reported again after
 //! every startup.
 
+use ottla_protocol::topic_name::hidden_id;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -17,12 +18,11 @@ use parking_lot::Mutex;
 
 use crate::clock::Clock;
 use crate::live_config::LiveConfig;
-use crate::log_dirs::Room;
 use crate::partition::Partition;
 use crate::partition::map::PartitionMap;
 use ottla_controller::MetadataImage;
 
-const SAY_EVERY_MS: i64 = 60_000;
+const LOG_EVERY_MS: i64 = 60_000;
 
 /// The time and extent of a topic's newest backup.
 struct Archived {
@@ -37,18 +37,18 @@ pub struct Hold {
     archived: ArcSwap<BTreeMap<TopicId, Archived>>,
     counted: Mutex<ArchiveSample>,
     started_ms: i64,
-    said_ms: AtomicI64,
+    logged_ms: AtomicI64,
 }
 
 impl Hold {
-    pub(crate) fn new(live_config: Arc<LiveConfig>, clock: Arc<dyn Clock>) -> Hold {
+    pub(crate) fn new(live_config: &Arc<LiveConfig>, clock: &Arc<dyn Clock>) -> Hold {
         Hold {
             archived: ArcSwap::default(),
             counted: Mutex::default(),
             started_ms: clock.wall_ms(),
-            said_ms: AtomicI64::new(i64::MIN),
-            live_config,
-            clock,
+            logged_ms: AtomicI64::new(i64::MIN),
+            live_config: Arc::clone(live_config),
+            clock: Arc::clone(clock),
         }
     }
 
@@ -72,15 +72,20 @@ impl Hold {
 
     /// Returns the first offset that the archive lacks, or `None` if the topic is not archived.
     fn lacks_from(&self, partition: &Partition) -> Option<Offset> {
-        let is_archived = self.live_config.get().archive.includes(&partition.topic);
+        let archive = &self.live_config.get().archive;
+        // A hidden topic is not copied, so its records wait for its undeletion or its purge.
+        let is_archived = match hidden_id(&partition.topic) {
+            Some(_) => archive.url.is_some(),
+            None => archive.includes(&partition.topic),
+        };
         is_archived.then(|| self.archived_end(partition).unwrap_or(Offset::ZERO))
     }
 
-    /// Returns the offset from which records must not be removed, if a hold applies.
+    /// Returns the offset from which records must not be removed because no backup has them yet.
+    /// Returns `None` if the topic is not archived or the disk is low on space.
     pub(crate) fn on(&self, partition: &Partition) -> Option<Offset> {
         let from = self.lacks_from(partition)?;
-        let is_short = matches!(partition.log_dir().space.room(), Room::Low | Room::Full);
-        (!is_short).then_some(from)
+        (!partition.log_dir().space.room().is_short()).then_some(from)
     }
 
     /// Notes that retention or compaction has removed records below `end`, and logs an error if the
@@ -92,12 +97,12 @@ impl Hold {
         };
         self.count(|counted| counted.overruns += 1);
         let now_ms = self.clock.wall_ms();
-        if now_ms.saturating_sub(self.said_ms.load(Ordering::Relaxed)) >= SAY_EVERY_MS {
-            self.said_ms.store(now_ms, Ordering::Relaxed);
+        if now_ms.saturating_sub(self.logged_ms.load(Ordering::Relaxed)) >= LOG_EVERY_MS {
+            self.logged_ms.store(now_ms, Ordering::Relaxed);
             tracing::error!(
                 ?partition, %from, %end,
-                "the disk is short of room: retention and compaction remove records that the \
-                 archive may lack, so that producers can go on"
+                "the disk is low on space: retention and compaction remove records that the \
+                 archive may lack, so that producers can continue"
             );
         }
     }
@@ -105,7 +110,8 @@ impl Hold {
     /// Returns the archive metrics. Age and lag are computed here, so that they keep growing while
     /// the object store is unresponsive.
     pub fn sample(&self, partitions: &PartitionMap, image: &MetadataImage) -> ArchiveSample {
-        let (config, mut sample) = (self.live_config.get(), *self.counted.lock());
+        let config = self.live_config.get();
+        let mut sample = *self.counted.lock();
         if config.archive.url.is_none() {
             return sample;
         }
@@ -118,9 +124,12 @@ impl Hold {
         });
         let now_ms = self.clock.wall_ms();
         sample.age_ms = times.min().map_or(0, |oldest| (now_ms - oldest).max(0));
+        sample.newest_backup_ms = archived.values().map(|backup| backup.time_ms).max();
         sample.interval = config.archive.interval;
         let lag = |partition: &Arc<Partition>| {
-            let (from, marks) = (self.lacks_from(partition)?, partition.marks().ok()?);
+            image.topics.visible_by_id(partition.topic_id)?;
+            let from = self.lacks_from(partition)?;
+            let marks = partition.marks().ok()?;
             let lag = marks.high_watermark.0 - from.max(marks.log_start_offset).0;
             u64::try_from(lag).ok().filter(|_| partition.is_led_here())
         };

@@ -47,7 +47,7 @@ const IDLE_CHECKPOINTS_MAX: usize = 256;
 #[derive(Clone, Copy)]
 struct Unchecked {
     max_bytes: u64,
-    /// A log with fewer unchecked bytes is not worth a checkpoint.
+    /// A log with fewer bytes than this since its last checkpoint is not worth a checkpoint.
     least_bytes: u64,
 }
 
@@ -59,7 +59,7 @@ const UNCHECKED: Unchecked = Unchecked {
 /// Tracks appended bytes in order to bound the data that no checkpoint covers.
 struct Growth {
     unchecked: Unchecked,
-    next_look: Instant,
+    next_check: Instant,
     /// The appended bytes at the last growth check. `bounded_bytes` is the value at the last scan
     /// of the logs.
     seen_bytes: u64,
@@ -67,7 +67,7 @@ struct Growth {
 }
 
 /// The parts of the broker that log maintenance works on, apart from retention.
-pub(crate) struct HousekeeperParts {
+pub(crate) struct MaintenanceParts {
     pub(crate) logs: ScopedLogs,
     pub(crate) flush: Arc<FlushQueue>,
     pub(crate) log_starts: Arc<LogStarts>,
@@ -81,7 +81,7 @@ pub(crate) struct HousekeeperParts {
 
 /// The task that maintains the logs in its scope.
 pub struct LogMaintenance {
-    parts: HousekeeperParts,
+    parts: MaintenanceParts,
     next_sweep: Instant,
     next_full_checkpoint: Instant,
     next_files: Instant,
@@ -101,13 +101,13 @@ pub struct LogMaintenance {
     /// A digest of the checkpoint files' content. The files are not rewritten while it is
     /// unchanged.
     files_written: Option<u64>,
-    keeper: RetentionRunner,
+    retention: RetentionRunner,
 }
 
 impl LogMaintenance {
     pub(crate) fn new(
-        parts: HousekeeperParts,
-        keeper: RetentionRunner,
+        parts: MaintenanceParts,
+        retention: RetentionRunner,
         config: &Config,
         now: Instant,
     ) -> LogMaintenance {
@@ -126,14 +126,14 @@ impl LogMaintenance {
             history_bytes: 0,
             growth: Growth {
                 unchecked: UNCHECKED,
-                next_look: now,
+                next_check: now,
                 seen_bytes: 0,
                 bounded_bytes: 0,
             },
             full_every,
             files_every,
             files_written: None,
-            keeper,
+            retention,
             parts,
         }
     }
@@ -156,8 +156,8 @@ impl Task for LogMaintenance {
                 dir.disk.close_idle();
             }
         }
-        if now >= self.growth.next_look {
-            self.look_at_growth(now);
+        if now >= self.growth.next_check {
+            self.check_growth(now);
         }
         if now >= self.next_files {
             self.next_files = now + self.files_every;
@@ -172,15 +172,15 @@ impl Task for LogMaintenance {
         }
         if now >= self.next_space {
             self.next_space = now + SPACE_EVERY;
-            if self.look_at_disks() {
-                self.keeper.hurry(now);
+            if self.check_free_space() {
+                self.retention.hurry(now);
             }
             for dir in &self.parts.logs.online() {
                 self.parts.strays.review(dir, now);
             }
         }
-        let next_retention = self.keeper.run(now);
-        Some(next_retention.min(self.next_turn()))
+        let next_retention = self.retention.run(now);
+        Some(next_retention.min(self.next_wake_up()))
     }
 
     fn notifier(&self) -> Option<Arc<Notifier>> {
@@ -194,18 +194,18 @@ impl LogMaintenance {
         for dir in dirs.iter().filter(|dir| dir.journal.seal()) {
             self.parts.flush.push_recycling(Arc::clone(dir));
         }
-        // On a slow disk the previous round of checkpoints may still be running.
+        // On a slow disk, the checkpoints that the previous call queued may still be waiting.
         let is_busy = dirs.iter().any(|dir| self.parts.flush.has_checkpoints(dir));
         if !is_busy && std::mem::take(&mut self.may_checkpoint) {
             self.checkpoint_logs();
         }
     }
 
-    fn next_turn(&self) -> Instant {
+    fn next_wake_up(&self) -> Instant {
         let times = [
             self.next_full_checkpoint,
             self.next_sweep,
-            self.growth.next_look,
+            self.growth.next_check,
             self.next_files,
             self.next_idle,
             self.next_space,
@@ -218,7 +218,8 @@ impl LogMaintenance {
 
     fn write_moved_marks(&mut self) {
         if self.parts.logs.take(|dir| &dir.marks_moved) || self.files_written.is_none() {
-            // A log's window can move even without appends.
+            // A log's state window (its oldest cut that can be rebuilt) can move even without
+            // appends.
             self.write_histories();
             self.write_changed_files();
         }
@@ -238,12 +239,12 @@ impl LogMaintenance {
         }
     }
 
-    fn look_at_growth(&mut self, now: Instant) {
+    fn check_growth(&mut self, now: Instant) {
         let appended = self.parts.logs.appended_bytes();
         let growth = &mut self.growth;
         let busy = appended.saturating_sub(growth.seen_bytes) >= BUSY_BYTES;
         growth.seen_bytes = appended;
-        growth.next_look = now + if busy { BUSY_EVERY } else { SPACE_EVERY };
+        growth.next_check = now + if busy { BUSY_EVERY } else { SPACE_EVERY };
         if appended.saturating_sub(growth.bounded_bytes) >= growth.unchecked.max_bytes / 2 {
             growth.bounded_bytes = appended;
             self.bound_unchecked(self.growth.unchecked);
@@ -268,7 +269,7 @@ impl LogMaintenance {
         };
     }
 
-    /// Tries every directory that is online, and returns the first error.
+    /// Writes the checkpoint files of every online directory, and returns the first error.
     fn write_files(&self) -> Result<(), CheckpointError> {
         let write = |dir: &Arc<LogDir>| {
             checkpoints::write(&self.parts.logs.all_partitions, &self.parts.log_starts, dir)
@@ -280,7 +281,7 @@ impl LogMaintenance {
 
     /// Checks the free space of every directory and logs changes. Returns whether a directory has
     /// become short of space.
-    pub(crate) fn look_at_disks(&self) -> bool {
+    pub(crate) fn check_free_space(&self) -> bool {
         let marks = self.parts.live_config.get().disk_marks;
         let mut hurry = false;
         for dir in &self.parts.logs.online() {
@@ -290,8 +291,8 @@ impl LogMaintenance {
             }
             match dir.space.look(&*dir.disk, &marks) {
                 Ok((before, now)) if before != now => {
-                    say(dir, before, now);
-                    hurry |= matches!(now, Room::Low | Room::Full);
+                    log_room_change(dir, before, now);
+                    hurry |= now.is_short();
                 }
                 Ok(_) => {}
                 Err(error) => {
@@ -321,7 +322,7 @@ impl LogMaintenance {
         hasher.finish()
     }
 
-    /// Writes the append times and windows of the logs in which they have changed.
+    /// Writes the append times and the state window of each log in which they have changed.
     fn write_histories(&self) {
         for partition in self.parts.logs.partitions() {
             partition.write_history();
@@ -360,7 +361,7 @@ impl LogMaintenance {
         }
     }
 
-    /// Checkpoints every log that has unchecked bytes.
+    /// Checkpoints every log that has grown since its last checkpoint.
     fn checkpoint_logs(&self) {
         for partition in self.parts.logs.partitions() {
             if partition.unchecked_bytes() > 0 {
@@ -370,23 +371,28 @@ impl LogMaintenance {
     }
 }
 
-fn say(dir: &LogDir, before: Room, now: Room) {
-    let (log_dir, free_bytes) = (&*dir.path, dir.space.free_bytes());
+fn log_room_change(dir: &LogDir, before: Room, now: Room) {
+    let log_dir = &*dir.path;
+    let free_bytes = dir.space.free_bytes();
     match now {
         Room::Ample | Room::Low if !before.takes_records() => {
-            tracing::info!(log_dir, free_bytes, "records are taken again");
+            tracing::info!(
+                log_dir,
+                free_bytes,
+                "the log directory accepts records again"
+            );
         }
-        Room::Ample => tracing::info!(log_dir, free_bytes, "the disk has room again"),
+        Room::Ample => tracing::info!(log_dir, free_bytes, "the disk has enough free space again"),
         Room::Low => tracing::warn!(
             log_dir,
             free_bytes,
-            "the disk is running full: free space, or keep less (retention.ms, retention.bytes)"
+            "the disk is almost full: free up space, or lower retention.ms or retention.bytes"
         ),
         Room::Full => tracing::error!(
             log_dir,
             free_bytes,
             "the disk is full: records and new topics are refused until there is room; reads, \
-             deletions and offset commits go on"
+             deletions and offset commits continue"
         ),
         Room::ReadOnly => tracing::error!(log_dir, "the file system is read-only"),
     }

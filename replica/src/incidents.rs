@@ -47,7 +47,7 @@ impl Incidents {
         }
     }
 
-    /// Returns what the last refresh found. It does not wait for the disk.
+    /// Returns the incidents that the last refresh found, without accessing the disk.
     pub(crate) fn list(&self) -> Vec<Incident> {
         self.listed.lock().clone()
     }
@@ -57,16 +57,20 @@ impl Incidents {
         let incident = |entry: quarantine::Entry| Incident {
             topic: entry.partition.topic,
             partition: entry.partition.partition,
-            kind: match entry.has_records {
-                true => IncidentKind::Quarantined,
-                false => IncidentKind::PossibleLoss,
+            kind: if entry.has_records {
+                IncidentKind::Quarantined
+            } else {
+                IncidentKind::PossibleLoss
             },
             path: format!("{}/{}", self.path, entry.path),
         };
         match quarantine::list(&*self.disk) {
             Ok(entries) => *self.listed.lock() = entries.into_iter().map(incident).collect(),
             Err(error) => {
-                tracing::warn!(log_dir = %self.path, %error, "cannot list the quarantine");
+                tracing::warn!(
+                    log_dir = %self.path, %error,
+                    "could not list the quarantine folder"
+                );
             }
         }
     }
@@ -80,7 +84,8 @@ impl Incidents {
         }
     }
 
-    /// Leaves a note on the only replica in sync, which may have lost records.
+    /// Logs that the only in-sync replica of a partition may have lost records, and writes a note
+    /// about it to the quarantine folder.
     pub(crate) fn note_possible_loss(&self, name: &TopicPartition, cause: &str, now_ms: i64) {
         tracing::error!(
             %name,
@@ -93,7 +98,10 @@ impl Incidents {
         );
         let folder = layout::partition_dir(name);
         if let Err(error) = quarantine::write_note(&*self.disk, &folder, now_ms, &text) {
-            tracing::error!(%name, %error, "the note on a possible loss could not be written");
+            tracing::error!(
+                %name, %error,
+                "could not write the note about a possible data loss to the quarantine folder"
+            );
         }
     }
 }

@@ -35,28 +35,30 @@ pub struct IsrChanges {
 
 impl IsrChanges {
     pub(crate) fn new(
-        partitions: Arc<PartitionMap>,
-        metadata: Arc<MetadataCache>,
-        live_config: Arc<LiveConfig>,
+        partitions: &Arc<PartitionMap>,
+        metadata: &Arc<MetadataCache>,
+        live_config: &Arc<LiveConfig>,
     ) -> IsrChanges {
         IsrChanges {
-            partitions,
-            metadata,
-            live_config,
+            partitions: Arc::clone(partitions),
+            metadata: Arc::clone(metadata),
+            live_config: Arc::clone(live_config),
             wanted: Mutex::default(),
             notifier: Arc::default(),
         }
     }
 
-    /// It is notified when there is an ISR change to propose.
+    /// Returns the notifier that is notified when there is an ISR change to propose.
     pub fn notifier(&self) -> Arc<Notifier> {
         Arc::clone(&self.notifier)
     }
 
     /// Requests an ISR expansion because a follower of the partition has caught up.
     pub fn want(&self, partition: &Arc<Partition>) {
-        let key = (partition.topic_id, partition.index);
-        let known = self.wanted.lock().insert(key, Arc::clone(partition));
+        let known = self
+            .wanted
+            .lock()
+            .insert(partition.key(), Arc::clone(partition));
         if known.is_none() {
             self.notifier.notify();
         }
@@ -67,9 +69,10 @@ impl IsrChanges {
     /// followers have stopped fetching.
     pub fn take(&self, all: bool, now: Instant) -> Vec<(Arc<Partition>, IsrChange)> {
         let wanted = std::mem::take(&mut *self.wanted.lock());
-        let partitions: Vec<_> = match all {
-            true => self.partitions.all(),
-            false => wanted.into_values().collect(),
+        let partitions: Vec<_> = if all {
+            self.partitions.all()
+        } else {
+            wanted.into_values().collect()
         };
         let image = self.metadata.image();
         let alive = image.brokers.alive();
@@ -87,20 +90,17 @@ impl IsrChanges {
     }
 }
 
-/// The logs that the controller relies on although they are not proven current.
+/// Returns the logs that the controller relies on although they are not proven to have all
+/// committed records.
 pub fn doubted(partitions: &PartitionMap) -> Vec<(Key, Trust)> {
-    let doubt = |one: Arc<Partition>| Some(((one.topic_id, one.index), one.doubt()?));
+    let doubt = |one: Arc<Partition>| Some((one.key(), one.doubt()?));
     partitions.all().into_iter().filter_map(doubt).collect()
 }
 
 /// Handles a follower's refusal to truncate committed records. A leader that resigns as a result is
 /// listed by [`doubted`].
 pub fn handle_objection(partitions: &PartitionMap, follower: BrokerId, objection: Objection) {
-    let topic = partitions.topic_by_id(objection.topic_id);
-    let Some(partition) = topic
-        .as_ref()
-        .and_then(|one| one.partition(objection.partition))
-    else {
+    let Some(partition) = partitions.get_by_id((objection.topic_id, objection.partition)) else {
         return;
     };
     let offset = objection.offset;
@@ -112,10 +112,14 @@ pub fn handle_objection(partitions: &PartitionMap, follower: BrokerId, objection
         Ok(false) => tracing::error!(
             ?partition, %follower, %offset,
             "a follower has committed records that this leader lacks, but the leader has \
-             acknowledged others since: the follower moves them to its quarantine"
+             acknowledged other records since: the follower moves its records to its \
+             quarantine folder"
         ),
         Err(error) => {
-            tracing::debug!(?partition, %error, "ignored an outdated truncation objection from a follower")
+            tracing::debug!(
+                ?partition, %error,
+                "ignored an outdated truncation objection from a follower"
+            )
         }
     }
 }

@@ -34,9 +34,11 @@ impl KeyOrder {
     /// millisecond.
     pub(crate) fn time_ms(
         &self,
-        (topic, partition): (TopicId, i32),
+        topic: TopicId,
+        partition: i32,
         batch: RecordBatchView<'_>,
-        (clock, mut now_ms): (&dyn Clock, i64),
+        clock: &dyn Clock,
+        mut now_ms: i64,
     ) -> i64 {
         if batch.header().record_count > BATCH_RECORDS_MAX || batch.size_bytes() > BATCH_BYTES_MAX {
             return now_ms;
@@ -57,7 +59,8 @@ impl KeyOrder {
             now_ms = clock.wait_past(now_ms);
             recent = shard.lock();
         }
-        // A request that was read a moment earlier must not clear the current millisecond.
+        // A request whose time was read slightly earlier must not clear the keys of the current
+        // millisecond.
         if !(recent.time_ms - 1_000..=recent.time_ms).contains(&now_ms) {
             recent.time_ms = now_ms;
             recent.partitions.clear();
@@ -105,8 +108,7 @@ mod tests {
             let mut batch = BatchBuilder::new();
             batch.append(0, Some(key.as_bytes()), None, &[]);
             let batch = batch.build().unwrap();
-            let place = (TopicId::ZERO, partition);
-            order.time_ms(place, batch.view(), (&Skipping, now_ms))
+            order.time_ms(TopicId::ZERO, partition, batch.view(), &Skipping, now_ms)
         };
         assert_eq!(time_ms("a", 1, 7), 7);
         assert_eq!(time_ms("b", 0, 7), 7);

@@ -21,6 +21,7 @@ pub mod clock;
 pub mod cold_reads;
 pub mod deleted_topics;
 pub mod dirty;
+pub mod disk_health;
 mod failures;
 pub mod fatal;
 pub mod fetcher;
@@ -53,5 +54,6 @@ pub mod task;
 mod tasks;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod throttle;
 pub mod tombstones;
 pub mod trust;

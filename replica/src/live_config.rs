@@ -25,7 +25,8 @@ impl LiveConfig {
     }
 }
 
-/// Returns `config` with what `image` overrides for this broker or for all brokers.
+/// Returns `config` with the dynamic overrides that `image` has for this broker and for all
+/// brokers.
 pub(crate) fn with_overrides(config: &Arc<Config>, image: &MetadataImage) -> Arc<Config> {
     let node_id = BrokerId(config.node_id);
     let broker = image.configs.of(&ConfigResource::Broker(node_id));

@@ -13,6 +13,7 @@ mod space;
 mod task;
 mod watchdog;
 
+use ottla_protocol::types::TopicPartition;
 use std::io;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use ottla_config::cordon::ALL;
-use ottla_storage::checkpoint::PartitionOffsets;
+use ottla_storage::checkpoint::{self, CheckpointError, PartitionOffsets};
 use ottla_storage::disk::{AbsentDisk, Disk};
 use ottla_storage::journal::Journal;
 use ottla_storage::layout::DirectoryId;
@@ -42,6 +43,9 @@ const DIRTY_BYTES_MIN: u64 = 256 << 20;
 /// slow disk.
 const DIRTY_BYTES_MAX: u64 = 1 << 30;
 
+/// The former and the new name of a log.
+pub(crate) type Rename = (TopicPartition, TopicPartition);
+
 /// One directory that holds logs.
 pub struct LogDir {
     /// The path as configured, used in messages and in DescribeLogDirs.
@@ -53,6 +57,11 @@ pub struct LogDir {
     pub dirty: Arc<DirtyBudget>,
     /// The content of the log start offset checkpoint. The lock is held while the file is written.
     pub(crate) log_starts: Mutex<PartitionOffsets>,
+    /// The log start offsets of logs that are being renamed, under their new names. It is locked
+    /// after `log_starts`.
+    pub(crate) pinned_log_starts: Mutex<PartitionOffsets>,
+    /// Held while the checkpoint files are being written.
+    pub(crate) checkpointing: Mutex<()>,
     /// The number of partitions that are in this directory or being moved to it.
     replicas: AtomicUsize,
     /// Set if a log in this directory could not be closed.
@@ -60,15 +69,16 @@ pub struct LogDir {
     failure: OnceLock<String>,
     on_trouble: OnceLock<Box<dyn Fn(Trouble) + Send + Sync>>,
     /// Set while a probe of the directory is pending after a read error.
-    under_examination: AtomicBool,
+    is_probe_pending: AtomicBool,
     has_metadata: AtomicBool,
     /// A cordoned directory gets no new partitions.
     cordoned: AtomicBool,
-    /// The checkpoint files or the windows of its partitions may have to be written.
+    /// Set when the checkpoint files, or the state windows of the directory's partitions, may need
+    /// to be written.
     pub(crate) marks_moved: Flag,
     pub(crate) log_start_moved: Flag,
     /// Set when a read in one of its partitions has found corrupt data.
-    pub(crate) met_damage: Flag,
+    pub(crate) found_corruption: Flag,
     /// Set when one of its partitions may need a checkpoint or have memory to release.
     pub(crate) touched: Flag,
     pub space: Space,
@@ -102,16 +112,18 @@ impl LogDir {
             disk,
             dirty: Arc::default(),
             log_starts: Mutex::default(),
+            pinned_log_starts: Mutex::default(),
+            checkpointing: Mutex::default(),
             replicas: AtomicUsize::new(0),
             unclean: AtomicBool::new(false),
             failure: OnceLock::new(),
             on_trouble: OnceLock::new(),
-            under_examination: AtomicBool::new(false),
+            is_probe_pending: AtomicBool::new(false),
             has_metadata: AtomicBool::new(false),
             cordoned: AtomicBool::new(false),
             marks_moved: Flag::default(),
             log_start_moved: Flag::default(),
-            met_damage: Flag::default(),
+            found_corruption: Flag::default(),
             touched: Flag::default(),
             space: Space::default(),
             hang: StallDetector::default(),
@@ -141,12 +153,12 @@ impl LogDir {
     pub fn fail(&self, why: String) -> bool {
         let new = self.failure.set(why).is_ok();
         if new {
-            self.tell(Trouble::Failed);
+            self.notify_trouble(Trouble::Failed);
         }
         new
     }
 
-    fn tell(&self, trouble: Trouble) {
+    fn notify_trouble(&self, trouble: Trouble) {
         if let Some(on_trouble) = self.on_trouble.get() {
             on_trouble(trouble);
         }
@@ -155,7 +167,7 @@ impl LogDir {
     /// Reports an I/O error in this directory. Device errors take the whole directory offline, as
     /// in Kafka. A full or read-only disk and a lack of file descriptors do not.
     pub fn report(&self, what: &str, error: &io::Error) {
-        if is_of_the_device(error) {
+        if is_device_error(error) {
             self.fail(format!("{what}: {error}"));
         } else if error.kind() == io::ErrorKind::ReadOnlyFilesystem {
             self.space.set_read_only();
@@ -164,29 +176,43 @@ impl LogDir {
 
     /// Reports a failed read. The cause may be a single bad sector, so this only schedules a probe.
     pub fn suspect(&self, error: &io::Error) {
-        let looked_at = || self.under_examination.swap(true, Ordering::AcqRel);
-        if is_of_the_device(error) && self.is_online() && !looked_at() {
-            self.tell(Trouble::Suspected);
+        let looked_at = || self.is_probe_pending.swap(true, Ordering::AcqRel);
+        if is_device_error(error) && self.is_online() && !looked_at() {
+            self.notify_trouble(Trouble::Suspected);
         }
     }
 
     /// Writes a probe file, and fails the directory on a device error. Blocks on disk I/O.
     pub fn examine(&self) {
-        let probed = space::probe(&*self.disk);
-        self.under_examination.store(false, Ordering::Release);
-        if let Err(error) = probed {
-            self.report("a test of the directory", &error);
-        }
+        self.write_probe(|| self.is_probe_pending.store(false, Ordering::Release));
     }
 
     /// Writes a probe file while the watchdog times it. Blocks on disk I/O.
     pub fn probe(&self, now: Instant) {
         self.watchdog.probe_begins(now);
+        self.write_probe(|| self.watchdog.probe_ended());
+    }
+
+    /// Writes a probe file, calls `on_return`, and then reports an error of the write.
+    fn write_probe(&self, on_return: impl FnOnce()) {
         let probed = space::probe(&*self.disk);
-        self.watchdog.probe_ended();
+        on_return();
         if let Err(error) = probed {
-            self.report("a test of the directory", &error);
+            self.report("a probe write", &error);
         }
+    }
+
+    /// Replaces one of the directory's checkpoint files, and reports an I/O error.
+    pub(crate) fn write_offsets(
+        &self,
+        name: &str,
+        offsets: &PartitionOffsets,
+    ) -> Result<(), CheckpointError> {
+        let written = checkpoint::write_offsets(&*self.disk, name, offsets);
+        if let Err(CheckpointError::Io { file, source }) = &written {
+            self.report(file, source);
+        }
+        written
     }
 
     /// Whether a request or a probe has found the disk to be stalled.
@@ -197,21 +223,13 @@ impl LogDir {
     /// Acquires a permit for a network thread to block on this disk. Returns `None` if the disk is
     /// stalled.
     pub fn enter(&self) -> Option<DiskPermit<'_>> {
-        let inside = self.hang.enter();
-        if inside.is_none() {
-            self.found_hanging();
-        }
-        inside
+        self.unless_stalled(self.hang.enter())
     }
 
     /// Locks a mutex that guards data in this directory, for a network thread. Returns `None` if
     /// the holder is blocked on a stalled disk.
     pub fn lock<'a, T>(&self, mutex: &'a sync::Mutex<T>) -> Option<sync::MutexGuard<'a, T>> {
-        let guard = self.hang.lock(mutex);
-        if guard.is_none() {
-            self.found_hanging();
-        }
-        guard
+        self.unless_stalled(self.hang.lock(mutex))
     }
 
     /// Runs `work` on the directory's thread and waits for the result. Returns `None` if the disk
@@ -220,7 +238,8 @@ impl LogDir {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        self.submit_disk_task(work, (Late::CarryOut, drop))
+        let is_stalled = self.hang.hangs();
+        self.unless_stalled(self.disk_queue.send(work, Late::CarryOut, drop, is_stalled))
     }
 
     /// Like `run_on_disk_queue`, but the work is dropped on a timeout. If it has started by then,
@@ -230,39 +249,38 @@ impl LogDir {
         work: impl FnOnce() -> T + Send + 'static,
         take_back: impl FnOnce(T) + Send + 'static,
     ) -> Option<T> {
-        self.submit_disk_task(work, (Late::Drop, take_back))
+        let is_stalled = self.hang.hangs();
+        self.unless_stalled(
+            self.disk_queue
+                .send(work, Late::Drop, take_back, is_stalled),
+        )
     }
 
-    fn submit_disk_task<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-        late: (Late, impl FnOnce(T) + Send + 'static),
-    ) -> Option<T> {
-        let result = self.disk_queue.send(work, late, self.hang.hangs());
-        if result.is_none() {
-            self.found_hanging();
+    /// Passes on the result of a wait for the disk. `None` is a timeout, and marks the disk as
+    /// stalled.
+    fn unless_stalled<T>(&self, waited: Option<T>) -> Option<T> {
+        if waited.is_none() {
+            self.mark_stalled();
         }
-        result
+        waited
     }
 
-    fn found_hanging(&self) {
-        if self.hang.begins() {
+    fn mark_stalled(&self) {
+        if self.hang.mark() {
             tracing::error!(
                 log_dir = %self.path,
                 "the disk of a log directory hangs: its requests are refused until it answers"
             );
-            self.tell(Trouble::DiskStalled);
+            self.notify_trouble(Trouble::DiskStalled);
         }
     }
 
     /// Writes a probe file without a timeout, then clears the stalled state.
     pub fn await_answer(&self) {
-        let probed = space::probe(&*self.disk);
-        tracing::warn!(log_dir = %self.path, "the disk of a log directory answers again");
-        self.hang.is_over();
-        if let Err(error) = probed {
-            self.report("a test of the directory", &error);
-        }
+        self.write_probe(|| {
+            tracing::warn!(log_dir = %self.path, "the disk of a log directory answers again");
+            self.hang.clear();
+        });
     }
 
     /// Whether flushes go through the journal. On a full disk they do not, because the journal
@@ -337,7 +355,7 @@ impl std::fmt::Debug for LogDir {
 }
 
 /// Whether an error indicates a device failure, as opposed to a full disk or an exhausted limit.
-pub fn is_of_the_device(error: &io::Error) -> bool {
+pub fn is_device_error(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let device = [
         Errno::IO,
@@ -391,7 +409,10 @@ pub struct LogDirs {
 
 impl LogDirs {
     pub fn new(dirs: Vec<Arc<LogDir>>) -> LogDirs {
-        assert!(!dirs.is_empty(), "a broker has a log directory");
+        assert!(
+            !dirs.is_empty(),
+            "a broker must have at least one log directory"
+        );
         LogDirs {
             dirs,
             placing: Arc::default(),
@@ -456,7 +477,8 @@ impl LogDirs {
         let _placing = self.placing.lock();
         let no_room = |dir: &LogDir| !dir.space.room().takes_records();
         let by_need = |dir: &&Arc<LogDir>| {
-            let (cordoned, hangs) = (dir.is_cordoned(), dir.hang.hangs());
+            let cordoned = dir.is_cordoned();
+            let hangs = dir.hang.hangs();
             (cordoned, hangs, no_room(dir), dir.replicas())
         };
         Some(self.online().min_by_key(by_need)?.seat())
@@ -465,9 +487,10 @@ impl LogDirs {
     /// Checks that new partitions can be placed. Fails if all online directories are cordoned.
     pub fn takes_more(&self) -> Result<(), NoRoom> {
         let mut cordoned = self.online().map(|dir| dir.is_cordoned()).peekable();
-        match cordoned.peek().is_some() && cordoned.all(|is| is) {
-            true => Err(NoRoom::Cordoned),
-            false => Ok(()),
+        if cordoned.peek().is_some() && cordoned.all(|is| is) {
+            Err(NoRoom::Cordoned)
+        } else {
+            Ok(())
         }
     }
 

@@ -17,14 +17,14 @@ use ottla_storage::checkpoint::{self, CheckpointError, PartitionOffsets};
 use parking_lot::Mutex;
 
 use crate::flusher::{FlushQueue, Job};
-use crate::log_dirs::LogDir;
+use crate::log_dirs::{LogDir, Rename};
 use crate::partition::map::PartitionMap;
 use crate::purgatory::Waiter;
 
 /// The requests that are waiting for checkpoint files to be written.
 pub struct LogStarts {
     partitions: Arc<PartitionMap>,
-    /// It is set while a start is under way and `partitions` is incomplete.
+    /// Set during startup, while `partitions` is still incomplete.
     opening: Arc<AtomicBool>,
     flush: Arc<FlushQueue>,
     waiting: Mutex<Vec<(Arc<LogDir>, Arc<Writing>)>>,
@@ -67,7 +67,8 @@ impl Writing {
     }
 }
 
-/// Records the log start offset of a partition that is being moved in from another directory.
+/// Records the log start offset of a partition that arrives in the directory. For a new partition
+/// it is 0, which removes the entry of an earlier partition of the same name.
 pub fn put(dir: &LogDir, name: &TopicPartition, start: Offset) -> Result<(), CheckpointError> {
     let mut written = dir.log_starts.lock();
     let there = written.get(name).copied().unwrap_or(Offset::ZERO);
@@ -75,89 +76,84 @@ pub fn put(dir: &LogDir, name: &TopicPartition, start: Offset) -> Result<(), Che
         return Ok(());
     }
     let mut now = written.clone();
-    match start > Offset::ZERO {
-        true => now.insert(name.clone(), start),
-        false => now.remove(name),
-    };
-    replace(dir, &mut written, now)
+    set_entry(&mut now, name.clone(), start);
+    dir.write_offsets(checkpoint::LOG_START_OFFSETS, &now)?;
+    *written = now;
+    Ok(())
 }
 
-/// Removes the entry for a new partition's name, which belongs to an earlier partition.
-pub fn begin(dir: &LogDir, name: &TopicPartition) -> Result<(), CheckpointError> {
+/// Copies the entries of logs to their new names. The file keeps them until [`unpin`], although no
+/// partition has such a name yet.
+pub(crate) fn pin(dir: &LogDir, renames: &[Rename]) -> Result<(), CheckpointError> {
     let mut written = dir.log_starts.lock();
-    if !written.contains_key(name) {
-        return Ok(());
-    }
     let mut now = written.clone();
-    now.remove(name);
-    replace(dir, &mut written, now)
+    for (from, to) in renames {
+        let start = written.get(from).copied().unwrap_or(Offset::ZERO);
+        dir.pinned_log_starts.lock().insert(to.clone(), start);
+        set_entry(&mut now, to.clone(), start);
+    }
+    if now != *written {
+        dir.write_offsets(checkpoint::LOG_START_OFFSETS, &now)?;
+        *written = now;
+    }
+    Ok(())
+}
+
+pub(crate) fn unpin(dir: &LogDir) {
+    // A write that has seen the partitions under their former names must finish first.
+    let _written = dir.log_starts.lock();
+    dir.pinned_log_starts.lock().clear();
 }
 
 impl LogStarts {
     pub(crate) fn new(
-        partitions: Arc<PartitionMap>,
-        opening: Arc<AtomicBool>,
-        flush: Arc<FlushQueue>,
+        partitions: &Arc<PartitionMap>,
+        opening: &Arc<AtomicBool>,
+        flush: &Arc<FlushQueue>,
     ) -> LogStarts {
         LogStarts {
-            partitions,
-            opening,
-            flush,
+            partitions: Arc::clone(partitions),
+            opening: Arc::clone(opening),
+            flush: Arc::clone(flush),
             waiting: Mutex::default(),
         }
     }
 
-    /// Brings a directory's file up to date.
+    /// Writes the current log start offsets of a directory's partitions to its checkpoint file.
     pub(crate) fn write(&self, dir: &Arc<LogDir>) -> Result<(), CheckpointError> {
         let mut written = dir.log_starts.lock();
-        let mut now = match self.opening.load(Ordering::Acquire) {
-            true => written.clone(),
-            false => PartitionOffsets::new(),
+        let mut now = if self.opening.load(Ordering::Acquire) {
+            written.clone()
+        } else {
+            PartitionOffsets::new()
         };
         for partition in self.partitions.all() {
             if !partition.is_in(dir) && partition.future_in(dir).is_none() {
                 continue;
             }
-            let name = TopicPartition::new(Arc::clone(&partition.topic), partition.index);
+            let name = partition.name();
             let start = match partition.checkpoint_marks_in(dir) {
                 Some(marks) => marks.log_start_offset,
                 None => written.get(&name).copied().unwrap_or(Offset::ZERO),
             };
-            match start > Offset::ZERO {
-                true => now.insert(name, start),
-                false => now.remove(&name),
-            };
+            set_entry(&mut now, name, start);
         }
-        replace(dir, &mut written, now)
-    }
-
-    /// Brings the files of these directories up to date. Returns the directories for which that
-    /// failed, and the first error.
-    pub(crate) fn write_all(
-        &self,
-        dirs: &[Arc<LogDir>],
-    ) -> (Vec<Arc<LogDir>>, Option<CheckpointError>) {
-        let (mut failed, mut first) = (Vec::new(), None);
-        for dir in dirs {
-            if let Err(error) = self.write(dir) {
-                failed.push(Arc::clone(dir));
-                first.get_or_insert(error);
+        for (name, start) in dir.pinned_log_starts.lock().iter() {
+            if !now.contains_key(name) {
+                set_entry(&mut now, name.clone(), *start);
             }
         }
-        (failed, first)
+        dir.write_offsets(checkpoint::LOG_START_OFFSETS, &now)?;
+        *written = now;
+        Ok(())
     }
 
     /// Writes a directory's file and completes all requests waiting for it. Blocks on disk I/O.
     fn write_for_waiting(&self, dir: &Arc<LogDir>) {
         // Take the waiters before reading the offsets, because a later request may raise a log
         // start offset after that read.
-        let mut waiting = self.waiting.lock();
-        let (here, elsewhere) = std::mem::take(&mut *waiting)
-            .into_iter()
-            .partition(|(known, _)| Arc::ptr_eq(known, dir));
-        *waiting = elsewhere;
-        drop(waiting);
-        let here: Vec<(Arc<LogDir>, Arc<Writing>)> = here;
+        let is_here = |(known, _): &mut (Arc<LogDir>, _)| Arc::ptr_eq(known, dir);
+        let here: Vec<_> = self.waiting.lock().extract_if(.., is_here).collect();
         let partitions = self.partitions.all().into_iter();
         partitions
             .filter(|partition| partition.is_in(dir))
@@ -195,7 +191,8 @@ impl LogStarts {
             waiting.push((Arc::clone(&dir), Arc::clone(&writing)));
             drop(waiting);
             if is_first {
-                // The queue must not keep its owner alive.
+                // Use a weak reference, because a queued job must not keep the owner of the flush
+                // queue alive.
                 let log_starts = Arc::downgrade(self);
                 let place = Some(Arc::clone(&dir));
                 let work = Box::new(move || {
@@ -210,16 +207,11 @@ impl LogStarts {
     }
 }
 
-fn replace(
-    dir: &LogDir,
-    written: &mut PartitionOffsets,
-    now: PartitionOffsets,
-) -> Result<(), CheckpointError> {
-    let result = checkpoint::write_offsets(&*dir.disk, checkpoint::LOG_START_OFFSETS, &now);
-    if let Err(CheckpointError::Io { file, source }) = &result {
-        dir.report(file, source);
+/// Sets a partition's entry. A log that starts at offset 0 has none.
+fn set_entry(offsets: &mut PartitionOffsets, name: TopicPartition, start: Offset) {
+    if start > Offset::ZERO {
+        offsets.insert(name, start);
+    } else {
+        offsets.remove(&name);
     }
-    result?;
-    *written = now;
-    Ok(())
 }

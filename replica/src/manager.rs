@@ -4,12 +4,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::time::{Duration, Instant};
 
 use ottla_config::Config;
 use ottla_controller::MetadataImage;
-use ottla_controller::decide::DiskTrouble;
-use ottla_controller::version::Level;
 use ottla_metrics::Metrics;
 use ottla_protocol::types::BrokerId;
 use ottla_storage::log::{TailBudget, ZEROS_FROM_BYTES};
@@ -28,19 +25,23 @@ use crate::following::Following;
 use crate::hold::Hold;
 use crate::incidents::Incident;
 use crate::isr_changes::IsrChanges;
-use crate::key_order::KeyOrder;
 use crate::lease::Lease;
 use crate::live_config::{LiveConfig, with_overrides};
-use crate::log_dirs::{LogDir, LogDirs};
+use crate::log_dirs::LogDirs;
 use crate::log_starts::LogStarts;
 use crate::metadata::MetadataCache;
 use crate::mover::Mover;
+use crate::partition::PartitionContext;
 use crate::partition::map::PartitionMap;
 use crate::retention::Retention;
 use crate::scrubber::Scrubber;
 use crate::strays::Strays;
+use crate::throttle::Throttles;
 use crate::tombstones::TombstoneGuards;
 use crate::trust::LastRun;
+
+/// The minimum number of flush threads, and of cold-read threads, for each log directory.
+const IO_THREADS_MIN: usize = 2;
 
 /// The partitions of one broker and the components that maintain them.
 pub struct ReplicaManager {
@@ -53,9 +54,10 @@ pub struct ReplicaManager {
     pub partitions: Arc<PartitionMap>,
     pub deleted_topics: Arc<DeletedTopics>,
     pub following: Arc<Following>,
+    pub throttles: Arc<Throttles>,
     pub isr_changes: Arc<IsrChanges>,
     pub lease: Arc<Lease>,
-    pub(crate) key_order: Arc<KeyOrder>,
+    pub(crate) partition_context: Arc<PartitionContext>,
     pub(crate) last_run: LastRun,
     /// Set during startup, while `partitions` is still incomplete.
     pub opening: Arc<AtomicBool>,
@@ -76,8 +78,8 @@ pub struct ReplicaManager {
     pub tail_budget: Arc<TailBudget>,
     /// The segment size from which zeros are written ahead of small syncs. The simulator uses a
     /// smaller value.
-    pub zeros_from_bytes: AtomicU32,
-    memory_bytes: u64,
+    pub zeros_from_bytes: Arc<AtomicU32>,
+    pub(crate) memory_bytes: u64,
     pub fatal: Arc<FatalError>,
     pub rng: Arc<Mutex<StdRng>>,
 }
@@ -92,6 +94,8 @@ pub struct Seams {
     pub lease: Arc<Lease>,
     pub last_run: LastRun,
     pub log_dirs: LogDirs,
+    /// An empty map, to which the replica manager adds this broker's partitions.
+    pub partitions: Arc<PartitionMap>,
     /// The memory that the broker and its page cache may use, or 0 if that is unknown.
     pub memory_bytes: u64,
     pub seed: u64,
@@ -114,13 +118,15 @@ impl ReplicaManager {
         let rng = Arc::new(Mutex::new(rng));
         let live_config = Arc::new(LiveConfig::new(live));
         let metadata = Arc::new(MetadataCache::new(seams.image));
-        let partitions = Arc::<PartitionMap>::default();
+        let partitions = seams.partitions;
         let opening = Arc::default();
         let fatal = Arc::default();
+        let io_threads = io_threads_per_dir(&config, &log_dirs);
         let flush = Arc::new(FlushQueue::new(
             Arc::clone(&seams.clock),
             Arc::clone(&seams.metrics),
             &log_dirs,
+            io_threads,
         ));
         let dir_failures = Arc::new(DirFailures {
             partitions: Arc::clone(&partitions),
@@ -130,41 +136,26 @@ impl ReplicaManager {
         });
         dir_failures.watch();
         Arc::new(ReplicaManager {
-            isr_changes: Arc::new(IsrChanges::new(
-                Arc::clone(&partitions),
-                Arc::clone(&metadata),
-                Arc::clone(&live_config),
-            )),
-            log_starts: Arc::new(LogStarts::new(
-                Arc::clone(&partitions),
-                Arc::clone(&opening),
-                Arc::clone(&flush),
-            )),
-            cleaner: Arc::new(Cleaner::new(
-                Arc::clone(&partitions),
-                Arc::clone(&live_config),
-                log_dirs.iter().len(),
-            )),
-            strays: Arc::new(Strays::new(
-                Arc::clone(&config),
-                Arc::clone(&metadata),
-                Arc::clone(&flush),
-                Arc::clone(&rng),
-            )),
-            hold: Arc::new(Hold::new(
-                Arc::clone(&live_config),
-                Arc::clone(&seams.clock),
-            )),
-            cold_reads: Arc::new(ColdReads::new(flush.lines())),
+            isr_changes: Arc::new(IsrChanges::new(&partitions, &metadata, &live_config)),
+            log_starts: Arc::new(LogStarts::new(&partitions, &opening, &flush)),
+            cleaner: Arc::new(Cleaner::new(&partitions, &live_config, &log_dirs)),
+            strays: Arc::new(Strays::new(&config, &metadata, &flush, &rng)),
+            hold: Arc::new(Hold::new(&live_config, &seams.clock)),
+            cold_reads: Arc::new(ColdReads::new(flush.lines(), io_threads)),
             deleted_topics: Arc::default(),
             following: Arc::default(),
-            key_order: Arc::default(),
+            throttles: Arc::default(),
+            partition_context: PartitionContext::new(
+                &seams.lease,
+                &seams.clock,
+                config.replication.is_rack_aware,
+            ),
             retention: Arc::default(),
             tombstones: Arc::default(),
             mover: Arc::default(),
             scrubber: Arc::default(),
             tail_budget: TailBudget::new(tail_bytes),
-            zeros_from_bytes: AtomicU32::new(ZEROS_FROM_BYTES),
+            zeros_from_bytes: Arc::new(AtomicU32::new(ZEROS_FROM_BYTES)),
             memory_bytes: seams.memory_bytes,
             lease: seams.lease,
             last_run: seams.last_run,
@@ -192,51 +183,16 @@ impl ReplicaManager {
             .collect()
     }
 
-    /// Enables the journals once the cluster's feature level allows them. The journals of the last
-    /// run must already have been replayed.
-    pub(crate) fn size_journals(&self, image: &MetadataImage) {
-        let size_bytes = match Level::of(image) >= Level::JOURNAL {
-            true => self.live_config().disk_writes.journal_bytes,
-            false => 0,
-        };
-        for dir in self.log_dirs.iter() {
-            dir.journal.set_size_bytes(size_bytes);
-        }
-        let interval = Duration::from_millis(self.live_config().disk_writes.journal_interval_ms);
-        self.flush.space_commits(interval);
-    }
-
-    /// Reports the data that is on stalled, full or read-only disks. Never blocks on a disk.
-    pub fn disk_trouble(&self, now: Instant) -> DiskTrouble {
-        let is_troubled =
-            |dir: &&Arc<LogDir>| dir.is_hung(now) || !dir.space.room().takes_records();
-        let troubled: Vec<_> = self.log_dirs.online().filter(is_troubled).collect();
-        let mut trouble = DiskTrouble {
-            metadata: troubled.iter().any(|dir| dir.has_metadata()),
-            all: troubled.len() == self.log_dirs.online().count(),
-            ..DiskTrouble::default()
-        };
-        if !(troubled.is_empty() || trouble.all) {
-            let mut partitions = self.partitions.all();
-            partitions.retain(|partition| troubled.iter().any(|dir| partition.is_in(dir)));
-            let keys = partitions.iter().map(|one| (one.topic_id, one.index));
-            trouble.partitions = keys.collect();
-        }
-        trouble
-    }
-
     /// Returns the effective configuration: `config` with the dynamic changes applied.
     pub fn live_config(&self) -> Arc<Config> {
         self.live_config.get()
     }
+}
 
-    /// Applies the dynamic configuration that `image` sets for this broker or as the cluster
-    /// default.
-    pub(crate) fn configure(&self, image: &MetadataImage) {
-        let live = with_overrides(&self.config, image);
-        self.log_dirs
-            .limit_dirty(live.disk_writes.dirty_max_bytes, self.memory_bytes);
-        self.log_dirs.cordon(&live.cordoned_log_dirs);
-        self.live_config.set(live);
-    }
+/// Returns the share of `ottla.io.threads` that each log directory gets, for flushes and again for
+/// cold reads.
+fn io_threads_per_dir(config: &Config, log_dirs: &LogDirs) -> usize {
+    let total = config.io_threads.max(1);
+    let share = total.div_ceil(log_dirs.iter().len());
+    share.max(IO_THREADS_MIN).min(total)
 }

@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use ottla_controller::MetadataImage;
+use ottla_controller::record::BrokerEpoch;
 use ottla_protocol::leader_hint::CurrentLeader;
-use ottla_protocol::types::TopicId;
+use ottla_protocol::types::{BrokerId, TopicId};
 use parking_lot::Mutex;
 
 use crate::task::Notifier;
@@ -71,6 +72,15 @@ impl MetadataCache {
 
     pub fn image(&self) -> Arc<MetadataImage> {
         self.image.load_full()
+    }
+
+    /// Returns the epoch of a broker's registration, or -1 if it has never registered.
+    pub(crate) fn broker_epoch(&self, id: BrokerId) -> BrokerEpoch {
+        let image = self.image();
+        image
+            .brokers
+            .get(id)
+            .map_or(BrokerEpoch(-1), |broker| broker.epoch)
     }
 
     /// Publishes `image` to all readers. The controller driver calls this after the partitions have

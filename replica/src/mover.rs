@@ -70,7 +70,7 @@ enum MoveError {
     NoRoom(#[from] NoRoom),
     #[error(transparent)]
     Partition(#[from] PartitionError),
-    #[error("the copy: {0}")]
+    #[error("could not append to the copy: {0}")]
     Copy(#[from] ottla_storage::log::AppendError),
     #[error("{0}")]
     Log(#[from] LogError),
@@ -81,14 +81,14 @@ enum MoveError {
     },
     #[error("{0}")]
     Checkpoint(#[from] ottla_storage::checkpoint::CheckpointError),
-    #[error("the log ended up in no directory: {0}")]
+    #[error("the log could not be restored in either log directory: {0}")]
     Stranded(String),
 }
 
 impl MoveError {
     /// Whether the move should be retried: it was postponed, or the process ran out of file
     /// descriptors.
-    fn is_for_now(&self) -> bool {
+    fn is_retriable(&self) -> bool {
         let mut errors =
             std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
         matches!(self, MoveError::Later)
@@ -130,20 +130,28 @@ impl Task for MoverTask {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         let mut must_retry = false;
         let move_requests = std::mem::take(&mut *self.mover.move_requests.lock());
-        for wish in move_requests {
-            let Some(partition) = wish.partition.upgrade() else {
+        for request in move_requests {
+            let Some(partition) = request.partition.upgrade() else {
                 continue;
             };
             if executor.is_stopping() {
                 break;
             }
-            let moved = Move::new(self, &partition, wish.number, executor).run();
-            match moved {
-                Err(error) if error.is_for_now() => {
-                    self.mover.move_requests.lock().push_back(wish);
+            let rate = self.live_config.get().alter_log_dirs_bytes_per_second;
+            let mut running = Move {
+                task: self,
+                partition: &partition,
+                number: request.number,
+                executor,
+                throttle: Throttle::new(rate as f64, self.clock.now()),
+                name: partition.name(),
+            };
+            match running.run() {
+                Err(error) if error.is_retriable() => {
+                    self.mover.move_requests.lock().push_back(request);
                     must_retry = true;
                 }
-                other => tell(&partition, wish.number, other),
+                other => finish_move(&partition, request.number, other),
             }
         }
         must_retry.then(|| executor.now() + RETRY_AFTER)
@@ -154,12 +162,15 @@ impl Task for MoverTask {
     }
 }
 
-fn tell(partition: &Arc<Partition>, number: u64, moved: Result<Arc<LogDir>, MoveError>) {
+fn finish_move(partition: &Arc<Partition>, number: u64, moved: Result<Arc<LogDir>, MoveError>) {
     match moved {
         Ok(to) => tracing::info!(?partition, log_dir = %to.path, "moved a partition"),
         Err(MoveError::NotWanted) => {}
         Err(error) => {
-            tracing::error!(?partition, %error, "a partition was not moved: it stays where it is");
+            tracing::error!(
+                ?partition, %error,
+                "could not move a partition to another log directory; it stays in its current one"
+            );
         }
     }
     partition.end_move(number);
@@ -175,24 +186,7 @@ struct Move<'a> {
     name: TopicPartition,
 }
 
-impl<'a> Move<'a> {
-    fn new(
-        task: &'a MoverTask,
-        partition: &'a Arc<Partition>,
-        number: u64,
-        executor: &'a dyn Executor,
-    ) -> Move<'a> {
-        let rate = task.live_config.get().alter_log_dirs_bytes_per_second;
-        Move {
-            task,
-            partition,
-            number,
-            executor,
-            throttle: Throttle::new(rate as f64, task.clock.now()),
-            name: TopicPartition::new(Arc::clone(&partition.topic), partition.index),
-        }
-    }
-
+impl Move<'_> {
     fn unique(&self) -> Uuid {
         Uuid::from_u128(self.task.rng.lock().random())
     }
@@ -200,7 +194,7 @@ impl<'a> Move<'a> {
     fn run(&mut self) -> Result<Arc<LogDir>, MoveError> {
         let to = self.partition.destination(self.number);
         let to = to.ok_or(MoveError::NotWanted)?;
-        if self.task.cleaner.is_at_work_on(self.partition) {
+        if self.task.cleaner.is_compacting(self.partition) {
             return Err(MoveError::Later);
         }
         let folder = layout::future_dir(&self.name, self.unique());
@@ -209,9 +203,7 @@ impl<'a> Move<'a> {
         let kept = matches!(moved, Err(MoveError::Stranded(_))) || self.executor.is_stopping();
         let given_up = moved.is_err() && !kept;
         if given_up && to.disk.exists(&folder).unwrap_or(false) {
-            let disk = Arc::clone(&to.disk);
-            let path = folder;
-            self.task.flush.push(Job::RemoveDir { disk, path });
+            self.task.flush.remove_dir(&to.disk, folder);
         }
         moved.map(|()| to)
     }
@@ -254,7 +246,7 @@ impl<'a> Move<'a> {
                 return Err(MoveError::NotWanted);
             }
             let copied = self.step(to, copy)?;
-            self.keep_the_rate(copied)?;
+            self.wait_for_throttle(copied)?;
             unsynced += copied;
             if unsynced >= SYNC_EVERY_BYTES {
                 copy.sync_everything()?;
@@ -267,11 +259,12 @@ impl<'a> Move<'a> {
         Ok(())
     }
 
-    fn keep_the_rate(&mut self, copied: u64) -> Result<(), MoveError> {
+    fn wait_for_throttle(&mut self, copied: u64) -> Result<(), MoveError> {
         let wait = self.throttle.passed(copied, self.task.clock.now());
-        match wait.is_zero() || self.executor.sleep(wait) {
-            true => Ok(()),
-            false => Err(MoveError::NotWanted),
+        if wait.is_zero() || self.executor.sleep(wait) {
+            Ok(())
+        } else {
+            Err(MoveError::NotWanted)
         }
     }
 
@@ -300,8 +293,8 @@ impl<'a> Move<'a> {
         log_starts::put(to, &self.name, copy.log_start_offset())?;
         copy.complete_copy()?;
         let renamed = self.rename(to, folder);
-        // A stranded copy is the only one left, so it keeps its marker and the next startup finds
-        // it complete.
+        // If the rollback failed too, the copy is the only log left. It keeps its marker file, so
+        // that the next startup finds it complete.
         if renamed.is_err() && !matches!(renamed, Err(MoveError::Stranded(_))) {
             // Without the marker, recovery treats the folder as an incomplete copy.
             let _ = remove_copy_marker(&*to.disk, folder);
@@ -327,10 +320,13 @@ impl<'a> Move<'a> {
         let from = self.partition.log_dir();
         let dir = layout::partition_dir(&self.name);
         let old = layout::deleted_dir(&self.name, self.unique());
-        let had_files = from.disk.exists(&dir).map_err(io("the old folder"))?;
+        let had_files = from
+            .disk
+            .exists(&dir)
+            .map_err(io("could not access the folder of the original log"))?;
         if had_files {
             let away = from.disk.rename(&dir, &old);
-            away.map_err(io("the old folder"))?;
+            away.map_err(io("could not rename the folder of the original log"))?;
         }
         let swapped = from
             .disk
@@ -338,23 +334,25 @@ impl<'a> Move<'a> {
             .and_then(|()| to.disk.rename(folder, &dir))
             .and_then(|()| to.disk.sync_dir(""));
         if let Err(source) = swapped {
-            return Err(self.undo(to, (&from, had_files), (&dir, &old, folder), source));
+            return Err(self.undo(to, folder, &from, had_files.then_some(&old), source));
         }
         if had_files {
-            let disk = Arc::clone(&from.disk);
-            self.task.flush.push(Job::RemoveDir { disk, path: old });
+            self.task.flush.remove_dir(&from.disk, old);
         }
         Ok(())
     }
 
-    /// Rolls back a failed swap by restoring the old folder's name.
+    /// Rolls back a failed swap. `folder` is the name of the copy in `to`, and `old` is the name
+    /// that the original log's folder got in `from`, if it had one.
     fn undo(
         &self,
         to: &LogDir,
-        (from, had_files): (&LogDir, bool),
-        (dir, old, folder): (&str, &str, &str),
+        folder: &str,
+        from: &LogDir,
+        old: Option<&str>,
         source: io::Error,
     ) -> MoveError {
+        let dir = &layout::partition_dir(&self.name);
         to.report("a rename", &source);
         // If the copy was already renamed, rename it back first. If that cannot be determined, its
         // marker shows the next startup that it is not the log.
@@ -363,13 +361,10 @@ impl<'a> Move<'a> {
         {
             return MoveError::Stranded(error.to_string());
         }
-        let back = match had_files {
-            true => from.disk.rename(old, dir),
-            false => Ok(()),
-        };
+        let back = old.map_or(Ok(()), |old| from.disk.rename(old, dir));
         match back.and_then(|()| from.disk.sync_dir("")) {
             Ok(()) => MoveError::Io {
-                what: "the folder of the copy",
+                what: "could not rename the folder of the copy",
                 source,
             },
             Err(error) => MoveError::Stranded(error.to_string()),

@@ -22,14 +22,15 @@ mod mirroring;
 mod moving;
 mod reading;
 mod refused;
+mod replica_selection;
 mod retaining;
 pub mod state;
 mod transactions;
 mod writing;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -37,7 +38,7 @@ use ottla_config::TopicConfig;
 use ottla_controller::command::IsrChange;
 use ottla_controller::record::{BrokerEpoch, PartitionEpoch};
 use ottla_metrics::PartitionCounters;
-use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_storage::log::compact::TombstoneGuard;
 use ottla_storage::log::{
     AppendError, BadBatchRange, Log, LogConfig, LogError, ReadError, RecordValidator,
@@ -61,7 +62,7 @@ pub use moving::{Copied, FutureSample};
 pub use reading::{
     ColdPart, Follower, Isolation, PartitionRead, ReadFrom, Reading, Warmed, Watermarks,
 };
-pub use retaining::Look;
+pub use retaining::RetentionCheck;
 pub use transactions::{Epochs, Guard, TransactionStatus};
 pub use writing::{Appended, Flush, PartitionWriteBack, flush_policy};
 
@@ -84,7 +85,8 @@ pub enum PartitionError {
     )]
     InMinority,
     #[error(
-        "not all in-sync replicas have fetched since that time: another broker may be the leader"
+        "not all in-sync replicas have fetched since the requested time: another broker may be \
+         the leader"
     )]
     Unconfirmed,
     #[error("the transaction that the batch belongs to has ended")]
@@ -96,7 +98,7 @@ pub enum PartitionError {
          write to its source, promote it with `ottla link promote`, or let its restore finish"
     )]
     Mirror,
-    #[error("the topic is no mirror: it has no ottla.mirror.of, or was released")]
+    #[error("the topic is not a mirror: it has no ottla.mirror.of, or was released")]
     NoMirror,
     #[error("the partition is a mirror, or still has open transactions of its source")]
     Unreleased,
@@ -155,6 +157,50 @@ pub struct Configured {
     pub policy: FlushPolicy,
 }
 
+/// The parts of the broker that all its partitions share.
+pub struct PartitionContext {
+    /// The lease that must be valid for a leader to acknowledge writes on its own.
+    lease: Arc<Lease>,
+    clock: Arc<dyn Clock>,
+    key_order: KeyOrder,
+    /// Whether followers serve consumers, and so need every new high watermark at once.
+    is_rack_aware: bool,
+}
+
+impl PartitionContext {
+    pub(crate) fn new(
+        lease: &Arc<Lease>,
+        clock: &Arc<dyn Clock>,
+        is_rack_aware: bool,
+    ) -> Arc<PartitionContext> {
+        Arc::new(PartitionContext {
+            lease: Arc::clone(lease),
+            clock: Arc::clone(clock),
+            key_order: KeyOrder::default(),
+            is_rack_aware,
+        })
+    }
+}
+
+/// The arguments of [`Partition::new`].
+pub(crate) struct NewPartition {
+    pub(crate) topic: Arc<str>,
+    pub(crate) topic_id: TopicId,
+    pub(crate) index: i32,
+    /// The log, which must be fully flushed. Without one the partition is offline, and clients get
+    /// an error that makes them retry later or elsewhere.
+    pub(crate) log: Option<Log>,
+    pub(crate) seat: DirAssignment,
+    pub(crate) assignment: Assignment,
+    /// The offset up to which all in-sync replicas are known to have the records.
+    pub(crate) committed: Offset,
+    pub(crate) config: Arc<TopicConfig>,
+    pub(crate) policy: FlushPolicy,
+    /// Whether producers may continue the sequence numbers of a deleted topic of the same name.
+    pub(crate) has_predecessor: bool,
+    pub(crate) context: Arc<PartitionContext>,
+}
+
 /// One partition of a topic, of which this broker has a replica.
 pub struct Partition {
     pub topic: Arc<str>,
@@ -169,18 +215,20 @@ pub struct Partition {
     record_validator: ArcSwap<RecordValidator>,
     /// False once the partition is deleted or closed. Readable without the lock.
     hosted: AtomicBool,
-    lease: OnceLock<Arc<Lease>>,
-    clock: OnceLock<Arc<dyn Clock>>,
-    key_order: OnceLock<Arc<KeyOrder>>,
+    context: Arc<PartitionContext>,
     /// Whether appends are ordered by key. Cached from `config`, because every append checks it.
     orders_keys: std::sync::atomic::AtomicBool,
     tombstone_guard: ArcSwapOption<TombstoneGuard>,
     config: ArcSwap<TopicConfig>,
     /// The delayed consumer fetches. Locked after `inner`, and never held during disk I/O.
     fetches: Mutex<Watches>,
-    /// The delayed follower fetches, with the same locking rules.
+    /// The delayed follower fetches. Locked after `inner`, and never held during disk I/O.
     follower_fetches: Mutex<Watches>,
     refused: Refused,
+    /// See [`NewPartition::has_predecessor`].
+    has_predecessor: bool,
+    /// Whether a read has found corrupt data: `NO_CORRUPTION`, `CORRUPTION_FOUND` or
+    /// `CORRUPTION_REPORTED`.
     suspicion: AtomicU8,
     /// The partition's log directory, readable without the lock, whose holder may be blocked on
     /// that disk.
@@ -188,15 +236,6 @@ pub struct Partition {
     /// The target directory of `inner.moving`, readable without the lock.
     bound_for: ArcSwapOption<LogDir>,
     inner: Mutex<Inner>,
-}
-
-/// The states that track whether a read found corrupt bytes that the scrubber has not examined yet.
-struct Suspicion;
-
-impl Suspicion {
-    const NONE: u8 = 0;
-    const MET: u8 = 1;
-    const LOOKED_AT: u8 = 2;
 }
 
 enum LogSlot {
@@ -278,67 +317,42 @@ impl std::fmt::Debug for Partition {
 }
 
 impl Partition {
-    /// Creates a partition on `log`, which must be fully flushed. If this replica is the leader,
-    /// the start of its leader epoch is recorded in the log. `committed` is the offset up to which
-    /// all in-sync replicas are known to have the records.
-    pub fn open(
-        (topic, topic_id, index): (Arc<str>, TopicId, i32),
-        (mut log, seat): (Log, DirAssignment),
-        (assignment, committed): (Assignment, Offset),
-        config: Arc<TopicConfig>,
-        policy: FlushPolicy,
-    ) -> Partition {
-        match assignment.is_led_here() {
-            true => log.assign_leader_epoch(assignment.leader_epoch),
-            false => log.forget_unused_epochs(),
+    /// Creates a partition. If this replica is the leader, the start of its leader epoch is
+    /// recorded in the log.
+    pub(crate) fn new(mut new: NewPartition) -> Partition {
+        let mut end = Offset::ZERO;
+        if let Some(log) = &mut new.log {
+            if new.assignment.is_led_here() {
+                log.assign_leader_epoch(new.assignment.leader_epoch)
+            } else {
+                log.forget_unused_epochs()
+            }
+            log.use_journal(Arc::clone(&new.seat.journal));
+            end = log.log_end_offset();
+            // Only committed records are deleted. After a crash, the checkpointed high watermark
+            // can be older than the checkpointed log start offset.
+            new.committed = new.committed.max(log.log_start_offset());
         }
-        log.use_journal(Arc::clone(&seat.journal));
-        let end = log.log_end_offset();
-        let state = PartitionState::assigned(policy, assignment, end, committed);
-        Partition::new(
-            (topic, topic_id, index),
-            (LogSlot::Open(Box::new(log)), seat),
-            state,
-            config,
-        )
-    }
-
-    /// Creates a partition whose log is unusable. Clients get an error that makes them retry later
-    /// or elsewhere.
-    pub fn offline(
-        name: (Arc<str>, TopicId, i32),
-        seat: DirAssignment,
-        assignment: Assignment,
-        config: Arc<TopicConfig>,
-        policy: FlushPolicy,
-    ) -> Partition {
-        let zero = Offset::ZERO;
-        let state = PartitionState::assigned(policy, assignment, zero, zero);
-        Partition::new(name, (LogSlot::Offline, seat), state, config)
-    }
-
-    fn new(
-        (topic, topic_id, index): (Arc<str>, TopicId, i32),
-        (slot, seat): (LogSlot, DirAssignment),
-        mut state: PartitionState,
-        config: Arc<TopicConfig>,
-    ) -> Partition {
-        state.insync.set_min_isr(min_isr(&config));
-        let work = match &slot {
-            LogSlot::Open(log) => log.config().record_validator(),
-            // Nothing is appended to such a log, so the default will do.
-            LogSlot::Offline | LogSlot::Closed(_) => LogConfig::default().record_validator(),
+        let mut state = PartitionState::new(new.policy, new.assignment, end, new.committed);
+        state.insync.set_min_isr(min_isr(&new.config));
+        let (validator, slot) = match new.log {
+            Some(log) => (
+                log.config().record_validator(),
+                LogSlot::Open(Box::new(log)),
+            ),
+            // Nothing is appended to an offline log, so the default validator is never used.
+            None => (LogConfig::default().record_validator(), LogSlot::Offline),
         };
-        let dirty = DirtyShare::new(&seat.dirty);
-        let place = ArcSwap::new(Arc::clone(seat.dir()));
+        let dirty = DirtyShare::new(&new.seat.dirty);
+        let place = ArcSwap::new(Arc::clone(new.seat.dir()));
         let mut inner = Inner {
             slot,
-            seat,
+            seat: new.seat,
             state,
             produces: VecDeque::new(),
             slowed: VecDeque::new(),
             dirty,
-            config: Arc::clone(&config),
+            config: Arc::clone(&new.config),
             log_start_wanted: Offset::ZERO,
             used: false,
             moving: None,
@@ -349,29 +363,40 @@ impl Partition {
             busy: false,
         };
         inner.look_for_foreign_transactions();
-        Partition {
-            topic,
-            topic_id,
-            index,
+        let partition = Partition {
+            topic: new.topic,
+            topic_id: new.topic_id,
+            index: new.index,
             counters: PartitionCounters::default(),
             changes: AtomicU64::new(0),
             appends: AtomicU64::new(0),
-            record_validator: ArcSwap::from_pointee(work),
+            record_validator: ArcSwap::from_pointee(validator),
             hosted: AtomicBool::new(true),
-            lease: OnceLock::new(),
-            clock: OnceLock::new(),
-            key_order: OnceLock::new(),
-            orders_keys: history::is_for_states(&config).into(),
+            context: new.context,
+            orders_keys: history::is_for_states(&new.config).into(),
             tombstone_guard: ArcSwapOption::empty(),
-            config: ArcSwap::new(config),
+            config: ArcSwap::new(new.config),
             fetches: Mutex::default(),
             follower_fetches: Mutex::default(),
             refused: Refused::default(),
-            suspicion: AtomicU8::new(Suspicion::NONE),
+            has_predecessor: new.has_predecessor,
+            suspicion: AtomicU8::new(reading::NO_CORRUPTION),
             place,
             bound_for: ArcSwapOption::empty(),
             inner: Mutex::new(inner),
-        }
+        };
+        partition.with(|inner, _| partition.note_deletion(inner));
+        partition
+    }
+
+    /// Returns the topic id and the index, which identify the partition even across deleted and
+    /// recreated topics.
+    pub fn key(&self) -> (TopicId, i32) {
+        (self.topic_id, self.index)
+    }
+
+    pub(crate) fn name(&self) -> TopicPartition {
+        TopicPartition::new(Arc::clone(&self.topic), self.index)
     }
 
     /// Locks, runs `f`, unlocks and carries out the effects. `f` is synchronous and cannot await. A
@@ -409,7 +434,10 @@ impl Partition {
         let mut effects = Effects::default();
         let before = (inner.checkpoint_marks(), inner.log_start_offset());
         if std::mem::replace(&mut inner.busy, true) {
-            tracing::error!(partition = ?self, "the partition is offline after a panic in the broker");
+            tracing::error!(
+                partition = ?self,
+                "the partition is offline after a panic in the broker"
+            );
             self.leave(&mut inner, LogSlot::Offline, &mut effects);
         }
         let result = f(&mut inner, &mut effects);
@@ -438,8 +466,14 @@ impl Partition {
         self.changes() + self.appends.load(Ordering::Acquire)
     }
 
-    /// Wakes all delayed fetches. Call it after [`Partition::changed`], so that a fetch that
+    /// Counts a change and wakes all delayed fetches. The count comes first, so that a fetch that
     /// registers concurrently sees the change.
+    fn announce_change(&self, effects: &mut Effects) {
+        self.changed();
+        self.fire_fetches(effects);
+    }
+
+    /// Wakes all delayed fetches.
     fn fire_fetches(&self, effects: &mut Effects) {
         self.fetches.lock().fire_all(&mut effects.fetches);
         self.follower_fetches.lock().fire_all(&mut effects.fetches);
@@ -497,9 +531,10 @@ impl Partition {
         if begins || led != leads {
             let epoch = inner.state.leader_epoch();
             if let Ok(log) = inner.log_mut() {
-                match leads {
-                    true => log.assign_leader_epoch(epoch),
-                    false => log.forget_unused_epochs(),
+                if leads {
+                    log.assign_leader_epoch(epoch)
+                } else {
+                    log.forget_unused_epochs()
                 }
             }
             self.note_deletion(inner);
@@ -507,18 +542,11 @@ impl Partition {
             // Writes that are pending from an earlier leader epoch cannot be acknowledged in this
             // one.
             inner.fire_produces(effects);
-            self.changed();
-            self.fire_fetches(effects);
+            self.announce_change(effects);
         } else if !inner.state.insync.is_enough() {
             inner.fire_produces(effects);
         }
         self.became_readable(inner, readable, effects);
-    }
-
-    /// Sets the lease that must be valid for this leader to acknowledge writes on its own. Only the
-    /// first call has an effect.
-    pub fn lead_under(&self, lease: Arc<Lease>) {
-        let _ = self.lease.set(lease);
     }
 
     /// Returns how many of the leader's committed records this replica lacks.
@@ -555,17 +583,13 @@ impl Partition {
         lag_limits: LagLimits,
         now: Instant,
     ) -> Option<IsrChange> {
-        let name = (self.topic_id, self.index);
         self.with_lock_timeout(|inner, effects| {
-            let marks = (
-                inner.state.high_watermark(),
-                inner.state.epoch_start_offset(),
-            );
-            let insync = &mut inner.state.insync;
-            let change = insync.maybe_shrink_or_expand_isr(
-                name.0,
-                name.1,
-                marks,
+            let high_watermark = inner.state.high_watermark();
+            let began = inner.state.epoch_start_offset();
+            let change = inner.state.insync.maybe_shrink_or_expand_isr(
+                self.key(),
+                high_watermark,
+                began,
                 registrations,
                 lag_limits,
                 now,
@@ -584,7 +608,7 @@ impl Partition {
     /// Whether another broker may have become leader without this one knowing: its lease has
     /// expired, and no fetching followers confirm its leadership.
     pub fn may_be_stale_leader(&self, now: Instant) -> bool {
-        let has_lapsed = self.lease.get().is_some_and(|lease| !lease.holds(now));
+        let has_lapsed = !self.context.lease.holds(now);
         let is_followed =
             || self.with_lock_timeout(|inner, _| Ok(inner.state.insync.is_followed(now)));
         has_lapsed && !is_followed().unwrap_or(false)
@@ -593,24 +617,23 @@ impl Partition {
     /// Called for a client whose offset is beyond this log. Fails if the lease has expired, because
     /// this may be a former leader, and the client would needlessly reset its offset or discard its
     /// records.
-    fn check_not_outdated(&self, inner: &Inner) -> Result<(), PartitionError> {
-        let both = self.lease.get().zip(self.clock.get());
-        let has_lapsed = both.is_some_and(|(lease, clock)| !lease.holds(clock.now()));
-        match has_lapsed && inner.state.insync.is_replicated() {
-            true => Err(PartitionError::NotLeader),
-            false => Ok(()),
+    fn check_not_stale_leader(&self, inner: &Inner) -> Result<(), PartitionError> {
+        let has_lapsed = !self.context.lease.holds(self.context.clock.now());
+        if has_lapsed && inner.state.insync.is_replicated() {
+            Err(PartitionError::NotLeader)
+        } else {
+            Ok(())
         }
     }
 
     /// Fails if this leader cannot receive metadata and its followers have stopped fetching. That
     /// is its only sign of having been replaced, and its clients must then look for the new leader.
-    fn check_not_deserted(&self, inner: &Inner) -> Result<(), PartitionError> {
-        let is_stalled = self.lease.get().is_some_and(|lease| lease.is_stalled());
-        let has_silent_follower =
-            |clock: &Arc<dyn Clock>| inner.state.insync.has_silent_follower(clock.now());
-        match is_stalled && self.clock.get().is_some_and(has_silent_follower) {
-            true => Err(PartitionError::NotLeader),
-            false => Ok(()),
+    fn check_followers_fetch(&self, inner: &Inner) -> Result<(), PartitionError> {
+        let PartitionContext { lease, clock, .. } = &*self.context;
+        if lease.is_stalled() && inner.state.insync.has_silent_follower(clock.now()) {
+            Err(PartitionError::NotLeader)
+        } else {
+            Ok(())
         }
     }
 
@@ -762,31 +785,47 @@ impl Partition {
         self.close_log(true)
     }
 
-    fn close_log(&self, later: bool) -> Result<(), LogError> {
+    /// Like [`Partition::close`], but returns `None` and does nothing if the log has left `dir` or
+    /// is in the last step of a move.
+    pub(crate) fn close_unless_moving(&self, dir: &Arc<LogDir>) -> Option<Result<(), LogError>> {
         self.with(|inner, effects| {
-            let mut log = match self.leave(inner, LogSlot::Closed(None), effects) {
-                LogSlot::Open(log) => log,
-                LogSlot::Offline => {
-                    inner.seat.set_unclean();
-                    return Err(LogError::Poisoned);
-                }
-                LogSlot::Closed(_) => return Ok(()),
-            };
-            let closed = log.close();
-            if let Err(error) = &closed {
-                if later && error.is_out_of_descriptors() {
-                    inner.slot = LogSlot::Open(log);
-                    return closed;
-                }
-                inner.seat.set_unclean();
-            }
-            let mut marks = checkpoint_marks(&log, &inner.state);
-            if !inner.state.insync.is_replicated() {
-                marks.high_watermark = log.recovery_point().max(marks.high_watermark);
-            }
-            inner.slot = LogSlot::Closed(Some(marks));
-            closed
+            let stays = !inner.held && Arc::ptr_eq(inner.seat.dir(), dir);
+            stays.then(|| self.close_locked(inner, effects, false))
         })
+    }
+
+    fn close_log(&self, later: bool) -> Result<(), LogError> {
+        self.with(|inner, effects| self.close_locked(inner, effects, later))
+    }
+
+    fn close_locked(
+        &self,
+        inner: &mut Inner,
+        effects: &mut Effects,
+        later: bool,
+    ) -> Result<(), LogError> {
+        let mut log = match self.leave(inner, LogSlot::Closed(None), effects) {
+            LogSlot::Open(log) => log,
+            LogSlot::Offline => {
+                inner.seat.set_unclean();
+                return Err(LogError::Poisoned);
+            }
+            LogSlot::Closed(_) => return Ok(()),
+        };
+        let closed = log.close();
+        if let Err(error) = &closed {
+            if later && error.is_out_of_descriptors() {
+                inner.slot = LogSlot::Open(log);
+                return closed;
+            }
+            inner.seat.set_unclean();
+        }
+        let mut marks = checkpoint_marks(&log, &inner.state);
+        if !inner.state.insync.is_replicated() {
+            marks.high_watermark = log.recovery_point().max(marks.high_watermark);
+        }
+        inner.slot = LogSlot::Closed(Some(marks));
+        closed
     }
 
     /// Takes the partition offline because its log directory has failed.
@@ -801,9 +840,8 @@ impl Partition {
     /// Marks the partition as no longer hosted because its topic is being deleted. Never blocks.
     pub fn retire(&self) {
         self.hosted.store(false, Ordering::Release);
-        self.changed();
         let mut effects = Effects::default();
-        self.fire_fetches(&mut effects);
+        self.announce_change(&mut effects);
         effects.carry_out();
     }
 
@@ -820,8 +858,7 @@ impl Partition {
         if matches!(to, LogSlot::Closed(_)) {
             self.hosted.store(false, Ordering::Release);
         }
-        self.changed();
-        self.fire_fetches(effects);
+        self.announce_change(effects);
         inner.fire_produces(effects);
         inner.dirty = DirtyShare::new(&inner.seat.dirty);
         std::mem::replace(&mut inner.slot, to)
@@ -836,9 +873,10 @@ impl Inner {
     }
 
     fn check_leads(&self) -> Result<(), PartitionError> {
-        match self.state.is_led_here() {
-            true => Ok(()),
-            false => Err(PartitionError::NotLeader),
+        if self.state.is_led_here() {
+            Ok(())
+        } else {
+            Err(PartitionError::NotLeader)
         }
     }
 

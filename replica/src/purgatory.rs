@@ -209,8 +209,7 @@ impl<'a> LazyWait<'a> {
 
     /// Adds a partition to the wait and returns it.
     pub fn add_one(&mut self) -> Arc<ProduceWait> {
-        let signal = self.signal;
-        let waiter = self.waiter.get_or_insert_with(|| Waiter::new(signal));
+        let waiter = self.waiter.get_or_insert_with(|| Waiter::new(self.signal));
         let wait = self
             .wait
             .get_or_insert_with(|| ProduceWait::new(Arc::clone(waiter)));
@@ -242,7 +241,10 @@ impl Watches {
     pub fn register(&mut self, wait: Arc<FetchWait>) -> WatchKey {
         match self.free.pop() {
             Some(slot) => {
-                debug_assert!(self.slots[slot].is_none(), "a free slot holds no watch");
+                debug_assert!(
+                    self.slots[slot].is_none(),
+                    "a free slot must not hold a watch"
+                );
                 self.slots[slot] = Some(wait);
                 WatchKey(slot)
             }
@@ -281,12 +283,8 @@ impl Watches {
     /// Adds every watch to `fire`, because the leadership, log start offset or availability
     /// changed.
     pub fn fire_all(&self, fire: &mut Vec<Arc<Waiter>>) {
-        fire.extend(
-            self.slots
-                .iter()
-                .flatten()
-                .map(|wait| Arc::clone(&wait.waiter)),
-        );
+        let waits = self.slots.iter().flatten();
+        fire.extend(waits.map(|wait| Arc::clone(&wait.waiter)));
     }
 
     pub fn is_empty(&self) -> bool {

@@ -7,10 +7,11 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 /// The steps from start to stop, in order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
     /// The configuration is read, and the directories are opened and locked.
+    #[default]
     Starting,
     /// The metadata log is replayed and the broker registers.
     LoadingMetadata,
@@ -32,23 +33,12 @@ pub struct Progress {
     pub scanned_bytes: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Readiness {
     phase: Mutex<Phase>,
     logs_total: AtomicU64,
     logs_recovered: AtomicU64,
     scanned_bytes: AtomicU64,
-}
-
-impl Default for Readiness {
-    fn default() -> Readiness {
-        Readiness {
-            phase: Mutex::new(Phase::Starting),
-            logs_total: AtomicU64::new(0),
-            logs_recovered: AtomicU64::new(0),
-            scanned_bytes: AtomicU64::new(0),
-        }
-    }
 }
 
 impl Readiness {

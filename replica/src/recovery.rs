@@ -10,13 +10,14 @@
 //! Metadata changes that affect partitions must not be applied until recovery has finished; the
 //! controller driver holds them back.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ottla_config::TopicConfig;
 use ottla_controller::MetadataImage;
 use ottla_controller::image::TopicImage;
+use ottla_protocol::topic_name::hidden_id;
 use ottla_protocol::types::{Offset, TopicId, TopicPartition};
 use ottla_storage::checkpoint::{self, PartitionOffsets};
 use ottla_storage::disk::Disk;
@@ -28,15 +29,14 @@ use ottla_storage::log::{
 };
 use parking_lot::Mutex;
 
-use crate::assignments;
-use crate::flusher::Job;
+use crate::assignments::{self, MetadataApplier, PlacedLog, rename};
 use crate::listener::PartitionListener;
-use crate::log_dirs::{DirAssignment, LogDir, LogDirs, is_of_the_device};
+use crate::log_dirs::{DirAssignment, LogDir, LogDirs, Rename, is_device_error};
 use crate::manager::ReplicaManager;
 use crate::partition::map::HostedTopic;
 use crate::partition::{Assignment, Partition};
 use crate::readiness::Readiness;
-use crate::trust::{self, DirEvidence, JournalEvidence, LogEvidence, Trust};
+use crate::trust::{self, DirEvidence, JournalEvidence, LastRun, LogEvidence, Trust};
 
 /// A log directory as a whole cannot be read. A single unreadable log only goes offline.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +45,8 @@ pub enum RecoveryError {
     Layout(#[from] LayoutError),
     #[error("the log directory cannot be listed: {0}")]
     List(#[source] std::io::Error),
+    #[error("the logs of a deleted or undeleted topic cannot be renamed: {0}")]
+    Rename(#[source] std::io::Error),
     #[error(
         "the journal of {path} may have the only copy of acknowledged records, and cannot be \
          replayed; free up space or repair the disk, and start again: {source}"
@@ -63,6 +65,12 @@ struct Task {
     place: Location,
     /// Whether this is a retry after the first attempt ran out of file descriptors.
     again: bool,
+}
+
+impl Task {
+    fn name(&self) -> TopicPartition {
+        TopicPartition::new(Arc::clone(&self.topic.name), self.index)
+    }
 }
 
 /// The location of a partition's log.
@@ -109,6 +117,7 @@ struct Checkpoints {
 /// The loading of all logs at startup.
 pub struct Recovery {
     replicas: Arc<ReplicaManager>,
+    applier: Arc<MetadataApplier>,
     listener: Arc<dyn PartitionListener>,
     now_ms: i64,
     /// The checkpoints, indexed by directory, like `tasks`.
@@ -125,6 +134,8 @@ pub struct Recovery {
     readiness: Arc<Readiness>,
 }
 
+type Folders = (Vec<TopicPartition>, Vec<String>, Vec<Rename>);
+
 /// The indexes of the directories that hold each partition's folder. More than one is an error.
 type Found = BTreeMap<TopicPartition, Vec<usize>>;
 
@@ -138,13 +149,17 @@ impl Recovery {
         image: &MetadataImage,
         readiness: Arc<Readiness>,
     ) -> Result<Recovery, RecoveryError> {
-        let (mut checkpoints, mut found, mut futures) = (Vec::new(), Found::new(), Vec::new());
+        let applier = &replicas.metadata_applier();
+        let mut checkpoints = Vec::new();
+        let mut found = Found::new();
+        let mut futures = Vec::new();
         for (number, dir) in replicas.log_dirs.iter().enumerate() {
-            let read = match dir.is_online() {
-                true => look_at(replicas, image, dir),
-                false => Ok(DirScan::default()),
+            let read = if dir.is_online() {
+                scan_dir(applier, &replicas.last_run, image, dir)
+            } else {
+                Ok(DirScan::default())
             };
-            let look = match read {
+            let scan = match read {
                 Ok(read) => read,
                 Err(error) if replicas.log_dirs.online().count() > 1 => {
                     dir.fail(error.to_string());
@@ -152,29 +167,30 @@ impl Recovery {
                 }
                 Err(error) => return Err(error),
             };
-            checkpoints.push(look.files);
-            for name in look.folders {
+            checkpoints.push(scan.files);
+            for name in scan.folders {
                 found.entry(name).or_default().push(number);
             }
-            futures.extend(look.futures.into_iter().map(|folder| (number, folder)));
+            futures.extend(scan.futures.into_iter().map(|folder| (number, folder)));
         }
         let mut moves = Vec::new();
         for (number, folder) in futures {
-            moves.extend(interrupted(replicas, image, &mut found, (number, &folder)));
+            moves.extend(interrupted(applier, image, &mut found, number, &folder));
         }
-        settle_twins(replicas, &mut found);
-        set_aside_superseded(replicas, image, &mut found);
-        let topics = hosted_topics(replicas, image);
-        let tasks = tasks(replicas, image, &topics, &found);
-        replicas.size_journals(image);
+        remove_leftover_copies(applier, &mut found);
+        set_aside_superseded(applier, image, &mut found);
+        let topics = hosted_topics(applier, image);
+        let tasks = tasks(applier, image, &topics, &found);
+        applier.size_journals(image);
         replicas.opening.store(true, Ordering::Release);
         listener.set_loading(true);
         topics
             .iter()
-            .for_each(|topic| host_nothing(replicas, &*listener, topic));
+            .for_each(|topic| register_topic(applier, &*listener, topic));
         readiness.logs_to_recover(tasks.iter().map(VecDeque::len).sum::<usize>() as u64);
         Ok(Recovery {
             replicas: Arc::clone(replicas),
+            applier: Arc::clone(applier),
             listener,
             now_ms: replicas.clock.wall_ms(),
             checkpoints,
@@ -197,13 +213,11 @@ impl Recovery {
         let Some(mut task) = self.next_task() else {
             return false;
         };
-        let name = (Arc::clone(&task.topic.name), task.topic.id, task.index);
         let assigned = &task.topic.partitions[task.index as usize];
-        let mut role = assignments::assignment(&self.replicas, assigned);
-        let committed = self.committed(&task);
+        let mut role = assignments::assignment(self.replicas.node_id, assigned);
         let (log, scanned_bytes) = match self.open_log(&task) {
             Ok((log, report)) => {
-                role.trust = self.judge(&task, &role, &report);
+                role.trust = self.assess_trust(&task, &role, &report);
                 (Ok(log), report.checked_bytes)
             }
             Err(error) if error.is_out_of_descriptors() && !task.again => {
@@ -216,78 +230,68 @@ impl Recovery {
         self.readiness.log_recovered(scanned_bytes);
         let seat = task.place.seat().dir().seat();
         if let Err(LogError::Io { source, .. }) = &log
-            && is_of_the_device(source)
+            && is_device_error(source)
         {
             seat.examine();
         }
-        let placed = (log, seat);
+        let files = self.files_of(&task);
+        let committed = files.and_then(|files| files.high_watermarks.get(&task.name()).copied());
         let partition = assignments::partition(
-            &self.replicas,
-            name,
-            placed,
-            (role, committed),
+            &self.applier,
+            &task.topic,
+            task.index,
+            PlacedLog { log, seat },
+            role,
+            committed.unwrap_or(Offset::ZERO),
             &task.config,
         );
         self.opened.lock().push(Arc::clone(&partition));
-        if assignments::keeps_coordinators(&partition.topic) {
-            self.load_coordinator(&task.topic, &partition);
+        if assignments::is_coordinator_topic(&partition.topic) {
+            // Load the coordinator whose state is in this partition.
+            let alone = HostedTopic::with_only(&task.topic, &partition);
+            self.listener.hosted(&alone);
         }
         true
     }
 
     /// Determines whether records that this replica had acknowledged may be missing. If no other
     /// replica is known to have them, writes a note to the quarantine.
-    fn judge(&self, task: &Task, role: &Assignment, report: &RecoveryReport) -> Trust {
-        let files = match task.place {
-            Location::In(number, _) => Some(&self.checkpoints[number]),
-            Location::New(_) | Location::Nowhere(..) => None,
-        };
+    fn assess_trust(&self, task: &Task, role: &Assignment, report: &RecoveryReport) -> Trust {
+        let files = self.files_of(task);
         let all = || DirEvidence::of_all(self.checkpoints.iter().map(|files| files.evidence));
-        let name = || TopicPartition::new(Arc::clone(&task.topic.name), task.index);
+        let name = task.name();
         let journals = match files {
             Some(files) => std::slice::from_ref(files),
             None => &self.checkpoints,
         };
         let journals = journals.iter().map(|files| &files.replayed);
         let evidence = LogEvidence {
-            journal: JournalEvidence::of(journals, &layout::partition_dir(&name())),
+            journal: JournalEvidence::of(journals, &layout::partition_dir(&name)),
             dir: files.map_or_else(all, |files| files.evidence),
             has_folder: files.is_some(),
             was_closed: files.map_or_else(|| self.is_clean(), |files| files.clean),
             durability: task.config.durability,
             report,
         };
-        let (dir, last) = (task.place.seat().dir(), &self.replicas.last_run);
+        let dir = task.place.seat().dir();
+        let last = &self.replicas.last_run;
         let loss = evidence.loss(last);
         let mut complete = role.isr.iter().chain(&role.elr);
         let is_alone = complete.all(|id| *id == role.me);
         if let Some(cause) = loss.filter(|_| is_alone) {
-            dir.incidents
-                .note_possible_loss(&name(), cause, self.now_ms);
+            dir.incidents.note_possible_loss(&name, cause, self.now_ms);
         }
         if !role.needs_proof() {
             return Trust::Proven;
         }
         if let Some(cause) = loss {
-            tracing::warn!(name = %name(), "a replica must not lead before it is compared: {cause}");
+            tracing::warn!(%name, "this replica may have lost records and will not lead \
+                 until its log is compared with the other replicas: {cause}");
         }
         if evidence.needs_marker(last) {
             trust::mark_suspect(dir);
         }
         evidence.trust(last)
-    }
-
-    /// Loads the coordinator whose state is in this partition.
-    fn load_coordinator(&self, topic: &TopicImage, partition: &Arc<Partition>) {
-        let alone = HostedTopic {
-            name: Arc::clone(&topic.name),
-            id: topic.id,
-            partitions: (0i32..)
-                .zip(&topic.partitions)
-                .map(|(index, _)| (index == partition.index).then(|| Arc::clone(partition)))
-                .collect(),
-        };
-        self.listener.hosted(&alone);
     }
 
     /// Starts serving the partitions opened since the last call. Returns whether there were any.
@@ -330,9 +334,9 @@ impl Recovery {
 
     /// Opens or creates the log, and returns it with its recovery report.
     fn open_log(&self, task: &Task) -> Result<(Log, RecoveryReport), LogError> {
-        let name = TopicPartition::new(Arc::clone(&task.topic.name), task.index);
+        let name = task.name();
         let dir = layout::partition_dir(&name);
-        let config = assignments::log_config(&self.replicas, &task.config);
+        let config = assignments::log_config(&self.applier, &task.config);
         let (number, place) = match &task.place {
             Location::In(number, seat) => (*number, seat),
             Location::New(seat) => {
@@ -342,12 +346,14 @@ impl Recovery {
                     report.lost_below_recovery_point = Some(promised);
                     tracing::error!(
                         %name, recovery_point = %promised,
-                        "the log of this partition is gone"
+                        "the log of a partition is missing, although the checkpoint files say \
+                         that it had records"
                     );
                 }
                 let is_replicated = task.topic.partitions[task.index as usize].replicas.len() > 1;
-                let topic = (task.topic.id, is_replicated);
-                let log = assignments::new_log(&self.replicas, seat, &name, topic, config)?;
+                let id = task.topic.id;
+                let log =
+                    assignments::new_log(&self.applier, seat, &name, id, is_replicated, config)?;
                 return Ok((log, report));
             }
             Location::Nowhere(_, why) => {
@@ -368,19 +374,16 @@ impl Recovery {
         if let Some(compacted_to) = of(&files.compacted) {
             log.set_compacted_to(compacted_to);
         }
-        note(&name, &report);
+        log_report(&name, &report);
         Ok((log, report))
     }
 
-    /// Returns the partition's checkpointed high watermark.
-    fn committed(&self, task: &Task) -> Offset {
-        let name = TopicPartition::new(Arc::clone(&task.topic.name), task.index);
-        let files = match &task.place {
-            Location::In(number, _) => Some(&self.checkpoints[*number]),
+    /// Returns the checkpoint files of the directory that holds the task's log, if the log exists.
+    fn files_of(&self, task: &Task) -> Option<&Checkpoints> {
+        match task.place {
+            Location::In(number, _) => Some(&self.checkpoints[number]),
             Location::New(_) | Location::Nowhere(..) => None,
-        };
-        let known = files.and_then(|files| files.high_watermarks.get(&name));
-        known.copied().unwrap_or(Offset::ZERO)
+        }
     }
 
     /// Returns the highest offset that any directory has checkpointed for the log.
@@ -425,13 +428,15 @@ impl Recovery {
 /// Replays the directory's journal. Must run before any log is opened or renamed.
 fn replay_journal(dir: &LogDir) -> std::io::Result<Replayed> {
     let replayed = journal::replay(&*dir.disk)?;
-    let (log_dir, logs) = (&*dir.path, replayed.restored_bytes.len());
+    let log_dir = &*dir.path;
+    let logs = replayed.restored_bytes.len();
     if logs > 0 {
         let bytes: u64 = replayed.restored_bytes.values().sum();
         tracing::info!(log_dir, logs, bytes, "restored batches from the journal");
     }
     for block in &replayed.damaged {
-        let (file, bytes) = (&block.path, block.bytes);
+        let file = &block.path;
+        let bytes = block.bytes;
         tracing::error!(log_dir, file, ?bytes, "the journal was damaged");
     }
     for file in &replayed.missing {
@@ -456,7 +461,7 @@ fn sync_once(disk: &dyn Disk) -> bool {
 }
 
 /// Logs the result of a log's recovery in one line. Logs nothing after a clean shutdown.
-fn note(name: &TopicPartition, report: &RecoveryReport) {
+fn log_report(name: &TopicPartition, report: &RecoveryReport) {
     if report.is_corrupt() {
         tracing::error!(%name, ?report, "a log was damaged");
     } else if report.truncated_bytes > 0 {
@@ -484,24 +489,41 @@ fn read(disk: &dyn Disk, path: &str) -> PartitionOffsets {
 }
 
 /// Scans a directory: reads its checkpoint files and finds the folders of this broker's partitions.
-fn look_at(
-    replicas: &Arc<ReplicaManager>,
+fn scan_dir(
+    applier: &MetadataApplier,
+    last_run: &LastRun,
     image: &MetadataImage,
     dir: &Arc<LogDir>,
 ) -> Result<DirScan, RecoveryError> {
     let disk = &*dir.disk;
-    let evidence = DirEvidence::read(&replicas.last_run, &replicas.metadata.image(), dir)
-        .map_err(RecoveryError::List)?;
+    let evidence =
+        DirEvidence::read(last_run, &applier.metadata.image(), dir).map_err(RecoveryError::List)?;
     let clean = layout::take_clean_shutdown(disk)?;
-    let replayed = replay_journal(dir).map_err(|source| RecoveryError::Journal {
+    let mut replayed = replay_journal(dir).map_err(|source| RecoveryError::Journal {
         path: Arc::clone(&dir.path),
         source,
     })?;
     let clean = clean && replayed.restored_bytes.is_empty();
     let synced = !clean && sync_once(disk);
-    let (folders, futures) = sort_out(replicas, image, dir)?;
-    let log_starts = read(disk, checkpoint::LOG_START_OFFSETS);
-    *dir.log_starts.lock() = log_starts.clone();
+    *dir.log_starts.lock() = read(disk, checkpoint::LOG_START_OFFSETS);
+    let (mut folders, futures, renames) = classify_folders(applier, image, dir)?;
+    // A topic that is hidden now may have had the name of one that was undeleted.
+    let (hidden, undeleted): (Vec<_>, Vec<_>) = renames
+        .into_iter()
+        .partition(|(_, to)| hidden_id(&to.topic).is_some());
+    for renames in [hidden, undeleted] {
+        rename::folders(dir, &renames).map_err(RecoveryError::Rename)?;
+        for (from, to) in renames {
+            for evidence in [&mut replayed.recreated, &mut replayed.incomplete] {
+                if evidence.remove(&layout::partition_dir(&from)) {
+                    evidence.insert(layout::partition_dir(&to));
+                }
+            }
+            folders.push(to);
+        }
+    }
+    crate::log_starts::unpin(dir);
+    let log_starts = dir.log_starts.lock().clone();
     let files = Checkpoints {
         clean,
         evidence,
@@ -520,43 +542,51 @@ fn look_at(
 }
 
 /// Registers the topic as hosted, with none of its partitions served yet.
-fn host_nothing(replicas: &ReplicaManager, listener: &dyn PartitionListener, topic: &TopicImage) {
-    let hosted = Arc::new(HostedTopic {
-        name: Arc::clone(&topic.name),
-        id: topic.id,
-        partitions: vec![None; topic.partitions.len()],
-    });
-    replicas.partitions.insert(Arc::clone(&hosted));
+fn register_topic(applier: &MetadataApplier, listener: &dyn PartitionListener, topic: &TopicImage) {
+    let hosted = Arc::new(HostedTopic::new(topic, vec![None; topic.partitions.len()]));
+    applier.partitions.insert(Arc::clone(&hosted));
     listener.hosted(&hosted);
 }
 
-fn hosted_topics(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<Arc<TopicImage>> {
+fn hosted_topics(applier: &MetadataApplier, image: &MetadataImage) -> Vec<Arc<TopicImage>> {
     let here = |topic: &&Arc<TopicImage>| {
         let mut partitions = topic.partitions.iter();
-        partitions.any(|p| p.replicas.contains(&replicas.node_id))
+        partitions.any(|p| p.replicas.contains(&applier.node_id))
     };
-    image.topics.iter().filter(here).cloned().collect()
+    image.topics.all().filter(here).cloned().collect()
 }
 
 /// Builds the queues of partitions to open, by directory. Existing logs are counted in their
 /// directories before new ones are placed.
 fn tasks(
-    replicas: &Arc<ReplicaManager>,
+    applier: &MetadataApplier,
     image: &MetadataImage,
     topics: &[Arc<TopicImage>],
     found: &Found,
 ) -> Vec<VecDeque<Task>> {
-    let dirs: Vec<_> = replicas.log_dirs.iter().collect();
+    let dirs: Vec<_> = applier.log_dirs.iter().collect();
     let mut queues: Vec<VecDeque<Task>> = dirs.iter().map(|_| VecDeque::new()).collect();
+    let task = |topic, config, index, place| Task {
+        topic,
+        config,
+        index,
+        place,
+        again: false,
+    };
     let mut new = Vec::new();
     for topic in topics {
-        let config = Arc::new(assignments::topic_config(replicas, image, &topic.name));
+        let config = Arc::new(assignments::topic_config(
+            &applier.config,
+            image,
+            &topic.name,
+        ));
         for (index, assigned) in (0i32..).zip(&topic.partitions) {
-            if !assigned.replicas.contains(&replicas.node_id) {
+            if !assigned.replicas.contains(&applier.node_id) {
                 continue;
             }
             let name = TopicPartition::new(Arc::clone(&topic.name), index);
-            let (topic, config) = (Arc::clone(topic), Arc::clone(&config));
+            let topic = Arc::clone(topic);
+            let config = Arc::clone(&config);
             let Some(numbers) = found.get(&name) else {
                 new.push((topic, config, index));
                 continue;
@@ -564,39 +594,33 @@ fn tasks(
             let first = numbers[0];
             let place = match numbers.len() {
                 1 => Location::In(first, dirs[first].seat()),
-                _ => Location::Nowhere(dirs[first].seat(), twice(&dirs, numbers)),
+                _ => Location::Nowhere(
+                    dirs[first].seat(),
+                    duplicate_folders_message(&dirs, numbers),
+                ),
             };
-            queues[first].push_back(Task {
-                topic,
-                config,
-                index,
-                place,
-                again: false,
-            });
+            queues[first].push_back(task(topic, config, index, place));
         }
     }
     for (topic, config, index) in new {
-        queues[0].push_back(Task {
-            topic,
-            config,
-            index,
-            place: new_place(&replicas.log_dirs),
-            again: false,
-        });
+        queues[0].push_back(task(topic, config, index, new_place(&applier.log_dirs)));
     }
     // Open the coordinators' logs first, because clients need them to find their assignments and
     // offsets.
     for queue in &mut queues {
         let tasks = queue.make_contiguous();
-        tasks.sort_by_key(|task| !assignments::keeps_coordinators(&task.topic.name));
+        tasks.sort_by_key(|task| !assignments::is_coordinator_topic(&task.topic.name));
     }
     queues
 }
 
-fn twice(dirs: &[&Arc<LogDir>], numbers: &[usize]) -> String {
+fn duplicate_folders_message(dirs: &[&Arc<LogDir>], numbers: &[usize]) -> String {
     let paths: Vec<_> = numbers.iter().map(|number| &*dirs[*number].path).collect();
     let paths = paths.join(" and in ");
-    format!("its folder is in {paths}: move all but the right one away and start again")
+    format!(
+        "the partition has a folder in {paths}: move all but the correct one away and restart \
+         the broker"
+    )
 }
 
 /// Places a partition that has no folder. While a directory is offline, the folder may be in it, so
@@ -604,26 +628,27 @@ fn twice(dirs: &[&Arc<LogDir>], numbers: &[usize]) -> String {
 fn new_place(log_dirs: &LogDirs) -> Location {
     if let Some(offline) = log_dirs.first_offline() {
         let why = format!(
-            "it is in no directory that works; it may be in {}, which is offline",
+            "the partition is in no online log directory; it may be in {}, which is offline",
             offline.path
         );
         return Location::Nowhere(offline.seat(), why);
     }
     match log_dirs.place() {
         Some(seat) => Location::New(seat),
-        None => Location::Nowhere(log_dirs.nowhere(), "no log directory works".to_owned()),
+        None => Location::Nowhere(log_dirs.nowhere(), "no log directory is online".to_owned()),
     }
 }
 
 /// Handles the copy that an interrupted move left behind. If the original exists, the copy is
 /// removed and the move restarts. Otherwise a complete copy becomes the log.
 fn interrupted(
-    replicas: &Arc<ReplicaManager>,
+    applier: &MetadataApplier,
     image: &MetadataImage,
     found: &mut Found,
-    (number, folder): (usize, &str),
+    number: usize,
+    folder: &str,
 ) -> Option<(TopicPartition, usize)> {
-    let dir = replicas.log_dirs.iter().nth(number)?;
+    let dir = applier.log_dirs.iter().nth(number)?;
     // The folder name may be shortened, so identify the topic by the id stored in the folder.
     let id = layout::read_partition_metadata(&*dir.disk, folder);
     let topic = id.ok().flatten().and_then(|id| image.topics.by_id(id));
@@ -631,8 +656,7 @@ fn interrupted(
     let name = name.map(|(topic, index)| TopicPartition::new(Arc::clone(&topic.name), index));
     let has_original = name.as_ref().is_some_and(|name| found.contains_key(name));
     if has_original || name.is_none() {
-        let (disk, path) = (Arc::clone(&dir.disk), folder.to_owned());
-        replicas.flush.push(Job::RemoveDir { disk, path });
+        applier.flush.remove_dir(&dir.disk, folder.to_owned());
         return name.map(|name| (name, number));
     }
     let name = name?;
@@ -641,9 +665,12 @@ fn interrupted(
             tracing::info!(%name, log_dir = %dir.path, "finished the move of a partition");
             found.insert(name, vec![number]);
         }
-        Ok(false) => assignments::set_aside(replicas, dir, folder),
+        Ok(false) => assignments::set_aside(applier, dir, folder),
         Err(error) => {
-            tracing::error!(%name, log_dir = %dir.path, %error, "a move could not be finished");
+            tracing::error!(
+                %name, log_dir = %dir.path, %error,
+                "could not finish an interrupted move between log directories"
+            );
         }
     }
     None
@@ -651,8 +678,8 @@ fn interrupted(
 
 /// Resolves duplicate folders. A move whose last rename failed leaves the log and, on the failed
 /// disk, a copy with the same name. The copy still has its marker, and is removed.
-fn settle_twins(replicas: &Arc<ReplicaManager>, found: &mut Found) {
-    let dirs: Vec<_> = replicas.log_dirs.iter().collect();
+fn remove_leftover_copies(applier: &MetadataApplier, found: &mut Found) {
+    let dirs: Vec<_> = applier.log_dirs.iter().collect();
     for (name, numbers) in found.iter_mut().filter(|(_, numbers)| numbers.len() > 1) {
         let folder = layout::partition_dir(name);
         let is_copy = |number: &usize| {
@@ -662,8 +689,11 @@ fn settle_twins(replicas: &Arc<ReplicaManager>, found: &mut Found) {
         let (copies, logs): (Vec<_>, Vec<_>) = numbers.iter().copied().partition(is_copy);
         if logs.len() == 1 {
             for copy in copies {
-                tracing::warn!(%name, log_dir = %dirs[copy].path, "removed the copy of a log");
-                assignments::remove_log(replicas, dirs[copy], name);
+                tracing::warn!(
+                    %name, log_dir = %dirs[copy].path,
+                    "removed the leftover copy from an interrupted move between log directories"
+                );
+                assignments::remove_log(applier, dirs[copy], name);
             }
             *numbers = logs;
         }
@@ -673,14 +703,14 @@ fn settle_twins(replicas: &Arc<ReplicaManager>, found: &mut Found) {
 /// A failed directory keeps the log of a replica that is removed from this broker. If the replica
 /// comes back, another directory gets a second log. The newer log is used and the other becomes a
 /// stray.
-fn set_aside_superseded(replicas: &ReplicaManager, image: &MetadataImage, found: &mut Found) {
-    let dirs = replicas.log_dirs.iter().as_slice();
+fn set_aside_superseded(applier: &MetadataApplier, image: &MetadataImage, found: &mut Found) {
+    let dirs = applier.log_dirs.iter().as_slice();
     for (name, numbers) in found.iter_mut().filter(|(_, numbers)| numbers.len() > 1) {
-        let Some(newest) = newest_log(replicas, image, name, numbers) else {
+        let Some(newest) = newest_log(applier, image, name, numbers) else {
             continue;
         };
         for number in numbers.iter().filter(|number| **number != newest) {
-            assignments::set_aside(replicas, &dirs[*number], &layout::partition_dir(name));
+            assignments::set_aside(applier, &dirs[*number], &layout::partition_dir(name));
         }
         *numbers = vec![newest];
     }
@@ -693,7 +723,7 @@ fn set_aside_superseded(replicas: &ReplicaManager, image: &MetadataImage, found:
 /// If nothing was appended since the removal, the log of the failed directory may win. That
 /// directory has no clean shutdown, so its log is compared with the other replicas before it leads.
 fn newest_log(
-    replicas: &ReplicaManager,
+    applier: &MetadataApplier,
     image: &MetadataImage,
     name: &TopicPartition,
     numbers: &[usize],
@@ -701,11 +731,11 @@ fn newest_log(
     let topic = image.topics.by_name(&name.topic)?;
     let removed_at = image
         .removals
-        .removed_at(topic.id, name.partition, replicas.node_id)?;
+        .removed_at(topic.id, name.partition, applier.node_id)?;
     let folder = layout::partition_dir(name);
     let mut logs = Vec::new();
     for &number in numbers {
-        let disk = &*replicas.log_dirs.iter().nth(number)?.disk;
+        let disk = &*applier.log_dirs.iter().nth(number)?.disk;
         let log = check_partition(disk, &folder, Expected::default(), &mut |_| {}).ok()?;
         logs.push((number, log));
     }
@@ -731,51 +761,69 @@ fn take_over(disk: &dyn Disk, folder: &str, dir: &str) -> std::io::Result<bool> 
 }
 
 /// Removes the leftovers of deletions, and sets aside logs of unknown topics or of an earlier topic
-/// of the same name. Returns the remaining partition folders and future replica folders.
-fn sort_out(
-    replicas: &Arc<ReplicaManager>,
+/// of the same name. Returns the remaining partition folders, the future replica folders, and the
+/// folders whose topic has another name now.
+fn classify_folders(
+    applier: &MetadataApplier,
     image: &MetadataImage,
     dir: &Arc<LogDir>,
-) -> Result<(Vec<TopicPartition>, Vec<String>), RecoveryError> {
+) -> Result<Folders, RecoveryError> {
     let disk = &dir.disk;
-    let (mut folders, mut futures) = (Vec::new(), Vec::new());
+    let mut folders = Vec::new();
+    let mut futures = Vec::new();
+    let mut renames = Vec::new();
     for entry in disk.list("").map_err(RecoveryError::List)? {
         if !entry.is_dir {
             continue;
         }
         match layout::parse_dir(&entry.name) {
-            DirName::Deleted => replicas.flush.push(Job::RemoveDir {
-                disk: Arc::clone(disk),
-                path: entry.name,
-            }),
-            DirName::Partition(name) if !belongs(replicas, image, &**disk, &name, &entry.name) => {
-                assignments::set_aside(replicas, dir, &entry.name);
+            DirName::Deleted => applier.flush.remove_dir(disk, entry.name),
+            DirName::Partition(name) => {
+                match current_name(applier, image, &**disk, &name, &entry.name) {
+                    Some(current) if current == name => folders.push(name),
+                    Some(current) => renames.push((name, current)),
+                    None => assignments::set_aside(applier, dir, &entry.name),
+                }
             }
-            DirName::Partition(name) => folders.push(name),
             DirName::Future => futures.push(entry.name),
-            DirName::Stray | DirName::Other => replicas.strays.found(dir, &entry.name),
+            DirName::Stray | DirName::Other => applier.strays.found(dir, &entry.name),
         }
     }
-    Ok((folders, futures))
+    // A second folder of the same replica is a copy that somebody has made.
+    let mut taken = BTreeSet::from_iter(folders.iter().cloned());
+    for (copy, _) in renames.extract_if(.., |(_, to)| !taken.insert(to.clone())) {
+        assignments::set_aside(applier, dir, &layout::partition_dir(&copy));
+    }
+    Ok((folders, futures, renames))
 }
 
-fn belongs(
-    replicas: &ReplicaManager,
+/// Returns the name that the log in folder `dir` has now, if it is a replica of this broker. The
+/// name changes when the topic is hidden by a deletion, or undeleted.
+fn current_name(
+    applier: &MetadataApplier,
     image: &MetadataImage,
     disk: &dyn Disk,
     name: &TopicPartition,
     dir: &str,
-) -> bool {
-    let Some(topic) = image.topics.by_name(&name.topic) else {
-        return false;
+) -> Option<TopicPartition> {
+    let by_name = || match hidden_id(&name.topic) {
+        Some(id) => image.topics.by_id(id),
+        None => image.topics.by_name(&name.topic),
     };
-    let assigned = topic.partition(name.partition);
-    if !assigned.is_some_and(|assigned| assigned.replicas.contains(&replicas.node_id)) {
-        return false;
-    }
-    // If the topic id cannot be read, go by the name.
-    match layout::read_partition_metadata(disk, dir) {
-        Ok(Some(id)) => id == topic.id,
-        Ok(None) | Err(_) => true,
-    }
+    let topic = match layout::read_partition_metadata(disk, dir) {
+        Ok(Some(id)) => {
+            let was_hidden_as = image.topics.deletion(id).map(|deletion| &deletion.name);
+            match image.topics.by_id(id) {
+                Some(topic) if was_hidden_as == Some(&name.topic) => topic,
+                _ => by_name().filter(|topic| topic.id == id)?,
+            }
+        }
+        // If the topic id cannot be read, go by the name.
+        Ok(None) | Err(_) => by_name()?,
+    };
+    let is_assigned = topic
+        .partition(name.partition)?
+        .replicas
+        .contains(&applier.node_id);
+    is_assigned.then(|| TopicPartition::new(Arc::clone(&topic.name), name.partition))
 }

@@ -20,7 +20,7 @@ use crate::flusher::{FlushQueue, Job};
 use crate::hold::Hold;
 use crate::log_dirs::{LogDir, Room};
 use crate::log_starts::LogStarts;
-use crate::partition::{Look, Partition, PartitionError};
+use crate::partition::{Partition, PartitionError};
 use crate::scope::ScopedLogs;
 use crate::task::Notifier;
 use crate::tombstones::{TombstoneGuards, Waiter};
@@ -50,7 +50,7 @@ struct Trash {
 }
 
 impl Retention {
-    /// It is notified when files are scheduled for removal.
+    /// Returns the notifier that is notified when files are scheduled for deletion.
     pub(crate) fn notifier(&self) -> Arc<Notifier> {
         Arc::clone(&self.notifier)
     }
@@ -95,7 +95,7 @@ impl Retention {
 type Found = (Arc<Partition>, Expired);
 
 /// The parts of the broker that retention works on.
-pub(crate) struct KeeperParts {
+pub(crate) struct RetentionParts {
     pub(crate) logs: ScopedLogs,
     pub(crate) retention: Arc<Retention>,
     pub(crate) hold: Arc<Hold>,
@@ -108,7 +108,7 @@ pub(crate) struct KeeperParts {
 
 /// Runs retention; see the module documentation.
 pub(crate) struct RetentionRunner {
-    parts: KeeperParts,
+    parts: RetentionParts,
     next_check: Instant,
     check_every: Duration,
     /// The new log start offsets that could not be checkpointed.
@@ -116,12 +116,12 @@ pub(crate) struct RetentionRunner {
     /// The logs whose segments below the log start offset cannot be removed until a checkpoint.
     held_up: Vec<Arc<Partition>>,
     /// The segments whose records are being scanned for their age.
-    doubts: VecDeque<(Arc<Partition>, AgeCheck)>,
+    age_checks: VecDeque<(Arc<Partition>, AgeCheck)>,
     next_retry: Option<Instant>,
 }
 
 impl RetentionRunner {
-    pub(crate) fn new(parts: KeeperParts, config: &Config, now: Instant) -> RetentionRunner {
+    pub(crate) fn new(parts: RetentionParts, config: &Config, now: Instant) -> RetentionRunner {
         let check_every = Duration::from_millis(config.log_retention_check_interval_ms);
         RetentionRunner {
             parts,
@@ -129,7 +129,7 @@ impl RetentionRunner {
             check_every,
             unsaved: Vec::new(),
             held_up: Vec::new(),
-            doubts: VecDeque::new(),
+            age_checks: VecDeque::new(),
             next_retry: None,
         }
     }
@@ -160,16 +160,17 @@ impl RetentionRunner {
             }
         }
         let short = |dir: &Arc<LogDir>| dir.space.room() != Room::Ample;
-        let (due, next_due) = match self.parts.logs.online().iter().any(short) {
+        let (due, next_due) = if self.parts.logs.online().iter().any(short) {
             // Disk space is low, so skip the delay. Readers keep access to the files they have
             // open.
-            true => (self.parts.retention.all(), None),
-            false => self.parts.retention.due(now),
+            (self.parts.retention.all(), None)
+        } else {
+            self.parts.retention.due(now)
         };
         for old in due {
             self.parts.flush.push(Job::RemoveFiles(old));
         }
-        let walk = (!self.doubts.is_empty()).then_some(now);
+        let walk = (!self.age_checks.is_empty()).then_some(now);
         let others = [self.next_retry, next_due, walk].into_iter().flatten();
         others.fold(self.next_check, Instant::min)
     }
@@ -186,46 +187,46 @@ impl RetentionRunner {
                 .tombstones
                 .guard_of(&self.parts.logs.all_partitions, &partition);
             let cleared_to = guard.map(|guard| guard.cleared_to);
-            let Look {
-                expired,
-                doubt,
-                is_guarded,
-            } = match partition.expire(held_from, cleared_to, now_ms) {
-                Ok(looked) => looked,
+            let check = match partition.expire(held_from, cleared_to, now_ms) {
+                Ok(check) => check,
                 Err(PartitionError::NotHosted | PartitionError::Offline) => continue,
                 Err(error) => {
                     tracing::warn!(?partition, %error, "the retention check of a log failed");
                     continue;
                 }
             };
-            if is_guarded {
+            if check.is_guarded {
                 self.parts
                     .tombstones
                     .request_check(&partition, Waiter::Retention);
             }
-            let walked = |doubt: &(Arc<Partition>, _)| Arc::ptr_eq(&doubt.0, &partition);
-            if let Some(doubt) = doubt.filter(|_| !self.doubts.iter().any(walked)) {
-                self.doubts.push_back((Arc::clone(&partition), doubt));
+            let walked = |age_check: &(Arc<Partition>, _)| Arc::ptr_eq(&age_check.0, &partition);
+            if let Some(age_check) = check
+                .age_check
+                .filter(|_| !self.age_checks.iter().any(walked))
+            {
+                self.age_checks
+                    .push_back((Arc::clone(&partition), age_check));
             }
-            found.extend(expired.map(|expired| (partition, expired)));
+            found.extend(check.expired.map(|expired| (partition, expired)));
         }
         found
     }
 
     /// Continues the scan of a segment's records. Returns its partition once the scan is complete.
     fn walk(&mut self) -> Option<Arc<Partition>> {
-        let (partition, check) = self.doubts.front_mut()?;
+        let (partition, check) = self.age_checks.front_mut()?;
         match check.step(WALK_BYTES) {
             Ok(false) => return None,
             Ok(true) => partition.note_age(check),
             // The segment is kept, and the next check restarts the scan.
             Err(error) => {
                 tracing::warn!(?partition, %error, "could not determine the age of a segment");
-                self.doubts.pop_front();
+                self.age_checks.pop_front();
                 return None;
             }
         }
-        self.doubts.pop_front().map(|(partition, _)| partition)
+        self.age_checks.pop_front().map(|(partition, _)| partition)
     }
 
     /// Checkpoints the new log start offsets, then advances the logs to them.
@@ -233,19 +234,22 @@ impl RetentionRunner {
         if found.is_empty() {
             return Vec::new();
         }
-        let (failed, error) = self.parts.log_starts.write_all(&self.parts.logs.online());
-        if let Some(error) = error {
+        let write = |dir: Arc<LogDir>| self.parts.log_starts.write(&dir).err().zip(Some(dir));
+        let online = self.parts.logs.online();
+        let failed: Vec<_> = online.into_iter().filter_map(write).collect();
+        if let Some((error, _)) = failed.first() {
             tracing::warn!(%error, "could not checkpoint the log start offsets: retention deletes \
                  nothing in that directory");
         }
         let mut moved = Vec::new();
         for (partition, expired) in found {
-            if failed.iter().any(|dir| partition.is_in(dir)) {
+            if failed.iter().any(|(_, dir)| partition.is_in(dir)) {
                 self.unsaved.push((partition, expired));
                 continue;
             }
             let start = expired.log_start_offset;
-            // Otherwise DeleteRecords or the leader has already removed the records.
+            // If the log already starts there or later, DeleteRecords or the leader has removed the
+            // records, not retention.
             if partition
                 .marks()
                 .is_ok_and(|it| it.log_start_offset < start)
@@ -268,7 +272,7 @@ impl RetentionRunner {
             }
             match partition.delete_old_segments() {
                 Ok((old, more)) => {
-                    throw_away(&self.parts.retention, &partition, old, now);
+                    schedule_deletion(&self.parts.retention, &partition, old, now);
                     if more {
                         self.parts
                             .flush
@@ -285,7 +289,7 @@ impl RetentionRunner {
     }
 }
 
-fn throw_away(retention: &Retention, partition: &Partition, old: OldFiles, now: Instant) {
+fn schedule_deletion(retention: &Retention, partition: &Partition, old: OldFiles, now: Instant) {
     if old.is_empty() {
         return;
     }

@@ -13,7 +13,7 @@ pub enum Scope {
     One(Arc<LogDir>),
 }
 
-/// The logs of this broker as a task with that scope sees them.
+/// The logs of this broker that a task with the given scope is responsible for.
 #[derive(Clone)]
 pub(crate) struct ScopedLogs {
     pub(crate) scope: Scope,
@@ -34,7 +34,8 @@ impl ScopedLogs {
         self.dirs().filter(|dir| dir.is_online()).cloned().collect()
     }
 
-    /// Clears that flag in all online directories, and returns whether it was set in one of them.
+    /// Clears the selected dirty flag in all online directories of the scope, and returns whether
+    /// it was set in one of them.
     pub(crate) fn take(&self, flag: fn(&LogDir) -> &Flag) -> bool {
         let dirs = self.online();
         dirs.iter().fold(false, |any, dir| flag(dir).take() | any)
@@ -52,7 +53,8 @@ impl ScopedLogs {
         self.dirs().map(|dir| dir.dirty.appended_bytes()).sum()
     }
 
-    /// The partitions in these directories. It takes no lock of a partition in another one.
+    /// Returns the partitions in the scope's directories. It takes no lock of a partition in
+    /// another directory.
     pub(crate) fn partitions(&self) -> Vec<Arc<Partition>> {
         let mut partitions = self.all_partitions.all();
         if self.all_dirs.are_several() {

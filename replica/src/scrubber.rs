@@ -31,8 +31,8 @@ use crate::partition::map::PartitionMap;
 use crate::scope::ScopedLogs;
 use crate::task::{Executor, Task};
 
-/// The fraction of the interval that a pass takes. The rest allows for data written in the
-/// meantime.
+/// The fraction of `ottla.scrub.interval.ms` that a pass over all segments takes. The rest allows
+/// for data written in the meantime.
 const PASS_SHARE: f64 = 0.8;
 /// The minimum read rate, however little data there is.
 const SLOWEST_BYTES_PER_SECOND: f64 = 64.0 * 1024.0;
@@ -91,22 +91,22 @@ impl Scrubber {
                 first_offset = %place.offsets.0,
                 until_offset = %place.offsets.1,
                 fault = %place.fault,
-                "scrub: these bytes are damaged; `ottla storage repair` takes them out"
+                "scrub: these bytes are damaged; `ottla storage repair` removes them"
             );
         }
         let mut damaged = self.damaged.lock();
-        let id = (partition.topic_id, partition.index);
-        match all.is_empty() {
-            true => damaged.remove(&id),
-            false => damaged.insert(id, all),
-        };
+        if all.is_empty() {
+            damaged.remove(&partition.key());
+        } else {
+            damaged.insert(partition.key(), all);
+        }
         let mut counters = self.counters.lock();
         counters.bytes += found.bytes;
         counters.errors += new.len() as u64;
         counters.damaged = damaged.values().map(|places| places.len() as u64).sum();
     }
 
-    fn forget_gone(&self, partitions: &PartitionMap) {
+    fn forget_deleted_logs(&self, partitions: &PartitionMap) {
         let mut damaged = self.damaged.lock();
         damaged.retain(|id, _| partitions.get_by_id(*id).is_some());
         self.counters.lock().damaged = damaged.values().map(|places| places.len() as u64).sum();
@@ -134,7 +134,7 @@ impl Scrubber {
 
 /// Scrubs the logs in its scope.
 pub struct ScrubberTask {
-    /// It is `None` before the first run.
+    /// The start time of the next pass over all segments, or `None` before the task's first run.
     pub(crate) next_pass: Option<Instant>,
     pub(crate) logs: ScopedLogs,
     pub(crate) scrubber: Arc<Scrubber>,
@@ -146,7 +146,7 @@ pub struct ScrubberTask {
 impl Task for ScrubberTask {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         let now = executor.now();
-        self.look_at_suspects(executor);
+        self.scrub_reported_logs(executor);
         let Some(interval) = self.live_config.get().scrub_interval else {
             return Some(now + LOOK_AGAIN);
         };
@@ -167,17 +167,14 @@ impl Task for ScrubberTask {
 impl ScrubberTask {
     /// Scrubs the logs in which a client found corruption. Reads can skip a corrupt range once its
     /// end is known.
-    fn look_at_suspects(&self, executor: &dyn Executor) {
-        if !self.logs.take(|dir| &dir.met_damage) {
+    fn scrub_reported_logs(&self, executor: &dyn Executor) {
+        if !self.logs.take(|dir| &dir.found_corruption) {
             return;
         }
         let mut throttle = Throttle::new(self.rate_max(), self.clock.now());
         for partition in self.logs.partitions() {
             if partition.take_suspicion() {
-                let mut pace = |bytes| {
-                    let wait = throttle.passed(bytes, self.clock.now());
-                    (wait.is_zero() || executor.sleep(wait)) && !executor.is_stopping()
-                };
+                let mut pace = |bytes| throttle.wait(bytes, &*self.clock, executor);
                 self.scrubber.scrub(&partition, &mut pace);
             }
         }
@@ -185,8 +182,9 @@ impl ScrubberTask {
 
     /// Reads all sealed segments. Returns false if the pass was aborted.
     fn pass(&self, interval: Duration, executor: &dyn Executor) -> bool {
-        self.scrubber.forget_gone(&self.logs.all_partitions);
-        let (mut partitions, mut bytes) = (self.logs.partitions(), 0);
+        self.scrubber.forget_deleted_logs(&self.logs.all_partitions);
+        let mut partitions = self.logs.partitions();
+        let mut bytes = 0;
         partitions.retain(|partition| {
             let sealed = partition.sealed_bytes();
             bytes += sealed;
@@ -201,9 +199,7 @@ impl ScrubberTask {
         let rate = spread.max(SLOWEST_BYTES_PER_SECOND).min(self.rate_max());
         let mut throttle = Throttle::new(rate, self.clock.now());
         let mut pace = |bytes| {
-            let wait = throttle.passed(bytes, self.clock.now());
-            (wait.is_zero() || executor.sleep(wait))
-                && !executor.is_stopping()
+            throttle.wait(bytes, &*self.clock, executor)
                 && self.live_config.get().scrub_interval.is_some()
         };
         partitions

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ottla_controller::record::BrokerEpoch;
 use ottla_storage::checkpoint::CheckpointError;
 use ottla_storage::layout::{self, LayoutError};
 
@@ -11,9 +10,6 @@ use crate::log_dirs::LogDir;
 use crate::manager::ReplicaManager;
 use crate::scope::Scope;
 use crate::trust::Trust;
-
-/// The broker epoch of a broker that has never registered.
-const NEVER_REGISTERED: BrokerEpoch = BrokerEpoch(-1);
 
 /// A clean shutdown failed. The next startup recovers the logs as after a crash.
 #[derive(Debug, thiserror::Error)]
@@ -46,9 +42,7 @@ pub fn finish(replicas: &ReplicaManager, failed: usize) -> Result<(), StopError>
 
 /// Completes a clean shutdown for one directory.
 pub fn finish_dir(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> Result<(), StopError> {
-    let image = replicas.metadata.image();
-    let registered = image.brokers.get(replicas.node_id);
-    let epoch = registered.map_or(NEVER_REGISTERED, |registered| registered.epoch);
+    let epoch = replicas.metadata.broker_epoch(replicas.node_id);
     dir.journal.close().map_err(StopError::Journal)?;
     checkpoints::write(&replicas.partitions, &replicas.log_starts, dir)?;
     // A log that is not proven current must not appear proven at the next startup.

@@ -25,7 +25,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use uuid::Uuid;
 
-use crate::flusher::{FlushQueue, Job};
+use crate::flusher::FlushQueue;
 use crate::log_dirs::LogDir;
 use crate::metadata::MetadataCache;
 use ottla_config::Config;
@@ -41,13 +41,13 @@ struct OfDir {
     /// Folders that an operator wants removed.
     to_remove: BTreeSet<String>,
     has_changed: bool,
-    /// `None` while there are no strays.
+    /// The time of the next review, or `None` while the directory has no strays.
     next_review: Option<Instant>,
 }
 
-/// The strays of a broker. Only a review waits for a disk.
+/// The stray folders of a broker. Only [`Strays::review`] accesses a disk.
 pub struct Strays {
-    /// By the path of their log directory.
+    /// The strays of each log directory, by the directory's path.
     dirs: Mutex<BTreeMap<Arc<str>, OfDir>>,
     config: Arc<Config>,
     metadata: Arc<MetadataCache>,
@@ -57,17 +57,17 @@ pub struct Strays {
 
 impl Strays {
     pub(crate) fn new(
-        config: Arc<Config>,
-        metadata: Arc<MetadataCache>,
-        flush: Arc<FlushQueue>,
-        rng: Arc<Mutex<StdRng>>,
+        config: &Arc<Config>,
+        metadata: &Arc<MetadataCache>,
+        flush: &Arc<FlushQueue>,
+        rng: &Arc<Mutex<StdRng>>,
     ) -> Strays {
         Strays {
             dirs: Mutex::default(),
-            config,
-            metadata,
-            flush,
-            rng,
+            config: Arc::clone(config),
+            metadata: Arc::clone(metadata),
+            flush: Arc::clone(flush),
+            rng: Arc::clone(rng),
         }
     }
 
@@ -128,13 +128,15 @@ impl Strays {
             Err(error) => return tracing::warn!(log_dir, %error, "stray folders cannot be listed"),
         };
         let image = self.metadata.image();
-        let (mut kept, mut removed) = (Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut removed = Vec::new();
         let folders = entries.into_iter().filter(|entry| entry.is_dir);
         let folders = folders.map(|entry| entry.name);
         for folder in folders.filter(|name| layout::stray_origin(name).is_some()) {
-            let reason = match to_remove.contains(&folder) {
-                true => None,
-                false => reason_to_keep(&self.config, &image, &*dir.disk, &folder),
+            let reason = if to_remove.contains(&folder) {
+                None
+            } else {
+                reason_to_keep(&self.config, &image, &*dir.disk, &folder)
             };
             let reason = reason.map(str::to_owned).or_else(|| {
                 let error = self.remove_folder(dir, &folder).err()?;
@@ -151,7 +153,8 @@ impl Strays {
             }
         }
         if let Some(first) = removed.first() {
-            let (folders, requested) = (removed.len(), to_remove.len());
+            let folders = removed.len();
+            let requested = to_remove.len();
             tracing::info!(
                 log_dir,
                 folders,
@@ -169,13 +172,13 @@ impl Strays {
         let path = layout::deleted_dir(&TopicPartition::new("stray", 0), unique);
         dir.disk.rename(folder, &path)?;
         dir.disk.sync_dir("")?;
-        let disk = Arc::clone(&dir.disk);
-        self.flush.push(Job::RemoveDir { disk, path });
+        self.flush.remove_dir(&dir.disk, path);
         Ok(())
     }
 }
 
-/// `None` if the metadata proves that the log is obsolete.
+/// Returns why a stray folder must be kept, or `None` if the metadata proves that its log is
+/// obsolete.
 fn reason_to_keep(
     config: &Config,
     image: &MetadataImage,
@@ -183,7 +186,8 @@ fn reason_to_keep(
     folder: &str,
 ) -> Option<&'static str> {
     if !config.replication.is_broker {
-        // It does not register, so its metadata may be old.
+        // A node that is only a controller does not register as a broker, so its metadata may be
+        // outdated.
         return Some("this node is not a broker");
     }
     let Ok(Some(topic_id)) = layout::read_partition_metadata(disk, folder) else {
@@ -231,9 +235,12 @@ fn last_leader_epoch(disk: &dyn Disk, folder: &str) -> Option<LeaderEpoch> {
 
 fn size_bytes(disk: &dyn Disk, folder: &str) -> u64 {
     let entries = disk.list(folder).unwrap_or_default().into_iter();
-    let sizes = entries.map(|entry| match entry.is_dir {
-        true => size_bytes(disk, &format!("{folder}/{}", entry.name)),
-        false => entry.len_bytes,
+    let sizes = entries.map(|entry| {
+        if entry.is_dir {
+            size_bytes(disk, &format!("{folder}/{}", entry.name))
+        } else {
+            entry.len_bytes
+        }
     });
     sizes.sum()
 }

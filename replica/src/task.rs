@@ -21,6 +21,26 @@ pub trait Task: Send {
     }
 }
 
+/// Builds a task from a closure, which has the contract of [`Task::run`].
+pub fn from_fn(
+    notifier: Option<Arc<Notifier>>,
+    run: impl FnMut(&dyn Executor) -> Option<Instant> + Send,
+) -> impl Task {
+    struct FromFn<F>(Option<Arc<Notifier>>, F);
+
+    impl<F: FnMut(&dyn Executor) -> Option<Instant> + Send> Task for FromFn<F> {
+        fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+            (self.1)(executor)
+        }
+
+        fn notifier(&self) -> Option<Arc<Notifier>> {
+            self.0.clone()
+        }
+    }
+
+    FromFn(notifier, run)
+}
+
 /// What a running task may ask of the executor.
 pub trait Executor {
     fn now(&self) -> Instant;

@@ -1,25 +1,49 @@
 //! Builds the background tasks of this crate, each from the parts that it needs.
 
 use std::sync::Arc;
+use std::time::Instant;
 
+use crate::assignments::MetadataApplier;
 use crate::cleaner::CleanerTask;
 use crate::cold_reads::ColdReadTask;
+use crate::fetcher::FetcherParts;
 use crate::flusher::{FlushTask, WriteBackTask};
-use crate::housekeeper::{HousekeeperParts, LogMaintenance};
+use crate::housekeeper::{LogMaintenance, MaintenanceParts};
 use crate::log_dirs::{DiskProbeTask, DiskQueueTask, LogDir};
 use crate::manager::ReplicaManager;
 use crate::mover::MoverTask;
-use crate::retention::{KeeperParts, RetentionRunner};
+use crate::retention::{RetentionParts, RetentionRunner};
 use crate::scope::{Scope, ScopedLogs};
 use crate::scrubber::ScrubberTask;
 
+/// Builds a struct from the parts that it needs. The fields before the semicolon are clones of the
+/// owner's fields of the same names, and those after it have their own values.
+macro_rules! with_parts {
+    ($owner:expr => $type:ident { $($part:ident),+ $(; $($field:ident: $value:expr),+)? }) => {
+        $type { $($part: Clone::clone(&$owner.$part),)+ $($($field: $value,)+)? }
+    };
+}
+
 impl ReplicaManager {
-    /// `queue` is less than `flush.lines()`. Tell `flush.shared_by` how many tasks share a queue.
+    /// Returns the parts that apply a metadata change to this broker's replicas.
+    pub fn metadata_applier(&self) -> Arc<MetadataApplier> {
+        Arc::new(with_parts!(self => MetadataApplier {
+            node_id, config, live_config, clock, metadata, partitions, partition_context,
+            deleted_topics, following, flush, log_dirs, strays, tail_budget, zeros_from_bytes,
+            memory_bytes, rng
+        }))
+    }
+
+    /// Returns the parts that a replica fetcher needs.
+    pub fn fetcher_parts(&self) -> FetcherParts {
+        with_parts!(self => FetcherParts {
+            node_id, live_config, clock, metadata, following, flush, log_starts, throttles
+        })
+    }
+
+    /// Builds a task for one flush queue. `queue` must be less than `flush.lines()`.
     pub fn flush_task(&self, queue: usize) -> FlushTask {
-        FlushTask {
-            flush: Arc::clone(&self.flush),
-            queue,
-        }
+        with_parts!(self => FlushTask { flush; queue: queue })
     }
 
     /// From now on early write-back in `dir` waits for the returned task.
@@ -37,38 +61,26 @@ impl ReplicaManager {
 
     /// From now on reads that miss the page cache wait for such tasks.
     pub fn cold_read_task(&self) -> ColdReadTask {
-        ColdReadTask {
-            reads: Arc::clone(&self.cold_reads),
-            notifier: self.cold_reads.serve(),
-        }
+        with_parts!(self => ColdReadTask { cold_reads; notifier: self.cold_reads.serve() })
     }
 
     pub fn disk_probe_task(&self, dir: &Arc<LogDir>) -> DiskProbeTask {
-        DiskProbeTask {
-            dir: Arc::clone(dir),
-            metadata: Arc::clone(&self.metadata),
-        }
+        with_parts!(self => DiskProbeTask { metadata; dir: Arc::clone(dir) })
     }
 
     pub fn housekeeper_task(&self, scope: Scope) -> LogMaintenance {
         let now = self.clock.now();
-        let keeper = RetentionRunner::new(self.keeper_parts(scope.clone()), &self.config, now);
-        let parts = HousekeeperParts {
-            logs: self.logs(scope),
-            notifier: self.retention.notifier(),
-            flush: Arc::clone(&self.flush),
-            log_starts: Arc::clone(&self.log_starts),
-            strays: Arc::clone(&self.strays),
-            opening: Arc::clone(&self.opening),
-            live_config: Arc::clone(&self.live_config),
-            clock: Arc::clone(&self.clock),
-        };
-        LogMaintenance::new(parts, keeper, &self.config, now)
+        let retention = self.retention_runner(scope.clone(), now);
+        let parts = with_parts!(self => MaintenanceParts {
+            flush, log_starts, strays, opening, live_config, clock;
+            logs: self.logs(scope), notifier: self.retention.notifier()
+        });
+        LogMaintenance::new(parts, retention, &self.config, now)
     }
 
     /// Checks the free space of all directories once, before any client is served.
     pub fn check_disks(&self) {
-        self.housekeeper_task(Scope::All).look_at_disks();
+        self.housekeeper_task(Scope::All).check_free_space();
     }
 
     pub fn cleaner_task(&self, scope: Scope) -> CleanerTask {
@@ -76,54 +88,31 @@ impl ReplicaManager {
             Scope::All => None,
             Scope::One(dir) => self.log_dirs.number_of(dir),
         };
-        CleanerTask {
-            number: number.unwrap_or(0),
-            logs: self.logs(scope),
-            cleaner: Arc::clone(&self.cleaner),
-            flush: Arc::clone(&self.flush),
-            hold: Arc::clone(&self.hold),
-            retention: Arc::clone(&self.retention),
-            tombstones: Arc::clone(&self.tombstones),
-            live_config: Arc::clone(&self.live_config),
-            clock: Arc::clone(&self.clock),
-            rng: Arc::clone(&self.rng),
-        }
+        with_parts!(self => CleanerTask {
+            cleaner, flush, hold, retention, tombstones, live_config, clock, rng;
+            number: number.unwrap_or(0), logs: self.logs(scope)
+        })
     }
 
     pub fn mover_task(&self) -> MoverTask {
-        MoverTask {
-            mover: Arc::clone(&self.mover),
-            cleaner: Arc::clone(&self.cleaner),
-            flush: Arc::clone(&self.flush),
-            log_starts: Arc::clone(&self.log_starts),
-            live_config: Arc::clone(&self.live_config),
-            clock: Arc::clone(&self.clock),
-            rng: Arc::clone(&self.rng),
-        }
+        with_parts!(self => MoverTask {
+            mover, cleaner, flush, log_starts, live_config, clock, rng
+        })
     }
 
     pub fn scrubber_task(&self, scope: Scope) -> ScrubberTask {
-        ScrubberTask {
-            next_pass: None,
-            logs: self.logs(scope),
-            scrubber: Arc::clone(&self.scrubber),
-            live_config: Arc::clone(&self.live_config),
-            clock: Arc::clone(&self.clock),
-            rng: Arc::clone(&self.rng),
-        }
+        with_parts!(self => ScrubberTask {
+            scrubber, live_config, clock, rng;
+            next_pass: None, logs: self.logs(scope)
+        })
     }
 
-    pub(crate) fn keeper_parts(&self, scope: Scope) -> KeeperParts {
-        KeeperParts {
-            logs: self.logs(scope),
-            retention: Arc::clone(&self.retention),
-            hold: Arc::clone(&self.hold),
-            tombstones: Arc::clone(&self.tombstones),
-            log_starts: Arc::clone(&self.log_starts),
-            flush: Arc::clone(&self.flush),
-            metrics: Arc::clone(&self.metrics),
-            clock: Arc::clone(&self.clock),
-        }
+    pub(crate) fn retention_runner(&self, scope: Scope, now: Instant) -> RetentionRunner {
+        let parts = with_parts!(self => RetentionParts {
+            retention, hold, tombstones, log_starts, flush, metrics, clock;
+            logs: self.logs(scope)
+        });
+        RetentionRunner::new(parts, &self.config, now)
     }
 
     pub(crate) fn logs(&self, scope: Scope) -> ScopedLogs {

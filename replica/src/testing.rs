@@ -17,7 +17,7 @@ use ottla_controller::record::{
 use ottla_controller::{Command, CommandReply, Limits, MetadataDelta, MetadataImage, decide};
 use ottla_protocol::batch::{BatchBuilder, RecordBatchView};
 use ottla_protocol::record::{RecordLimits, Records};
-use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_protocol::types::BrokerId;
 use ottla_storage::disk::{MemoryDisk, RecordData};
 use ottla_storage::layout::DirectoryId;
 use ottla_storage::log::compact::LogAccess;
@@ -29,7 +29,7 @@ use uuid::Uuid;
 use crate::assignments;
 use crate::checkpoints;
 use crate::clock::RealClock;
-use crate::listener::PartitionListener;
+use crate::listener::{NameChange, PartitionListener};
 use crate::log_dirs::{LogDir, LogDirs};
 use crate::manager::{ReplicaManager, Seams};
 use crate::partition::map::HostedTopic;
@@ -54,7 +54,7 @@ struct NoListener;
 impl PartitionListener for NoListener {
     fn hosted(&self, _: &HostedTopic) {}
     fn unhosted(&self, _: &str) {}
-    fn topics_deleted(&self, _: &Arc<LogDir>, _: &[(String, TopicId)], _: Instant) {}
+    fn names_changed(&self, _: &Arc<LogDir>, _: &[NameChange], _: Instant) {}
     fn set_loading(&self, _: bool) {}
 }
 
@@ -147,7 +147,7 @@ fn apply(
         delta.replay(&mut image, record);
     }
     assignments::apply(
-        replicas,
+        &replicas.metadata_applier(),
         listener,
         &Arc::new(image),
         &delta,
@@ -170,6 +170,7 @@ impl TestReplicas {
             lease: Arc::default(),
             image: Arc::new(MetadataImage::empty()),
             log_dirs: log_dirs(&disks),
+            partitions: Arc::default(),
             memory_bytes: 0,
             seed: 7,
         });
@@ -284,7 +285,8 @@ impl TestReplicas {
     /// Returns the record values of a log in order, committed or not.
     pub fn values(&self, topic: &str, partition: i32) -> Vec<Vec<u8>> {
         let read = self.partition(topic, partition).with_log(|log| {
-            let (start, end) = (log.log_start_offset(), log.log_end_offset());
+            let start = log.log_start_offset();
+            let end = log.log_end_offset();
             log.read(start, u32::MAX, end, true).unwrap()
         });
         let pieces = read.unwrap().data.into_iter().map(|data| match data {

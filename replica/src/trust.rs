@@ -67,9 +67,10 @@ impl DirEvidence {
         // A copy of a single broker's directory includes its own metadata, so an earlier epoch
         // there only indicates a failed startup.
         let is_alone = image.brokers.iter().count() == 1;
-        let is_older = match dir.has_metadata() {
-            true => !is_alone && (missed_a_run || last.is_metadata_older),
-            false => missed_a_run,
+        let is_older = if dir.has_metadata() {
+            !is_alone && (missed_a_run || last.is_metadata_older)
+        } else {
+            missed_a_run
         };
         let is_marked = dir.disk.exists(SUSPECT_MARKER)?;
         dir.is_marked_suspect.store(is_marked, Ordering::Release);

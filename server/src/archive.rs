@@ -21,17 +21,17 @@ pub(super) fn keep(store: Option<Store>, running: &Running) -> std::io::Result<O
         return Ok(None);
     };
     let broker = Arc::downgrade(running.broker());
-    Archiver::start(store, Inside { broker, address }).map(Some)
+    Archiver::start(store, BrokerHost { broker, address }).map(Some)
 }
 
-struct Inside {
+struct BrokerHost {
     /// A weak reference, so that a thread blocked on the store does not keep a stopped broker's
     /// files open.
     broker: Weak<Broker>,
     address: SocketAddr,
 }
 
-impl Host for Inside {
+impl Host for BrokerHost {
     fn connect(&self) -> Result<Cluster, Error> {
         let stopped = || {
             Error::new(
@@ -53,12 +53,14 @@ impl Host for Inside {
 
     fn view(&self) -> Option<View> {
         let broker = self.broker.upgrade()?;
-        let (image, config) = (broker.metadata.image(), broker.live_config());
+        let image = broker.metadata.image();
+        let config = broker.live_config();
         let is_alive = |id: &BrokerId| image.brokers.is_alive(*id);
         if broker.replicas.opening.load(Ordering::Acquire) || !is_alive(&broker.node_id) {
             return None;
         }
-        let (archive, mut partitions) = (&config.archive, Vec::new());
+        let archive = &config.archive;
+        let mut partitions = Vec::new();
         for topic in image
             .topics
             .iter()
@@ -91,7 +93,8 @@ impl Host for Inside {
         let replicas = &self.broker.upgrade()?.replicas;
         let topic = replicas.partitions.topic_by_id(one.topic_id)?;
         let partition = topic.partition(one.partition)?;
-        // This call times out on a stalled disk. The next one would block, so it must come second.
+        // `marks` times out on a stalled disk, whereas `checkpoint_marks` would block, so `marks`
+        // must be called first.
         let high_watermark = partition.marks().ok()?.high_watermark.0;
         let marks = partition.checkpoint_marks()?;
         Some(LocalLog {

@@ -1,7 +1,7 @@
-//! Runs the rows of a table of tasks on threads, and stops them.
+//! Runs the rows of a task table on threads, and stops them.
 //!
-//! A panic is not caught here: the panic hook logs it and ends the process, so a node never runs
-//! without one of its duties.
+//! Panics are not caught here: the panic hook logs them and ends the process, so a node never keeps
+//! running without one of its background tasks.
 
 use std::io;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use ottla_replica::task::{Executor, Notifier};
 
 /// The limit for each step of a shutdown: stopping the tasks, closing the stores, closing the logs.
 pub(crate) const STOP_MAX: Duration = Duration::from_secs(20);
-/// No task needs a deep stack.
+/// The stack size of a task's thread. No task needs a deep stack.
 const STACK_BYTES: usize = 512 * 1024;
-/// A task that names no time runs again after this long.
+/// A task that returns no time for its next run is run again after this long.
 const IDLE: Duration = Duration::from_secs(3600);
 /// The niceness of a low-priority thread; 19 is the maximum.
 const LOW_PRIORITY_NICENESS: i32 = 10;
 /// How often a sleeping task checks for a shutdown.
 const SLEEP_STEP: Duration = Duration::from_millis(100);
-/// The time that threads get to stop when the deadline has passed already.
+/// The minimum time that threads get to stop, even if the deadline has already passed.
 const GRACE: Duration = Duration::from_millis(500);
 const STOP_STEP: Duration = Duration::from_millis(2);
 
-/// The threads of one row. They are asked to stop when this is dropped.
+/// The threads of one row of a task table. Dropping the group asks them to stop.
 pub struct TaskGroup {
     name: String,
     kind: Kind,
@@ -79,8 +79,8 @@ impl TaskGroup {
             .for_each(|(_, notifier)| notifier.close());
     }
 
-    /// Stops the tasks, and leaves behind the threads that still run at `deadline`. Returns whether
-    /// all have ended.
+    /// Stops the tasks, and abandons the threads that are still running at `deadline`. Returns
+    /// whether all threads have ended.
     pub(crate) fn stop(self, deadline: Instant) -> bool {
         self.signal_stop();
         let soonest = RealClock.now() + GRACE;
@@ -96,7 +96,7 @@ impl TaskGroup {
         if !has_ended && !is_external {
             tracing::error!(
                 threads = self.name,
-                "threads were left behind because they did not end: a disk hangs"
+                "abandoned threads that did not stop in time: a disk is stalled"
             );
         }
         has_ended
@@ -109,12 +109,13 @@ impl Drop for TaskGroup {
     }
 }
 
-/// The running rows of a node, in the order of their start.
+/// The running task groups of a node, in the order in which they were started.
 #[derive(Default)]
 pub(crate) struct RunningTasks(Vec<TaskGroup>);
 
 impl RunningTasks {
-    /// Starts either the core rows of `table`, or all others.
+    /// Starts the rows of `table` with `Kind::Core` if `is_core` is set, and all other rows
+    /// otherwise.
     pub(crate) fn start<C>(
         &mut self,
         table: &[TaskSpec<C>],
@@ -131,8 +132,8 @@ impl RunningTasks {
         Ok(())
     }
 
-    /// Stops the rows in the reverse order of their start. The core rows stop one by one, because
-    /// a row may wait for an earlier one.
+    /// Stops the task groups in the reverse order of their start. The core groups stop one by one,
+    /// because a task may wait for one that was started earlier.
     pub(crate) fn stop(&mut self, deadline: Instant) {
         let others = self.0.iter().filter(|group| group.kind != Kind::Core);
         others.for_each(TaskGroup::signal_stop);
@@ -148,7 +149,7 @@ impl Drop for RunningTasks {
     }
 }
 
-/// The executor of a thread. The flag says that the thread must stop.
+/// The executor of a task that has its own thread. The flag is set when the thread must stop.
 #[derive(Clone, Default)]
 pub(crate) struct ThreadExecutor(pub(crate) Arc<AtomicBool>);
 
@@ -183,11 +184,11 @@ pub(crate) fn lower_priority() {
     }
 }
 
-/// Polls `came` until it is true or `until` has passed, and returns its last value.
-pub(crate) fn wait_until(until: Instant, came: impl Fn() -> bool) -> bool {
+/// Polls `condition` until it is true or `until` has passed, and returns its last value.
+pub(crate) fn wait_until(until: Instant, condition: impl Fn() -> bool) -> bool {
     let clock = RealClock;
     loop {
-        if came() {
+        if condition() {
             return true;
         }
         if clock.now() >= until {
@@ -207,9 +208,10 @@ pub(crate) fn within<T: Send + 'static>(
 ) -> Option<T> {
     let builder = std::thread::Builder::new().name(name.to_owned());
     let thread = builder.spawn(work).ok()?;
-    match wait_until(until, || thread.is_finished()) {
-        true => thread.join().ok(),
-        false => None,
+    if wait_until(until, || thread.is_finished()) {
+        thread.join().ok()
+    } else {
+        None
     }
 }
 

@@ -62,7 +62,9 @@ impl Connector {
                 endpoints.find(|endpoint| endpoint.listener == listener.0)
             });
         let endpoint = endpoint.ok_or_else(|| {
-            io::Error::other("it has no listener with the name of inter.broker.listener.name")
+            io::Error::other(
+                "the target broker has no listener named by inter.broker.listener.name",
+            )
         })?;
         let address = format!("{}:{}", endpoint.host, endpoint.port);
         Client::open(&address, client_id, CONNECT_TIMEOUT, &self.access())
@@ -161,7 +163,8 @@ impl Transport {
         call.complete(response.map_err(|error| SendError(error.to_string())));
     }
 
-    /// Leaves a connection in `slot` only if the exchange succeeded.
+    /// Sends a request and reads its response, over the connection in `slot` or a new one. The
+    /// connection is put back into `slot` only on success.
     fn exchange(&self, call: &Call, slot: &mut Option<Client>) -> Result<Bytes, CallError> {
         let timeout = call.deadline.saturating_duration_since(Instant::now());
         let reused = slot.take();

@@ -11,6 +11,7 @@ pub mod node;
 mod peers;
 pub mod signals;
 pub mod start;
+pub mod startup_job;
 pub mod systemd;
 pub mod tasks;
 

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Turns the client properties of a link into the options for connecting to its source.
 pub type SourceOptions = fn(&Link, Duration) -> Result<ClientOptions, Error>;
 
-/// The links of this node. They are idle until [`LinkService::start`].
+/// The links of this node. They are idle until [`LinkService::on_broker_ready`].
 pub(crate) struct LinkService {
     host: Arc<Host>,
     links: Links,
@@ -35,7 +35,6 @@ impl LinkService {
         let host = Arc::new(Host {
             broker: OnceLock::new(),
             config: Arc::clone(&starting.config),
-            id: starting.config.node_id,
             address: starting.inter_broker_address(),
             source_options,
         });
@@ -43,8 +42,8 @@ impl LinkService {
         Arc::new(LinkService { host, links })
     }
 
-    /// Starts the links, once `broker` is ready. A node that is only a controller runs none.
-    pub(crate) fn start(&self, broker: &Arc<Broker>) {
+    /// Starts the links, because recovery has ended. A controller-only node runs none.
+    pub(crate) fn on_broker_ready(&self, broker: &Arc<Broker>) {
         if self.host.address.is_some() {
             self.host.broker.get_or_init(|| Arc::downgrade(broker));
             self.links.look_again();
@@ -57,9 +56,9 @@ impl LinkService {
 }
 
 struct Host {
+    /// Empty until the broker is ready, so that no link runs while the logs are being recovered.
     broker: OnceLock<Weak<Broker>>,
     config: Arc<Config>,
-    id: i32,
     address: Option<SocketAddr>,
     source_options: SourceOptions,
 }
@@ -84,7 +83,7 @@ fn owned(keys: &BTreeMap<Arc<str>, Arc<str>>) -> Keys {
 
 impl Node for Host {
     fn id(&self) -> i32 {
-        self.id
+        self.config.node_id
     }
 
     fn runs_metadata_sync(&self) -> bool {
@@ -93,7 +92,7 @@ impl Node for Host {
                 .brokers
                 .alive()
                 .next()
-                .is_some_and(|first| first.id.0 == self.id)
+                .is_some_and(|first| first.id.0 == self.id())
         })
     }
 
@@ -141,7 +140,7 @@ impl Node for Host {
                 .unwrap_or_default(),
             log_notice: |remark| tracing::info!("{remark}"),
         };
-        Cluster::connect_inside(self.id, options)
+        Cluster::connect_inside(self.id(), options)
     }
 
     fn source_options(&self, link: &Link) -> Result<ClientOptions, Error> {

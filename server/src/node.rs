@@ -18,9 +18,11 @@ use ottla_storage::image::{RocksHome, StateStoreHome};
 use ottla_storage::layout;
 
 use crate::archive;
+use crate::executor::TaskGroup;
 use crate::links::{LinkService, SourceOptions};
 use crate::signals::Signals;
 use crate::start::{EndError, Running, StartError, Starting, Storage};
+use crate::startup_job::{self, StartupJob};
 
 /// The reason why a node did not start.
 #[derive(Debug)]
@@ -51,6 +53,7 @@ pub struct Node {
     pub http: Http,
     links: Arc<LinkService>,
     archiver: Option<Archiver>,
+    startup_job: Option<TaskGroup>,
 }
 
 /// Sets up the logging and the panic hook of the process, and logs the notices about the
@@ -70,18 +73,20 @@ pub fn init_process(loaded: Loaded, output: Output) -> Result<Config, LoggingErr
     Ok(config)
 }
 
-/// The log directories, as `log.dirs` lists them.
+/// Returns the log directories as a comma-separated list, as in `log.dirs`.
 pub fn log_dirs(config: &Config) -> String {
     let dirs = config.log_dirs.iter().map(|dir| dir.display().to_string());
     dirs.collect::<Vec<_>>().join(",")
 }
 
 impl Node {
-    /// Returns when the broker is ready. HTTP answers earlier, so that a start can be watched.
+    /// Starts the node and returns when the broker is ready. The HTTP server starts first, so that
+    /// it can report the startup progress.
     pub fn start(
         config: Config,
         storage: Storage,
         source_options: SourceOptions,
+        job: Option<StartupJob>,
     ) -> Result<Node, NodeError> {
         let mut state_store = None;
         if storage == Storage::Disk {
@@ -118,12 +123,15 @@ impl Node {
         let running = starting.start(storage, state_store, services, |broker| http.show(broker));
         let running = running.map_err(NodeError::Broker)?;
         let archiver = archive::keep(store, &running).map_err(NodeError::ArchiveThread)?;
-        links.start(running.broker());
+        links.on_broker_ready(running.broker());
+        let started = job.map_or(Ok(None), |job| startup_job::start(job, &running));
+        let startup_job = started.map_err(|error| NodeError::Broker(error.into()))?;
         Ok(Node {
             running,
             http,
             links,
             archiver,
+            startup_job,
         })
     }
 
@@ -131,6 +139,7 @@ impl Node {
     pub fn run_until_stopped(self, mut signals: Signals) -> Result<(), ShutdownError> {
         let failure = signals.wait_or(self.running.failure());
         tracing::info!("the broker stops");
+        drop(self.startup_job);
         drop(self.archiver);
         self.links.stop();
         self.http.drain();
@@ -145,7 +154,8 @@ impl Node {
     }
 }
 
-/// Sends no request to the store: an unreachable store must not keep a broker from starting.
+/// Opens the archive's store without contacting it, because an unreachable store must not prevent
+/// the broker from starting.
 fn open_archive(config: &Config) -> Result<Option<Store>, NodeError> {
     let url = config.archive.url.as_deref();
     let Some(url) = url.filter(|_| config.replication.is_broker) else {

@@ -1,18 +1,18 @@
 //! The connections to the other nodes of the cluster. They carry raft messages, commands for the
 //! leader of the metadata quorum, and heartbeats.
 //!
-//! Every node connects to the voters, and both ends use a connection in both directions. A frame is
-//! `[length u32][kind u8][body]`, and its body is a raft message or a [`PeerMessage`] as JSON. A
-//! node sends a greeting first, and repeats it with its heartbeat four times a second. A node is
-//! refused, with the reason, if it belongs to another cluster, uses the id of another running node,
-//! or does not support the finalised `ottla.version`.
+//! Every node connects to the controllers in its configuration and to the current voters. Both ends
+//! use a connection in both directions. A frame is `[length u32][kind u8][body]`, and its body is a
+//! raft message or a [`PeerMessage`] as JSON. A node sends a greeting first, and repeats it with
+//! its heartbeat four times a second. A node is refused, with the reason, if it belongs to another
+//! cluster, uses the id of another running node, or does not support the finalised `ottla.version`.
 //!
 //! All of this runs on its own thread, so neither clients nor disks delay an election.
 
 mod authentication;
 mod link;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -32,7 +32,7 @@ use ottla_broker::controller_driver::{ControllerEvent, ControllerQueue, ForwardO
 use ottla_broker::controller_handle::ControllerHandle as _;
 use ottla_broker::peers::{Greeting, MembershipState, PeerMessage, Unknown, raft_frame};
 
-type PassedOn = Box<dyn FnOnce(ForwardOutcome) + Send>;
+type ForwardCallback = Box<dyn FnOnce(ForwardOutcome) + Send>;
 
 /// One live connection to a peer.
 struct Route {
@@ -56,27 +56,30 @@ struct ControllerAddress {
     node: OnceLock<BrokerId>,
 }
 
-/// See the module documentation.
+/// This node's connections to its peers; see the module documentation.
 pub(crate) struct Network {
-    entry: Arc<PeerAuthenticator>,
+    authenticator: Arc<PeerAuthenticator>,
     node: BrokerId,
     pub(crate) incarnation: Uuid,
     session: Duration,
     answers_at: Option<(String, u16)>,
     /// Whether this node may vote in the metadata quorum.
     votes: bool,
-    /// The addresses of the controllers.
-    places: Vec<ControllerAddress>,
+    /// The configured addresses of the controllers.
+    addresses: Vec<Arc<ControllerAddress>>,
+    /// The other addresses that this node connects to, because they belong to voters.
+    learned: Mutex<BTreeSet<(BrokerId, String, u16)>>,
     /// This node's membership state and cluster id. The membership state is used only until the
     /// controller is running.
     standing: Mutex<(MembershipState, Option<String>)>,
+    /// Empty during quorum discovery, when the controller does not exist yet.
     event_queue: OnceLock<Arc<ControllerQueue>>,
     known: Mutex<PeerTable>,
     changed: Condvar,
-    asked: Mutex<BTreeMap<u64, (u64, PassedOn)>>,
+    asked: Mutex<BTreeMap<u64, (u64, ForwardCallback)>>,
     numbers: AtomicU64,
     /// Makes every connection send a `Greeting` immediately.
-    hurry: watch::Sender<()>,
+    greet_now: watch::Sender<()>,
 }
 
 /// The peer network's thread. Dropping this value stops the thread.
@@ -86,8 +89,8 @@ pub(crate) struct NetworkThread {
 }
 
 impl Network {
-    pub(crate) fn new(entry: &Arc<PeerAuthenticator>, incarnation: Uuid) -> Arc<Network> {
-        let config = &entry.config;
+    pub(crate) fn new(authenticator: &Arc<PeerAuthenticator>, incarnation: Uuid) -> Arc<Network> {
+        let config = &authenticator.config;
         let replication = &config.replication;
         let named = replication.voters.iter().map(|voter| ControllerAddress {
             address: Address {
@@ -105,7 +108,7 @@ impl Network {
             });
         let node = BrokerId(config.node_id);
         Arc::new(Network {
-            entry: Arc::clone(entry),
+            authenticator: Arc::clone(authenticator),
             session: Duration::from_millis(replication.session_timeout_ms),
             answers_at: config
                 .advertised_listeners
@@ -113,7 +116,8 @@ impl Network {
                 .filter(|listener| listener.port != 0)
                 .map(|listener| (listener.host.clone(), listener.port)),
             votes: config.replication.is_controller,
-            places: named.chain(unnamed).collect(),
+            addresses: named.chain(unnamed).map(Arc::new).collect(),
+            learned: Mutex::default(),
             node,
             incarnation,
             standing: Mutex::new((MembershipState::Starting, None)),
@@ -122,7 +126,7 @@ impl Network {
             changed: Condvar::new(),
             asked: Mutex::default(),
             numbers: AtomicU64::new(0),
-            hurry: watch::Sender::new(()),
+            greet_now: watch::Sender::new(()),
         })
     }
 
@@ -157,8 +161,9 @@ impl Network {
         *self.standing.lock() = (standing, cluster_id);
     }
 
-    /// Starts delivering peer messages to the controller's event queue.
-    pub(crate) fn serve(&self, event_queue: &Arc<ControllerQueue>) {
+    /// Ends quorum discovery, which has to precede opening the controller. From now on, peer
+    /// messages are delivered to the controller's event queue.
+    pub(crate) fn on_controller_started(&self, event_queue: &Arc<ControllerQueue>) {
         if self.event_queue.set(Arc::clone(event_queue)).is_ok() {
             let known = self.known.lock();
             for greeting in known.greetings.values() {
@@ -182,7 +187,7 @@ impl Network {
         let known = self.known.lock();
         let is_there = |node: &BrokerId| *node == self.node || known.greetings.contains_key(node);
         let missing = self
-            .places
+            .addresses
             .iter()
             .filter(|place| !place.node.get().is_some_and(is_there));
         let missing = missing.map(|place| {
@@ -198,7 +203,7 @@ impl Network {
     /// Returns the node ids of all controllers, or `None` while any of them is unknown.
     pub(crate) fn controllers(&self) -> Option<Vec<BrokerId>> {
         let mut nodes = Vec::new();
-        for place in &self.places {
+        for place in &self.addresses {
             let node = *place.node.get()?;
             if !nodes.contains(&node) {
                 nodes.push(node);
@@ -207,11 +212,36 @@ impl Network {
         Some(nodes)
     }
 
-    /// Records the id of the node that answered at a controller's address.
-    fn answers_at(&self, place: usize, greeting: &Greeting) {
-        if let Some(place) = self.places.get(place).filter(|_| greeting.votes) {
-            let _ = place.node.set(greeting.node);
+    /// Updates the addresses of the voters that the configuration lacks, from this node's metadata
+    /// and from its peers. A joining node has only the latter. Returns the addresses.
+    fn learn_addresses(&self) -> BTreeSet<(BrokerId, String, u16)> {
+        let own = self.event_queue.get().map(|queue| queue.voter_addresses());
+        let mut voters = own.unwrap_or_default();
+        for greeting in self.known.lock().greetings.values() {
+            voters.extend_from_slice(&greeting.voter_addresses);
         }
+        let voters = voters
+            .into_iter()
+            .map(|(node, at)| (node, at.host.to_string(), at.port));
+        let is_configured = |(node, host, port): &(BrokerId, String, u16)| {
+            self.addresses.iter().any(|place| {
+                place.node.get() == Some(node)
+                    || (&place.address.host, place.address.port) == (host, *port)
+            })
+        };
+        let learned: BTreeSet<_> = voters
+            .filter(|voter| voter.0 != self.node && !is_configured(voter))
+            .collect();
+        self.learned.lock().clone_from(&learned);
+        learned
+    }
+
+    /// Whether this node keeps reconnecting to that node's controller listener.
+    fn connects_to(&self, node: BrokerId) -> bool {
+        self.addresses
+            .iter()
+            .any(|place| place.node.get() == Some(&node))
+            || self.learned.lock().iter().any(|voter| voter.0 == node)
     }
 
     /// Blocks until a peer's state changes or `at_most` has elapsed.
@@ -223,7 +253,8 @@ impl Network {
     /// Builds the `Greeting` frame for the peer on connection `link`.
     fn greeting(&self, link: u64, now: Instant) -> Bytes {
         let (mut standing, cluster_id) = self.standing.lock().clone();
-        let (mut quorum, mut heartbeat) = (None, None);
+        let mut quorum = None;
+        let mut heartbeat = None;
         let event_queue = self.event_queue.get();
         if let Some(event_queue) = event_queue {
             standing = event_queue.standing();
@@ -241,6 +272,12 @@ impl Network {
             heartbeat,
             log_end: event_queue.map(|event_queue| event_queue.log_end()),
             version: Version::current(),
+            settings: Some(ottla_broker::boot::quorum_settings(
+                &self.authenticator.config,
+            )),
+            voter_addresses: event_queue
+                .map(|queue| queue.voter_addresses())
+                .unwrap_or_default(),
         };
         PeerMessage::Greeting(Box::new(greeting)).frame()
     }
@@ -277,8 +314,9 @@ impl Network {
             && ours != theirs
         {
             return Err(format!(
-                "node {} belongs to cluster {ours}, node {} to cluster {theirs}: the data directory \
-                 or controller.quorum.voters of one of them is that of another cluster",
+                "node {} belongs to cluster {ours}, but node {} belongs to cluster {theirs}: one \
+                 of them has the data directory or controller.quorum.voters of another \
+                 cluster",
                 self.node, greeting.node
             ));
         }
@@ -292,7 +330,7 @@ impl Network {
             .any(|known| known.incarnation != greeting.incarnation)
         {
             return Err(format!(
-                "node id {} is in use by a process that runs: give each node its own node.id",
+                "node id {} is in use by another running process: give each node its own node.id",
                 greeting.node
             ));
         }
@@ -324,7 +362,7 @@ impl Network {
     fn refused(&self, why: String) {
         let mut known = self.known.lock();
         if known.refusal.as_ref() != Some(&why) {
-            tracing::error!("another node refuses this one: {why}");
+            tracing::error!("another node rejected this node: {why}");
         }
         known.refusal = Some(why);
         drop(known);
@@ -334,7 +372,8 @@ impl Network {
     /// Handles a closed connection. Returns the nodes to which it was the last connection.
     fn closed(&self, link: u64) -> Vec<Greeting> {
         let mut known = self.known.lock();
-        let (known, mut lost_nodes) = (&mut *known, Vec::new());
+        let known = &mut *known;
+        let mut lost_nodes = Vec::new();
         known.routes.retain(|node, routes| {
             routes.retain(|route| route.link != link);
             if routes.is_empty() {
@@ -347,14 +386,11 @@ impl Network {
             lost_nodes.iter().for_each(|lost| suspects.add(lost.node));
         }
         let mut asked = self.asked.lock();
-        let (lost, others) = std::mem::take(&mut *asked)
-            .into_iter()
-            .partition(|(_, (on, _))| *on == link);
-        *asked = others;
+        let lost: Vec<_> = asked.extract_if(.., |_, (on, _)| *on == link).collect();
         drop(asked);
-        let lost: BTreeMap<u64, (u64, PassedOn)> = lost;
-        lost.into_values()
-            .for_each(|(_, done)| done(ForwardOutcome::Lost));
+        for (_, (_, done)) in lost {
+            done(ForwardOutcome::Lost);
+        }
         lost_nodes
     }
 
@@ -364,10 +400,9 @@ impl Network {
 
     /// Reports that a node's process has exited, because connections to its address are refused.
     fn report_exited(&self, node: BrokerId) {
-        if self.known.lock().routes.contains_key(&node) {
-            return;
-        }
-        if let Some(event_queue) = self.event_queue.get() {
+        if !self.is_connected(node)
+            && let Some(event_queue) = self.event_queue.get()
+        {
             event_queue.notify(ControllerEvent::Ended(node));
         }
     }
@@ -395,14 +430,21 @@ impl Network {
         }
     }
 
-    fn heard(&self, from: BrokerId, link: u64, word: PeerMessage, frames: &mpsc::Sender<Bytes>) {
-        match word {
+    fn handle_message(
+        &self,
+        from: BrokerId,
+        link: u64,
+        message: PeerMessage,
+        frames: &mpsc::Sender<Bytes>,
+    ) {
+        match message {
             PeerMessage::Greeting(_) | PeerMessage::Refused { .. } => {}
             PeerMessage::Command { ticket, command } => {
                 let Some(event_queue) = self.event_queue.get().cloned() else {
                     return;
                 };
-                let (answers, applied) = (frames.clone(), Arc::clone(&event_queue));
+                let answers = frames.clone();
+                let applied = Arc::clone(&event_queue);
                 let done = move |reply| {
                     let position = applied.applied();
                     let answer = PeerMessage::Answer {
@@ -414,7 +456,7 @@ impl Network {
                     // lost, and its caller may retry.
                     let _ = answers.try_send(answer.frame());
                 };
-                event_queue.submit_foreign(command, Box::new(done));
+                event_queue.submit_forwarded(command, Box::new(done));
             }
             PeerMessage::Answer {
                 ticket,
@@ -427,7 +469,11 @@ impl Network {
                         done(ForwardOutcome::Answered(position, reply))
                     }
                     _ => {
-                        tracing::debug!(%from, ticket, "received a reply to a command that is no longer pending")
+                        tracing::debug!(
+                            %from,
+                            ticket,
+                            "received a reply to a command that is no longer pending"
+                        )
                     }
                 }
             }
@@ -437,7 +483,7 @@ impl Network {
 
 impl Peers for Network {
     fn greet(&self) {
-        self.hurry.send_replace(());
+        self.greet_now.send_replace(());
     }
 
     fn send(&self, to: BrokerId, message: Vec<u8>) {
@@ -449,7 +495,7 @@ impl Peers for Network {
         }
     }
 
-    fn forward(&self, to: BrokerId, command: &Command, done: PassedOn) {
+    fn forward(&self, to: BrokerId, command: &Command, done: ForwardCallback) {
         let ticket = self.next_number();
         let frame = PeerMessage::Command {
             ticket,
@@ -485,28 +531,5 @@ impl Drop for NetworkThread {
         {
             tracing::error!("the peer network thread panicked");
         }
-    }
-}
-
-/// A timer for periodic "still waiting" messages during a long wait.
-pub(crate) struct Reminder {
-    next: Instant,
-}
-
-const REMIND_EVERY: Duration = Duration::from_secs(5);
-
-impl Reminder {
-    pub(crate) fn new(now: Instant) -> Reminder {
-        Reminder {
-            next: now + REMIND_EVERY,
-        }
-    }
-
-    pub(crate) fn is_due(&mut self, now: Instant) -> bool {
-        let due = now >= self.next;
-        if due {
-            self.next = now + REMIND_EVERY;
-        }
-        due
     }
 }

@@ -59,10 +59,11 @@ use ottla_broker::tasks::{TASKS, TaskContext};
 const MAPS_MAX: usize = 32_000;
 /// Up to this many logs are opened and closed without helper threads, provided that they need no
 /// recovery.
-const ALONE_MAX: usize = 8;
+const SEQUENTIAL_LOGS_MAX: usize = 8;
 /// How often to check whether more logs have been opened.
 const PUBLISH_STEP: Duration = Duration::from_millis(2);
-/// Publishing the opened logs may take about one part in this many of the elapsed time.
+/// After publishing the opened logs, wait this many times as long as that took, which limits the
+/// share of time spent on publishing.
 const PUBLISH_PART: u32 = 20;
 /// With several log directories, the number of threads that read file chunks into memory for
 /// sending. It is large so that one stalled disk cannot occupy all of them.
@@ -95,17 +96,21 @@ pub enum StartError {
         listener: ListenerName,
         error: TlsError,
     },
-    #[error("ottla.audit.file {path} cannot be written: {1}", path = .0.display())]
+    #[error("cannot write to ottla.audit.file {path}: {1}", path = .0.display())]
     AuditFile(PathBuf, io::Error),
-    #[error("sasl.oauthbearer.jwks.endpoint.url: no keys from {path}: {1}", path = .0.display())]
+    #[error(
+        "sasl.oauthbearer.jwks.endpoint.url: could not read signing keys from {path}: {1}",
+        path = .0.display()
+    )]
     SigningKeys(PathBuf, io::Error),
     #[error("no listener is configured")]
     NoListener,
     #[error("no log directory is configured")]
     NoLogDir,
     #[error(
-        "the directory of the metadata log, {}, is empty, but {} has data of this broker: if the \
-         metadata is there, list it first in log.dirs or name it in metadata.log.dir",
+        "the metadata log directory {} is empty, but {} contains data of this broker: if the \
+         metadata is there, list that directory first in log.dirs or set metadata.log.dir to \
+         it",
         metadata.display(), other.display()
     )]
     MetadataElsewhere { metadata: PathBuf, other: PathBuf },
@@ -129,7 +134,7 @@ pub enum StartError {
     #[error("the logs cannot be opened: {0}")]
     Recovery(#[from] RecoveryError),
     #[error("the broker's threads cannot be started: {0}")]
-    Threads(#[source] io::Error),
+    Threads(#[from] io::Error),
 }
 
 /// The reason why a running broker terminated on its own.
@@ -156,7 +161,7 @@ pub struct Running {
     event_queue: Arc<ControllerQueue>,
     audit: Arc<AuditWriter>,
     /// The peer network, which must be dropped after the controller has stopped.
-    _company: Option<QuorumDiscovery>,
+    _discovery: Option<QuorumDiscovery>,
     /// Declared last, so that the directories are unlocked only when nothing can write to them any
     /// more.
     _directories: Vec<layout::LogDir>,
@@ -224,27 +229,29 @@ impl Starting {
     ) -> Result<Running, StartError> {
         let kafka = self.kafka_addresses();
         let inter_broker_address = self.inter_broker_address();
-        let (config, readiness, bound) = (self.config, self.readiness, self.bound);
+        let config = self.config;
+        let readiness = self.readiness;
+        let bound = self.bound;
         let mut rng = StdRng::from_os_rng();
         let clock: Arc<dyn Clock> = Arc::new(RealClock);
         readiness.enter(Phase::LoadingMetadata);
-        let entry = PeerAuthenticator::new(&config, &self.certificates);
+        let authenticator = PeerAuthenticator::new(&config, &self.certificates);
         let (cluster_peers, directories) =
-            open_directories(&entry, storage, images, &mut rng, &clock)?;
+            open_directories(&authenticator, storage, images, &mut rng, &clock)?;
         let (broker, driver) = boot::boot(
             &config,
             &directories.home,
             Environment {
                 clock,
                 metrics: self.metrics,
-                certificates: Arc::clone(&self.certificates),
+                certificates: self.certificates,
                 services,
             },
             &mut rng,
             |listener: &Listener| port_of(listener, &bound),
             cluster_peers.as_ref().map(QuorumDiscovery::joining),
         )?;
-        entry.serve(&broker);
+        authenticator.on_broker_registered(&broker);
         let audit = AuditWriter::open(&broker);
         let audit = audit.map_err(|(path, error)| StartError::AuditFile(path, error))?;
         booted(&broker);
@@ -256,8 +263,7 @@ impl Starting {
         let signing_keys = signing_keys.collect::<Result<_, _>>();
         let signing_keys =
             signing_keys.map_err(|(path, error)| StartError::SigningKeys(path, error))?;
-        let runtime =
-            data_runtime(workers(&broker), blocking(&broker)).map_err(StartError::Threads)?;
+        let runtime = network_runtime(&broker)?;
         let event_queue = Arc::clone(driver.event_queue());
         event_queue.publisher.hold();
         let context = ServerContext {
@@ -272,25 +278,17 @@ impl Starting {
             failed: watch::Sender::new(None),
         };
         let mut tasks = RunningTasks::default();
-        tasks
-            .start(SERVER_TASKS, &context, true)
-            .map_err(StartError::Threads)?;
-        tasks
-            .start(TASKS, &context.core, true)
-            .map_err(StartError::Threads)?;
+        tasks.start(SERVER_TASKS, &context, true)?;
+        tasks.start(TASKS, &context.core, true)?;
         let recovery = begin_recovery(&broker, &readiness)?;
         let shutdown = watch::Sender::new(false);
         let descriptors = Descriptors::of_process(&config, directories.budget.as_ref());
-        let bound = (bound, &self.certificates);
-        let accepting = listen(&runtime, &broker, bound, (&shutdown, descriptors));
+
+        let accepting = listen(&runtime, &broker, bound, &shutdown, descriptors);
         recover(&broker, recovery, &readiness);
         event_queue.publisher.release();
-        tasks
-            .start(TASKS, &context.core, false)
-            .map_err(StartError::Threads)?;
-        tasks
-            .start(SERVER_TASKS, &context, false)
-            .map_err(StartError::Threads)?;
+        tasks.start(TASKS, &context.core, false)?;
+        tasks.start(SERVER_TASKS, &context, false)?;
         readiness.enter(Phase::Ready);
         Ok(Running {
             audit: context.audit,
@@ -304,7 +302,7 @@ impl Starting {
             runtime: Some(runtime),
             readiness,
             event_queue,
-            _company: cluster_peers,
+            _discovery: cluster_peers,
             _directories: directories.locked,
         })
     }
@@ -408,15 +406,15 @@ pub fn access(broker: &Broker) -> ottla_client::blocking::Access {
 /// Opens the directories. In a multi-node cluster, also discovers the quorum and checks that the
 /// directories belong to that cluster.
 fn open_directories(
-    entry: &Arc<PeerAuthenticator>,
+    authenticator: &Arc<PeerAuthenticator>,
     storage: Storage,
     images: Images,
     rng: &mut StdRng,
     clock: &Arc<dyn Clock>,
 ) -> Result<(Option<QuorumDiscovery>, Directories), StartError> {
-    let mut cluster_peers = QuorumDiscovery::meet(entry, storage, rng, clock)?;
+    let mut cluster_peers = QuorumDiscovery::connect(authenticator, storage, rng, clock)?;
     let cluster_id = cluster_peers.as_ref().and_then(QuorumDiscovery::cluster_id);
-    let directories = Directories::open(&entry.config, storage, images, (cluster_id, rng))?;
+    let directories = Directories::open(&authenticator.config, storage, images, cluster_id, rng)?;
     if let Some(cluster_peers) = &mut cluster_peers {
         cluster_peers.agree(&directories.home)?;
     }
@@ -426,18 +424,20 @@ fn open_directories(
 fn listen(
     runtime: &Runtime,
     broker: &Arc<Broker>,
-    (bound, certificates): (Vec<Bound>, &Arc<Certificates>),
-    (shutdown, descriptors): (&watch::Sender<bool>, Descriptors),
+    bound: Vec<Bound>,
+    shutdown: &watch::Sender<bool>,
+    descriptors: Descriptors,
 ) -> Vec<JoinHandle<io::Result<()>>> {
-    let (limited, descriptors) = (Arc::clone(broker), Arc::new(descriptors));
+    let limited = Arc::clone(broker);
+    let descriptors = Arc::new(descriptors);
     let shared = Arc::clone(&descriptors);
     let admission = Admission::new(
         move || limits(&limited.live_config(), shared.connections_max()),
-        move |connections| descriptors.give_way_to(connections),
+        move |connections| descriptors.adjust_for_connections(connections),
     );
     let accept = |bound| {
-        let (broker, admission) = (Arc::clone(broker), Arc::clone(&admission));
-        let bound = (bound, Arc::clone(certificates));
+        let broker = Arc::clone(broker);
+        let admission = Arc::clone(&admission);
         runtime.spawn(net::accept(broker, bound, admission, shutdown.subscribe()))
     };
     bound.into_iter().map(accept).collect()
@@ -461,9 +461,10 @@ fn recover(broker: &Arc<Broker>, recovery: Recovery, readiness: &Readiness) {
     let partitions = recovery.partitions();
     let threads = broker.config.num_recovery_threads_per_data_dir;
     let threads = threads.saturating_mul(broker.replicas.log_dirs.online().count());
-    match partitions <= 1 || (recovery.is_clean() && partitions <= ALONE_MAX) {
-        true => while recovery.open_next() {},
-        false => open_in_parallel(&recovery, threads.clamp(1, partitions), &*broker.clock),
+    if partitions <= 1 || (recovery.is_clean() && partitions <= SEQUENTIAL_LOGS_MAX) {
+        while recovery.open_next() {}
+    } else {
+        open_in_parallel(&recovery, threads.clamp(1, partitions), &*broker.clock)
     }
     recovery.finish();
     let took = broker.clock.now().saturating_duration_since(began);
@@ -505,30 +506,6 @@ fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Returns the number of network threads, by default one per core. With several log directories
-/// there is one extra, so that at least one thread is never blocked on a stalled disk.
-fn workers(broker: &Broker) -> usize {
-    let wanted = match broker.config.worker_threads {
-        0 => cores(),
-        configured => configured,
-    };
-    if !broker.replicas.log_dirs.are_several() {
-        return wanted;
-    }
-    for dir in broker.replicas.log_dirs.iter() {
-        dir.hang.bound(wanted, STALL_TIMEOUT);
-    }
-    wanted + 1
-}
-
-/// Returns the maximum number of blocking threads for cold reads. They are created on demand.
-fn blocking(broker: &Broker) -> usize {
-    if !broker.replicas.log_dirs.are_several() {
-        return broker.config.io_threads.max(1);
-    }
-    COLD_PARTS_MAX
-}
-
 fn begin_recovery(
     broker: &Arc<Broker>,
     readiness: &Arc<Readiness>,
@@ -545,9 +522,26 @@ fn begin_recovery(
     Ok(recovery)
 }
 
-fn data_runtime(workers: usize, blocking: usize) -> io::Result<Runtime> {
+/// Returns the number of network threads that the configuration asks for, by default one per core.
+fn network_threads(config: &Config) -> usize {
+    match config.worker_threads {
+        0 => cores(),
+        configured => configured,
+    }
+}
+
+/// Builds the network threads and their on-demand pool for cold reads. With several log
+/// directories there is one extra network thread, so that at least one is never blocked on a
+/// stalled disk.
+fn network_runtime(broker: &Broker) -> io::Result<Runtime> {
+    let has_several_dirs = broker.replicas.log_dirs.are_several();
+    let blocking = if has_several_dirs {
+        COLD_PARTS_MAX
+    } else {
+        broker.config.io_threads.max(1)
+    };
     tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(workers)
+        .worker_threads(network_threads(&broker.config) + usize::from(has_several_dirs))
         .max_blocking_threads(blocking)
         .thread_name("net")
         .enable_all()

@@ -9,10 +9,10 @@ mod views;
 
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_broker::tasks::{Kind, TASKS, TaskContext, TaskSpec, Tasks, one};
-use ottla_replica::task::{Executor, Notifier, Task};
+use ottla_replica::task;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -25,7 +25,8 @@ use views::ViewTask;
 /// The interval for checking the certificate files. They are compared by content, because
 /// Kubernetes swaps symlinks and `cp -p` preserves modification times.
 const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest time for which no network thread may poll the sockets.
+/// The interval at which an idle network thread is woken to poll the sockets, in case the polling
+/// thread is blocked on a disk.
 const WAKE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The context of the rows of [`SERVER_TASKS`].
@@ -34,7 +35,7 @@ pub(crate) struct ServerContext {
     pub(crate) network: Handle,
     pub(crate) audit: Arc<AuditWriter>,
     pub(crate) signing_keys: Vec<signing_keys::JwksRefresher>,
-    /// Receives the reason of a fatal error.
+    /// Receives the message of a fatal error.
     pub(crate) failed: watch::Sender<Option<String>>,
 }
 
@@ -87,7 +88,8 @@ pub(crate) const SERVER_TASKS: &[TaskSpec<ServerContext>] = &[
         kind: Kind::Normal,
         build: |it| {
             let broker = &it.core.broker;
-            let manager = FetcherManager::new(Arc::clone(&broker.replicas), Connector::of(broker));
+            let manager =
+                FetcherManager::new(broker.replicas.fetcher_parts(), Connector::of(broker));
             it.core.if_clustered(one(manager))
         },
     },
@@ -129,46 +131,24 @@ pub(crate) const SERVER_TASKS: &[TaskSpec<ServerContext>] = &[
     },
 ];
 
-/// A task of a few lines, as a closure. It runs at an interval, or when it is notified.
-struct Closure<F> {
-    interval: Option<Duration>,
-    notifier: Option<Arc<Notifier>>,
-    run: F,
-}
-
-impl<F: FnMut() + Send> Task for Closure<F> {
-    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
-        (self.run)();
-        Some(executor.now() + self.interval?)
-    }
-
-    fn notifier(&self) -> Option<Arc<Notifier>> {
-        self.notifier.clone()
-    }
-}
-
-fn every(interval: Duration, run: impl FnMut() + Send + 'static) -> Tasks {
-    one(Closure {
-        interval: Some(interval),
-        notifier: None,
-        run,
-    })
+fn every(interval: Duration, run: impl Fn() + Send + 'static) -> Tasks {
+    one(task::from_fn(None, move |executor| {
+        run();
+        Some(executor.now() + interval)
+    }))
 }
 
 fn supervisor(context: &ServerContext) -> Tasks {
     let fatal = Arc::clone(&context.core.broker.replicas.fatal);
     let failed = context.failed.clone();
-    one(Closure {
-        interval: None,
-        notifier: Some(fatal.notifier()),
-        run: move || {
-            if let Some(why) = fatal.get()
-                && failed.send_replace(Some(why.to_owned())).is_none()
-            {
-                tracing::error!("the broker ends: {why}");
-            }
-        },
-    })
+    one(task::from_fn(Some(fatal.notifier()), move |_| {
+        if let Some(why) = fatal.get()
+            && failed.send_replace(Some(why.to_owned())).is_none()
+        {
+            tracing::error!("shutting down after a fatal error: {why}");
+        }
+        None
+    }))
 }
 
 /// A tokio worker that takes an event and then blocks on its disk does not tell the other workers
@@ -195,7 +175,7 @@ fn certificates(context: &ServerContext) -> Tasks {
     })
 }
 
-/// The page `docs/internals/tasks.md`.
+/// Renders the page `docs/internals/tasks.md`.
 pub fn document() -> String {
     fn table<C>(page: &mut String, title: &str, rows: &[TaskSpec<C>]) {
         let _ = writeln!(

@@ -1,4 +1,4 @@
-//! What an archive says about a cut that the logs no longer have.
+//! An archive's answer about a cut that the logs can no longer rebuild.
 
 use serde::{Deserialize, Serialize};
 

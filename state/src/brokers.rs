@@ -44,6 +44,16 @@ pub struct TopicLayout {
     pub partitions: Vec<Replicas>,
 }
 
+impl TopicLayout {
+    pub(crate) fn refused(&self, partition: usize, refusal: Refusal) -> StateError {
+        StateError::Refused {
+            topic: self.name.clone(),
+            partition: partition as i32,
+            refusal,
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Replicas {
     pub leader: BrokerId,
@@ -68,6 +78,16 @@ impl Backoff {
         }
         brokers.pause(self.pause);
         Ok(brokers.now() < since + RETRY_TIMEOUT)
+    }
+
+    /// Like [`Backoff::wait`], but fails with the reason `why` once the timeout has passed.
+    pub(crate) fn wait_or_fail(
+        &mut self,
+        brokers: &mut dyn Brokers,
+        why: &str,
+    ) -> Result<(), StateError> {
+        let timed_out = || StateError::Unreachable(why.to_owned());
+        self.wait(brokers)?.then_some(()).ok_or_else(timed_out)
     }
 }
 
@@ -99,15 +119,8 @@ impl PendingQuery {
                 Reply::Done(mut all) => return T::of(all.pop()?.ok()?).ok(),
                 Reply::Refused(_) => return None,
             };
-            reply = brokers
-                .call(
-                    broker,
-                    Request {
-                        work,
-                        wait_ms: ROUND_MS as u16,
-                    },
-                )
-                .ok()?;
+            let wait_ms = ROUND_MS as u16;
+            reply = brokers.call(broker, Request { work, wait_ms }).ok()?;
             if let Reply::Working { done, .. } = reply {
                 report_progress(brokers, done.min(1000), 1000).ok()?;
             }
@@ -185,10 +198,8 @@ impl Leaders {
     ) -> Option<PendingQuery> {
         let to = to.or_else(|| self.leader(&question))?;
         let work = Work::New(vec![question]);
-        Some(PendingQuery(
-            to,
-            brokers.call(to, Request { work, wait_ms: 0 }).ok()?,
-        ))
+        let reply = brokers.call(to, Request { work, wait_ms: 0 }).ok()?;
+        Some(PendingQuery(to, reply))
     }
 
     pub(crate) fn refused(&self, question: &PartitionQuery, refusal: Refusal) -> StateError {
@@ -208,7 +219,7 @@ impl Leaders {
         brokers: &mut dyn Brokers,
         questions: &[Addressed],
     ) -> Result<Vec<Result<T, Refusal>>, StateError> {
-        let leaderless = |_| Err(Refusal::NotNow("it has no leader".to_owned()));
+        let leaderless = |_| Err(Refusal::NotNow("the partition has no leader".to_owned()));
         let mut answers: Vec<_> = questions.iter().map(leaderless).collect();
         let mut backoff = Backoff::default();
         loop {
@@ -299,12 +310,8 @@ impl Call {
             size_bytes += encode(&questions[at].1, 0).len();
             self.sent.push(at);
         }
-        Work::New(
-            self.sent
-                .iter()
-                .map(|at| questions[*at].1.clone())
-                .collect(),
-        )
+        let sent = self.sent.iter().map(|at| questions[*at].1.clone());
+        Work::New(sent.collect())
     }
 }
 

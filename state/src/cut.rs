@@ -53,7 +53,7 @@ impl FromStr for Cut {
         }
         match (0..named.len()).find(|partition| !named.contains_key(partition)) {
             Some(missing) => Err(format!(
-                "a cut names every partition, and {missing} is missing"
+                "a cut must name every partition, and {missing} is missing"
             )),
             None => Ok(Cut(named.into_values().collect())),
         }

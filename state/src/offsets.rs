@@ -13,7 +13,7 @@ impl Offsets {
     /// Builds a set from ascending offsets, which is faster than `collect`.
     pub fn ascending(offsets: impl Iterator<Item = i64>) -> Offsets {
         let set = RoaringTreemap::from_sorted_iter(offsets.map(|offset| offset as u64));
-        Offsets(set.expect("the offsets ascend"))
+        Offsets(set.expect("the offsets must be in ascending order"))
     }
 
     pub fn len(&self) -> u64 {
@@ -102,9 +102,10 @@ impl<'de> Deserialize<'de> for Offsets {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Offsets, D::Error> {
         let bytes = <&[u8]>::deserialize(deserializer)?;
         let set = RoaringTreemap::deserialize_from(bytes).map_err(serde::de::Error::custom)?;
-        match set.max() < Some(i64::MAX as u64) {
-            true => Ok(Offsets(set)),
-            false => Err(serde::de::Error::custom("an offset is out of range")),
+        if set.max() < Some(i64::MAX as u64) {
+            Ok(Offsets(set))
+        } else {
+            Err(serde::de::Error::custom("an offset is out of range"))
         }
     }
 }

@@ -41,9 +41,10 @@ impl Placements {
     /// Intersects two sets. Results for different partition counts are not comparable, so they
     /// leave no partitioner.
     pub fn and(mut self, other: Placements) -> Placements {
-        match self.partition_count == other.partition_count {
-            true => self.fitting &= other.fitting,
-            false => self.fitting = 0,
+        if self.partition_count == other.partition_count {
+            self.fitting &= other.fitting
+        } else {
+            self.fitting = 0
         }
         self
     }

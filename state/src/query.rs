@@ -57,6 +57,16 @@ pub struct PartitionQuery {
     pub ask: Query,
 }
 
+impl PartitionQuery {
+    pub(crate) fn new(topic_id: TopicId, partition: i32, ask: Query) -> PartitionQuery {
+        PartitionQuery {
+            topic_id,
+            partition,
+            ask,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Query {
     Stand(Edge),
@@ -280,6 +290,11 @@ pub struct Kept {
 }
 
 impl Bounds {
+    /// Whether the log has a transaction marker or an open transaction.
+    pub(crate) fn has_transactions(&self) -> bool {
+        self.marker_skew_ms.is_some() || self.last_stable < self.log_end
+    }
+
     pub fn kept(&self) -> Kept {
         self.with_expired.unwrap_or_else(|| Kept {
             readable_from: self.log_start,
@@ -387,7 +402,7 @@ macro_rules! expected {
             fn of(answer: Answer) -> Result<Self, StateError> {
                 match answer {
                     Answer::$variant(held) => Ok(held),
-                    _ => Err(StateError::garbled("it is the answer to a different type of query")),
+                    _ => Err(StateError::garbled("the answer is for another type of query")),
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! Assembles a topic's state from the answers of its partitions. This code runs on the caller's
 //! side: in the command line, in an HTTP route, or in a broker that serves a view.
 
+mod activity;
 mod cutter;
 pub mod decided;
 mod diff;
@@ -19,6 +20,7 @@ mod window;
 
 use ottla_protocol::record::Record;
 
+pub use activity::activity;
 pub use diff::{Change, Diff};
 pub use horizon::Horizon;
 pub use key::{Found, History};
@@ -59,7 +61,7 @@ impl Share {
         (0..passes).map(move |pass| Share { pass, passes })
     }
 
-    /// Returns the key's fingerprint if the key belongs to this pass.
+    /// Returns the key's fingerprint if the key belongs to this pass's subset of the keys.
     fn admit(self, key: Option<&[u8]>) -> Option<u128> {
         let print = crate::digest::fingerprint(key?);
         (print as u64 % self.passes == self.pass).then_some(print)

@@ -30,7 +30,7 @@ pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub const LOG_START_OFFSETS: &str = "log-start-offset-checkpoint";
 /// The offset up to which each compacted log has been cleaned.
 pub const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
-/// High watermarks.
+/// The high watermark of each partition.
 pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 /// The leader epoch history, stored in the partition's own directory.
 pub const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
@@ -60,17 +60,17 @@ pub enum CheckpointError {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    #[error("not text")]
+    #[error("the file is not valid UTF-8")]
     NotText,
-    #[error("version 0 was expected")]
+    #[error("expected version 0")]
     Version,
-    #[error("the number of entries was expected")]
+    #[error("expected the number of entries")]
     Count,
-    #[error("there are fewer entries than the file says")]
+    #[error("the file has fewer entries than it declares")]
     Missing,
-    #[error("there are more entries than the file says")]
+    #[error("the file has more entries than it declares")]
     Surplus,
-    #[error("not an entry")]
+    #[error("the line is not a valid entry")]
     Entry,
     #[error("this partition appears twice")]
     Duplicate,
@@ -144,7 +144,8 @@ pub fn parse_leader_epochs(content: &[u8]) -> Result<Vec<EpochEntry>, (u32, Prob
         let &[epoch, start_offset] = fields else {
             return Err(Problem::Entry);
         };
-        let (epoch, start_offset) = (LeaderEpoch(number(epoch)?), Offset(number(start_offset)?));
+        let epoch = LeaderEpoch(number(epoch)?);
+        let start_offset = Offset(number(start_offset)?);
         let increases = |last: &EpochEntry| last.epoch < epoch && last.start_offset < start_offset;
         if !entries.last().is_none_or(increases) {
             return Err(Problem::Order);
@@ -160,12 +161,8 @@ pub fn parse_leader_epochs(content: &[u8]) -> Result<Vec<EpochEntry>, (u32, Prob
 
 pub fn format_leader_epochs(entries: &[EpochEntry]) -> String {
     let mut text = format!("{VERSION}\n{}\n", entries.len());
-    for EpochEntry {
-        epoch,
-        start_offset,
-    } in entries
-    {
-        let _ = writeln!(text, "{epoch} {start_offset}");
+    for entry in entries {
+        let _ = writeln!(text, "{} {}", entry.epoch, entry.start_offset);
     }
     text
 }
@@ -231,9 +228,10 @@ fn for_each_entry(
         entry(&fields[..len]).map_err(|problem| (number, problem))?;
         seen += 1;
     }
-    match seen == count {
-        true => Ok(()),
-        false => Err((seen + 3, Problem::Missing)),
+    if seen == count {
+        Ok(())
+    } else {
+        Err((seen + 3, Problem::Missing))
     }
 }
 

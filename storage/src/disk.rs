@@ -65,13 +65,14 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
             .is_some_and(|inner| inner.is::<NoMemoryToOpen>())
 }
 
-/// ENOMEM from an open. The error code alone would not distinguish it from ENOMEM in a sync.
+/// The error for an open that failed with ENOMEM. The error code alone would not distinguish it
+/// from ENOMEM in a sync.
 #[derive(Debug, thiserror::Error)]
-#[error("no memory to open a file")]
+#[error("out of memory while opening a file")]
 pub(crate) struct NoMemoryToOpen;
 
 /// Clones an I/O error, preserving its OS error code.
-pub(crate) fn same_error(error: &io::Error) -> io::Error {
+pub(crate) fn clone_error(error: &io::Error) -> io::Error {
     match error.raw_os_error() {
         Some(code) => io::Error::from_raw_os_error(code),
         None if is_out_of_descriptors(error) => {
@@ -105,11 +106,12 @@ pub trait Disk: Send + Sync + 'static {
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &str) -> io::Result<Arc<dyn DiskFile>>;
     fn exists(&self, path: &str) -> io::Result<bool>;
-    /// Creates one directory; succeeds if it is there already. The parent must exist.
+    /// Creates one directory, or succeeds if it already exists. The parent must exist.
     fn create_dir(&self, path: &str) -> io::Result<()>;
     /// The entries of a directory, sorted by name; `""` is the root.
     fn list(&self, dir: &str) -> io::Result<Vec<DirEntry>>;
-    /// Atomic; replaces a file at `to`, or an empty directory when `from` is one.
+    /// Renames atomically. Replaces an existing file at `to`, or an empty directory if `from` is a
+    /// directory.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, path: &str) -> io::Result<()>;
@@ -142,25 +144,42 @@ pub trait Disk: Send + Sync + 'static {
     fn total_bytes(&self) -> io::Result<u64>;
 }
 
+/// Removes everything in a directory, in the order of the names.
+fn remove_entries(disk: &dyn Disk, dir: &str) -> io::Result<()> {
+    for entry in disk.list(dir)? {
+        let child = format!("{dir}/{}", entry.name);
+        if entry.is_dir {
+            disk.remove_dir_all(&child)?
+        } else {
+            disk.remove(&child)?
+        }
+    }
+    Ok(())
+}
+
 fn sync_below<D: Disk + ?Sized>(disk: &D, dir: &str) -> io::Result<()> {
     for entry in disk.list(dir)? {
         let path = match dir {
             "" => entry.name,
             _ => format!("{dir}/{}", entry.name),
         };
-        match entry.is_dir {
-            true => sync_below(disk, &path)?,
-            false => disk.open(&path)?.sync_data()?,
+        if entry.is_dir {
+            sync_below(disk, &path)?
+        } else {
+            disk.open(&path)?.sync_data()?
         }
     }
     disk.sync_dir(dir)
 }
 
-/// One file. Shared: every method takes `&self`, positions are explicit.
+/// An open file. It can be shared between threads: every method takes `&self` and an explicit
+/// position.
 pub trait DiskFile: Send + Sync + 'static {
-    /// Writes all parts one after another from `position`, complete or an error.
+    /// Writes the parts consecutively, starting at `position`. Writes all bytes or returns an
+    /// error.
     fn write_at(&self, position: u64, parts: &[IoSlice<'_>]) -> io::Result<()>;
-    /// Fills `into` as far as the file reaches; fewer bytes only at the end of the file.
+    /// Reads from `position` into `into`, and returns the number of bytes read. That is less than
+    /// the buffer's length only at the end of the file.
     fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize>;
     /// Like `read_at`, but reads only cached bytes and never waits for the disk, so it may return
     /// fewer than the file has. Returns `None` if the first byte is not cached or that cannot be
@@ -172,13 +191,14 @@ pub trait DiskFile: Send + Sync + 'static {
     /// write.
     fn preallocate(&self, len_bytes: u64) -> io::Result<()>;
     /// Like `preallocate`, but a failure keeps the earlier reservation and possibly part of the new
-    /// one. Only for a pinned file.
+    /// one. Only for a handle returned by [`DiskFile::pin`].
     fn preallocate_more(&self, len_bytes: u64) -> io::Result<()> {
         self.preallocate(len_bytes)
     }
     /// Truncates or zero-extends the file to `len_bytes`, and releases space reserved beyond that.
     fn truncate(&self, len_bytes: u64) -> io::Result<()>;
-    /// Like `truncate`, for bytes that no reader has ever seen, so that views need no protection.
+    /// Like `truncate`, for bytes that no reader has ever seen, so that memory maps of the file
+    /// need no protection.
     fn trim(&self, len_bytes: u64) -> io::Result<()> {
         self.truncate(len_bytes)
     }
@@ -241,7 +261,7 @@ impl FileRange {
         self.file.is_resident(self.range())
     }
 
-    /// A copy of the bytes; `UnexpectedEof` when the file has become shorter.
+    /// Returns a copy of the range's bytes. Fails with `UnexpectedEof` if the file was truncated.
     pub fn read(&self) -> io::Result<Bytes> {
         read_exact_at(&*self.file, self.range())
     }
@@ -253,7 +273,7 @@ impl std::fmt::Debug for FileRange {
     }
 }
 
-/// Record bytes of a reply: in memory, or still in a file.
+/// The record bytes of a response: in memory, or still in a file.
 #[derive(Clone, Debug)]
 pub enum RecordData {
     Bytes(Bytes),
@@ -289,7 +309,8 @@ pub fn read_file(disk: &dyn Disk, path: &str, max_bytes: u64) -> io::Result<Vec<
     let file = disk.open(path)?;
     let len_bytes = file.len_bytes()?;
     if len_bytes > max_bytes {
-        let message = format!("{path} is {len_bytes} bytes long, at most {max_bytes} are expected");
+        let message =
+            format!("{path} is {len_bytes} bytes long, which exceeds the limit of {max_bytes}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
     let mut content = vec![0; len_bytes as usize];
@@ -302,16 +323,40 @@ pub fn read_file(disk: &dyn Disk, path: &str, max_bytes: u64) -> io::Result<Vec<
 /// caller must serialise writers of the same path, because they share `PATH.tmp`.
 pub fn write_file_atomically(disk: &dyn Disk, path: &str, content: &[u8]) -> io::Result<()> {
     let temporary = format!("{path}.tmp");
-    match disk.remove(&temporary) {
-        Ok(()) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
-    }
+    remove_if_exists(disk, &temporary)?;
     let file = disk.create(&temporary)?;
     file.write_at(0, &[IoSlice::new(content)])?;
     file.sync_data()?;
     disk.rename(&temporary, path)?;
     disk.sync_dir(parent(path))
+}
+
+/// Replaces a file's content and syncs it. A crash may leave the file empty or torn.
+pub(crate) fn write_file_in_place(disk: &dyn Disk, path: &str, content: &[u8]) -> io::Result<()> {
+    let file = open_empty(disk, path)?;
+    file.write_at(0, &[IoSlice::new(content)])?;
+    file.sync_data()
+}
+
+/// Creates a file, or opens it and discards its content.
+pub(crate) fn open_empty(disk: &dyn Disk, path: &str) -> io::Result<Arc<dyn DiskFile>> {
+    let file = open_or_create(disk, path)?;
+    file.truncate(0)?;
+    Ok(file)
+}
+
+pub(crate) fn open_or_create(disk: &dyn Disk, path: &str) -> io::Result<Arc<dyn DiskFile>> {
+    match disk.create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(path),
+        other => other,
+    }
+}
+
+pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &str) -> io::Result<()> {
+    match disk.remove(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
 }
 
 /// The directory part of a path; `""` for a name in the root.
@@ -327,6 +372,6 @@ pub(crate) fn check_path(path: &str) -> io::Result<()> {
     if path.is_empty() || path.split('/').all(sound) {
         return Ok(());
     }
-    let message = format!("not a path inside a log directory: {path:?}");
+    let message = format!("the path {path:?} is not inside a log directory");
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }

@@ -36,16 +36,17 @@ pub use rocks::{RocksHome, RocksStore};
 /// A state store error, classified by how to recover from it.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
-    /// Remove the store and rebuild it.
-    #[error("the image is damaged: {0}")]
+    /// The store is corrupt. The caller must remove and rebuild it.
+    #[error("the state store is damaged: {0}")]
     Damaged(#[source] Source),
     /// The store is already open in this or another process.
-    #[error("the image is in use: {0}")]
+    #[error("the state store is in use: {0}")]
     InUse(#[source] Source),
-    #[error("the disk of the image is full: {0}")]
+    #[error("the disk of the state store is full: {0}")]
     Full(#[source] Source),
-    /// The image must be reopened. The last write may or may not have been applied.
-    #[error("the image failed: {0}")]
+    /// Any other failure. The store must be reopened, and the last write may or may not have been
+    /// applied.
+    #[error("the state store failed: {0}")]
     Failed(#[source] Source),
 }
 
@@ -104,7 +105,7 @@ pub trait StateStoreHome: Send + Sync {
     }
 }
 
-/// The images of one broker.
+/// A broker's state store. It holds one [`Image`], a set of keys and values, per partition.
 pub trait StateStore: Send + Sync {
     /// Opens the image of that name (at most 255 bytes), which is empty if it is new. Panics if
     /// another handle to the same image exists.
@@ -115,7 +116,8 @@ pub trait StateStore: Send + Sync {
     fn sync(&self) -> Result<(), ImageError>;
 }
 
-/// One partition's image.
+/// The keys and values derived from one partition's log, with the offset up to which they are
+/// current.
 pub trait Image: Send {
     /// Returns the offset below which records are applied, or `None` if the image was never
     /// written.
@@ -132,13 +134,13 @@ fn assert_name(name: &str) {
     let len = name.len();
     assert!(
         (1..=255).contains(&len),
-        "the name of an image has 1 to 255 bytes, not {len}"
+        "the name of an image must have 1 to 255 bytes, not {len}"
     );
 }
 
 fn assert_forward(applied: Option<Offset>, applied_to: Offset) {
     assert!(
         applied.is_none_or(|applied| applied <= applied_to),
-        "an image cannot go back from {applied:?} to {applied_to:?}"
+        "the applied offset of an image must not decrease from {applied:?} to {applied_to:?}"
     );
 }

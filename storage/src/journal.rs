@@ -48,20 +48,23 @@ pub const FILES: [&str; 2] = ["ottla-journal-0", "ottla-journal-1"];
 /// The recommended maximum total size of the appends in one commit.
 pub const COMMIT_BYTES_MAX: u64 = 4 << 20;
 
-/// A release with this bound covers all segments of a log.
+/// Passed to [`Journal::release`] as the bound, to release all segments of a log.
 pub const ALL_SEGMENTS: Offset = Offset(i64::MAX);
+const RELEASES_PER_BLOCK: usize = 256;
 
-/// The files take at most this fraction of a small disk, and reserve as much again.
+/// The journal's files take at most one part in this many of the disk, and reserve the same amount
+/// for a replay.
 const DISK_FRACTION: u64 = 32;
 
 /// Lock-free state shared between a log and the journal.
 #[derive(Default)]
 pub(crate) struct LogState {
-    /// Counts the log's releases. An append that was prepared before a release is rejected.
+    /// Counts how often the log released segments from the journal. An append that was prepared
+    /// before a release is rejected.
     pub(crate) releases: AtomicU64,
     /// Set if a sync of the log's files failed, so that the journal may have the only durable copy.
     pub(crate) sync_failed: AtomicBool,
-    /// The log was closed, and is synced.
+    /// Set once the log is closed, and therefore synced.
     pub(crate) is_closed: AtomicBool,
 }
 
@@ -75,14 +78,14 @@ pub(crate) struct Append {
     /// Whether the folder, or a name in it, is not synced yet.
     pub(crate) has_new_names: bool,
     pub(crate) log: Arc<LogState>,
-    /// [`LogState::releases`] when the range was taken.
+    /// The value of [`LogState::releases`] when this append was prepared.
     pub(crate) releases: u64,
 }
 
 /// The result of a journal commit.
 #[derive(Debug, Default)]
 pub struct Committed {
-    /// Which appends are durable. The others need a sync of their own.
+    /// For each append, whether the journal made it durable. The others need a sync of their own.
     pub(crate) taken: Vec<bool>,
     /// The bytes written, including headers and padding.
     pub written_bytes: u64,
@@ -103,13 +106,13 @@ struct Writer {
     active: Option<Generation>,
     sealed: Option<Generation>,
     /// Recycled files, in the order of their sequence numbers.
-    spares: VecDeque<JournalFile>,
-    files_made: usize,
+    recycled: VecDeque<JournalFile>,
+    files_created: usize,
     disk_bytes: u64,
     block: Block,
     /// Set if the last attempt to recycle failed, so that commits do not wait for another one.
-    is_stuck: bool,
-    /// A sync of the journal failed, or it was closed.
+    recycling_failed: bool,
+    /// Set after a failed sync of the journal or after closing it. Nothing more is written then.
     is_stopped: bool,
 }
 
@@ -127,7 +130,8 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// The directory's earlier journal must be replayed and removed before the first commit.
+    /// Creates the journal of a log directory. The directory's earlier journal must be replayed and
+    /// removed before the first commit.
     pub fn new(disk: Arc<dyn Disk>) -> Journal {
         Journal {
             disk,
@@ -156,7 +160,7 @@ impl Journal {
     /// Makes the appends durable with one write and one sync. An error is a failed sync.
     pub(crate) fn commit(&self, appends: &[&Append]) -> io::Result<Committed> {
         let mut writer = self.writer.lock();
-        if self.is_full(&writer) && writer.sealed.is_some() && !writer.is_stuck {
+        if self.is_full(&writer) && writer.sealed.is_some() && !writer.recycling_failed {
             // Recycle now: one sync of all segments is faster than a separate sync for each.
             drop(writer);
             let _ = self.recycle();
@@ -175,7 +179,7 @@ impl Journal {
         }
         let step_bytes = self.file_bytes(&writer) / 4;
         let Writer { active, block, .. } = &mut *writer;
-        let active = active.as_mut().expect("activate made one");
+        let active = active.as_mut().expect("activate ensures an active file");
         block.clear();
         let taken: Vec<bool> = appends.iter().map(|one| copy(one, block)).collect();
         if block.is_empty() {
@@ -209,24 +213,40 @@ impl Journal {
     /// of them that remain must already be synced. Blocks on disk I/O if the journal covers one of
     /// them.
     pub fn release(&self, folder: &str, below: Offset) -> io::Result<()> {
+        self.release_in_one_block(&[folder], below)
+    }
+
+    /// Like [`Journal::release`] for all segments of many folders, but with few syncs.
+    pub fn release_folders(&self, folders: &[String]) -> io::Result<()> {
+        let folders = Vec::from_iter(folders.iter().map(String::as_str));
+        let mut blocks = folders.chunks(RELEASES_PER_BLOCK);
+        blocks.try_for_each(|folders| self.release_in_one_block(folders, ALL_SEGMENTS))
+    }
+
+    fn release_in_one_block(&self, folders: &[&str], below: Offset) -> io::Result<()> {
         let mut writer = self.writer.lock();
-        if !writer.covers(folder, below) {
+        let covers_any = |writer: &Writer| folders.iter().any(|one| writer.covers(one, below));
+        if !covers_any(&writer) {
             return Ok(());
         }
         if self.activate(&mut writer).is_ok() {
             let Writer { active, block, .. } = &mut *writer;
             block.clear();
-            block.push_release(folder, below);
+            folders
+                .iter()
+                .for_each(|folder| block.push_release(folder, below));
             match active
                 .as_mut()
-                .expect("activate made one")
+                .expect("activate ensures an active file")
                 .file
                 .append(block, 0)
             {
                 Ok(_) => {
-                    writer
-                        .generations()
-                        .for_each(|one| one.covered.remove(folder, below));
+                    for generation in writer.generations() {
+                        folders
+                            .iter()
+                            .for_each(|one| generation.covered.remove(one, below));
+                    }
                     return Ok(());
                 }
                 Err(WriteError::Write(_)) => {}
@@ -238,7 +258,7 @@ impl Journal {
         }
         // The release record could not be written. Recycle instead, which needs no disk space.
         drop(writer);
-        self.recycle_while(|writer| writer.covers(folder, below))
+        self.recycle_while(covers_any)
     }
 
     /// Seals the current file, unless the other one is still waiting to be recycled. Returns true
@@ -254,7 +274,7 @@ impl Journal {
     pub fn recycle(&self) -> io::Result<()> {
         let _recycling = self.recycling.lock();
         let recycled = self.recycle_sealed();
-        self.writer.lock().is_stuck = recycled.is_err();
+        self.writer.lock().recycling_failed = recycled.is_err();
         recycled
     }
 
@@ -263,21 +283,24 @@ impl Journal {
         let Some(sealed) = &writer.sealed else {
             return Ok(());
         };
-        let (mut file, covered) = (sealed.file.clone(), sealed.covered.clone());
+        let mut file = sealed.file.clone();
+        let covered = sealed.covered.clone();
         drop(writer);
         covered.sync(&*self.disk)?;
         let writer = self.writer.lock();
         // Check again under the lock, to ignore logs that were released in the meantime.
         let failed = writer.sealed.as_ref().and_then(|one| one.covered.failed());
         if let Some(folder) = failed {
-            return Err(io::Error::other(format!("a sync in {folder} has failed")));
+            return Err(io::Error::other(format!(
+                "an earlier sync of the log in {folder} failed"
+            )));
         }
         drop(writer);
-        // The other file has the sequence number in between.
+        // The two files alternate, so each one's sequence number advances by two.
         file.restart(self.identity(file.sequence() + 2))?;
         let mut writer = self.writer.lock();
         writer.sealed = None;
-        writer.spares.push_back(file);
+        writer.recycled.push_back(file);
         Ok(())
     }
 
@@ -294,8 +317,8 @@ impl Journal {
         self.writer.lock().is_stopped = true;
         self.recycle_while(|writer| writer.active.is_some() || writer.sealed.is_some())?;
         let mut writer = self.writer.lock();
-        writer.spares.clear();
-        let mut made = FILES[..std::mem::take(&mut writer.files_made)].iter();
+        writer.recycled.clear();
+        let mut made = FILES[..std::mem::take(&mut writer.files_created)].iter();
         made.try_for_each(|path| file::remove(&*self.disk, path, None))
     }
 
@@ -322,7 +345,7 @@ impl Journal {
         if writer.active.is_some() {
             return Ok(());
         }
-        let file = match writer.spares.pop_front() {
+        let file = match writer.recycled.pop_front() {
             Some(file) => file,
             None => self.make_file(writer)?,
         };
@@ -332,16 +355,16 @@ impl Journal {
     }
 
     fn make_file(&self, writer: &mut Writer) -> io::Result<JournalFile> {
-        if writer.files_made == 0 {
+        if writer.files_created == 0 {
             // Raise the directory's format, because earlier releases would ignore a journal.
             layout::raise_format(&*self.disk)?;
             writer.disk_bytes = self.disk.total_bytes()?;
         }
         let before = writer.sealed.as_ref().map_or(0, |one| one.file.sequence());
-        let path = FILES[writer.files_made];
+        let path = FILES[writer.files_created];
         let file = JournalFile::create(&*self.disk, path, self.identity(before + 1));
         let file = file.inspect_err(|_| drop(file::remove(&*self.disk, path, None)))?;
-        writer.files_made += 1;
+        writer.files_created += 1;
         Ok(file)
     }
 }

@@ -47,12 +47,13 @@ pub use identity::{
 pub const META_PROPERTIES: &str = "meta.properties";
 pub const FORMAT_STAMP: &str = "ottla.format";
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
-/// While this file exists, the directory's logs are suspect. It is needed because the evidence of
-/// data loss does not survive the startup that found it. Releases at level 0 ignore the file.
+/// While this file exists, the directory's logs are suspected of having lost records. It is needed
+/// because the evidence of data loss does not survive the startup that found it. Releases at level
+/// 0 ignore the file.
 pub const SUSPECT_MARKER: &str = "ottla.suspect";
 pub const CONTROLLER_DIR: &str = "ottla-metadata";
 pub const IMAGES_DIR: &str = "ottla-images";
-/// The indexes of topics' keys, which can be rebuilt as well.
+/// The folder of the topics' key indexes, which can be rebuilt from the logs.
 pub const KEYS_DIR: &str = "ottla-keys";
 pub const PARTITION_METADATA: &str = "partition.metadata";
 
@@ -69,16 +70,20 @@ const SMALL_FILE_SIZE_BYTES_MAX: u64 = 64 << 10;
 /// Why a log directory cannot be used. The caller knows which directory it is.
 #[derive(Debug, thiserror::Error)]
 pub enum LayoutError {
-    #[error("it belongs to cluster {found}, this broker to cluster {wanted}")]
+    #[error(
+        "the directory belongs to cluster {found}, but this broker belongs to cluster {wanted}"
+    )]
     OtherCluster { found: String, wanted: String },
-    #[error("it belongs to node {found}, this is node {wanted}")]
+    #[error("the directory belongs to node {found}, but this is node {wanted}")]
     OtherNode { found: i32, wanted: i32 },
-    #[error("it has format {found}; this build knows formats up to {FORMAT_VERSION}")]
+    #[error(
+        "the directory has format {found}, but this build supports formats up to {FORMAT_VERSION}"
+    )]
     NewerFormat { found: u32 },
-    #[error("it is empty, and a directory that is in use was expected")]
+    #[error("the directory is empty, but it was expected to contain data")]
     Empty,
     #[error(
-        "it was written by Apache Kafka ({META_PROPERTIES} without {FORMAT_STAMP}); \
+        "the directory was written by Apache Kafka ({META_PROPERTIES} without {FORMAT_STAMP}); \
          `ottla storage adopt` takes it over"
     )]
     KafkaDirectory,
@@ -90,15 +95,23 @@ pub enum LayoutError {
     },
     #[error(transparent)]
     Locked(#[from] LockError),
-    #[error("it is not writable: {0}")]
+    #[error("the directory is not writable: {0}")]
     NotWritable(#[source] io::Error),
-    #[error("its disk is full: {0}")]
+    #[error("the directory's disk is full: {0}")]
     Full(#[source] io::Error),
     #[error("{file}: {source}")]
     Io { file: String, source: io::Error },
 }
 
 impl LayoutError {
+    fn malformed(file: &str, line: u32, problem: &'static str) -> LayoutError {
+        LayoutError::Malformed {
+            file: file.to_owned(),
+            line,
+            problem,
+        }
+    }
+
     fn io(file: &str, source: io::Error) -> LayoutError {
         use io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
         match source.kind() {
@@ -121,7 +134,7 @@ pub enum DirName {
     Deleted,
     /// An unfinished copy of a partition from another log directory (Kafka's future replica).
     Future,
-    /// A partition that Kafka found without metadata for it.
+    /// A partition folder that the cluster metadata does not assign to this broker.
     Stray,
     Other,
 }
@@ -134,31 +147,32 @@ pub fn partition_dir(partition: &TopicPartition) -> String {
 /// earlier partitions of the same name. As in Kafka, long topic names are shortened to fit the file
 /// system's limit.
 pub fn deleted_dir(partition: &TopicPartition, unique: Uuid) -> String {
-    let suffix = format!("-{}.{}-delete", partition.partition, unique.simple());
-    let topic = &*partition.topic;
-    // Topic names are ASCII, so any cut is between characters.
-    let len = topic.len().min(NAME_SIZE_BYTES_MAX - suffix.len());
-    format!("{}{suffix}", topic.get(..len).unwrap_or_default())
+    suffixed_dir(partition, unique, "delete")
 }
 
 /// Returns the name for the copy of a partition that is being moved from another log directory. It
 /// is Kafka's name, shortened as in [`deleted_dir`].
 pub fn future_dir(partition: &TopicPartition, unique: Uuid) -> String {
-    let suffix = format!("-{}.{}-future", partition.partition, unique.simple());
+    suffixed_dir(partition, unique, "future")
+}
+
+fn suffixed_dir(partition: &TopicPartition, unique: Uuid, kind: &str) -> String {
+    let suffix = format!("-{}.{}-{kind}", partition.partition, unique.simple());
     let topic = &*partition.topic;
+    // Topic names are ASCII, so they can be shortened at any byte.
     let len = topic.len().min(NAME_SIZE_BYTES_MAX - suffix.len());
     format!("{}{suffix}", topic.get(..len).unwrap_or_default())
 }
 
-/// The name under which a folder is kept that belongs to no replica. A long name loses its first
-/// characters, so that the partition's number stays in it.
+/// Returns the name under which a folder that belongs to no replica is kept. A long name loses its
+/// first characters, so that the partition index stays in it.
 pub fn stray_dir(folder: &str, unique: Uuid) -> String {
     let suffix = format!(".{}-stray", unique.simple());
     let excess = (folder.len() + suffix.len()).saturating_sub(NAME_SIZE_BYTES_MAX);
     format!("{}{suffix}", folder.get(excess..).unwrap_or(folder))
 }
 
-/// The former name in a name of [`stray_dir`]; `None` for any other name.
+/// Returns the original folder name in a name made by [`stray_dir`], or `None` for any other name.
 pub fn stray_origin(name: &str) -> Option<&str> {
     let (origin, unique) = name.strip_suffix("-stray")?.rsplit_once('.')?;
     Uuid::try_parse(unique).is_ok().then_some(origin)
@@ -230,7 +244,7 @@ impl SegmentFile {
         }
     }
 
-    /// `00000000000000000042.log`
+    /// Returns the file name for a base offset, such as `00000000000000000042.log`.
     pub fn name(self, offset: Offset) -> String {
         format!("{:020}{}", offset.0, self.suffix())
     }
@@ -258,12 +272,9 @@ pub fn read_partition_metadata(disk: &dyn Disk, dir: &str) -> Result<Option<Topi
     let Some(content) = read_small(disk, &path)? else {
         return Ok(None);
     };
-    let malformed = |line, problem| LayoutError::Malformed {
-        file: path.clone(),
-        line,
-        problem,
-    };
-    let text = std::str::from_utf8(&content).map_err(|_| malformed(1, "not text"))?;
+    let malformed = |line, problem| LayoutError::malformed(&path, line, problem);
+    let text =
+        std::str::from_utf8(&content).map_err(|_| malformed(1, "the file is not valid UTF-8"))?;
     let mut lines = text.lines();
     if lines.next() != Some("version: 0") {
         return Err(malformed(1, "expected \"version: 0\""));
@@ -281,11 +292,11 @@ pub fn read_partition_metadata(disk: &dyn Disk, dir: &str) -> Result<Option<Topi
 /// Writes the clean shutdown marker, which states that every log is flushed and checkpointed.
 pub fn write_clean_shutdown(disk: &dyn Disk, broker_epoch: i64) -> Result<(), LayoutError> {
     let content = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
-    write_file_atomically(disk, CLEAN_SHUTDOWN, content.as_bytes())
-        .map_err(|error| LayoutError::io(CLEAN_SHUTDOWN, error))
+    write_small(disk, CLEAN_SHUTDOWN, &content)
 }
 
-/// The broker epoch in the marker of a clean shutdown; `None` without a readable one.
+/// Returns the broker epoch in the clean shutdown marker, or `None` if the marker is missing or
+/// unreadable.
 pub fn clean_shutdown_epoch(disk: &dyn Disk) -> Option<i64> {
     let content = read_small(disk, CLEAN_SHUTDOWN).ok()??;
     let (_, rest) = std::str::from_utf8(&content)
@@ -314,4 +325,8 @@ fn read_small(disk: &dyn Disk, path: &str) -> Result<Option<Vec<u8>>, LayoutErro
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(LayoutError::io(path, error)),
     }
+}
+
+fn write_small(disk: &dyn Disk, path: &str, text: &str) -> Result<(), LayoutError> {
+    write_file_atomically(disk, path, text.as_bytes()).map_err(|error| LayoutError::io(path, error))
 }

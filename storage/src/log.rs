@@ -100,11 +100,11 @@ pub use tail::TailBudget;
 pub use youngest::AgeCheck;
 pub use zeros::ZEROS_FROM_BYTES;
 
-pub(crate) use checkpoint::{open_or_create, remove_if_there};
 pub(crate) use metadata::{sync as sync_partition_metadata, write as write_partition_metadata};
 
 use ahead::Ahead;
 use compact::PendingSwap;
+use error::AtPath;
 use history::OwnTimeline;
 use journaled::{FilePosition, JournalLink};
 use producers::idle::IdleProducers;
@@ -145,10 +145,11 @@ pub struct LogConfig {
     /// moved to files.
     pub producer_count_max: usize,
     pub compacted: bool,
-    /// Whether append times and the window are stored with the log (`log/history.rs`).
+    /// Whether the log stores its append times and its window, the range of past states that can be
+    /// rebuilt exactly (`log/history.rs`).
     pub keeps_history: bool,
     pub validation: Validation,
-    /// The codec that batches of clients are stored in; `None`: the producer's.
+    /// The codec in which clients' batches are stored. `None` keeps the producer's codec.
     pub recompression: Option<Codec>,
     /// The limits on a batch's size after decompression.
     pub record_limits: RecordLimits,
@@ -230,7 +231,7 @@ pub struct Log {
     /// Below this offset there may be batches without records, because a compaction round has
     /// started or ended there.
     sparse_to: Offset,
-    /// The known unreadable ranges in segments; see `scrub.rs`.
+    /// The known corrupt ranges in segments; see `scrub.rs`.
     holes: Vec<DamagedRange>,
     swap: Option<PendingSwap>,
     /// Whether compaction has built indexes that are not written yet.
@@ -239,7 +240,7 @@ pub struct Log {
     damaged: bool,
     poisoned: bool,
     /// Whether bytes of a failed write may remain beyond the end of the active segment.
-    cut_pending: bool,
+    trim_pending: bool,
     ahead: Ahead,
     zeros: Zeros,
     timeline: OwnTimeline,
@@ -252,7 +253,7 @@ struct Directory {
     /// Whether `partition.metadata` is unsynced. Its handle is not kept, because creating many logs
     /// at once would then need twice as many descriptors.
     metadata_unsynced: bool,
-    /// The directory's own name is not synced in its parent.
+    /// Whether the directory's own name is not yet synced in its parent.
     new: bool,
     changes: u64,
     synced: u64,
@@ -308,7 +309,7 @@ impl Log {
             indexes_unwritten: false,
             damaged: false,
             poisoned: false,
-            cut_pending: false,
+            trim_pending: false,
             ahead: Ahead::default(),
             zeros: Zeros::default(),
         }
@@ -357,7 +358,7 @@ impl Log {
         self.checkpointed
     }
 
-    /// Record bytes of all segments.
+    /// Returns the total size of all segments.
     pub fn size_bytes(&self) -> u64 {
         self.size_bytes
     }
@@ -387,10 +388,6 @@ impl Log {
         &self.epochs
     }
 
-    pub fn latest_leader_epoch(&self) -> Option<LeaderEpoch> {
-        self.epochs.latest()
-    }
-
     /// Records that `epoch` starts at the log end. An epoch that is not newer is ignored.
     pub fn assign_leader_epoch(&mut self, epoch: LeaderEpoch) {
         self.epoch_unused |= self.epochs.assign(epoch, self.log_end_offset);
@@ -418,7 +415,7 @@ impl Log {
         let found = self
             .idle_producers
             .find((&*self.disk, &self.dir), id, self.log_end_offset);
-        let found = found.map_err(|error| LogError::io(&*self.dir, error))?;
+        let found = found.at_path(&self.dir)?;
         Ok(found.map(|entry| Cow::Owned(*entry)))
     }
 
@@ -483,7 +480,7 @@ impl Log {
             let index = segment.loaded_index();
             index.is_some_and(|index| index.aborted_known)
         };
-        let more = self.zeros.has_cuts() || self.segments.iter().any(loaded);
+        let more = self.zeros.has_trims() || self.segments.iter().any(loaded);
         flushed == self.log_end_offset && more
     }
 

@@ -1,5 +1,6 @@
-//! The loads of one row, on one topic: two open loops and the peak load. The bare loop then runs
-//! with the batch size that the peak load had.
+//! The loads of one row, on one topic: two open loops (fixed rates) and the peak load. The bare
+//! loop, a minimal server in `control.rs` that shows the machine's limit, then runs with the batch
+//! size that the peak load had.
 
 use anyhow::{Context as _, Result, ensure};
 use std::path::Path;
@@ -23,7 +24,8 @@ const CLIENT_DEFAULTS: &[(&str, &str)] = &[
 ];
 /// How long to wait for responses after a load. Kafka may need minutes to drain the queued records.
 const GRACE: Duration = Duration::from_secs(3);
-/// Enough to connect to every broker.
+/// The number of partitions that get an unmeasured first record. It is enough to connect to every
+/// broker.
 const FIRST_PARTITIONS: i32 = 12;
 const RECORD_BYTES: usize = 1000;
 const LARGE_BYTES: usize = 1_000_000;
@@ -140,8 +142,8 @@ impl Turn<'_> {
     /// files.
     fn first_load(&self, shape: Shape) -> Load<'static> {
         let mut load = open_loop(shape, RATES[0].0, self.span / 5);
-        // The first records have no cutoff, and three JVMs may take a minute for a thousand of
-        // them.
+        // The cutoff does not apply to the records that open the connections, and three JVMs may
+        // take a minute for a thousand of them.
         if self.side != Side::Kafka || self.replicas() == 1 {
             load.first_partitions = shape.partitions();
         }
@@ -198,7 +200,7 @@ impl Turn<'_> {
         Ok((open_loops, peak_of(bytes, batch_bytes, done.used)))
     }
 
-    /// The load of S2b, with `acks=all`.
+    /// Runs the load of scenario S2b, requests of 1 MB, with `acks=all`.
     fn large_requests(&self, topic: &str) -> Result<Peak> {
         let (target, partitions) = (self.target, Shape::Large.partitions());
         let load = |span| replay::Load {
@@ -218,8 +220,8 @@ impl Turn<'_> {
         Ok(peak_of(done.bytes, Some(LARGE_BYTES), used))
     }
 
-    /// Runs the bare loop with the bytes that the brokers would have accepted in half of the peak's
-    /// duration, for each replica.
+    /// Runs the bare loop (the baseline without a broker) with the bytes that the brokers would
+    /// have accepted in half of the peak's duration, for each replica.
     fn bare(&self, shape: Shape, peak: &Peak, batch_bytes: usize) -> Result<Bare> {
         self.rest()?;
         let run =

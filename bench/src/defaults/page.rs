@@ -1,4 +1,5 @@
-//! The page of the comparison, and its summary for the README and for `docs/benchmarks.md`.
+//! Renders `docs/benchmarks/defaults.md`, which compares Ottla and Kafka with default settings, and
+//! its summary for the README and `docs/benchmarks.md`.
 
 use anyhow::{Context as _, Result};
 
@@ -134,8 +135,8 @@ pub(super) fn write_summaries(rows: &Rows) -> Result<()> {
     Ok(())
 }
 
-/// Without `shows_starved`, a starved Kafka's figure is replaced by the mark, unless it is better
-/// than one of Ottla's.
+/// Returns the summary table. Without `shows_starved`, the figure of a CPU-starved Kafka is
+/// replaced by the mark †, unless it is better than one of Ottla's.
 fn summary(rows: &Rows, shows_starved: bool) -> String {
     let mut keys: Vec<_> = rows
         .all()
@@ -209,7 +210,8 @@ fn summary_cells(
 mod tests {
     use super::*;
 
-    /// Both sides have all CPUs busy at the higher rate.
+    /// Returns rows with these 99th percentiles, in which both brokers have all CPUs busy at the
+    /// higher rate.
     fn with_tails(ottla_ms: u32, kafka_ms: u32) -> Rows {
         let mut rows = Rows::default();
         for (side, p99_ms) in [("Kafka", kafka_ms), ("Fast", ottla_ms)] {

@@ -124,10 +124,10 @@ pub(super) struct Row {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Figures {
-    /// One for each of [`RATES`]; none for [`Shape::Large`].
+    /// One result for each of [`RATES`]; empty for [`Shape::Large`].
     pub(super) open_loops: Vec<OpenLoop>,
     pub(super) peak: Peak,
-    /// The bare loop's result, for the sides that sync.
+    /// The result of the bare loop (the baseline without a broker), for the sides that sync.
     pub(super) bare: Option<Bare>,
 }
 
@@ -137,7 +137,7 @@ pub(super) struct OpenLoop {
     pub(super) p99_ms: f64,
     /// Whether some records got no response, so that the true latencies may be higher.
     pub(super) was_cut_off: bool,
-    /// Flush requests and writes a second.
+    /// The disk's flush requests and writes per second.
     pub(super) disk: Option<[f64; 2]>,
     pub(super) busy_percent: f64,
     pub(super) compiling_percent: f64,

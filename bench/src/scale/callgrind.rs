@@ -30,11 +30,11 @@ pub(crate) enum Scope {
 /// The counts per request.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Counts {
-    /// Excludes shared libraries: `memcpy` varies with the processor, and `malloc` with its
-    /// history.
+    /// The executed instructions, excluding shared libraries: `memcpy` varies with the processor,
+    /// and `malloc` with its history.
     pub(crate) instructions: f64,
     pub(crate) atomics: f64,
-    /// Excludes `realloc`, because some lists grow with elapsed time.
+    /// The heap allocations, excluding `realloc`, because some lists grow with elapsed time.
     pub(crate) allocations: f64,
 }
 

@@ -117,7 +117,7 @@ pub(super) fn threads(places: &Places) -> Result<String> {
     Ok(format!("{measured}{}\n{bounds}", rows.concat()))
 }
 
-/// The cells with instructions and atomic instructions, for each load.
+/// Returns a table cell for each load, with its instructions and atomic instructions per request.
 fn counted(places: &Places, threads: usize) -> Result<Vec<String>> {
     let broker = Counted::start(places, threads, Scope::Process)?;
     let cells = LOADS.into_iter().map(|load| {

@@ -11,12 +11,12 @@ use crate::peer::Peer;
 
 /// FUTEX_WAIT and FUTEX_WAIT_BITSET, with FUTEX_PRIVATE_FLAG.
 const WAITS: &str = "op==128||op==137";
-/// The lock is acquired and released inside these functions, so their time is an upper bound on the
-/// hold time.
+/// A partition's lock is acquired and released inside the methods of this type, so their time is an
+/// upper bound on how long the lock is held.
 const PARTITION: &str = "ottla_replica::partition::Partition";
 const CONTENDED: &str = "RawMutex::lock_slow";
 
-/// Futex waits and context switches while `work` runs.
+/// Counts the broker's futex waits and context switches while `work` runs.
 pub(super) fn waits<T>(peer: &Peer, work: impl FnOnce() -> Result<T>) -> Result<(T, f64, f64)> {
     let file = peer.folder().join("perf.csv");
     let stat = format!("stat -x, -e syscalls:sys_enter_futex --filter {WAITS} -e context-switches");

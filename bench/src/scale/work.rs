@@ -73,7 +73,7 @@ impl<'a> Topic<'a> {
         }))
     }
 
-    /// A small batch for every partition, `together` of them in one request.
+    /// Produces a small batch to every partition, with `together` partitions in each request.
     pub(crate) fn produce_to_all(&self, together: i32) -> Result<Step> {
         let request = |at| self.produce_request(at * together..(at + 1) * together, SMALL);
         let requests = (0..self.partitions / together).map(request);
@@ -102,7 +102,7 @@ impl<'a> Topic<'a> {
         }))
     }
 
-    /// Each of these clients at once reads the first `batches` of its partition.
+    /// Makes all `clients` concurrently fetch the first `batches` batches of their partitions.
     pub(crate) fn fetch(&self, clients: Range<i32>, batch: Batch, batches: usize) -> Result<Step> {
         let mut fill = self.produce(clients.clone(), batch)?;
         (0..=batches).try_for_each(|_| fill().map(drop))?;

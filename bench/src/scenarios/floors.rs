@@ -81,9 +81,10 @@ const TABLE: &[Scenario] = &[
     Scenario {
         id: "F1",
         title: "Throughput",
-        what: "One producer with `acks=all` and librdkafka's default batches, then one \
-               consumer. At about a million small records a second librdkafka needs two cores \
-               for itself, so that floor is measured with batches of 16 KB that are encoded once.",
+        what: "One producer writes with `acks=all` and librdkafka's default batches, and then \
+               one consumer reads. At about a million small records per second, librdkafka \
+               itself needs two cores, so that limit is measured with pre-encoded batches of 16 \
+               KB.",
         syncs: Syncs::Always,
         work: Loads(Needs::Address, throughput),
     },
@@ -97,33 +98,37 @@ const TABLE: &[Scenario] = &[
     Scenario {
         id: "F3",
         title: "Sustained, normal load",
-        what: "11 MB/s in records of 1 KB are offered to one partition, with 5 ms of linger and \
-               a consumer at the tail. The floor is meant for hours: `--sustain 4h`.",
+        what: "A producer with 5 ms of linger sends records of 1 KB to one partition at 11 MB/s, \
+               and a consumer reads at the tail. The limits are meant to hold for hours, which \
+               `--sustain 4h` checks.",
         syncs: Syncs::Always,
         work: Starts(sustained),
     },
     Scenario {
         id: "F4",
         title: "Latency with three brokers",
-        what: "1,000 records of 1 KB a second without linger, twelve partitions with three \
-               replicas, 10 s with asynchronous replication (`acks=1`) and 10 s with \
-               synchronous. Follower lag is the time from an answer with `acks=1` until a \
-               consumer has the record, which it gets only once all replicas do. The same at 5,000 \
-               has no floor, because all three brokers share one disk and its syncs.",
+        what: "A producer without linger sends 1,000 records of 1 KB per second to twelve \
+               partitions with three replicas, for 10 s with `acks=1` and for 10 s with \
+               `acks=all`. Follower lag is the time from an acknowledgement with `acks=1` until \
+               a consumer receives the record, which happens only once all replicas have it. The \
+               run with 5,000 records per second has no limit, because all three brokers share \
+               one disk and its syncs.",
         syncs: Syncs::Always,
         work: Starts(latency),
     },
     Scenario {
         id: "F5",
         title: "Memory and idleness",
-        what: "A fresh broker is given 1 GB in encoded batches of 16 KB, then 4 GB more.",
+        what: "A new broker receives 1 GB in pre-encoded batches of 16 KB, and then another 4 \
+               GB.",
         syncs: Syncs::Always,
         work: Starts(footprint),
     },
     Scenario {
         id: "F6",
         title: "Topics and partitions",
-        what: "Each partition is written to, and read after a restart.",
+        what: "The benchmark writes to each partition, restarts the broker, and reads the \
+               records back.",
         syncs: Syncs::Always,
         work: Starts(partitions),
     },

@@ -63,7 +63,7 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// The ratios as "times better".
+    /// Returns the ratios, inverted for costs, so that a larger value is always better.
     fn gains(&self) -> [f64; 3] {
         let is_rate = self.name.contains("MB/s") || self.name.ends_with("/s");
         let power = if is_rate { 1 } else { -1 };

@@ -143,7 +143,7 @@ pub(super) fn latency(turn: &mut Turn<'_>, target: &Target) -> Result<()> {
     Ok(())
 }
 
-/// Reads a topic of one partition with librdkafka; returns the cost.
+/// Reads a topic of one partition with librdkafka, and returns the broker's CPU-seconds per GB.
 pub(super) fn consume(
     turn: &mut Turn<'_>,
     target: &Target,

@@ -184,13 +184,13 @@ impl Measured {
         } = scenario;
         let warm_up = self
             .warm_up_seconds
-            .map(|seconds| format!(", warm-up {seconds} s"));
+            .map(|seconds| format!(" Warm-up: {seconds} s."));
         let steal = self
             .steal_percent
-            .map(|percent| format!("; the host took {percent:.0} % of the CPUs"));
+            .map(|percent| format!(" CPU time stolen by the hypervisor: {percent:.0} %."));
         let mut text = format!(
             "## {id}: {title}\n\n{what}\n\nDurability: {}.\n\
-             Scale {}, turns {}{}, load average before {:.1}{}.\n\n",
+             Scale: {}. Runs per broker: {}.{} Load average before the run: {:.1}.{}\n\n",
             self.durability.join("; "),
             self.scale,
             self.turns,

@@ -52,10 +52,10 @@ pub(super) struct Scenario {
     pub(super) work: Work,
 }
 
-/// The durability of both sides.
+/// The durability class with which both brokers run a scenario.
 #[derive(Clone, Copy)]
 pub(super) enum Syncs {
-    /// By `--durability`.
+    /// The class that `--durability` selects.
     AsChosen,
     Always,
     /// Records use the chosen durability. Ottla syncs its coordinators' writes, and Kafka does not.
@@ -113,15 +113,16 @@ const TABLE: &[Scenario] = &[
     Scenario {
         id: "S1",
         title: "One partition",
-        what: "One producer writes 2 GB for each size of records and batches.",
+        what: "One producer writes 2 GB for each combination of record size and batch size.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Address, records::one_partition),
     },
     Scenario {
         id: "S2",
         title: "Many partitions, no linger",
-        what: "Eight producers write records of 100 B with keys to 64 partitions: 20 million \
-               that are kept, then 50 million while retention deletes segments of 64 MB.",
+        what: "Eight producers write keyed records of 100 B to 64 partitions. The first 20 \
+               million records are kept. The next 50 million are written while retention deletes \
+               segments of 64 MB.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Address, records::many_partitions),
     },
@@ -136,33 +137,35 @@ const TABLE: &[Scenario] = &[
     Scenario {
         id: "S3",
         title: "Latency",
-        what: "10,000 records of 1 KB a second without linger, four partitions of one replica, \
-               a consumer at the tail; 60 s for each setting of `acks`.",
+        what: "A producer without linger sends 10,000 records of 1 KB per second to four \
+               partitions with one replica each, and a consumer reads at the tail. Each setting \
+               of `acks` runs for 60 s.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Address, records::latency),
     },
     Scenario {
         id: "S3b",
         title: "A sync before every answer",
-        what: "50 producers, records of 1 KB, four partitions, `acks=all`. For 60 s the \
-               replayer in a closed loop, with one record on the way for each; then for 60 s \
-               librdkafka with 10,000 records a second and a consumer at the tail.",
+        what: "50 producers send records of 1 KB to four partitions with `acks=all`. For the \
+               first 60 s they are replayers in a closed loop, each with one record in flight. \
+               For the next 60 s librdkafka sends 10,000 records per second, and a consumer \
+               reads at the tail.",
         syncs: Syncs::Always,
         work: Loads(Needs::OneBroker, sized::synced),
     },
     Scenario {
         id: "S4",
         title: "Warm read",
-        what: "4 GB in one partition, records of 1 KB in batches of 1 MB, are read from the \
-               page cache in fetches of 1 MB.",
+        what: "A consumer reads 4 GB of one partition from the page cache, in fetches of 1 MB. \
+               The records have 1 KB, and the batches 1 MB.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Address, records::warm_read),
     },
     Scenario {
         id: "S5",
         title: "Twenty consumers at the tail",
-        what: "20 MB/s in records of 1 KB go to one partition for 60 s, and each consumer reads \
-               all. CPU includes what the writes cost.",
+        what: "A producer writes records of 1 KB to one partition at 20 MB/s for 60 s, and each \
+               consumer reads all of them. The CPU figure includes the cost of the writes.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Address, records::fan_out),
     },
@@ -177,29 +180,31 @@ const TABLE: &[Scenario] = &[
     Scenario {
         id: "S7",
         title: "Ten thousand partitions",
-        what: "100 topics of 100 partitions are created, written to, left alone, watched for 60 \
-               s and started again. Both sides write checkpoints every 10 s. From scale 0.1 on, \
-               the rest lasts 45 s and the watch 20 s at least.",
+        what: "The benchmark creates 100 topics of 100 partitions and writes to them. It lets \
+               the broker settle, measures it while it is idle for 60 s, and restarts it. Both \
+               brokers write checkpoints every 10 s. At scale 0.1 or more, the broker settles \
+               for 45 s, and the idle measurement lasts at least 20 s.",
         syncs: Syncs::AsChosen,
         work: Starts(sized::dense),
     },
     Scenario {
         id: "S8",
         title: "A large group",
-        what: "1,000 members share 1,000 partitions, in each protocol. One dies without a word; \
-               a tenth is replaced in five waves; a tenth leaves. Members are minimal clients \
-               that read nothing, so the pause is the time that partitions had no owner. \
-               Brokers that the benchmark starts have no initial delay, heartbeats every 500 \
-               ms, and give up the dead member after 6 s; these timers are most of each time. \
-               Only Ottla is tried with five times the members.",
+        what: "1,000 members share 1,000 partitions, once with each group protocol. First one \
+               member dies without leaving the group, then a tenth of the members is replaced in \
+               five waves, and then a tenth leaves. The members are minimal clients that read no \
+               records, so the pause is the time for which partitions had no owner. Brokers that \
+               the benchmark starts have no initial rebalance delay, a heartbeat interval of 500 \
+               ms and a session timeout of 6 s. These timers account for most of each measured \
+               time. Only Ottla is also measured with five times as many members.",
         syncs: Syncs::Coordinator,
         work: Loads(Needs::OneBroker, sized::large_group),
     },
     Scenario {
         id: "S9",
         title: "Offset commits",
-        what: "200 groups commit ten partitions in each request for 30 s, in a closed loop with \
-               five encoded requests on the way for each.",
+        what: "For 30 s, 200 groups commit the offsets of ten partitions per request. Each group \
+               keeps five pre-encoded requests in flight (a closed loop).",
         syncs: Syncs::Coordinator,
         work: Loads(Needs::OneBroker, sized::offset_commits),
     },
@@ -215,27 +220,31 @@ const TABLE: &[Scenario] = &[
     Scenario {
         id: "S11",
         title: "Compaction",
-        what: "5 GB in records of 1 KB, nine tenths of them superseded, are compacted while \
-               encoded batches go to another topic at 5 MB/s.",
+        what: "The broker compacts 5 GB of 1 KB records, nine tenths of which have been \
+               overwritten. Meanwhile a producer writes pre-encoded batches to another topic at \
+               5 MB/s.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Files(&crate::compaction::SETTINGS), sized::compact),
     },
     Scenario {
         id: "S12",
         title: "Three brokers",
-        what: "Twelve partitions with three replicas, `min.insync.replicas=2`, records of 1 KB, \
-               `acks=all`; CPU is that of all brokers. 2 GB at the peak, then 5,000 records a \
-               second for 60 s. Follower lag is the time from an answer with `acks=1` until a \
-               consumer has the record, which it gets only once all replicas do. Then 30 times \
-               `kill -9` of a leader: a failover is the longest that a record waited.",
+        what: "A producer writes records of 1 KB with `acks=all` to twelve partitions with three \
+               replicas and `min.insync.replicas=2`. It sends 2 GB as fast as possible, and then \
+               5,000 records per second for 60 s. The CPU figure covers all brokers. Follower \
+               lag is the time from an acknowledgement with `acks=1` until a consumer receives \
+               the record, which happens only once all replicas have it. Finally a leader is \
+               killed 30 times with `kill -9`. The failover time is the longest time for which a \
+               record waited.",
         syncs: Syncs::AsChosen,
         work: Starts(cluster::replicated),
     },
     Scenario {
         id: "S13",
         title: "Start",
-        what: "From the start of the process, without Kafka's formatting, through the creation \
-               of a topic. The start with 10,000 partitions is in S7.",
+        what: "The time is measured from the start of the process until a topic has been \
+               created. It excludes the formatting of Kafka's directory. S7 measures a start \
+               with 10,000 partitions.",
         syncs: Syncs::AsChosen,
         work: Starts(sized::first_start),
     },
@@ -249,17 +258,18 @@ const TABLE: &[Scenario] = &[
     Scenario {
         id: "S15",
         title: "Memory",
-        what: "Resident memory of a fresh broker, then after the first load of S1 and after \
-               that of S5. Kafka has a heap of 1 GB.",
+        what: "The benchmark measures the resident memory of a new broker, then again after the \
+               first load of S1, and after the load of S5. Kafka has a heap of 1 GB.",
         syncs: Syncs::AsChosen,
         work: Starts(sized::memory),
     },
     Scenario {
         id: "S16",
         title: "Compressed batches",
-        what: "1 GB of JSON in records of 1 KB is written and read in each codec; bytes are \
-               counted before compression. The unknown producer is the replayer with records of \
-               text: it names no software, so Ottla opens its batches.",
+        what: "Clients write and read 1 GB of JSON in records of 1 KB with each codec. Bytes are \
+               counted before compression. The \"unknown producer\" is the replayer with text \
+               records. It does not report a client software name, so Ottla decompresses its \
+               batches to validate them.",
         syncs: Syncs::AsChosen,
         work: Loads(Needs::Address, records::compressed),
     },

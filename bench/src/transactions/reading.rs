@@ -14,7 +14,7 @@ pub(super) struct Written {
     pub(super) committed: u64,
 }
 
-/// The figures of both levels by name, and their ratio.
+/// Returns the named figures for both isolation levels, and the ratio between the levels.
 pub(super) fn measure(
     target: &Target,
     log: &Written,

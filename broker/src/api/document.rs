@@ -10,26 +10,28 @@ use super::{APIS, Api, Versions};
 const INTRODUCTION: &str = "\
 # Protocol
 
-What this broker answers on its Kafka listeners. *Versions* are those it tells clients in
-ApiVersions and answers completely; a request of any other key or version ends the connection,
-except ApiVersions itself, which is answered in version 0. From the *flexible* version on, headers
-and bodies carry tagged fields.
+This page lists the APIs that a broker serves on its Kafka listeners. *Versions* are the versions
+that it advertises in ApiVersions and fully implements. A request with any other key or version
+closes the connection, except that an unsupported version of ApiVersions is answered in version 0.
+From the *flexible* version on, headers and bodies carry tagged fields.
 
-An API that this broker does not have yet is not in the table.
-GetTelemetrySubscriptions and PushTelemetry are told only while there is a
-[subscription](../monitoring.md#metrics-of-clients).
+APIs that Ottla does not implement are not in the table. GetTelemetrySubscriptions and
+PushTelemetry are advertised only while a [subscription](../monitoring.md#metrics-of-clients)
+exists.
 
 This page is generated from the table in `broker/src/api.rs`.
 
-| key | API | versions | flexible from | [rights](../security/permissions.md) that count |
+| key | API | versions | flexible from | [rights](../security/permissions.md) required |
 |--:|---|---|--:|---|
 ";
 
-/// The list of fuzz targets, one request type a line: key, name, lowest and highest version.
+/// Returns the list of fuzz targets. Each line has the key, name, minimum and maximum version of
+/// one API.
 pub fn fuzz_targets() -> String {
     let mut list = "# Generated from the table in broker/src/api.rs.\n".to_owned();
     for api in APIS {
-        let (min, max) = (api.serve.min, api.serve.max);
+        let min = api.serve.min;
+        let max = api.serve.max;
         let _ = writeln!(list, "{} {} {min} {max}", api.key, api.name);
     }
     list
@@ -58,7 +60,7 @@ fn versions(api: &Api) -> String {
     if api.advertise == api.serve {
         return range(api.serve);
     }
-    format!("{}, answered from {}", range(api.advertise), api.serve.min)
+    format!("{}, served from {}", range(api.advertise), api.serve.min)
 }
 
 fn range(versions: Versions) -> String {

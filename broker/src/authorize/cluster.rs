@@ -23,11 +23,9 @@ pub(super) fn describe(
     if !request.unknown_tagged_fields.is_empty() && !requester.may(describe, CLUSTER) {
         request.unknown_tagged_fields.clear();
     }
-    GuardOutcome::amend(
-        move |response: &mut api::DescribeClusterResponse, requester| {
-            requester.narrow_cluster(&mut response.cluster_authorized_operations, describe);
-        },
-    )
+    GuardOutcome::Amend(Box::new(move |response, requester| {
+        requester.narrow_cluster(&mut response.cluster_authorized_operations, describe);
+    }))
 }
 
 /// Returns the right that the principal lacks for a config resource, if any.
@@ -50,7 +48,8 @@ fn lacking(
     (!requester.may(right, name)).then_some(right)
 }
 
-/// A macro, because the three config APIs have the same fields in different types.
+/// Removes the unauthorized resources from a config request and returns their error results. It is
+/// a macro because the three config APIs have the same fields in different types.
 macro_rules! take_refused_configs {
     ($requester:ident, $rights:ident, $request:ident, $result:ty $(, $configs:ident)?) => {
         take_refused(&mut $request.resources, |one| {
@@ -301,9 +300,10 @@ pub(super) fn alter_users(
         .map(|(verb, name)| format!("{verb} a password of {}", bounded(name)));
     let mut given = request.upsertions.iter();
     let has_keys = given.any(|one| one.unknown_tagged_fields.contains_key(&KEYS_TAG));
-    let right = match has_keys && !requester.has(as_broker, CLUSTER) {
-        true => as_broker,
-        false => alter,
+    let right = if has_keys && !requester.has(as_broker, CLUSTER) {
+        as_broker
+    } else {
+        alter
     };
     GuardOutcome::unless(refusal_of_changes(requester, right, details), |code| {
         let mut users = BTreeSet::from_iter(request.deletions.iter().map(|one| &one.name));
@@ -330,18 +330,19 @@ pub(super) fn create_token(
         None | Some("") => own.to_owned(),
         Some(name) => format!("{kind}:{name}"),
     };
-    match requester.record(
+    if requester.record(
         create,
         &owner,
         owner == own || requester.has(create, &owner),
     ) {
-        true => GuardOutcome::Pass,
-        false => GuardOutcome::Refuse(
+        GuardOutcome::Pass
+    } else {
+        GuardOutcome::Refuse(
             api::CreateDelegationTokenResponse::default()
                 .with_error_code(create.code())
                 .with_principal_type(request.owner_principal_type.take().unwrap_or_default())
                 .with_principal_name(request.owner_principal_name.take().unwrap_or_default()),
-        ),
+        )
     }
 }
 
@@ -351,25 +352,24 @@ pub(super) fn describe_tokens(
     [of_token, of_owner]: [Right; 2],
     _: &mut api::DescribeDelegationTokenRequest,
 ) -> GuardOutcome<api::DescribeDelegationTokenResponse> {
-    GuardOutcome::amend(
-        move |response: &mut api::DescribeDelegationTokenResponse, requester| {
-            let is_own = |kind: &str, name: &str| {
-                requester.who.principal.0.split_once(':') == Some((kind, name))
-            };
-            response.tokens.retain(|token| {
-                let (kind, name) = (&*token.principal_type, &*token.principal_name);
-                is_own(kind, name)
-                    || is_own(
-                        &token.token_requester_principal_type,
-                        &token.token_requester_principal_name,
-                    )
-                    || token
-                        .renewers
-                        .iter()
-                        .any(|one| is_own(&one.principal_type, &one.principal_name))
-                    || requester.may_already(of_token, &token.token_id)
-                    || requester.may_already(of_owner, &format!("{kind}:{name}"))
-            });
-        },
-    )
+    GuardOutcome::Amend(Box::new(move |response, requester| {
+        let is_own = |kind: &str, name: &str| {
+            requester.who.principal.0.split_once(':') == Some((kind, name))
+        };
+        response.tokens.retain(|token| {
+            let kind = &*token.principal_type;
+            let name = &*token.principal_name;
+            is_own(kind, name)
+                || is_own(
+                    &token.token_requester_principal_type,
+                    &token.token_requester_principal_name,
+                )
+                || token
+                    .renewers
+                    .iter()
+                    .any(|one| is_own(&one.principal_type, &one.principal_name))
+                || requester.may_already(of_token, &token.token_id)
+                || requester.may_already(of_owner, &format!("{kind}:{name}"))
+        });
+    }))
 }

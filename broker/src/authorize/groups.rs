@@ -13,15 +13,16 @@ use ottla_security::acl::{CLUSTER, ResourceType};
 
 use super::right::METADATA;
 use super::{GuardOutcome, Requester, Right, each, take_refused};
-use crate::handlers::groups::find_coordinator::{BATCHED_FROM, GROUP, TRANSACTION};
-use crate::handlers::groups::{offset_commit, offset_fetch};
+use crate::handlers::groups::find_coordinator::{
+    BATCHED_FROM, GROUP, TRANSACTION, failed, unbatched,
+};
+use crate::handlers::groups::{describe_groups, offset_commit, offset_delete, offset_fetch};
 
 pub(super) fn commit(
     requester: &Requester,
     [group, read]: [Right; 2],
     request: &mut api::OffsetCommitRequest,
 ) -> GuardOutcome<api::OffsetCommitResponse> {
-    use api::offset_commit_response as response_types;
     let of_all = requester.refusal(group, &request.group_id);
     let refused = take_refused(&mut request.topics, |topic| {
         let error = of_all.or_else(|| match requester.version {
@@ -30,17 +31,7 @@ pub(super) fn commit(
             }
             _ => requester.refusal(read, &topic.name),
         })?;
-        let partitions = each(&topic.partitions, |one| {
-            response_types::OffsetCommitResponsePartition::default()
-                .with_partition_index(one.partition_index)
-                .with_error_code(error.0)
-        });
-        Some(
-            response_types::OffsetCommitResponseTopic::default()
-                .with_name(topic.name.clone())
-                .with_topic_id(topic.topic_id)
-                .with_partitions(partitions),
-        )
+        Some(offset_commit::topic_response(topic, || error))
     });
     if request.topics.is_empty() {
         return GuardOutcome::Refuse(api::OffsetCommitResponse::default().with_topics(refused));
@@ -48,8 +39,8 @@ pub(super) fn commit(
     GuardOutcome::adding(refused, |response| &mut response.topics)
 }
 
-/// Topics are filtered in the response, because only the response shows which topics a group has
-/// offsets for.
+/// Authorizes OffsetFetch. Topics are filtered in the response, because only the response shows
+/// which topics a group has offsets for.
 pub(super) fn fetch_offsets(
     requester: &Requester,
     [group, describe]: [Right; 2],
@@ -67,7 +58,7 @@ pub(super) fn fetch_offsets(
         )
     });
     let are_for_all = each(&request.groups, |one| one.topics.is_none());
-    GuardOutcome::amend(move |response: &mut api::OffsetFetchResponse, requester| {
+    GuardOutcome::Amend(Box::new(move |response, requester| {
         for (one, is_for_all) in response.groups.iter_mut().zip(are_for_all) {
             one.topics
                 .retain(|topic| !is_for_all || requester.has(describe, &topic.name));
@@ -84,7 +75,7 @@ pub(super) fn fetch_offsets(
             }
         }
         response.groups.extend(refused);
-    })
+    }))
 }
 
 fn fetch_offsets_of_one(
@@ -116,12 +107,12 @@ fn fetch_offsets_of_one(
     if of_all.is_some() {
         return GuardOutcome::Refuse(api::OffsetFetchResponse::default().with_topics(refused));
     }
-    GuardOutcome::amend(move |response: &mut api::OffsetFetchResponse, requester| {
+    GuardOutcome::Amend(Box::new(move |response, requester| {
         response
             .topics
             .retain(|topic| requester.has(describe, &topic.name));
         response.topics.extend(refused);
-    })
+    }))
 }
 
 pub(super) fn delete_offsets(
@@ -129,28 +120,18 @@ pub(super) fn delete_offsets(
     [group, read]: [Right; 2],
     request: &mut api::OffsetDeleteRequest,
 ) -> GuardOutcome<api::OffsetDeleteResponse> {
-    use api::offset_delete_response as response_types;
     if let Some(error) = requester.refusal(group, &request.group_id) {
         return GuardOutcome::Refuse(api::OffsetDeleteResponse::default().with_error_code(error.0));
     }
     let refused = take_refused(&mut request.topics, |topic| {
         let error = requester.refusal(read, &topic.name)?;
-        let partitions = each(&topic.partitions, |one| {
-            response_types::OffsetDeleteResponsePartition::default()
-                .with_partition_index(one.partition_index)
-                .with_error_code(error.0)
-        });
-        Some(
-            response_types::OffsetDeleteResponseTopic::default()
-                .with_name(topic.name.clone())
-                .with_partitions(partitions),
-        )
+        Some(offset_delete::topic_response(topic, || error))
     });
-    GuardOutcome::amend(move |response: &mut api::OffsetDeleteResponse, _| {
+    GuardOutcome::Amend(Box::new(move |response, _| {
         if response.error_code == ErrorCode::NONE.0 {
             response.topics.extend(refused);
         }
-    })
+    }))
 }
 
 pub(super) fn find_coordinator(
@@ -158,32 +139,18 @@ pub(super) fn find_coordinator(
     [group, transaction, as_broker]: [Right; 3],
     request: &mut api::FindCoordinatorRequest,
 ) -> GuardOutcome<api::FindCoordinatorResponse> {
-    use api::find_coordinator_response as response_types;
     let refusal = |key: &str| match request.key_type {
         GROUP => requester.refusal(group, key),
         TRANSACTION => requester.refusal(transaction, key),
         _ => requester.refusal(as_broker, CLUSTER),
     };
-    let nobody = api::BrokerId(-1);
     if requester.version < BATCHED_FROM {
         return GuardOutcome::unless(refusal(&request.key), |code| {
-            api::FindCoordinatorResponse::default()
-                .with_error_code(code)
-                .with_error_message(None)
-                .with_node_id(nobody)
-                .with_port(-1)
+            unbatched(failed(&request.key, ErrorCode(code)))
         });
     }
     let refused = take_refused(&mut request.coordinator_keys, |key| {
-        let error = refusal(key)?;
-        Some(
-            response_types::Coordinator::default()
-                .with_key(key.clone())
-                .with_error_code(error.0)
-                .with_error_message(None)
-                .with_node_id(nobody)
-                .with_port(-1),
-        )
+        Some(failed(key, refusal(key)?))
     });
     if request.coordinator_keys.is_empty() {
         return GuardOutcome::Refuse(
@@ -201,11 +168,11 @@ pub(super) fn list(
     if requester.may_already(describe_all, CLUSTER) {
         return GuardOutcome::Pass;
     }
-    GuardOutcome::amend(move |response: &mut api::ListGroupsResponse, requester| {
+    GuardOutcome::Amend(Box::new(move |response, requester| {
         response
             .groups
             .retain(|group| requester.has(describe, &group.group_id));
-    })
+    }))
 }
 
 pub(super) fn describe(
@@ -213,27 +180,20 @@ pub(super) fn describe(
     [describe]: [Right; 1],
     request: &mut api::DescribeGroupsRequest,
 ) -> GuardOutcome<api::DescribeGroupsResponse> {
-    use api::describe_groups_response as response_types;
     let refused = take_refused(&mut request.groups, |id| {
         let error = requester.refusal(describe, id)?;
-        Some(
-            response_types::DescribedGroup::default()
-                .with_group_id(id.clone())
-                .with_error_code(error.0),
-        )
+        Some(describe_groups::failed(id, error))
     });
-    GuardOutcome::amend(
-        move |response: &mut api::DescribeGroupsResponse, requester| {
-            for group in &mut response.groups {
-                requester.narrow(
-                    &mut group.authorized_operations,
-                    ResourceType::Group,
-                    &group.group_id,
-                );
-            }
-            response.groups.extend(refused);
-        },
-    )
+    GuardOutcome::Amend(Box::new(move |response, requester| {
+        for group in &mut response.groups {
+            requester.narrow(
+                &mut group.authorized_operations,
+                ResourceType::Group,
+                &group.group_id,
+            );
+        }
+        response.groups.extend(refused);
+    }))
 }
 
 pub(super) fn describe_consumers(
@@ -251,28 +211,26 @@ pub(super) fn describe_consumers(
     let refused = take_refused(&mut request.group_ids, |id| {
         (!requester.may(describe, id)).then(|| lacking(describe, id))
     });
-    GuardOutcome::amend(
-        move |response: &mut api::ConsumerGroupDescribeResponse, requester| {
-            for group in &mut response.groups {
-                let assignments = group
-                    .members
-                    .iter()
-                    .flat_map(|one| [&one.assignment, &one.target_assignment]);
-                if assignments
-                    .flat_map(|one| &one.topic_partitions)
-                    .any(|one| !requester.has(topic, &one.topic_name))
-                {
-                    *group = lacking(topic, &group.group_id);
-                }
-                requester.narrow(
-                    &mut group.authorized_operations,
-                    ResourceType::Group,
-                    &group.group_id,
-                );
+    GuardOutcome::Amend(Box::new(move |response, requester| {
+        for group in &mut response.groups {
+            let assignments = group
+                .members
+                .iter()
+                .flat_map(|one| [&one.assignment, &one.target_assignment]);
+            if assignments
+                .flat_map(|one| &one.topic_partitions)
+                .any(|one| !requester.has(topic, &one.topic_name))
+            {
+                *group = lacking(topic, &group.group_id);
             }
-            response.groups.extend(refused);
-        },
-    )
+            requester.narrow(
+                &mut group.authorized_operations,
+                ResourceType::Group,
+                &group.group_id,
+            );
+        }
+        response.groups.extend(refused);
+    }))
 }
 
 pub(super) fn delete(
@@ -341,6 +299,10 @@ impl Topics for Listed<'_> {
 
     fn by_id(&self, id: TopicId) -> Option<Topic<'_>> {
         self.0.by_id(id)
+    }
+
+    fn is_hidden(&self, id: TopicId) -> bool {
+        self.0.is_hidden(id)
     }
 
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {

@@ -5,6 +5,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::FetchRequest;
 use ottla_protocol::messages as api;
 use ottla_protocol::produce_view::ProduceView;
+use ottla_protocol::topic_name::hidden_id;
 use ottla_replica::metadata::TopicKey;
 use ottla_security::acl::CLUSTER;
 use ottla_state::Refusal;
@@ -46,8 +47,8 @@ pub(crate) fn mirror(requester: &Requester, topic: &TopicKey) -> Option<ErrorCod
     refusal.or_else(|| requester.refusal_by_key(write, topic))
 }
 
-/// Authorizes coalescing a non-transactional batch. A request that is not coalesced is checked by
-/// [`produce`].
+/// Whether the principal may write to `topic`, so that its non-transactional Produce request can be
+/// appended together with others. A request that is not coalesced is checked by [`produce`].
 pub(crate) fn may_coalesce(requester: &Requester, topic: &str) -> bool {
     let [write, ..] = PRODUCE;
     requester.may_already(write, topic)
@@ -131,8 +132,9 @@ pub(super) fn list_offsets(
     if leaders::is_question(request) && !requester.may(as_broker, CLUSTER) {
         return GuardOutcome::Refuse(api::ListOffsetsResponse::default());
     }
-    // Presenting a ticket requires no right: tickets are random and are returned only to a client
-    // that was authorized for the original query.
+    // Polling for the result of an earlier state query requires no right: the ticket that
+    // identifies the query is random, and is returned only to a client that was authorized for that
+    // query.
     if let Some(Ok(asked)) = query::Request::from_wire(request)
         && let Work::New(all) = asked.work
         && let Some(refusal) = all.iter().find_map(|one| state(requester, as_broker, one))
@@ -140,11 +142,17 @@ pub(super) fn list_offsets(
         return GuardOutcome::Refuse(query::Reply::Refused(refusal).to_wire());
     }
     let refused = take_refused(&mut request.topics, |topic| {
-        // Brokers use an entry without partitions to pass the name of a view to each other.
+        // Brokers send a topic entry without partitions to announce the name of a view (a topic's
+        // state at a point in time) to each other.
         if topic.partitions.is_empty() && requester.has(as_broker, CLUSTER) {
             return None;
         }
-        let error = requester.refusal(describe, &topic.name)?;
+        let error = match hidden_id(&topic.name) {
+            // Only a follower may ask about a topic that is deleted but still replicated.
+            Some(_) if requester.has(as_broker, CLUSTER) => return None,
+            Some(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            None => requester.refusal(describe, &topic.name)?,
+        };
         let partitions = each(&topic.partitions, |one| {
             response_types::ListOffsetsPartitionResponse::default()
                 .with_partition_index(one.partition_index)
@@ -161,8 +169,10 @@ pub(super) fn list_offsets(
 
 fn state(requester: &Requester, as_broker: Right, question: &PartitionQuery) -> Option<Refusal> {
     let [describe, read, alter] = STATES;
-    let Some(topic) = requester.image.topics.by_id(question.topic_id) else {
-        return Some(Refusal::NotNow("the broker does not know it".to_owned()));
+    let Some(topic) = requester.image.topics.visible_by_id(question.topic_id) else {
+        return Some(Refusal::NotNow(
+            "the topic is not in this broker's metadata".to_owned(),
+        ));
     };
     let (right, name) = match &question.ask {
         Query::Stand(_)
@@ -176,13 +186,15 @@ fn state(requester: &Requester, as_broker: Right, question: &PartitionQuery) -> 
         Query::State(..) | Query::Snapshots => (read, &*topic.name),
         Query::TakeSnapshot(_) | Query::DeleteSnapshots => (alter, &*topic.name),
     };
-    // Brokers are allowed because they build views and may fetch every record anyway.
+    // Brokers may run every read-only state query, because they build views and may fetch every
+    // record anyway.
     let is_broker = right != alter && requester.has(as_broker, CLUSTER);
     let is_allowed = requester.record(right, name, is_broker || requester.has(right, name));
     (!is_allowed).then(|| Refusal::NotAuthorized(right.to_string()))
 }
 
-/// Metadata history is authorized like a listing of configurations, using the current ACLs.
+/// Whether the principal may see the metadata history of `resource`. It is authorized like a
+/// listing of configurations, using the current ACLs.
 pub(crate) fn shows_past(requester: &Requester, resource: &Resource) -> bool {
     let [topic, group, cluster] = PAST;
     match resource.kind.as_str() {

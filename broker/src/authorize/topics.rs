@@ -88,9 +88,12 @@ pub(super) fn describe(
             .collect();
     }
     let topics = &mut request.topics;
-    let left_out = request.cursor.take_if(|cursor| match is_for_all {
-        true => topics.iter().all(|topic| topic.name != cursor.topic_name),
-        false => !requester.has(describe, &cursor.topic_name),
+    let left_out = request.cursor.take_if(|cursor| {
+        if is_for_all {
+            topics.iter().all(|topic| topic.name != cursor.topic_name)
+        } else {
+            !requester.has(describe, &cursor.topic_name)
+        }
     });
     if let Some(cursor) = left_out {
         topics.retain(|topic| topic.name > cursor.topic_name);
@@ -102,23 +105,21 @@ pub(super) fn describe(
                 .with_next_cursor(None),
         );
     }
-    GuardOutcome::amend(
-        move |response: &mut api::DescribeTopicPartitionsResponse, requester| {
-            for topic in &mut response.topics {
-                let name = topic.name.as_ref().map_or("", |name| name.as_str());
-                requester.narrow(
-                    &mut topic.topic_authorized_operations,
-                    ResourceType::Topic,
-                    name,
-                );
-            }
-            response.topics.extend(refused);
-        },
-    )
+    GuardOutcome::Amend(Box::new(move |response, requester| {
+        for topic in &mut response.topics {
+            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            requester.narrow(
+                &mut topic.topic_authorized_operations,
+                ResourceType::Topic,
+                name,
+            );
+        }
+        response.topics.extend(refused);
+    }))
 }
 
-/// Whether this config setting assigns the topic to a link, which would write to it using the
-/// link's credentials.
+/// Whether this config setting makes the topic a mirror of a cluster link, which would then write
+/// to the topic using the link's credentials.
 pub(super) fn joins_link(
     requester: &Requester,
     topic: &str,
@@ -157,7 +158,7 @@ pub(super) fn create(
                 .with_error_message(Some(right.message())),
         )
     });
-    GuardOutcome::amend(move |response: &mut api::CreateTopicsResponse, requester| {
+    GuardOutcome::Amend(Box::new(move |response, requester| {
         for topic in &mut response.topics {
             if topic.error_code == ErrorCode::NONE.0 && !requester.has(configs, &topic.name) {
                 topic.topic_config_error_code = configs.code();
@@ -166,7 +167,7 @@ pub(super) fn create(
             }
         }
         response.topics.extend(refused);
-    })
+    }))
 }
 
 pub(super) fn delete(
@@ -182,7 +183,7 @@ pub(super) fn delete(
             .with_topic_id(id.0);
         let meant = match (name, topics.by_id(id)) {
             (Some(name), _) => name.as_str(),
-            (None, Some(topic)) => &*topic.name,
+            (None, Some(topic)) => topics.deletion(id).map_or(&*topic.name, |it| &*it.name),
             (None, None) => return Some(result.with_error_code(ErrorCode::UNKNOWN_TOPIC_ID.0)),
         };
         let is_seen = requester.has(describe, meant);

@@ -5,6 +5,8 @@ use ottla_protocol::messages as api;
 use ottla_security::acl::CLUSTER;
 
 use super::{GuardOutcome, Requester, Right, each, take_refused};
+use crate::handlers::groups::txn_offset_commit;
+use crate::handlers::records::init_producer_id;
 use crate::handlers::transactions::add_partitions::{BATCHED_FROM, exists, results};
 use crate::handlers::transactions::markers::answer;
 
@@ -19,14 +21,10 @@ pub(super) fn init_producer(
         None if policy.allows_some(&requester.image.acls, &requester.who, write.0, write.1) => None,
         None => requester.refusal(idempotent, CLUSTER),
     };
-    GuardOutcome::unless(refusal, |code| {
-        api::InitProducerIdResponse::default()
-            .with_error_code(code)
-            .with_producer_epoch(-1)
-    })
+    GuardOutcome::unless(refusal, |code| init_producer_id::failed(ErrorCode(code)))
 }
 
-/// Either all partitions are added to the transaction or none is.
+/// Authorizes AddPartitionsToTxn. Either all partitions are added to the transaction or none is.
 pub(super) fn add_partitions(
     requester: &Requester,
     [transaction, write, as_broker]: [Right; 3],
@@ -70,22 +68,12 @@ pub(super) fn commit(
     [transaction, group, read]: [Right; 3],
     request: &mut api::TxnOffsetCommitRequest,
 ) -> GuardOutcome<api::TxnOffsetCommitResponse> {
-    use api::txn_offset_commit_response as response_types;
     let of_all = requester
         .refusal(transaction, &request.transactional_id)
         .or_else(|| requester.refusal(group, &request.group_id));
     let refused = take_refused(&mut request.topics, |topic| {
         let error = of_all.or_else(|| requester.refusal(read, &topic.name))?;
-        let partitions = each(&topic.partitions, |one| {
-            response_types::TxnOffsetCommitResponsePartition::default()
-                .with_partition_index(one.partition_index)
-                .with_error_code(error.0)
-        });
-        Some(
-            response_types::TxnOffsetCommitResponseTopic::default()
-                .with_name(topic.name.clone())
-                .with_partitions(partitions),
-        )
+        Some(txn_offset_commit::topic_response(topic, || error))
     });
     if request.topics.is_empty() {
         return GuardOutcome::Refuse(api::TxnOffsetCommitResponse::default().with_topics(refused));
@@ -121,14 +109,12 @@ pub(super) fn describe(
                 .with_error_code(error.0),
         )
     });
-    GuardOutcome::amend(
-        move |response: &mut api::DescribeTransactionsResponse, requester| {
-            for state in &mut response.transaction_states {
-                state.topics.retain(|one| requester.has(topic, &one.topic));
-            }
-            response.transaction_states.extend(refused);
-        },
-    )
+    GuardOutcome::Amend(Box::new(move |response, requester| {
+        for state in &mut response.transaction_states {
+            state.topics.retain(|one| requester.has(topic, &one.topic));
+        }
+        response.transaction_states.extend(refused);
+    }))
 }
 
 pub(super) fn list(
@@ -136,11 +122,9 @@ pub(super) fn list(
     [describe]: [Right; 1],
     _: &mut api::ListTransactionsRequest,
 ) -> GuardOutcome<api::ListTransactionsResponse> {
-    GuardOutcome::amend(
-        move |response: &mut api::ListTransactionsResponse, requester| {
-            response
-                .transaction_states
-                .retain(|one| requester.has(describe, &one.transactional_id));
-        },
-    )
+    GuardOutcome::Amend(Box::new(move |response, requester| {
+        response
+            .transaction_states
+            .retain(|one| requester.has(describe, &one.transactional_id));
+    }))
 }

@@ -50,7 +50,7 @@ pub(super) struct SaslAuthenticator {
     is_bare: bool,
     /// The current session. It stays valid until it expires, even during re-authentication.
     session: Option<Session>,
-    shut: Option<CloseReason>,
+    auth_close_reason: Option<CloseReason>,
 }
 
 impl SaslAuthenticator {
@@ -62,7 +62,7 @@ impl SaslAuthenticator {
             exchange: None,
             is_bare: false,
             session: None,
-            shut: None,
+            auth_close_reason: None,
         }
     }
 
@@ -72,13 +72,14 @@ impl SaslAuthenticator {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        (self.is_unauthenticated() && self.shut.is_none()).then(|| self.opened + LOGIN_MAX)
+        (self.is_unauthenticated() && self.auth_close_reason.is_none())
+            .then(|| self.opened + LOGIN_MAX)
     }
 
     /// The reason for closing the connection once the pending responses are sent. If it is set, no
     /// more frames may be processed.
-    pub(super) fn shut(&self) -> Option<CloseReason> {
-        self.shut
+    pub(super) fn auth_close_reason(&self) -> Option<CloseReason> {
+        self.auth_close_reason
     }
 
     /// Handles one frame. After the first successful authentication, switches `input` to the limits
@@ -89,7 +90,8 @@ impl SaslAuthenticator {
         frame: BytesMut,
         input: &mut Input,
     ) -> Taken {
-        let (broker, was_unauthenticated) = (caller.broker, self.is_unauthenticated());
+        let broker = caller.broker;
+        let was_unauthenticated = self.is_unauthenticated();
         let taken = self.take(caller, frame);
         if was_unauthenticated && !self.is_unauthenticated() {
             input.bound(
@@ -105,8 +107,8 @@ impl SaslAuthenticator {
             return Ok((None, self.bare(caller, &frame)));
         }
         let lasts = |session: &Session| session.until.is_none_or(|end| caller.now < end);
-        let is_in = self.session.as_ref().is_some_and(lasts);
-        self.frames = if is_in { 0 } else { self.frames + 1 };
+        let has_session = self.session.as_ref().is_some_and(lasts);
+        self.frames = if has_session { 0 } else { self.frames + 1 };
         let key = RequestHeader::peek_key_version(&frame)
             .ok()
             .map(|(key, ..)| key);
@@ -114,9 +116,9 @@ impl SaslAuthenticator {
             Some(SaslHandshakeRequest::KEY) => self.handshake(caller, frame),
             Some(SaslAuthenticateRequest::KEY) => self.authenticate(caller, frame),
             Some(ApiVersionsRequest::KEY) => return Err(frame),
-            _ if is_in => return Err(frame),
+            _ if has_session => return Err(frame),
             _ => {
-                self.turn_away(caller);
+                self.reject(caller);
                 return Ok((None, Reply::NoReply));
             }
         };
@@ -126,8 +128,8 @@ impl SaslAuthenticator {
         ))
     }
 
-    fn turn_away(&mut self, caller: &Caller<'_>) {
-        self.shut = Some(if self.is_unauthenticated() {
+    fn reject(&mut self, caller: &Caller<'_>) {
+        self.auth_close_reason = Some(if self.is_unauthenticated() {
             caller.broker.protocol_mismatch.note(
                 ProtocolMismatch::PlainToSasl,
                 &caller.client.peer,
@@ -187,7 +189,7 @@ impl SaslAuthenticator {
         if code == ErrorCode::NONE.0 {
             return Reply::Now(answer);
         }
-        self.shut = Some(CloseReason::LoginFailed);
+        self.auth_close_reason = Some(CloseReason::LoginFailed);
         let delay = Duration::from_millis(caller.broker.config.sasl.failure_delay_ms);
         let mut answer = Some(answer);
         Reply::when(
@@ -269,7 +271,9 @@ impl SaslAuthenticator {
 }
 
 fn refuse(caller: &Caller<'_>, mechanism: Mechanism, refusal: Refusal) -> SaslAuthenticateResponse {
-    let (broker, peer, mechanism) = (caller.broker, caller.client.peer, mechanism.name());
+    let broker = caller.broker;
+    let peer = caller.client.peer;
+    let mechanism = mechanism.name();
     let Refusal { claimed, why } = refusal;
     broker.logins.note_refusal(&caller.client.listener, why);
     if let Some(left_out) = broker.logins.failures.admit(caller.now) {

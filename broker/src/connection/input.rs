@@ -44,8 +44,8 @@ struct Large {
 pub(super) struct Input {
     small: BytesMut,
     large: Option<Large>,
-    /// The empty tail of the last large frame's buffer. It can reclaim the whole buffer once the
-    /// request has released it.
+    /// The empty tail of the last large frame's buffer. Once the request has released its part,
+    /// this handle can reclaim the whole buffer for the next large frame.
     spare: Option<(BytesMut, Claim)>,
     read_bytes: usize,
     /// The length of `small` if the read in progress fills it completely.

@@ -19,7 +19,7 @@ const FRAME_BYTES_PER_SECOND_MIN: usize = 16 * 1024;
 /// the socket could hide the disconnect for as long as a disk is stalled.
 const UNANSWERED_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// The connection's current activity.
+/// What a connection is currently doing, which determines the timeouts that apply to it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Activity {
     /// No request is in flight and no response is waiting to be sent.
@@ -103,9 +103,10 @@ impl Timeouts {
     }
 
     fn idle_deadline(&self, activity: Activity) -> Option<Instant> {
-        let limit = match activity.full {
-            true => Some(UNANSWERED_MAX),
-            false => self.idle.filter(|_| activity.nothing),
+        let limit = if activity.full {
+            Some(UNANSWERED_MAX)
+        } else {
+            self.idle.filter(|_| activity.nothing)
         };
         Some(self.received + limit?)
     }

@@ -9,6 +9,7 @@ mod events;
 mod topics;
 mod txn_offsets;
 
+use ottla_replica::listener::NameChange;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +22,7 @@ use ottla_coordinator::records::{Decoded, GroupRecord};
 use ottla_coordinator::{Answer, CommandContext, GroupCoordinator, OFFSETS_TOPIC, Token};
 use ottla_metrics::Metrics;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::types::{Offset, TopicId};
+use ottla_protocol::types::Offset;
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::ConnectionSignal;
@@ -62,14 +63,16 @@ impl GroupService {
     }
 }
 
-/// The requests that wait on one shard.
+/// The requests that are waiting for a response from one shard, and its batch of unwritten offset
+/// commits.
 #[derive(Default)]
 pub struct Pending {
     waiting: BTreeMap<Token, Arc<ResponseSlot<Answer>>>,
     batch: Option<Batch>,
 }
 
-/// The responses and events of an operation, which are delivered without the shard's lock.
+/// The responses and group events that an operation produced. They are delivered after the shard's
+/// lock is released.
 #[derive(Default)]
 pub struct Effects {
     responses: Vec<(Arc<ResponseSlot<Answer>>, Answer, Offset)>,
@@ -126,6 +129,7 @@ impl Coordinator for GroupService {
     fn on_loaded(summary: &LoadSummary) {
         if summary.keys > 0 || summary.replayed_records > 0 {
             tracing::info!(
+                target: "ottla_broker::coordinators::runtime::load",
                 partitions = summary.partitions,
                 from_images = summary.from_state_store,
                 replayed_records = summary.replayed_records,
@@ -216,7 +220,8 @@ impl Record for GroupRecord {
 }
 
 impl GroupRuntime {
-    /// Runs a command that the state machine may answer later, under the token that it is given.
+    /// Runs a command whose response the state machine may produce later, such as JoinGroup. The
+    /// command gets a token that identifies the waiting request.
     pub fn write_and_wait(
         &self,
         shard: &Arc<GroupShard>,
@@ -257,18 +262,20 @@ impl GroupRuntime {
         })
     }
 
-    /// Deletes the offsets of deleted topics from the shards in `log_dir`, so that a new topic with
-    /// the same name starts without offsets.
-    pub(super) fn delete_offsets_of(
-        &self,
-        log_dir: &Arc<LogDir>,
-        topics: &[(String, TopicId)],
-        now: Instant,
-    ) {
+    /// Deletes the offsets of deleted topics from the shards in `log_dir`, and moves those of
+    /// renamed topics, so that a new topic with the same name starts without offsets.
+    pub(super) fn move_offsets(&self, log_dir: &Arc<LogDir>, changes: &[NameChange], now: Instant) {
+        let deleted = changes.iter().filter(|change| change.to.is_none());
+        let deleted: Vec<_> = deleted.map(|it| (it.from.to_string(), it.id)).collect();
         for shard in self.shards() {
             if shard.partition.is_in(log_dir) {
                 self.write(&shard, now, |machine, turn| {
-                    machine.topics_deleted(turn, topics);
+                    machine.topics_deleted(turn, &deleted);
+                    for NameChange { id, from, to } in changes {
+                        if let Some(to) = to {
+                            machine.topic_renamed(turn, *id, from, to);
+                        }
+                    }
                 });
             }
         }

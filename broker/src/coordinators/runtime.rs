@@ -45,8 +45,8 @@ use timer::Timer;
 pub use writer::LogWriter;
 pub(super) use writer::{Record, schedule_disk_work};
 
-/// What distinguishes one kind of coordinator from another. The implementing type holds the parts
-/// of the broker that only this kind needs.
+/// The behaviour that is specific to one kind of coordinator. The implementing type holds the
+/// broker components that only this coordinator needs.
 pub trait Coordinator: Send + Sync + Sized + 'static {
     /// The internal topic that holds the records.
     const TOPIC: &str;
@@ -56,11 +56,11 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
 
     /// The state machine of one shard, which is rebuilt from the records.
     type Machine: Default + Send;
-    /// The requests and the work in progress on one shard. They are not stored.
+    /// The waiting requests and the work in progress of one shard. This state is not persisted.
     type Pending: Default + Send;
-    /// What a command gets besides the state machine.
+    /// The context that is passed to a command together with the state machine.
     type Context<'a>;
-    /// What an operation leaves to be done after the shard's lock is released.
+    /// The work that an operation defers until the shard's lock is released.
     type Effects: Default;
 
     /// Applies one entry of the log or of the state store.
@@ -77,7 +77,7 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     /// The number of groups or other keys in a state machine, for the [`LoadSummary`].
     fn key_count(machine: &Self::Machine) -> usize;
 
-    /// Reports the shards that one change of leadership has loaded.
+    /// Called with the totals after a leadership change has loaded shards.
     fn on_loaded(_summary: &LoadSummary) {}
 
     /// Wakes the requests that wait on a shard that was unloaded.
@@ -86,7 +86,8 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     /// Runs before every command and every read, under the shard's lock.
     fn prepare(_operation: &mut Operation<'_, Self>) {}
 
-    /// Builds the context and runs `command` in it. Callers use [`Operation::execute`].
+    /// Builds the command context and runs `command` with it. Callers use [`Operation::execute`]
+    /// instead.
     fn run_command<T>(
         operation: &mut Operation<'_, Self>,
         writer: &mut LogWriter<'_>,
@@ -102,7 +103,8 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     /// Runs the expired timers of the state machine.
     fn on_deadline(operation: &mut Operation<'_, Self>);
 
-    /// Continues work that no request drives. The timer task calls it on each of its runs.
+    /// Continues background work on a shard, such as writing transaction markers. The timer task
+    /// calls it on every run.
     fn poll(_operation: &mut Operation<'_, Self>) {}
 }
 
@@ -123,7 +125,7 @@ pub struct CoordinatorRuntime<C: Coordinator> {
     pub(super) coordinator: C,
     pub(super) resources: Resources,
     pub(super) timer: Timer,
-    pub(super) this: Weak<Self>,
+    pub(super) weak_self: Weak<Self>,
     shards: RwLock<BTreeMap<i32, Arc<Shard<C>>>>,
     /// The number of partitions of the topic, or 0 while the topic does not exist.
     partition_count: AtomicI32,
@@ -147,10 +149,10 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         resources: Resources,
         state_store: Option<Arc<dyn StateStoreHome>>,
     ) -> Arc<Self> {
-        Arc::new_cyclic(|this| CoordinatorRuntime {
+        Arc::new_cyclic(|weak_self| CoordinatorRuntime {
             coordinator,
             timer: Timer::new(),
-            this: Weak::clone(this),
+            weak_self: Weak::clone(weak_self),
             shards: RwLock::default(),
             partition_count: AtomicI32::new(0),
             is_loading: AtomicBool::new(false),
@@ -237,7 +239,8 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         self.shards.read().values().cloned().collect()
     }
 
-    /// The time of the state machines. It does not jump when the wall clock is set.
+    /// Returns the time that the state machines use, in milliseconds. It does not jump when the
+    /// wall clock is adjusted.
     pub fn now_ms(&self, now: Instant) -> i64 {
         self.time.ms(now)
     }
@@ -249,7 +252,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
 
     /// Queues `work` for the flusher threads of `log_dir`.
     pub(super) fn defer(&self, log_dir: Arc<LogDir>, work: impl FnOnce(&Self) + Send + 'static) {
-        let runtime = Weak::clone(&self.this);
+        let runtime = Weak::clone(&self.weak_self);
         self.resources.flush.push(Job::Call {
             place: Some(log_dir),
             work: Box::new(move || {

@@ -49,7 +49,7 @@ pub struct Pending {
     markers: BTreeMap<Arc<str>, PendingMarkers>,
     /// Responses of other brokers to WriteTxnMarkers that the timer task has not handled yet.
     responses: Arc<Mutex<Vec<MarkerResponse>>>,
-    /// Requests that wait until the markers of an id are written.
+    /// The requests that are waiting for the markers of each transactional id to be written.
     waiting: BTreeMap<Arc<str>, Vec<Arc<Waiter>>>,
     /// Whether an EndTxn request has ended a transaction since the timer task last ran.
     is_busy: bool,
@@ -91,7 +91,7 @@ impl Coordinator for TransactionService {
         _elapsed: Duration,
     ) -> Pending {
         machine.finish_loading(runtime.now_ms(runtime.resources.clock.now()));
-        let markers = machine.endings().into_iter().filter_map(|id| {
+        let markers = machine.prepared_ids().into_iter().filter_map(|id| {
             let markers = PendingMarkers::new(machine.ending(&id)?, end);
             Some((id, markers))
         });
@@ -117,10 +117,10 @@ impl Coordinator for TransactionService {
     ) -> T {
         let runtime = operation.runtime;
         let config = runtime.resources.config.get();
-        let mut scene = TransactionContext {
+        let mut context = TransactionContext {
             now_ms: runtime.now_ms(operation.now),
-            // This is read under the lock, so that a caller of `committing` never sees a commit
-            // with an earlier timestamp afterwards.
+            // The wall time is read under the shard's lock, so that a caller of `committing` never
+            // sees a commit with an earlier timestamp afterwards.
             wall_ms: runtime.resources.clock.wall_ms(),
             limits: TransactionLimits {
                 max_timeout_ms: config.transactions.max_timeout_ms,
@@ -129,7 +129,7 @@ impl Coordinator for TransactionService {
             writer,
             new_producer_id: &mut || runtime.coordinator.producer_ids.take(),
         };
-        command(&mut operation.state.machine, &mut scene)
+        command(&mut operation.state.machine, &mut context)
     }
 
     fn next_deadline_ms(machine: &TransactionCoordinator) -> Option<i64> {
@@ -137,7 +137,7 @@ impl Coordinator for TransactionService {
     }
 
     fn on_deadline(operation: &mut Operation<'_, Self>) {
-        for id in operation.execute(|machine, scene| machine.tick(scene)) {
+        for id in operation.execute(|machine, context| machine.tick(context)) {
             tracing::info!(%id, "a transaction was aborted because it timed out");
             operation.add_pending_markers(&id);
         }
@@ -177,7 +177,8 @@ impl TransactionRuntime {
     }
 
     /// Returns the committed transactions with records in `topic` whose markers are still pending,
-    /// or `None` if the shard of `partition` is not available here. Cuts of a topic wait for them.
+    /// or `None` if the shard of `partition` is not available on this broker. A point-in-time read
+    /// (cut) of the topic waits for these transactions.
     pub(crate) fn committing(
         &self,
         partition: &Arc<Partition>,

@@ -73,6 +73,7 @@ fn rows() -> Vec<(Box<dyn ToErrorCode>, ErrorCode)> {
         AssignmentError::NoReplica { partition } => INVALID_REPLICA_ASSIGNMENT;
         AssignmentError::DuplicateReplica { partition, broker } => INVALID_REPLICA_ASSIGNMENT;
         AssignmentError::UnknownBroker { partition, broker } => INVALID_REPLICA_ASSIGNMENT;
+        AssignmentError::Cordoned { partition, broker } => INVALID_REPLICA_ASSIGNMENT;
         AssignmentError::UnevenReplicas { partition, replicas: 1, expected: 2 }
             => INVALID_REPLICA_ASSIGNMENT;
         AssignmentError::WrongCount { assigned: 1, added: 2 } => INVALID_REPLICA_ASSIGNMENT;
@@ -88,6 +89,9 @@ fn rows() -> Vec<(Box<dyn ToErrorCode>, ErrorCode)> {
         CreateTopicError::InvalidPartitions { requested: 0 } => INVALID_PARTITIONS;
         CreateTopicError::InvalidReplicationFactor { requested: 0 } => INVALID_REPLICATION_FACTOR;
         CreateTopicError::NotEnoughBrokers { requested: 2, alive: 1 } => INVALID_REPLICATION_FACTOR;
+        CreateTopicError::ReservedName { name: name.clone() } => INVALID_TOPIC_EXCEPTION;
+        CreateTopicError::NotDeleted { name: name.clone() } => UNKNOWN_TOPIC_OR_PARTITION;
+        CreateTopicError::DeletedSeveralTimes { name: name.clone() } => INVALID_REQUEST;
         CreateTopicError::CountsWithAssignment => INVALID_REQUEST;
         CreateTopicError::InvalidAssignment(AssignmentError::NotConsecutive)
             => INVALID_REPLICA_ASSIGNMENT;
@@ -134,6 +138,20 @@ fn rows() -> Vec<(Box<dyn ToErrorCode>, ErrorCode)> {
         RegisterBrokerError::InvalidBrokerId => INVALID_REGISTRATION;
         RegisterBrokerError::InvalidEndpoints => INVALID_REGISTRATION;
         RegisterBrokerError::TooLarge { max: 1 } => INVALID_REGISTRATION;
+        RegisterBrokerError::Decommissioned(broker) => INVALID_REGISTRATION;
+        NodeError::UnknownBroker(broker) => BROKER_ID_NOT_REGISTERED;
+        NodeError::NotAVoter(broker) => VOTER_NOT_FOUND;
+        NodeError::AlreadyAVoter(broker) => DUPLICATE_VOTER;
+        NodeError::NotRunning(broker) => INVALID_REQUEST;
+        NodeError::NotAController(broker) => INVALID_REQUEST;
+        NodeError::LastVoter(broker) => INVALID_REQUEST;
+        NodeError::NoMajority { node: broker, running: 1, voters: 2 } => INVALID_REQUEST;
+        NodeError::NotEnoughBrokers { topic: "orders".into(), replicas: 3, brokers: 2 }
+            => INVALID_REPLICATION_FACTOR;
+        NodeError::LastBroker(broker) => INVALID_REPLICATION_FACTOR;
+        NodeError::Decommissioned(broker) => INVALID_REQUEST;
+        NodeError::NotDecommissioning(broker) => INVALID_REQUEST;
+        NodeError::InUse(broker) => INVALID_REQUEST;
         RegisterBrokerError::UnsupportedFeature { name: name.clone(), level: 1 }
             => UNSUPPORTED_VERSION;
         AllocateProducerIdsError::UnknownBroker(BrokerNotRegistered(broker))
@@ -252,15 +270,15 @@ fn every_message_is_one_short_line() {
 const INTRODUCTION: &str = "\
 # Errors
 
-What this broker tells clients, by Kafka's error code. *Retried* says whether clients send the same
-request again by themselves. The texts are examples: they reach the client where the answer has room
-for one, and name what was asked for.
+This page lists the errors that a broker returns to clients, by Kafka's error code. *Retried* says
+whether clients retry the request automatically. The messages are examples. A client receives the
+message only if the response has a field for it.
 
-This page is generated from the table in `broker/src/errors/tests.rs`, which holds one example of
-every error below the protocol. Errors of the protocol itself (a bad acks value, an unknown resource
-type) are told by the handlers and explained in their answers.
+The page is generated from the table in `broker/src/errors/tests.rs`, which has one example of
+every internal error. Errors in the request itself, such as an invalid `acks` value or an unknown
+resource type, come from the request handlers and are explained in their responses.
 
-| code | name | retried | told when, for example |
+| code | name | retried | example messages |
 |--:|---|---|---|
 ";
 

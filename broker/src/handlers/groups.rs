@@ -31,7 +31,7 @@ use crate::coordinators::runtime::CoordinatorResult;
 use crate::coordinators::runtime::commit::await_commits;
 use crate::reply::Reply;
 
-/// READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS, as a bit field.
+/// All group operations as a bit field: READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS.
 pub(super) const ALL_GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
 
 const GROUP_VERSION: &str = "group.version";
@@ -70,7 +70,8 @@ pub(super) fn serves_consumer_groups(groups: &Groups<'_>) -> bool {
     groups.config.consumer_groups && groups.metadata.image().features.level(GROUP_VERSION) > 0
 }
 
-/// Runs a command on the shard of `group`, and returns the shard with the result.
+/// Runs a command on the coordinator shard (offsets topic partition) that owns `group`, and returns
+/// the shard with the result.
 pub(super) fn write<T>(
     groups: &Groups<'_>,
     ctx: &RequestContext<'_>,
@@ -82,10 +83,12 @@ pub(super) fn write<T>(
     Ok((shard, written))
 }
 
-/// The shards that a response depends on, each with the offset that must be committed first.
+/// The coordinator shards that a response depends on, each with the log offset that must be
+/// committed before the response is sent.
 pub(super) type Ends = Vec<(Arc<GroupShard>, Offset)>;
 
-/// Responds with `value` when all `ends` are committed. If one fails, `lost` builds the response.
+/// Responds with `value` once every shard in `ends` has committed its offset. If a commit fails,
+/// `lost` builds the error response.
 pub(super) fn when_committed<T: Send + 'static>(
     ctx: &RequestContext<'_>,
     ends: Ends,

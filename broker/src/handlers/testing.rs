@@ -25,7 +25,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::clock::RealClock;
 use ottla_replica::purgatory::ConnectionSignal;
-use ottla_replica::recovery::Recovery;
+use ottla_replica::recovery::{Recovery, RecoveryError};
 use ottla_replica::testing::{self, TestReplicas};
 use ottla_storage::disk::{MemoryDisk, RecordData};
 use ottla_storage::image::MemoryStore;
@@ -176,6 +176,7 @@ impl TestBroker {
             image,
             controller: controller.clone(),
             log_dirs: testing::log_dirs(&disks),
+            partitions: Arc::default(),
             images: Some(Arc::new(images.clone())),
             memory_bytes: 0,
             certificates: Arc::default(),
@@ -210,6 +211,13 @@ impl TestBroker {
         disks: &[Arc<MemoryDisk>],
         image: Arc<MetadataImage>,
     ) -> (TestBroker, Recovery) {
+        TestBroker::try_starting(disks, image).unwrap()
+    }
+
+    pub(crate) fn try_starting(
+        disks: &[Arc<MemoryDisk>],
+        image: Arc<MetadataImage>,
+    ) -> Result<(TestBroker, Recovery), RecoveryError> {
         let test = TestBroker::on(
             disks.to_vec(),
             testing::config(&[]),
@@ -221,9 +229,8 @@ impl TestBroker {
             test.broker.partition_listener(),
             &image,
             Arc::default(),
-        )
-        .unwrap();
-        (test, recovery)
+        )?;
+        Ok((test, recovery))
     }
 
     /// Makes the controller accept commands without ever replying.
@@ -266,7 +273,7 @@ impl TestBroker {
             Reply::Now(answer) => answer,
             Reply::Parked(parked) => self.wait(parked),
             Reply::NoReply => panic!("no reply"),
-            Reply::Close(reason) => panic!("closed: {reason}"),
+            Reply::Close(reason) => panic!("closed: {reason:?}"),
         };
         decode::<R>(version, answer)
     }
@@ -355,7 +362,7 @@ where
             });
             Bytes::from(pieces.collect::<Vec<_>>().concat())
         }
-        Answer::Close(reason) => panic!("closed: {reason}"),
+        Answer::Close(reason) => panic!("closed: {reason:?}"),
     };
     let length = i32::from_be_bytes(bytes[..4].try_into().unwrap());
     assert_eq!(usize::try_from(length).unwrap(), bytes.len() - 4);

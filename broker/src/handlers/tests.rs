@@ -162,15 +162,6 @@ fn what_is_switched_off_is_refused_entry_by_entry() {
             .error_code,
         64
     );
-
-    assert_eq!(
-        broker.call(0, AddRaftVoterRequest::default()).error_code,
-        35
-    );
-    assert_eq!(
-        broker.call(0, RemoveRaftVoterRequest::default()).error_code,
-        35
-    );
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn producer(id: WireProducerId, epoch: i16) -> Producer {
 }
 
 /// Maps an error code to one that the client's version understands.
-fn told(error: ErrorCode, version: i16) -> ErrorCode {
+fn error_for_version(error: ErrorCode, version: i16) -> ErrorCode {
     match error {
         ErrorCode::PRODUCER_FENCED if version < FENCED_FROM => ErrorCode::INVALID_PRODUCER_EPOCH,
         error => error,

@@ -13,7 +13,8 @@ use ottla_protocol::types::BrokerId;
 
 use super::{PARTITIONS_MAX, Parts};
 
-/// Builds the ISR proposals for such partitions that this broker leads with a trusted log.
+/// Builds a proposal of the current ISR for each partition that this broker leads and whose pending
+/// reassignment has all its new replicas in the ISR.
 pub(super) fn confirm_isr(parts: &Parts) -> Vec<Command> {
     let image = parts.metadata.image();
     let Some(own) = image.brokers.get(parts.node_id) else {
@@ -25,7 +26,7 @@ pub(super) fn confirm_isr(parts: &Parts) -> Vec<Command> {
     };
     let with_epoch = |id: &BrokerId| Some((*id, image.brokers.get(*id)?.epoch));
     let mut changes = Vec::new();
-    for topic in image.topics.iter() {
+    for topic in image.topics.all() {
         for (index, p) in (0i32..).zip(&topic.partitions).filter(|(_, p)| waits(p)) {
             let replica = parts.partitions.get(&topic.name, index);
             let leads = replica.is_some_and(|replica| {
@@ -88,10 +89,12 @@ mod tests {
                 topic_id: topic().id,
                 partition: 0,
                 replicas: Some(target.iter().copied().map(BrokerId).collect()),
+                expected: None,
             }];
             submit(Command::Reassign {
                 partitions,
                 may_change_factor: true,
+                is_limited: false,
             });
         };
         let propose = |isr: &[i32]| {

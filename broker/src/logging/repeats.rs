@@ -4,26 +4,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use tracing::{Event, Level, Metadata};
 use tracing_subscriber::layer::{Context, Filter};
 
-const WINDOW: Duration = Duration::from_secs(10);
+use crate::log_rate_limiter::Window;
+
 const LINES_PER_WINDOW: u32 = 10;
 
 /// A call site, as file and line.
 type CallSite = (&'static str, u32);
-
-#[derive(Debug)]
-struct Window {
-    since: Instant,
-    said: u32,
-    left_out: u64,
-    /// Lines suppressed in earlier windows that have not been reported yet.
-    untold: u64,
-}
 
 /// The recent warning count of each call site. Its size is bounded by the number of call sites.
 #[derive(Debug, Default)]
@@ -33,47 +25,27 @@ pub(super) struct Repeats {
 
 impl Repeats {
     /// Whether a line from this call site may be written now.
-    fn admit(&self, place: CallSite, now: Instant) -> bool {
+    fn admit(&self, call_site: CallSite, now: Instant) -> bool {
         let mut windows = self.windows.lock();
-        let fresh = Window {
-            since: now,
-            said: 0,
-            left_out: 0,
-            untold: 0,
-        };
-        let window = windows.entry(place).or_insert(fresh);
-        if now.saturating_duration_since(window.since) >= WINDOW {
-            let untold = window.untold + window.left_out;
-            *window = Window {
-                since: now,
-                said: 0,
-                left_out: 0,
-                untold,
-            };
-        }
-        if window.said < LINES_PER_WINDOW {
-            window.said += 1;
-            return true;
-        }
-        window.left_out += 1;
-        false
+        let window = windows.entry(call_site).or_default();
+        window.admit(now, LINES_PER_WINDOW)
     }
 
     /// Returns and resets the number of unreported suppressed lines for this call site.
     pub(super) fn take_suppressed(&self, metadata: &Metadata<'_>) -> u64 {
-        let Some(place) = place_of(metadata) else {
+        let Some(call_site) = call_site_of(metadata) else {
             return 0;
         };
         let mut windows = self.windows.lock();
         windows
-            .get_mut(&place)
-            .map_or(0, |window| std::mem::take(&mut window.untold))
+            .get_mut(&call_site)
+            .map_or(0, Window::take_suppressed)
     }
 }
 
 /// Returns the call site of a warning or error. Other levels are not rate limited, because the
 /// operator chooses whether to enable them.
-fn place_of(metadata: &Metadata<'_>) -> Option<CallSite> {
+fn call_site_of(metadata: &Metadata<'_>) -> Option<CallSite> {
     if *metadata.level() > Level::WARN {
         return None;
     }
@@ -95,8 +67,8 @@ impl<S> Filter<S> for Limit {
         reason = "log rate limiting uses real time"
     )]
     fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
-        match place_of(event.metadata()) {
-            Some(place) => self.0.admit(place, Instant::now()),
+        match call_site_of(event.metadata()) {
+            Some(call_site) => self.0.admit(call_site, Instant::now()),
             None => true,
         }
     }
@@ -105,6 +77,7 @@ impl<S> Filter<S> for Limit {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log_rate_limiter::INTERVAL;
 
     #[test]
     fn a_place_says_a_few_lines_per_window_and_counts_the_rest() {
@@ -118,8 +91,9 @@ mod tests {
             repeats.admit(("a.rs", 2), start),
             "another place is not concerned"
         );
-        assert!(!repeats.admit(("a.rs", 1), start + WINDOW / 2));
-        assert!(repeats.admit(("a.rs", 1), start + WINDOW));
-        assert_eq!(repeats.windows.lock()[&("a.rs", 1)].untold, 91);
+        assert!(!repeats.admit(("a.rs", 1), start + INTERVAL / 2));
+        assert!(repeats.admit(("a.rs", 1), start + INTERVAL));
+        let mut windows = repeats.windows.lock();
+        assert_eq!(windows.get_mut(&("a.rs", 1)).unwrap().take_suppressed(), 91);
     }
 }

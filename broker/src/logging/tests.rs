@@ -34,13 +34,13 @@ fn with_logging(json: bool, levels: &LogLevels, say: impl FnOnce(&Written)) {
         true => LogFormat::Json,
         false => LogFormat::Text,
     };
-    with_shape(Shape::of(format, false, Some(7)), levels, say);
+    with_shape(LineFormat::of(format, false, Some(7)), levels, say);
 }
 
-fn with_shape(shape: Shape, levels: &LogLevels, say: impl FnOnce(&Written)) {
+fn with_shape(line_format: LineFormat, levels: &LogLevels, say: impl FnOnce(&Written)) {
     let written = Written::default();
     let writer = written.clone();
-    let (subscriber, handle) = subscriber(shape, levels.targets(), move || writer.clone());
+    let (subscriber, handle) = subscriber(line_format, levels.targets(), move || writer.clone());
     levels.apply_to(handle);
     tracing::subscriber::with_default(subscriber, || say(&written));
 }
@@ -82,8 +82,8 @@ fn a_text_line_is_for_people() {
 
 #[test]
 fn a_terminal_shows_the_time_of_day_and_no_module() {
-    let shape = Shape::of(LogFormat::Auto, true, Some(7));
-    with_shape(shape, &LogLevels::new(), |written| {
+    let line_format = LineFormat::of(LogFormat::Auto, true, Some(7));
+    with_shape(line_format, &LogLevels::new(), |written| {
         tracing::info!("the broker starts");
         let line = written.lines().remove(0);
         assert!(line.contains("the broker starts"), "{line}");
@@ -213,7 +213,7 @@ fn typing_errors_are_refused_rather_than_silently_accepted() {
 
 #[test]
 fn format_auto_is_text_on_a_terminal_only() {
-    let is_json = |format, is_terminal| Shape::of(format, is_terminal, None).json;
+    let is_json = |format, is_terminal| LineFormat::of(format, is_terminal, None).json;
     assert!(!is_json(LogFormat::Auto, true) && is_json(LogFormat::Auto, false));
     assert!(is_json(LogFormat::Json, true) && !is_json(LogFormat::Text, false));
 }
@@ -245,4 +245,9 @@ fn a_level_for_a_module_counts_where_it_is_now() {
     assert!(is_shown("ottla_server::tasks::replica_fetchers"));
     assert!(is_shown("ottla_broker::isr_and_elections"));
     assert!(!is_shown("ottla_server::net"));
+
+    // The lines about starting and stopping were never written by `ottla_broker`.
+    levels.set("ottla_broker", "debug").unwrap();
+    assert!(is_shown("ottla_server::net"));
+    assert!(!is_shown("ottla_server::node"));
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use ottla_controller::image::PartitionImage;
 use ottla_controller::{MetadataDelta, MetadataImage, QuorumState};
+use ottla_metrics::Metrics;
 use ottla_protocol::types::{BrokerId, LeaderEpoch};
 
 /// The maximum number of partitions described in one line. At level `debug`, each partition also
@@ -58,7 +59,8 @@ pub(crate) fn log_metadata(last: &MetadataImage, next: &MetadataImage, delta: &M
         log_broker(last, next, *id);
     }
     for (event, affected) in partition_events(last, next, delta) {
-        let (partitions, first) = (affected.count, affected.first.join("; "));
+        let partitions = affected.count;
+        let first = affected.first.join("; ");
         match event {
             Event::Offline => tracing::warn!(partitions, first, "offline partitions: no leader"),
             Event::UncleanElection => tracing::warn!(
@@ -76,7 +78,8 @@ pub(crate) fn log_metadata(last: &MetadataImage, next: &MetadataImage, delta: &M
 }
 
 fn log_broker(last: &MetadataImage, next: &MetadataImage, id: BrokerId) {
-    let (broker, before) = (id.0, last.brokers.get(id));
+    let broker = id.0;
+    let before = last.brokers.get(id);
     let Some(after) = next.brokers.get(id) else {
         return tracing::info!(broker, "unregistered broker");
     };
@@ -165,7 +168,9 @@ fn describe(event: Event, before: &PartitionImage, after: &PartitionImage) -> St
     match event {
         Event::Offline => format!("ISR {} ELR {}", ids(&after.isr), ids(&after.elr)),
         Event::UncleanElection | Event::LeaderChanged => {
-            let (from, to, epoch) = (before.leader.0, after.leader.0, after.leader_epoch.0);
+            let from = before.leader.0;
+            let to = after.leader.0;
+            let epoch = after.leader_epoch.0;
             format!("from {from} to {to} at leader epoch {epoch}")
         }
         Event::IsrShrank | Event::IsrExpanded => {
@@ -184,8 +189,8 @@ fn describe(event: Event, before: &PartitionImage, after: &PartitionImage) -> St
 
 /// Counts the ISR shrinks and expansions of the partitions that this broker leads in `next`.
 pub(crate) fn count_isr_changes(
-    metrics: &ottla_metrics::Metrics,
-    node_id: ottla_protocol::BrokerId,
+    metrics: &Metrics,
+    node_id: BrokerId,
     last: &MetadataImage,
     next: &MetadataImage,
     delta: &MetadataDelta,

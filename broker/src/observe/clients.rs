@@ -163,8 +163,8 @@ impl Client {
         *self.turned_away.lock() = Some(now);
     }
 
-    /// Whether such a rejection happened so recently that requests sent before the client saw it
-    /// may still arrive.
+    /// Whether a Produce request from this client was rejected for a partition not served here so
+    /// recently that requests sent before the client saw the rejection may still arrive.
     pub(crate) fn was_just_turned_away(&self, now: Instant) -> bool {
         let at = *self.turned_away.lock();
         at.is_some_and(|at| now.saturating_duration_since(at) < Duration::from_secs(1))

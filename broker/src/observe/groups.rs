@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_controller::MetadataImage;
 use ottla_coordinator::command::{
-    DescribedConsumerGroup, DescribedConsumerMember, DescribedGroup, DescribedMember, FetchOffsets,
-    ListFilter,
+    DescribedConsumerMember, DescribedGroup, DescribedMember, FetchOffsets, ListFilter,
 };
 use ottla_metrics::{GroupBounds, GroupSample, GroupsSample, OffsetSample};
 use ottla_protocol::consumer_protocol::{self, Assignment};
@@ -67,14 +66,9 @@ impl GroupSnapshot {
     }
 }
 
-enum Described {
-    Classic(DescribedGroup),
-    Consumer(DescribedConsumerGroup),
-}
-
 /// Takes a snapshot of a group. Returns `None` if the group does not exist, and an error if its
 /// coordinator is not on this broker.
-fn look(broker: &Broker, group: &str) -> Result<Option<GroupSnapshot>, ErrorCode> {
+fn snapshot(broker: &Broker, group: &str) -> Result<Option<GroupSnapshot>, ErrorCode> {
     let shard = broker.coordinators.groups.shard_for(group)?;
     let asked = FetchOffsets {
         group: group.to_owned(),
@@ -83,28 +77,22 @@ fn look(broker: &Broker, group: &str) -> Result<Option<GroupSnapshot>, ErrorCode
     };
     let coordinators = &broker.coordinators.groups;
     let fetched = coordinators.fetch_offsets(&shard, &asked).result;
-    let classic = coordinators.read(&shard, |machine| machine.describe(group));
-    let described = match classic.result {
-        Ok(classic) => Described::Classic(classic),
-        Err(_) => match coordinators.describe_consumer(&shard, group).result {
-            Ok(consumer) => Described::Consumer(consumer),
-            Err(_) => return Ok(None),
-        },
-    };
     let offsets = fetched.unwrap_or_default().into_iter();
     let offsets = offsets.filter_map(|fetched| {
         let committed = fetched.committed?;
         Some(((fetched.topic, fetched.partition), committed.offset.0))
     });
     let offsets = offsets.collect();
-    Ok(Some(match described {
-        Described::Classic(group) => of_classic(group, offsets),
-        Described::Consumer(consumer) => GroupSnapshot {
-            state: consumer.state,
-            protocol_type: CONSUMER.to_owned(),
-            members: consumer.members.into_iter().map(consumer_member).collect(),
-            offsets,
-        },
+    let classic = coordinators.read(&shard, |machine| machine.describe(group));
+    if let Ok(classic) = classic.result {
+        return Ok(Some(of_classic(classic, offsets)));
+    }
+    let consumer = coordinators.describe_consumer(&shard, group).result;
+    Ok(consumer.ok().map(|consumer| GroupSnapshot {
+        state: consumer.state,
+        protocol_type: CONSUMER.to_owned(),
+        members: consumer.members.into_iter().map(consumer_member).collect(),
+        offsets,
     }))
 }
 
@@ -161,10 +149,10 @@ pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
     let image = broker.metadata.image();
     for (_, name) in names {
         // Skip a group that has disappeared in the meantime.
-        let Ok(Some(look)) = look(broker, &name) else {
+        let Ok(Some(snapshot)) = snapshot(broker, &name) else {
             continue;
         };
-        let unowned = look.unowned(&image);
+        let unowned = snapshot.unowned(&image);
         if broker.metrics.groups.note_unowned(&name, unowned) {
             tracing::warn!(
                 group = name,
@@ -174,9 +162,9 @@ pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
             );
         }
         sample.shown.push(GroupSample {
-            members: look.members.len(),
+            members: snapshot.members.len(),
             unowned,
-            offsets: offsets(&look),
+            offsets: offsets(&snapshot),
             group: name,
         });
     }
@@ -186,9 +174,9 @@ pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
     sample
 }
 
-fn offsets(look: &GroupSnapshot) -> Vec<OffsetSample> {
-    let sampled = look.partitions().into_iter().map(|key| OffsetSample {
-        committed: look.offsets.get(&key).copied().unwrap_or(-1),
+fn offsets(snapshot: &GroupSnapshot) -> Vec<OffsetSample> {
+    let sampled = snapshot.partitions().into_iter().map(|key| OffsetSample {
+        committed: snapshot.offsets.get(&key).copied().unwrap_or(-1),
         topic: key.0,
         partition: key.1,
         lag: None,

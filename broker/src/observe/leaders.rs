@@ -64,12 +64,12 @@ pub(super) fn unread(broker: &Broker, positions: BTreeSet<Position>) -> Answers 
     let next = || responses.recv_timeout(deadline - broker.clock.now()).ok();
     let mut answers: Answers = std::iter::from_fn(next).flatten().collect();
     for position in own {
-        answers.extend(here(broker, &position).map(|unread| (position, unread)));
+        answers.extend(local_lag(broker, &position).map(|unread| (position, unread)));
     }
     answers
 }
 
-fn here(broker: &Broker, (topic, index, committed): &Position) -> Option<Unread> {
+fn local_lag(broker: &Broker, (topic, index, committed): &Position) -> Option<Unread> {
     let partition = broker.replicas.partitions.get(topic, *index)?;
     Unread::of(
         &partition,
@@ -110,7 +110,9 @@ pub(crate) fn answer(broker: &Broker, request: &ListOffsetsRequest) -> Option<Li
     let asked = asked.filter(|json| json.len() <= QUESTION_BYTES_MAX)?;
     let Question { positions } = serde_json::from_slice(asked).ok()?;
     let positions = positions.iter().take(POSITIONS_MAX);
-    let told: Vec<_> = positions.map(|position| here(broker, position)).collect();
+    let told: Vec<_> = positions
+        .map(|position| local_lag(broker, position))
+        .collect();
     Some(ListOffsetsResponse::default().with_unknown_tagged_field(LAG_TAG, json(&told)))
 }
 

@@ -4,10 +4,12 @@
 //! contacts another node or blocks on a disk, because it is needed most when those are
 //! unresponsive.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use ottla_controller::image::PartitionImage;
 use ottla_controller::raft::ReplicaState;
+use ottla_controller::record::NodeState;
 use ottla_controller::{MetadataImage, QuorumState};
 use ottla_protocol::health::{self, Kind, Problem};
 use ottla_protocol::types::BrokerId;
@@ -22,15 +24,28 @@ const VOTER_LAG_MAX: i64 = 1_000;
 
 /// Returns all problems, most severe first.
 pub fn problems(broker: &Broker) -> Vec<Problem> {
-    let (now, image) = (broker.clock.now(), broker.metadata.image());
+    let now = broker.clock.now();
+    let image = broker.metadata.image();
     let quorum = broker.controller.quorum();
     let mut own = of_metadata(broker, &quorum, now);
     own.extend(of_log_dirs(broker, now));
     own.extend(of_replicas(broker, now));
+    own.extend(voters_differ(broker, &quorum));
+    own.extend(starved_moves(broker, &image, now));
+    own.extend(health::BALANCER_STALLED.of(broker.balancer_obstacles.lock().iter().cloned()));
     let node = Some(broker.node_id.0);
     let mut all: Vec<Problem> = own.into_iter().map(|problem| problem.on(node)).collect();
     let fenced = image.brokers.iter().filter(|broker| broker.fenced);
     all.extend(health::BROKERS_FENCED.of(fenced.map(|broker| broker.id.to_string())));
+    let nodes = |is_so: fn(&NodeState) -> bool| {
+        image
+            .nodes
+            .iter()
+            .filter(move |(_, state)| is_so(state))
+            .map(|(id, _)| id.to_string())
+    };
+    all.extend(health::BROKERS_DRAINED.of(nodes(|state| state.is_drained)));
+    all.extend(health::DECOMMISSIONING.of(nodes(|state| state.is_decommissioning)));
     all.extend(voters_behind(broker, &quorum));
     all.extend(of_partitions(broker, &image));
     all.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
@@ -38,7 +53,8 @@ pub fn problems(broker: &Broker) -> Vec<Problem> {
 }
 
 fn of_metadata(broker: &Broker, quorum: &QuorumState, now: Instant) -> Vec<Problem> {
-    let (config, me) = (&broker.config.replication, broker.node_id);
+    let config = &broker.config.replication;
+    let me = broker.node_id;
     let has_lease = broker.controller.lease().holds(now);
     let is_observer = quorum.observers.iter().any(|one| one.id == me);
     let should_vote = config.voters.iter().any(|voter| voter.id == me);
@@ -68,6 +84,31 @@ fn voters_behind(broker: &Broker, quorum: &QuorumState) -> Option<Problem> {
     };
     let behind = quorum.voters.iter().filter(|voter| !keeps_up(voter));
     health::VOTERS_BEHIND.of(behind.map(|voter| voter.id.to_string()))
+}
+
+/// Reports the other nodes on which this node's `controller.quorum.voters` and the quorum disagree.
+fn voters_differ(broker: &Broker, quorum: &QuorumState) -> Option<Problem> {
+    let listed = BTreeSet::from_iter(broker.config.replication.voters.iter().map(|one| one.id));
+    let voters = BTreeSet::from_iter(quorum.voters.iter().map(|one| one.id));
+    let different = listed.symmetric_difference(&voters);
+    let different = different.filter(|id| !listed.is_empty() && **id != broker.node_id);
+    health::VOTERS_DIFFER.of(different.map(|id| {
+        let what = if voters.contains(id) {
+            "a voter, but not listed"
+        } else {
+            "listed, but not a voter"
+        };
+        format!("{id}: {what}")
+    }))
+}
+
+fn starved_moves(broker: &Broker, image: &MetadataImage, now: Instant) -> Option<Problem> {
+    let starved = broker.replicas.throttles.starved(now).into_iter();
+    health::MOVES_STARVED.of(starved.filter_map(|(topic, index, replica)| {
+        let partition = image.topics.by_name(&topic)?.partition(index)?;
+        let is_behind = out_of_sync(partition).contains(&replica);
+        is_behind.then(|| format!("{topic}-{index} on broker {replica}"))
+    }))
 }
 
 fn of_log_dirs(broker: &Broker, now: Instant) -> Vec<Problem> {
@@ -102,7 +143,8 @@ fn of_replicas(broker: &Broker, now: Instant) -> Vec<Problem> {
             IncidentKind::Quarantined => health::RECORDS_QUARANTINED,
             IncidentKind::PossibleLoss => health::POSSIBLE_DATA_LOSS,
         };
-        let (topic, index) = (&incident.topic, incident.partition);
+        let topic = &incident.topic;
+        let index = incident.partition;
         found.push((kind, format!("{topic}-{index}: {}", incident.path)));
     }
     let damaged = replicas.scrubber.damage_summaries().into_iter();
@@ -122,7 +164,7 @@ fn of_partitions(broker: &Broker, image: &MetadataImage) -> Vec<Problem> {
         let mut min_isr = None;
         let mut min_isr = || {
             *min_isr.get_or_insert_with(|| {
-                topic_config(&broker.replicas, image, &topic.name).min_insync_replicas as usize
+                topic_config(&broker.config, image, &topic.name).min_insync_replicas as usize
             })
         };
         for (index, partition) in topic.partitions.iter().enumerate() {
@@ -164,9 +206,13 @@ fn classify(
     if p.isr.len() >= p.replicas.len() {
         return None;
     }
-    let kind = match p.isr.len() < min_isr() {
-        true => health::UNDER_MIN_ISR,
-        false => health::UNDER_REPLICATED,
+    let kind = if p.isr.len() < min_isr() {
+        health::UNDER_MIN_ISR
+    } else if p.isr.len() + p.adding.len() < p.replicas.len() {
+        // As in Kafka, a new replica that is still copying does not count.
+        health::UNDER_REPLICATED
+    } else {
+        return None;
     };
     Some((kind, out_of_sync(p)))
 }

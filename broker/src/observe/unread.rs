@@ -41,7 +41,8 @@ impl Unread {
         now: Instant,
     ) -> Option<Unread> {
         let marks = partition.offsets_at_epoch(LeaderEpoch::NONE).ok()?;
-        let (start, end) = (marks.log_start_offset.0, marks.high_watermark.0);
+        let start = marks.log_start_offset.0;
+        let end = marks.high_watermark.0;
         let mut written_ms = None;
         let has_record = |from| {
             let first = times.first(partition, Offset(from), now);
@@ -73,6 +74,7 @@ fn read(partition: &Partition, offset: Offset) -> Option<PartitionRead> {
         isolation: Isolation::ReadUncommitted,
         current_leader_epoch: LeaderEpoch::NONE,
         last_fetched_epoch: LeaderEpoch::NONE,
+        allows_follower: false,
     };
     let mut warmed = None;
     for _ in 0..ATTEMPTS_MAX {
@@ -160,10 +162,7 @@ fn search(partition: &Partition, offset: Offset) -> Option<First> {
         for data in &read.data {
             let bytes = match data {
                 RecordData::Bytes(bytes) => bytes.clone(),
-                RecordData::File(range) => {
-                    let end = range.position + u64::from(range.len_bytes);
-                    read_exact_at(&*range.file, range.position..end).ok()?
-                }
+                RecordData::File(range) => read_exact_at(&*range.file, range.range()).ok()?,
             };
             let batch = RecordBatchView::parse(&bytes).ok()?;
             if batch.is_control() {

@@ -41,9 +41,10 @@ pub fn begin(
         return None;
     }
     let founded = cluster_of(MembershipState::Founded);
-    match voters.iter().min() == Some(&node) {
-        true => Some(Formation::Found(founded)),
-        false => founded.map(|cluster_id| Formation::Found(Some(cluster_id))),
+    if voters.iter().min() == Some(&node) {
+        Some(Formation::Found(founded))
+    } else {
+        founded.map(|cluster_id| Formation::Found(Some(cluster_id)))
     }
 }
 
@@ -70,6 +71,8 @@ mod tests {
                 heartbeat: None,
                 log_end: None,
                 version: Version::current(),
+                settings: None,
+                voter_addresses: Vec::new(),
             };
             (node, greeting)
         };

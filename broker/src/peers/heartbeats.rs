@@ -10,13 +10,13 @@
 //! session timeout or until a majority reports the broker as missing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_controller::decide::{DiskTrouble, DiskTroubles};
 use ottla_protocol::types::BrokerId;
+use ottla_replica::disk_health::DiskHealth;
 use ottla_replica::lease::Lease;
-use ottla_replica::manager::ReplicaManager;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -64,7 +64,7 @@ pub(crate) struct QuorumView {
 struct Peer {
     incarnation: Uuid,
     heard_at: Instant,
-    said: Heartbeat,
+    heartbeat: Heartbeat,
 }
 
 struct State {
@@ -86,19 +86,25 @@ pub struct Heartbeats {
     session: Duration,
     began: Instant,
     lease: Arc<Lease>,
-    replicas: OnceLock<Weak<ReplicaManager>>,
+    pub(crate) disks: DiskHealth,
     state: Mutex<State>,
 }
 
 impl Heartbeats {
-    pub(crate) fn new(me: BrokerId, incarnation: Uuid, session: Duration, now: Instant) -> Self {
+    pub(crate) fn new(
+        me: BrokerId,
+        incarnation: Uuid,
+        session: Duration,
+        disks: DiskHealth,
+        now: Instant,
+    ) -> Self {
         Heartbeats {
             me,
             incarnation,
             session,
             began: now,
             lease: Arc::default(),
-            replicas: OnceLock::new(),
+            disks,
             state: Mutex::new(State {
                 quorum_view: QuorumView::default(),
                 leadership_since: now,
@@ -114,11 +120,6 @@ impl Heartbeats {
         &self.lease
     }
 
-    /// Makes heartbeats report the disk problems of this replica manager.
-    pub(crate) fn watch_disks(&self, replicas: &Arc<ReplicaManager>) {
-        let _ = self.replicas.set(Arc::downgrade(replicas));
-    }
-
     /// Records that the controller has completed all its disk writes.
     pub(crate) fn note_progress(&self, now: Instant) {
         self.state.lock().progress_at = now;
@@ -126,17 +127,8 @@ impl Heartbeats {
 
     /// Whether this node is unable to write its metadata log.
     pub(crate) fn is_stalled(&self, now: Instant) -> bool {
-        let hangs = |replicas: Arc<ReplicaManager>| {
-            let mut dirs = replicas.log_dirs.iter();
-            dirs.any(|dir| dir.has_metadata() && dir.watchdog.has_expired(now))
-        };
         let progress_at = self.state.lock().progress_at;
-        now > progress_at + STALL_TIMEOUT
-            || self
-                .replicas
-                .get()
-                .and_then(Weak::upgrade)
-                .is_some_and(hangs)
+        now > progress_at + STALL_TIMEOUT || self.disks.is_metadata_stalled(now)
     }
 
     /// Returns this node's disk problems. A stalled node first suspends its lease and then reports
@@ -144,13 +136,14 @@ impl Heartbeats {
     fn own_trouble(&self, now: Instant) -> Option<DiskTrouble> {
         let is_stalled = self.is_stalled(now);
         self.lease.set_stalled(is_stalled);
-        let trouble = match is_stalled {
-            true => DiskTrouble {
+        let trouble = if is_stalled {
+            DiskTrouble {
                 metadata: true,
                 all: true,
                 ..DiskTrouble::default()
-            },
-            false => self.replicas.get()?.upgrade()?.disk_trouble(now),
+            }
+        } else {
+            self.disks.trouble(now)
         };
         Some(trouble).filter(|trouble| *trouble != DiskTrouble::default())
     }
@@ -160,14 +153,15 @@ impl Heartbeats {
         let own = self.own_trouble(now).map(|trouble| (self.me, trouble));
         let state = self.state.lock();
         let peers = state.peers.iter();
-        let heard = peers.filter(|(_, peer)| !self.is_over(peer.heard_at, now));
-        let others = heard.filter_map(|(id, peer)| Some((*id, peer.said.trouble.clone()?)));
+        let heard = peers.filter(|(_, peer)| !self.has_timed_out(peer.heard_at, now));
+        let others = heard.filter_map(|(id, peer)| Some((*id, peer.heartbeat.trouble.clone()?)));
         DiskTroubles(others.chain(own).collect())
     }
 
     /// Whether a heartbeat from `node` was received within the session timeout.
-    pub(crate) fn hears(&self, node: BrokerId, now: Instant) -> bool {
-        self.heard_at(node).is_some_and(|at| !self.is_over(at, now))
+    pub(crate) fn has_session(&self, node: BrokerId, now: Instant) -> bool {
+        self.heard_at(node)
+            .is_some_and(|at| !self.has_timed_out(at, now))
     }
 
     /// Builds the heartbeat for `to`, which is `None` for a peer that has not identified itself
@@ -177,12 +171,12 @@ impl Heartbeats {
         let state = self.state.lock();
         let peer = to.and_then(|to| state.peers.get(&to));
         let peers = state.peers.iter();
-        let missed = peers.filter(|(_, peer)| self.is_over(peer.heard_at, now));
+        let missed = peers.filter(|(_, peer)| self.has_timed_out(peer.heard_at, now));
         Heartbeat {
             sent_ms: now.saturating_duration_since(self.began).as_millis() as u64,
             term: state.quorum_view.term,
             leader: state.quorum_view.leader,
-            echo: peer.map(|peer| (peer.incarnation, peer.said.sent_ms)),
+            echo: peer.map(|peer| (peer.incarnation, peer.heartbeat.sent_ms)),
             grants: to.is_some_and(|to| state.grants(to)),
             misses: missed.map(|(node, _)| *node).collect(),
             // The first message on a connection must be small.
@@ -194,8 +188,9 @@ impl Heartbeats {
     /// waiting for a reply.
     pub(crate) fn heard(
         &self,
-        (node, incarnation): (BrokerId, Uuid),
-        said: Heartbeat,
+        node: BrokerId,
+        incarnation: Uuid,
+        heartbeat: Heartbeat,
         now: Instant,
     ) -> bool {
         let mut state = self.state.lock();
@@ -204,11 +199,11 @@ impl Heartbeats {
         let is_first = before.is_none();
         // Ignore reordered heartbeats: two voters have two connections between them, and one may be
         // slower.
-        if before.is_none_or(|before| before.said.sent_ms <= said.sent_ms) {
+        if before.is_none_or(|before| before.heartbeat.sent_ms <= heartbeat.sent_ms) {
             let peer = Peer {
                 incarnation,
                 heard_at: now,
-                said,
+                heartbeat,
             };
             state.peers.insert(node, peer);
             self.renew(&mut state, now);
@@ -238,8 +233,8 @@ impl Heartbeats {
     }
 
     /// On the quorum leader, decides whether to propose fencing `broker` now. If so, the broker
-    /// gets no lease until [`Heartbeats::judged`] is called. Silence before `awake_since` does not
-    /// count, because heartbeats from that time may not have been read yet.
+    /// gets no lease until [`Heartbeats::end_fencing`] is called. Silence before `awake_since`
+    /// does not count, because heartbeats from that time may not have been read yet.
     pub(crate) fn begin_fencing(
         &self,
         broker: BrokerId,
@@ -251,13 +246,14 @@ impl Heartbeats {
         let heard_at = state.peers.get(&broker).map(|peer| peer.heard_at);
         let heard_at = heard_at.unwrap_or(state.leadership_since).max(awake_since);
         let misses = |voter: &&BrokerId| {
-            let said = state.peers.get(voter).map(|peer| &peer.said);
-            let said = said.filter(|said| said.term >= state.quorum_view.term);
-            **voter == self.me || said.is_some_and(|said| said.misses.contains(&broker))
+            let heartbeat = state.peers.get(voter).map(|peer| &peer.heartbeat);
+            let heartbeat = heartbeat.filter(|heartbeat| heartbeat.term >= state.quorum_view.term);
+            **voter == self.me
+                || heartbeat.is_some_and(|heartbeat| heartbeat.misses.contains(&broker))
         };
         let voters = &state.quorum_view.voters;
-        let is_silent = self.is_over(heard_at, now)
-            && (self.is_over(state.leadership_since, now)
+        let is_silent = self.has_timed_out(heard_at, now)
+            && (self.has_timed_out(state.leadership_since, now)
                 || voters.iter().filter(misses).count() > voters.len() / 2);
         state.quorum_view.leader == Some(self.me)
             && (has_ended || is_silent)
@@ -266,12 +262,12 @@ impl Heartbeats {
 
     /// Clears a pending fence once the proposal is decided. The quorum state then shows whether the
     /// broker is fenced.
-    pub(crate) fn judged(&self, broker: BrokerId) {
+    pub(crate) fn end_fencing(&self, broker: BrokerId) {
         self.state.lock().pending_fences.remove(&broker);
     }
 
     /// Whether the session timeout has elapsed since `began`.
-    fn is_over(&self, began: Instant, now: Instant) -> bool {
+    fn has_timed_out(&self, began: Instant, now: Instant) -> bool {
         now.saturating_duration_since(began) > self.session
     }
 
@@ -296,10 +292,10 @@ impl Heartbeats {
             if *voter == self.me {
                 return Some((state.quorum_view.term, state.grants(self.me), now));
             }
-            let said = &state.peers.get(voter)?.said;
-            let (_, sent_ms) = said.echo.filter(|echo| echo.0 == self.incarnation)?;
+            let heartbeat = &state.peers.get(voter)?.heartbeat;
+            let (_, sent_ms) = heartbeat.echo.filter(|echo| echo.0 == self.incarnation)?;
             let sent = self.began.checked_add(Duration::from_millis(sent_ms))?;
-            Some((said.term, said.grants, sent.min(now)))
+            Some((heartbeat.term, heartbeat.grants, sent.min(now)))
         };
         let answers: Vec<_> = state.quorum_view.voters.iter().filter_map(answer).collect();
         let (term, _, granted) = answers.iter().filter(|(_, grants, _)| *grants).max()?;

@@ -3,6 +3,8 @@
 //! that released versions send.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use ottla_controller::raft::QuorumSettings;
+use ottla_controller::record::ControllerAddress;
 use ottla_controller::version::{Level, OTTLA_VERSION, Version};
 use ottla_controller::{Command, CommandReply, LogEnd, QuorumState};
 use ottla_protocol::types::{BrokerId, Offset};
@@ -12,7 +14,7 @@ use uuid::Uuid;
 use super::heartbeats::Heartbeat;
 
 const RAFT: u8 = 1;
-const WORD: u8 = 2;
+const PEER_MESSAGE: u8 = 2;
 /// The maximum frame size. Metadata snapshots are the largest frames.
 const FRAME_BYTES_MAX: usize = 1 << 30;
 /// The maximum frame size until a peer has sent its first `Greeting`.
@@ -25,7 +27,7 @@ pub enum MembershipState {
     Starting,
     /// The node has no metadata and is waiting to form or join a quorum.
     Empty,
-    /// The node has formed a quorum in which nothing has happened yet.
+    /// The node has helped to form a new quorum, which has not written anything yet.
     Founded,
     Member,
 }
@@ -55,6 +57,12 @@ pub struct Greeting {
     pub log_end: Option<LogEnd>,
     #[serde(default = "Version::unannounced")]
     pub version: Version,
+    /// Absent from nodes of release 46b5426, which also ignore it.
+    #[serde(default)]
+    pub settings: Option<QuorumSettings>,
+    /// The addresses of the voters that the node knows from its metadata.
+    #[serde(default)]
+    pub voter_addresses: Vec<(BrokerId, ControllerAddress)>,
 }
 
 impl Greeting {
@@ -109,16 +117,16 @@ pub enum Frame {
 
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    #[error("it does not speak the protocol of controllers")]
+    #[error("the peer does not use the controller protocol")]
     WrongProtocol,
-    #[error("it sent a message that this release cannot parse: {0}")]
+    #[error("the peer sent a message that this release cannot parse: {0}")]
     Unknown(#[from] serde_json::Error),
 }
 
 impl PeerMessage {
     pub fn frame(&self) -> Bytes {
         // Serialization cannot fail, because all map keys are strings.
-        frame(WORD, &serde_json::to_vec(self).unwrap_or_default())
+        frame(PEER_MESSAGE, &serde_json::to_vec(self).unwrap_or_default())
     }
 }
 
@@ -140,9 +148,10 @@ pub fn next_frame(input: &mut BytesMut, has_greeted: bool) -> Result<Option<Fram
         return Ok(None);
     };
     let length = u32::from_be_bytes(*length) as usize;
-    let most = match has_greeted {
-        true => FRAME_BYTES_MAX,
-        false => GREETING_BYTES_MAX,
+    let most = if has_greeted {
+        FRAME_BYTES_MAX
+    } else {
+        GREETING_BYTES_MAX
     };
     if length == 0 || length > most {
         return Err(FrameError::WrongProtocol);
@@ -153,10 +162,10 @@ pub fn next_frame(input: &mut BytesMut, has_greeted: bool) -> Result<Option<Fram
     let frame = input.split_to(4 + length);
     let body = &frame[5..];
     Ok(Some(match (frame[4], has_greeted) {
-        (WORD, false) => Frame::PeerMessage(serde_json::from_slice(body)?),
+        (PEER_MESSAGE, false) => Frame::PeerMessage(serde_json::from_slice(body)?),
         (_, false) => return Err(FrameError::WrongProtocol),
         (RAFT, true) => Frame::Raft(body.to_vec()),
-        (WORD, true) => match serde_json::from_slice(body) {
+        (PEER_MESSAGE, true) => match serde_json::from_slice(body) {
             Ok(word) => Frame::PeerMessage(word),
             Err(_) => Frame::Unknown(serde_json::from_slice(body).unwrap_or(Unknown::Other)),
         },
@@ -187,6 +196,8 @@ mod tests {
             heartbeat: None,
             log_end: None,
             version: Version::current(),
+            settings: None,
+            voter_addresses: Vec::new(),
         };
         let sent = [
             PeerMessage::Greeting(Box::new(greeting.clone())).frame(),

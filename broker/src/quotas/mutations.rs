@@ -37,15 +37,18 @@ impl RequestContext<'_> {
             return self.submit(command, timeout_ms, translate);
         };
         let key = match command {
-            Command::CreateTopics(_) => CreateTopicsRequest::KEY,
-            Command::DeleteTopics { .. } => DeleteTopicsRequest::KEY,
+            Command::CreateTopics(_) | Command::UndeleteTopic { .. } => CreateTopicsRequest::KEY,
+            Command::DeleteTopics { .. }
+            | Command::HideTopics { .. }
+            | Command::PurgeTopic { .. } => DeleteTopicsRequest::KEY,
             _ => CreatePartitionsRequest::KEY,
         };
         let may_refuse = refused_from(key).is_some_and(|from| self.version >= from);
         if may_refuse && !spend(self.broker, &limit, 0.0, self.now).is_zero() {
             return Reply::Now(translate(Ok(CommandReply::Refused(Refusal::Throttled))));
         }
-        let (broker, before) = (Arc::downgrade(self.broker), self.broker.metadata.image());
+        let broker = Arc::downgrade(self.broker);
+        let before = self.broker.metadata.image();
         let count = move |reply: &CommandReply| {
             if let Some(broker) = broker.upgrade() {
                 let partitions = mutated(reply, &before, &broker.metadata.image());

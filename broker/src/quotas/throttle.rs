@@ -26,8 +26,8 @@ const BETWEEN_BROKERS_FROM: i16 = 4;
 #[derive(Default)]
 pub(crate) struct Throttle {
     muted_until: Option<Instant>,
-    /// The request time quota that is charged for work on this connection: that of the sender of
-    /// its last request.
+    /// The request time quota to which work on this connection is charged. It is the quota of the
+    /// user and client id of the last request.
     time: Option<Box<Limit>>,
 }
 
@@ -58,7 +58,9 @@ impl Throttle {
     }
 
     fn meter(&mut self, caller: &Caller<'_>, frame: &[u8]) -> Option<Box<Meter>> {
-        let (broker, client, now) = (caller.broker, caller.client, caller.now);
+        let broker = caller.broker;
+        let client = caller.client;
+        let now = caller.now;
         let (key, version, _) = RequestHeader::peek_key_version(frame).ok()?;
         api::find(key).filter(|api| api.serve.contains(version))?;
         let (header, body_start) =
@@ -66,8 +68,10 @@ impl Throttle {
         if is_exempt(key, version, &frame[body_start..]) {
             return None;
         }
-        let (image, identity) = (broker.metadata.image(), client.identity());
-        let (user, client_id) = (identity.principal.name(), header.client_id.unwrap_or(""));
+        let image = broker.metadata.image();
+        let identity = client.identity();
+        let user = identity.principal.name();
+        let client_id = header.client_id.unwrap_or("");
         let of = |kind| image.quotas.of_client(kind, user, client_id);
         let time = of(Kind::RequestTime);
         self.charge(broker, time.as_ref(), 0, now);

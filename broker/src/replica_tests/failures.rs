@@ -54,6 +54,7 @@ fn readable(test: &TestBroker, topic: &str, partition: i32) -> Result<u64, Parti
         isolation: Isolation::ReadUncommitted,
         current_leader_epoch: ottla_protocol::types::LeaderEpoch::NONE,
         last_fetched_epoch: ottla_protocol::types::LeaderEpoch::NONE,
+        allows_follower: false,
     };
     Ok(partition.read(&from)?.size_bytes)
 }

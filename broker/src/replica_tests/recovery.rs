@@ -156,6 +156,7 @@ fn who_read_an_end_that_a_power_cut_took_is_told_where_the_log_ended() {
         isolation: Isolation::ReadUncommitted,
         current_leader_epoch: LeaderEpoch::NONE,
         last_fetched_epoch: LeaderEpoch(0),
+        allows_follower: false,
     });
     assert_eq!(read.unwrap().diverging, Some((LeaderEpoch(0), Offset(2))));
 }

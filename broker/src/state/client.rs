@@ -12,7 +12,8 @@ use ottla_state::{Brokers, StateError, TopicLayout};
 use super::States;
 use crate::inter_broker::Channel;
 
-/// Its calls block, so only a background task may use it.
+/// Sends the queries of a cluster-wide state read. Its calls block, so only a background task may
+/// use it.
 pub(crate) struct ClusterClient<'a> {
     states: &'a States,
     executor: &'a dyn Executor,

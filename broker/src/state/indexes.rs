@@ -13,11 +13,11 @@ use ottla_state_engine::partition::Index;
 use ottla_storage::image::{Change, ImageError, StateStore, StateStoreHome};
 use parking_lot::{Mutex, RwLock};
 
-use super::{States, at_desk};
+use super::{States, with_context};
 
 pub(super) const AFTER_FAILURE: Duration = Duration::from_secs(60);
-/// The name of the image whose keys list the other images. It is needed because a topic may be
-/// deleted while the broker is down.
+/// The name of the state store image whose keys list all index images. The list is needed because a
+/// topic may be deleted while the broker is down.
 const CATALOGUE: &str = "catalogue";
 
 pub(super) struct Indexes {
@@ -27,7 +27,7 @@ pub(super) struct Indexes {
     open: RwLock<BTreeMap<String, Index>>,
     /// The time until which each failed index is paused, because every attempt would reread the log
     /// up to the corrupt data.
-    resting: Mutex<BTreeMap<String, Instant>>,
+    paused_until: Mutex<BTreeMap<String, Instant>>,
 }
 
 /// A partition with the partition count of its topic.
@@ -39,7 +39,7 @@ impl Indexes {
             home,
             store: Mutex::default(),
             open: RwLock::default(),
-            resting: Mutex::default(),
+            paused_until: Mutex::default(),
         }
     }
 
@@ -60,7 +60,7 @@ impl Indexes {
     pub(super) fn destroy(&self) {
         self.close();
         if let Some(Err(error)) = self.home.as_deref().map(StateStoreHome::destroy) {
-            tracing::warn!(%error, "the indexes of keys cannot be removed");
+            tracing::warn!(%error, "could not delete the key indexes");
         }
     }
 
@@ -83,12 +83,14 @@ impl Indexes {
         if !self.open.read().keys().eq(wanted.keys()) {
             self.open_only(&**store, &wanted)?;
         }
-        let mut resting = self.resting.lock();
-        resting.retain(|_, until| *until > states.clock.now());
-        wanted.retain(|name, _| !resting.contains_key(name));
+        let mut paused_until = self.paused_until.lock();
+        paused_until.retain(|_, until| *until > states.clock.now());
+        wanted.retain(|name, _| !paused_until.contains_key(name));
         for (name, (partition, count)) in wanted {
             let turn = |index: &Index| {
-                at_desk(states, partition, watch, |desk| index.follow(desk, *count))
+                with_context(states, partition, watch, |context| {
+                    index.follow(context, *count)
+                })
             };
             match self.with(partition, turn) {
                 Some(Err(Refusal::NoShortcut)) => {
@@ -98,8 +100,12 @@ impl Indexes {
                 }
                 Some(Err(error @ Refusal::BadIndex(_))) => return Err(error),
                 Some(Err(error @ Refusal::Failed(_))) => {
-                    tracing::warn!(?partition, %error, "the index of keys falls behind");
-                    resting.insert(name, states.clock.now() + AFTER_FAILURE);
+                    tracing::warn!(
+                        ?partition,
+                        %error,
+                        "could not update the key index; it is paused and will lag behind the log"
+                    );
+                    paused_until.insert(name, states.clock.now() + AFTER_FAILURE);
                 }
                 Some(_) | None => {}
             }

@@ -1,8 +1,9 @@
 //! The queue of state queries. A request is answered when its job is done or, after a short wait,
 //! with a ticket for polling again. A job that is no longer polled is cancelled.
 //!
-//! Separate lanes keep short queries from waiting behind long ones. Within a lane, jobs are served
-//! round-robin, one query at a time. This module creates no threads.
+//! Each class of query has its own queue, called a lane, so that short queries do not wait behind
+//! long ones. Within a lane, jobs are served round-robin, one query at a time. This module creates
+//! no threads.
 
 use ottla_replica::task::{Executor, Notifier};
 use std::collections::{BTreeMap, VecDeque};
@@ -31,7 +32,7 @@ pub(crate) enum Lane {
     Search,
     /// Queries that read a log into a table of keys.
     Pass,
-    /// Queries that wait for the other lanes of all brokers. Used only with an authorizer.
+    /// Queries that wait for further queries on all brokers. Used only with an authorizer.
     Cluster,
     /// Queries that wait for the archive's store, if there is an archive.
     Archive,
@@ -66,9 +67,9 @@ impl Lane {
 #[derive(Default)]
 pub(crate) struct Jobs {
     inner: Mutex<Inner>,
-    /// They wake the threads of each lane.
+    /// For each lane, the notifier that wakes its threads.
     pub(super) lanes: [Arc<Notifier>; Lane::ALL.len()],
-    /// Wakes the thread that makes passes while no records are appended.
+    /// Wakes the extra thread that serves `Lane::Pass` while no records are being appended.
     pub(super) spare: Arc<Notifier>,
     /// Wakes the snapshot task, which also removes abandoned jobs.
     pub(super) reaper: Arc<Notifier>,
@@ -133,10 +134,13 @@ impl Inner {
         let size_bytes = answer.as_ref().map_or(0, Answer::size_bytes);
         if size_bytes > HELD_BYTES_MAX {
             answer = Err(Refusal::Failed(
-                "its state has too many keys for one answer; ask by prefix".to_owned(),
+                "the partition's state has too many keys for one response; query it by key prefix"
+                    .to_owned(),
             ));
         } else if held_bytes + size_bytes > HELD_BYTES_MAX {
-            answer = Err(not_now("the broker holds too many answers"));
+            answer = Err(not_now(
+                "the broker holds too many query results that have not been fetched",
+            ));
         } else {
             job.held_bytes += size_bytes;
         }
@@ -195,7 +199,7 @@ impl Jobs {
         let mut inner = self.inner.lock();
         if inner.by_ticket.len() >= JOBS_MAX {
             return Err(not_now(format!(
-                "{JOBS_MAX} others wait for states already"
+                "{JOBS_MAX} other state queries are already waiting"
             )));
         }
         let job = Job {
@@ -226,7 +230,7 @@ impl Jobs {
         }
         match inner.by_ticket.remove(&ticket) {
             Some(job) => query::Reply::Done(job.answers.into_values().collect()),
-            None => query::Reply::Refused(not_now("the broker has ended the work")),
+            None => query::Reply::Refused(not_now("the broker cancelled the query")),
         }
     }
 
@@ -244,9 +248,12 @@ impl Jobs {
             job.is_wanted(states.clock.now()) && !executor.is_stopping()
         };
         let slower = Lane::of(&question.ask);
-        let work = || match lane == slower {
-            true => Some(by_log(states, &question, &watch, Some(executor))),
-            false => by_index(states, &question, &watch),
+        let work = || {
+            if lane == slower {
+                Some(by_log(states, &question, &watch, Some(executor)))
+            } else {
+                by_index(states, &question, &watch)
+            }
         };
         let defect = || {
             Some(Err(Refusal::Failed(

@@ -12,23 +12,23 @@ use ottla_state::Refusal;
 use ottla_state_engine::partition::QueryContext;
 
 use super::indexes::{AFTER_FAILURE, Wanted};
-use super::{States, at_desk};
+use super::{States, with_context};
 
 /// How often to check for due snapshots and abandoned jobs.
-const LOOK: Duration = Duration::from_secs(1);
-const INDEX_TURN: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const INDEX_INTERVAL: Duration = Duration::from_millis(100);
 /// How often every partition's directory is checked for expired snapshots. An idle task also sleeps
 /// this long, and is woken by new metadata or new jobs.
-const EXPIRY_TURN: Duration = Duration::from_secs(300);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The partitions that have a particular configuration, recomputed when the metadata changes.
 #[derive(Default)]
-struct Chosen {
+struct Selection {
     seen: Option<u64>,
     partitions: Vec<Wanted>,
 }
 
-impl Chosen {
+impl Selection {
     /// Recomputes the partitions if the metadata has changed, and returns whether it did.
     fn refresh(&mut self, states: &States, wants: fn(&TopicConfig) -> bool) -> bool {
         let applied = states.metadata.applied();
@@ -52,9 +52,9 @@ impl Chosen {
 pub(crate) struct IndexMaintainer {
     states: Arc<States>,
     notifier: Arc<Notifier>,
-    chosen: Chosen,
+    selection: Selection,
     /// The end of the backoff after a failure. New metadata does not shorten it.
-    rests_until: Option<Instant>,
+    retry_at: Option<Instant>,
 }
 
 impl Task for IndexMaintainer {
@@ -75,41 +75,45 @@ impl IndexMaintainer {
         IndexMaintainer {
             states,
             notifier,
-            chosen: Chosen::default(),
-            rests_until: None,
+            selection: Selection::default(),
+            retry_at: None,
         }
     }
 
-    /// Runs one round and returns how long to wait before the next.
+    /// Updates the key indexes and returns how long to wait before the next update.
     pub(super) fn update(&mut self, executor: &dyn Executor) -> Duration {
         let states = &*self.states;
         let watch = |_| !executor.is_stopping();
-        let (indexes, now) = (&states.indexes, states.clock.now());
-        if let Some(until) = self.rests_until.filter(|until| *until > now) {
+        let indexes = &states.indexes;
+        let now = states.clock.now();
+        if let Some(until) = self.retry_at.filter(|until| *until > now) {
             return until - now;
         }
-        let is_news = self.chosen.refresh(states, |topic| topic.state_index);
-        if self.chosen.partitions.is_empty() {
-            if is_news {
+        let has_changed = self.selection.refresh(states, |topic| topic.state_index);
+        if self.selection.partitions.is_empty() {
+            if has_changed {
                 indexes.destroy();
             }
-            return EXPIRY_TURN;
+            return EXPIRY_INTERVAL;
         }
-        let Err(error) = indexes.follow(states, &self.chosen.partitions, &watch) else {
-            return INDEX_TURN;
+        let Err(error) = indexes.follow(states, &self.selection.partitions, &watch) else {
+            return INDEX_INTERVAL;
         };
-        tracing::warn!(%error, "keys are looked for in the logs until their indexes are made anew");
+        tracing::warn!(
+            %error,
+            "the key indexes failed; lookups scan the logs until the indexes are rebuilt"
+        );
         indexes.destroy();
-        self.rests_until = Some(states.clock.now() + AFTER_FAILURE);
+        self.retry_at = Some(states.clock.now() + AFTER_FAILURE);
         AFTER_FAILURE
     }
 }
 
 pub(crate) struct SnapshotScheduler {
     states: Arc<States>,
-    chosen: Chosen,
+    selection: Selection,
     /// The time of each partition's last snapshot or attempt.
-    turns_ms: BTreeMap<(TopicId, i32), i64>,
+    last_snapshots_ms: BTreeMap<(TopicId, i32), i64>,
     expired_at: Option<Instant>,
 }
 
@@ -129,54 +133,58 @@ impl SnapshotScheduler {
         states.metadata.subscribe(Arc::clone(&states.jobs.reaper));
         SnapshotScheduler {
             states,
-            chosen: Chosen::default(),
-            turns_ms: BTreeMap::new(),
+            selection: Selection::default(),
+            last_snapshots_ms: BTreeMap::new(),
             expired_at: None,
         }
     }
 
-    /// Runs one round and returns how long to wait before the next.
+    /// Takes the snapshots that are due, deletes expired ones, and returns how long to wait before
+    /// the next check.
     pub(super) fn update(&mut self, executor: &dyn Executor) -> Duration {
         let states = &*self.states;
         let watch = |_| !executor.is_stopping();
         let now = states.clock.now();
         states.jobs.forget_abandoned(now);
         if self
-            .chosen
+            .selection
             .refresh(states, |topic| topic.state_snapshot_interval_ms > 0)
         {
-            let chosen = self.chosen.partitions.iter();
-            let ids: BTreeSet<_> = chosen.map(|(one, _)| (one.topic_id, one.index)).collect();
-            self.turns_ms.retain(|id, _| ids.contains(id));
+            let selection = self.selection.partitions.iter();
+            let ids: BTreeSet<_> = selection
+                .map(|(one, _)| (one.topic_id, one.index))
+                .collect();
+            self.last_snapshots_ms.retain(|id, _| ids.contains(id));
         }
-        for (partition, count) in &self.chosen.partitions {
+        for (partition, count) in &self.selection.partitions {
             let now_ms = states.clock.wall_ms();
             let due_ms = now_ms.saturating_sub(partition.config().state_snapshot_interval_ms);
-            let turn_ms = self
-                .turns_ms
+            let last_ms = self
+                .last_snapshots_ms
                 .entry((partition.topic_id, partition.index))
                 .or_insert(i64::MIN);
-            if *turn_ms > due_ms {
+            if *last_ms > due_ms {
                 continue;
             }
-            match at_desk(states, partition, &watch, |desk| {
-                take_if_due(desk, due_ms, *count)
+            match with_context(states, partition, &watch, |context| {
+                take_if_due(context, due_ms, *count)
             }) {
-                Ok(recent_ms) => *turn_ms = recent_ms.unwrap_or(now_ms),
+                Ok(recent_ms) => *last_ms = recent_ms.unwrap_or(now_ms),
                 Err(Refusal::NotNow(_)) => {}
                 Err(error) => {
-                    tracing::warn!(?partition, %error, "no snapshot of the state was taken");
-                    *turn_ms = now_ms;
+                    tracing::warn!(?partition, %error, "could not take a state snapshot");
+                    *last_ms = now_ms;
                 }
             }
         }
-        if now >= *self.expired_at.get_or_insert(now) + EXPIRY_TURN {
+        if now >= *self.expired_at.get_or_insert(now) + EXPIRY_INTERVAL {
             self.expired_at = Some(now);
             expire_all(states);
         }
-        match self.chosen.partitions.is_empty() && states.jobs.count() == 0 {
-            true => EXPIRY_TURN,
-            false => LOOK,
+        if self.selection.partitions.is_empty() && states.jobs.count() == 0 {
+            EXPIRY_INTERVAL
+        } else {
+            CHECK_INTERVAL
         }
     }
 }
@@ -184,24 +192,33 @@ impl SnapshotScheduler {
 /// Takes a snapshot unless a recent enough one exists, in which case it returns that snapshot's
 /// time.
 fn take_if_due(
-    desk: &QueryContext<'_>,
+    context: &QueryContext<'_>,
     due_ms: i64,
     partition_count: i32,
 ) -> Result<Option<i64>, Refusal> {
-    match desk.snapshots.expire(desk.replica, desk.expiry)?.pop() {
+    match context
+        .snapshots
+        .expire(context.replica, context.expiry)?
+        .pop()
+    {
         Some(newest) if newest.taken_ms > due_ms => Ok(Some(newest.taken_ms)),
-        _ => desk.snapshots.take(desk, partition_count).map(|_| None),
+        _ => context
+            .snapshots
+            .take(context, partition_count)
+            .map(|_| None),
     }
 }
 
 fn expire_all(states: &States) {
     states.snapshots.close_all();
     for partition in states.partitions.all() {
-        let expire = |desk: &QueryContext<'_>| desk.snapshots.expire(desk.replica, desk.expiry);
+        let expire =
+            |context: &QueryContext<'_>| context.snapshots.expire(context.replica, context.expiry);
         if !partition.is_offline()
-            && let Err(error @ Refusal::Failed(_)) = at_desk(states, &partition, &|_| true, expire)
+            && let Err(error @ Refusal::Failed(_)) =
+                with_context(states, &partition, &|_| true, expire)
         {
-            tracing::warn!(?partition, %error, "old snapshots of the state were not removed");
+            tracing::warn!(?partition, %error, "could not delete expired state snapshots");
         }
     }
 }

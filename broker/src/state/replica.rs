@@ -29,9 +29,10 @@ pub(super) struct Hosted<'a> {
     pub(super) watch: Watch<'a>,
     /// Keeps the last memory mapping alive for the next read.
     pub(super) last_view: Cell<Bytes>,
-    /// The log start offset from which the query reads, and the time at which it was last pinned.
+    /// The log start offset that the query has pinned so that retention keeps its records, and the
+    /// time at which the pin was last renewed.
     pub(super) pinned: Cell<Option<(Offset, i64)>>,
-    pub(super) courtesy: YieldPolicy,
+    pub(super) yield_policy: YieldPolicy,
 }
 
 impl Source for Hosted<'_> {
@@ -43,6 +44,7 @@ impl Source for Hosted<'_> {
             isolation: Isolation::State,
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
+            allows_follower: false,
         };
         if let Some((start, at_ms)) = self.pinned.get()
             && at_ms.abs_diff(self.states.clock.wall_ms()) > 1_000
@@ -73,10 +75,11 @@ impl Source for Hosted<'_> {
     }
 
     fn reached(&self, offset: i64) -> Result<(), Refusal> {
-        self.courtesy.let_others_run(&*self.states.clock);
-        match (self.watch)(offset) {
-            true => Ok(()),
-            false => Err(not_now("the broker has ended the work")),
+        self.yield_policy.let_others_run(&*self.states.clock);
+        if (self.watch)(offset) {
+            Ok(())
+        } else {
+            Err(not_now("the broker cancelled the query"))
         }
     }
 
@@ -98,8 +101,8 @@ impl Replica for Hosted<'_> {
     }
 
     fn bounds(&self) -> Result<Bounds, Refusal> {
-        // Read the window after the log start offset, because the window advances before the log
-        // start offset does.
+        // Read the state window after the log start offset, because the window advances before the
+        // log start offset does.
         let marks = self.partition.marks().map_err(refusal)?;
         let history = self
             .partition
@@ -146,9 +149,12 @@ impl Replica for Hosted<'_> {
             .partition
             .offsets_at_epoch(LeaderEpoch::NONE)
             .map_err(refusal)?;
-        match marks.high_watermark >= marks.epoch_start_offset {
-            true => Ok(()),
-            false => Err(not_now("its new leader does not know the end yet")),
+        if marks.high_watermark >= marks.epoch_start_offset {
+            Ok(())
+        } else {
+            Err(not_now(
+                "the partition's new leader does not know the high watermark yet",
+            ))
         }
     }
 
@@ -211,10 +217,13 @@ fn refusal(error: PartitionError) -> Refusal {
             offset,
             log_end_offset,
             ..
-        }) => match offset > log_end_offset {
-            true => Refusal::Truncated,
-            false => Refusal::Removed,
-        },
+        }) => {
+            if offset > log_end_offset {
+                Refusal::Truncated
+            } else {
+                Refusal::Removed
+            }
+        }
         PartitionError::Read(_) | PartitionError::Log(_) => Refusal::Failed(error.to_string()),
         _ => not_now(error),
     }

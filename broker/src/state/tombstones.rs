@@ -5,7 +5,7 @@
 //! not been cleared for removal. For the cleaner it runs at most twice per `delete.retention.ms`,
 //! which is often enough that no tombstone expires late.
 
-use ottla_replica::task::{Executor, Notifier, Task};
+use ottla_replica::task::{self, Task};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,12 +20,13 @@ use parking_lot::Mutex;
 use super::States;
 use super::client::ClusterClient;
 
-/// The checks of one topic take at most about one part in this many of the elapsed time.
+/// The pause after a check is this many times its duration, which limits the share of time spent on
+/// one topic.
 const SHARE: u32 = 20;
 const AFTER_FAILURE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Default)]
-struct Turn {
+struct Schedule {
     is_wanted: bool,
     not_before: Option<Instant>,
     /// The earliest time of the next check if retention requests it.
@@ -34,16 +35,16 @@ struct Turn {
 
 /// The topics for which a check was requested or that were checked recently.
 #[derive(Default)]
-pub struct TombstoneChecks(Mutex<BTreeMap<TopicId, Turn>>);
+pub struct TombstoneChecks(Mutex<BTreeMap<TopicId, Schedule>>);
 
 impl TombstoneChecks {
     fn take_requests(&self, states: &States) {
-        let mut turns = self.0.lock();
+        let mut schedules = self.0.lock();
         for (topic, waiter) in states.tombstone_guards.take_requests() {
-            let turn = turns.entry(topic).or_default();
-            turn.is_wanted = true;
+            let schedule = schedules.entry(topic).or_default();
+            schedule.is_wanted = true;
             if waiter == Waiter::Retention {
-                turn.not_before = turn.soonest;
+                schedule.not_before = schedule.soonest;
             }
         }
     }
@@ -53,26 +54,30 @@ impl TombstoneChecks {
     pub fn run(&self, states: &States, brokers: &mut dyn Brokers) -> Option<Duration> {
         self.take_requests(states);
         let began = states.clock.now();
-        let mut turns = self.0.lock();
-        turns.retain(|_, turn| turn.is_wanted || turn.not_before > Some(began));
-        let wanted = turns.iter_mut().filter(|(_, turn)| turn.is_wanted);
-        let (&topic, turn) = wanted.min_by_key(|(_, turn)| turn.not_before)?;
-        if let Some(at) = turn.not_before.filter(|at| *at > began) {
+        let mut schedules = self.0.lock();
+        schedules.retain(|_, schedule| schedule.is_wanted || schedule.not_before > Some(began));
+        let wanted = schedules
+            .iter_mut()
+            .filter(|(_, schedule)| schedule.is_wanted);
+        let (&topic, schedule) = wanted.min_by_key(|(_, schedule)| schedule.not_before)?;
+        if let Some(at) = schedule.not_before.filter(|at| *at > began) {
             return Some(at - began);
         }
-        turn.is_wanted = false;
-        drop(turns);
+        schedule.is_wanted = false;
+        drop(schedules);
         let checked = check(states, brokers, topic);
         self.take_requests(states);
-        let (now, mut turns) = (states.clock.now(), self.0.lock());
-        let turn = turns.entry(topic).or_default();
-        turn.is_wanted |= checked.is_err();
+        let now = states.clock.now();
+        let mut schedules = self.0.lock();
+        let schedule = schedules.entry(topic).or_default();
+        schedule.is_wanted |= checked.is_err();
         let rest = checked.unwrap_or_else(|error| {
-            tracing::info!(%topic, %error, "tombstones do not expire until the topic can be read");
+            tracing::info!(%topic, %error, "could not read the topic to check its tombstones; \
+                 they are kept until a check succeeds");
             AFTER_FAILURE
         });
-        turn.soonest = Some(now + (now - began) * SHARE);
-        turn.not_before = Some(now + rest).max(turn.soonest);
+        schedule.soonest = Some(now + (now - began) * SHARE);
+        schedule.not_before = Some(now + rest).max(schedule.soonest);
         Some(Duration::ZERO)
     }
 }
@@ -87,7 +92,8 @@ fn check(states: &States, brokers: &mut dyn Brokers, id: TopicId) -> Result<Dura
     let mut rest_ms = 0;
     for (partition, cleared) in topic.partitions.iter().zip(expendable) {
         let Some(partition) = partition else { continue };
-        let (offsets, cleared_to) = (cleared.offsets, Offset(cleared.cleared_to));
+        let offsets = cleared.offsets;
+        let cleared_to = Offset(cleared.cleared_to);
         let may_expire = move |offset: Offset| offsets.contains(offset.0);
         partition.guard_tombstones(TombstoneGuard::new(may_expire, cleared_to));
         rest_ms = partition.config().delete_retention_ms.unsigned_abs() / 2;
@@ -95,27 +101,12 @@ fn check(states: &States, brokers: &mut dyn Brokers, id: TopicId) -> Result<Dura
     Ok(Duration::from_millis(rest_ms.min(DAY_MS)))
 }
 
-/// Runs the checks that the cleaner and retention ask for. Tombstones are guarded once it exists.
-pub(crate) struct TombstoneTask {
-    states: Arc<States>,
-    notifier: Arc<Notifier>,
-}
-
-impl TombstoneTask {
-    pub(crate) fn new(states: Arc<States>) -> TombstoneTask {
-        let notifier = states.tombstone_guards.serve();
-        TombstoneTask { states, notifier }
-    }
-}
-
-impl Task for TombstoneTask {
-    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
-        let mut client = ClusterClient::new(&self.states, executor);
-        let delay = self.states.tombstones.run(&self.states, &mut client)?;
+/// Runs the tombstone checks that the cleaner and retention request. Tombstones are protected from
+/// removal only once this task has been created.
+pub(crate) fn check_task(states: Arc<States>) -> impl Task {
+    task::from_fn(Some(states.tombstone_guards.serve()), move |executor| {
+        let mut client = ClusterClient::new(&states, executor);
+        let delay = states.tombstones.run(&states, &mut client)?;
         Some(executor.now() + delay)
-    }
-
-    fn notifier(&self) -> Option<Arc<Notifier>> {
-        Some(Arc::clone(&self.notifier))
-    }
+    })
 }

@@ -31,7 +31,8 @@ const INT_VALUE: u32 = 3;
 /// Returns the metrics sorted by name, with the labels appended as `name{key=value}`. Returns
 /// `None` if the push is not valid protobuf.
 pub(crate) fn read(push: &[u8]) -> Option<Vec<ClientMetric>> {
-    let (mut metrics, mut bytes) = (Vec::new(), 0);
+    let mut metrics = Vec::new();
+    let mut bytes = 0;
     each(
         push,
         &[RESOURCE_METRICS, SCOPE_METRICS, METRICS],

@@ -41,7 +41,10 @@ fn parse(header: &[u8]) -> Option<SpanIds> {
             .filter(|part| part.len() == digits && !part.starts_with('+'))?;
         u128::from_str_radix(part, 16).ok()
     };
-    let (_version, trace, span, _flags) = (next(2)?, next(32)?, next(16)? as u64, next(2)?);
+    let _version = next(2)?;
+    let trace = next(32)?;
+    let span = next(16)? as u64;
+    let _flags = next(2)?;
     (trace != 0 && span != 0).then_some(SpanIds { trace, span })
 }
 

@@ -116,7 +116,8 @@ impl Trace {
 
 impl Drop for Trace {
     fn drop(&mut self) {
-        let (progress, now) = (self.progress.get_mut(), self.broker.clock.now());
+        let progress = self.progress.get_mut();
+        let now = self.broker.clock.now();
         if let Some(wait) = progress.wait {
             progress.step(wait, now, Vec::new());
         }
@@ -126,9 +127,10 @@ impl Drop for Trace {
             return;
         }
         let mut queue = self.broker.traces.queue.lock();
-        match queue.len() < QUEUE_MAX {
-            true => queue.append(spans),
-            false => self.broker.metrics.spans_dropped(spans.len()),
+        if queue.len() < QUEUE_MAX {
+            queue.append(spans)
+        } else {
+            self.broker.metrics.spans_dropped(spans.len())
         }
     }
 }

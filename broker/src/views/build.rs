@@ -23,11 +23,12 @@ const UNREAD: Duration = Duration::from_secs(60);
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Work {
-    /// Blocks until the work is done. For a state, that is when no client reads it any more.
+    /// Blocks until the work is done. `Work::Keep` is done when no client reads the view's state
+    /// any more.
     pub fn run(self, states: &States, executor: &dyn Executor) {
         match self {
             Work::Check(checker) => checker.for_each(|view| check(states, &view, executor)),
-            Work::Keep(keeper) => keep(states, &keeper, executor),
+            Work::Keep(permit) => keep(states, &permit, executor),
         }
     }
 }
@@ -63,13 +64,13 @@ fn announce(states: &States, view: &View, executor: &dyn Executor) {
     }
 }
 
-fn keep(states: &States, keeper: &StatePermit, executor: &dyn Executor) {
-    let view = &keeper.view;
+fn keep(states: &States, permit: &StatePermit, executor: &dyn Executor) {
+    let view = &permit.view;
     if let Err(error) = build(states, view, executor) {
         view.fail(&error, executor.now());
     }
     let is_wanted = || {
-        let within = if keeper.is_crowded() { UNASKED } else { UNREAD };
+        let within = if permit.is_crowded() { UNASKED } else { UNREAD };
         view.has_state() && view.is_wanted(within, executor.now())
     };
     while is_wanted() && executor.sleep(EXPIRY_CHECK_INTERVAL) {}

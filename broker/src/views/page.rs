@@ -68,9 +68,9 @@ impl Page {
             return Ok(Page::nothing(self.marks, from.offset));
         }
         let found = self.batches(states, from);
-        // The cut has left the window, but the archive has the same state for that time, so rebuild
-        // it from there. This works only for a cut by time: after retention, the same offsets
-        // describe a different state.
+        // The cut is no longer within the local state window, but the archive has the same state
+        // for that time, so rebuild it from there. This works only for a cut by time: after
+        // retention, the same offsets describe a different state.
         if matches!((&found, &turn), (Err(Refusal::Removed), None))
             && self.state.moment.time_ms.is_some()
             && states.archive.is_some()
@@ -114,7 +114,7 @@ impl Page {
                 .state
                 .question(self.partition, from.offset.0.min(last), max_bytes);
             let Answer::Batches(found) = crate::state::answer(states, &question)? else {
-                unreachable!("records are answered with batches");
+                unreachable!("a query for records is always answered with batches");
             };
             batches.push(Bytes::from(found.bytes));
             if found.next_offset <= last {
@@ -127,7 +127,11 @@ impl Page {
                 .base_offset(Offset(end.0 - 1))
                 .last_offset_delta(0)
                 .build();
-            batches.push(empty.expect("a header alone is a batch").freeze());
+            batches.push(
+                empty
+                    .expect("a batch without records can always be built")
+                    .freeze(),
+            );
         }
         Ok((batches, end))
     }

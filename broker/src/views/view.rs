@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 pub const REFUSED: ErrorCode = ErrorCode::INVALID_TOPIC_EXCEPTION;
 /// The error while the cut is unknown. It is the only error that every client retries.
 pub const NOT_YET: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-/// How long a check stays valid. Checks are repeated because a future cut becomes valid, and a
-/// valid cut eventually leaves the window.
+/// How long the result of checking a view's cut stays valid. Checks are repeated because a cut in
+/// the future becomes valid, and a valid cut eventually falls out of the state window.
 const CHECK_AGAIN: Duration = Duration::from_secs(1);
 
 pub struct View {
@@ -29,7 +29,7 @@ pub struct View {
     pub at: At,
     /// The approximate memory size of the view, excluding its state.
     pub(super) size_bytes: usize,
-    standing: Mutex<ViewState>,
+    inner: Mutex<ViewState>,
 }
 
 #[derive(Default, PartialEq)]
@@ -42,7 +42,7 @@ enum CutStatus {
 
 #[derive(Default)]
 struct ViewState {
-    verdict: CutStatus,
+    status: CutStatus,
     is_checking: bool,
     checked_at: Option<Instant>,
     state: Option<Arc<State>>,
@@ -61,14 +61,14 @@ impl View {
             topic_id: topic.id,
             at,
             size_bytes: size_of::<View>() + 3 * name.len() + 8 * topic.partitions.len(),
-            standing: Mutex::default(),
+            inner: Mutex::default(),
         })
     }
 
     /// Returns a partition's end offset, or [`NOT_YET`] or [`REFUSED`]. A partition that was
     /// created after the cut is empty.
     pub fn end(&self, partition: i32) -> Result<Offset, ErrorCode> {
-        match &self.standing.lock().verdict {
+        match &self.inner.lock().status {
             CutStatus::Unknown => Err(NOT_YET),
             CutStatus::Refused => Err(REFUSED),
             CutStatus::Cut(cut) => {
@@ -79,33 +79,33 @@ impl View {
     }
 
     pub fn is_refused(&self) -> bool {
-        self.standing.lock().verdict == CutStatus::Refused
+        self.inner.lock().status == CutStatus::Refused
     }
 
     pub(super) fn is_undecided(&self) -> bool {
-        let standing = self.standing.lock();
-        standing.is_checking && standing.verdict == CutStatus::Unknown
+        let inner = self.inner.lock();
+        inner.is_checking && inner.status == CutStatus::Unknown
     }
 
     /// Returns the counter of changes that matter to waiting requests.
     pub fn changes(&self) -> u64 {
-        self.standing.lock().changes
+        self.inner.lock().changes
     }
 
     /// Fires `waiter` on every change until it is dropped.
     pub fn watch(&self, waiter: &Arc<Waiter>) {
         let waiter = Arc::downgrade(waiter);
-        let waiters = &mut self.standing.lock().waiters;
+        let waiters = &mut self.inner.lock().waiters;
         waiters.retain(|other| other.strong_count() > 0 && !other.ptr_eq(&waiter));
         waiters.push(waiter);
     }
 
     fn change(&self, change: impl FnOnce(&mut ViewState)) {
-        let mut standing = self.standing.lock();
-        change(&mut standing);
-        standing.changes += 1;
-        let waiters: Vec<_> = standing.waiters.iter().filter_map(Weak::upgrade).collect();
-        drop(standing);
+        let mut inner = self.inner.lock();
+        change(&mut inner);
+        inner.changes += 1;
+        let waiters: Vec<_> = inner.waiters.iter().filter_map(Weak::upgrade).collect();
+        drop(inner);
         for waiter in waiters {
             waiter.fire();
         }
@@ -113,23 +113,23 @@ impl View {
 
     /// Marks a check as started. Returns false if none is due.
     pub(super) fn begin_check(&self, now: Instant) -> bool {
-        let mut standing = self.standing.lock();
-        if standing.is_checking || standing.checked_at.is_some_and(|at| now < at + CHECK_AGAIN) {
+        let mut inner = self.inner.lock();
+        if inner.is_checking || inner.checked_at.is_some_and(|at| now < at + CHECK_AGAIN) {
             return false;
         }
-        if standing.verdict == CutStatus::Refused {
-            standing.verdict = CutStatus::Unknown;
+        if inner.status == CutStatus::Refused {
+            inner.status = CutStatus::Unknown;
         }
-        standing.is_checking = true;
+        inner.is_checking = true;
         true
     }
 
     pub fn end_check(&self, found: Result<Cut, StateError>, now: Instant) {
         let cut = found.map_err(|error| self.fail(&error, now));
-        self.change(|standing| {
-            (standing.is_checking, standing.checked_at) = (false, Some(now));
+        self.change(|inner| {
+            (inner.is_checking, inner.checked_at) = (false, Some(now));
             if let Ok(cut) = cut {
-                standing.verdict = CutStatus::Cut(cut);
+                inner.status = CutStatus::Cut(cut);
             }
         });
     }
@@ -144,54 +144,54 @@ impl View {
             ..
         } = error
         {
-            tracing::debug!(view = %self.name, %error, "a view cannot be read for the moment");
+            tracing::debug!(view = %self.name, %error, "a view is temporarily unavailable");
             return NOT_YET;
         }
-        tracing::warn!(view = %self.name, %error, "a view is refused");
-        self.change(|standing| {
-            (standing.verdict, standing.checked_at) = (CutStatus::Refused, Some(now));
-            standing.state = None;
+        tracing::warn!(view = %self.name, %error, "rejected a view");
+        self.change(|inner| {
+            (inner.status, inner.checked_at) = (CutStatus::Refused, Some(now));
+            inner.state = None;
         });
         REFUSED
     }
 
     pub(super) fn ask_for_state(&self, now: Instant) -> Option<Arc<State>> {
-        let mut standing = self.standing.lock();
-        standing.asked_at = Some(now);
-        standing.state.clone()
+        let mut inner = self.inner.lock();
+        inner.asked_at = Some(now);
+        inner.state.clone()
     }
 
     /// Whether a request is waiting, or the state was requested within the last `within`.
     pub fn is_wanted(&self, within: Duration, now: Instant) -> bool {
-        let standing = self.standing.lock();
-        let mut waiters = standing.waiters.iter();
-        standing.asked_at.is_some_and(|at| now < at + within)
+        let inner = self.inner.lock();
+        let mut waiters = inner.waiters.iter();
+        inner.asked_at.is_some_and(|at| now < at + within)
             || waiters.any(|waiter| waiter.strong_count() > 0)
     }
 
     /// Claims the job of building and keeping the state. Returns false if another thread already
     /// has it.
     pub(super) fn begin_keeping(&self) -> bool {
-        !std::mem::replace(&mut self.standing.lock().is_kept, true)
+        !std::mem::replace(&mut self.inner.lock().is_kept, true)
     }
 
     pub fn built(&self, state: State) {
-        self.change(|standing| standing.state = Some(Arc::new(state)));
+        self.change(|inner| inner.state = Some(Arc::new(state)));
     }
 
     /// Drops the state. A later request rebuilds it.
     pub(super) fn forget_state(&self) {
-        self.standing.lock().state = None;
+        self.inner.lock().state = None;
     }
 
     pub fn has_state(&self) -> bool {
-        self.standing.lock().state.is_some()
+        self.inner.lock().state.is_some()
     }
 
     /// Drops the state without waking any waiter, so that a failed build is retried on the next
     /// request rather than immediately.
     pub(super) fn end_keeping(&self) {
-        let mut standing = self.standing.lock();
-        (standing.is_kept, standing.state) = (false, None);
+        let mut inner = self.inner.lock();
+        (inner.is_kept, inner.state) = (false, None);
     }
 }

@@ -42,6 +42,16 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["ottla-security", "ottla-protocol", "ottla-storage"],
     ),
     (
+        "libs/admin",
+        &[
+            "ottla-protocol",
+            "ottla-security",
+            "ottla-state",
+            "ottla-client",
+            "ottla-controller",
+        ],
+    ),
+    (
         "libs/config",
         &["ottla-security", "ottla-protocol", "ottla-coordinator"],
     ),
@@ -79,6 +89,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "services/http",
         &[
+            "ottla-admin",
+            "ottla-link",
             "ottla-schema",
             "ottla-registry",
             "ottla-security",
@@ -114,6 +126,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
+            "ottla-admin",
             "ottla-archive",
             "ottla-link",
             "ottla-schema",
@@ -153,6 +166,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ottla-client",
             "ottla-storage",
             "ottla-state",
+            "ottla-controller",
         ],
     ),
     ("testing/testkit", &[]),

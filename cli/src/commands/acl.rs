@@ -1,23 +1,20 @@
 //! `ottla acl`: lists, creates, deletes and checks ACLs. `check` runs the broker's authorizer code
 //! locally, on the ACLs and settings that the cluster reports.
 
-use std::net::{IpAddr, Ipv4Addr};
+use ottla_admin::acls::{Question, check_can_match, principal, words};
+use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
 use ottla_client::acls;
 use ottla_client::cluster::Cluster;
 use ottla_config::rights::super_users;
-use ottla_security::acl::{
-    Acl, Acls, CLUSTER, Decision, Operation, PatternType, Permission, Policy, ResourceType,
-};
-use ottla_security::filter::{AclFilter, Patterns, can_match};
-use ottla_security::{Identity, Principal};
-use serde_json::json;
+use ottla_security::acl::{Acl, CLUSTER, Operation, PatternType, Permission, Policy, ResourceType};
+use ottla_security::filter::{AclFilter, Patterns};
 
 use crate::arguments::ClientArgs;
 use crate::commands::may_delete;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, Table, cells, log_notice};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
@@ -35,7 +32,7 @@ pub(crate) enum AclCommand {
         yes: bool,
     },
     /// Check whether a principal may perform an operation, and by which rule; exit code 5 if not
-    Check(Question),
+    Check(CheckArgs),
 }
 
 #[derive(Debug, Args)]
@@ -50,7 +47,7 @@ pub(crate) struct Rules {
     /// Treat the resource name as a prefix
     #[arg(long, requires = "Resource", conflicts_with = "cluster")]
     prefixed: bool,
-    /// Deny rules, which take precedence over allow rules
+    /// Create or select DENY rules, which take precedence over ALLOW rules
     #[arg(long)]
     deny: bool,
     /// Only for clients at this IP address, or in a network such as 10.0.0.0/8
@@ -59,7 +56,7 @@ pub(crate) struct Rules {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Question {
+pub(crate) struct CheckArgs {
     /// A user name, or a principal such as User:billing
     principal: String,
     /// An operation such as read, write, create or describe
@@ -75,22 +72,22 @@ pub(crate) struct Question {
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 struct Resource {
-    /// This topic; * means all topics
+    /// The topic that the ACL applies to; * means all topics
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// This group
+    /// The consumer group that the ACL applies to
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
-    /// This transactional id
+    /// The transactional id that the ACL applies to
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
-    /// This delegation token
+    /// The delegation token that the ACL applies to
     #[arg(long, value_name = "ID")]
     delegation_token: Option<String>,
-    /// The delegation tokens of this user, written as User:billing
+    /// Apply the ACL to the delegation tokens of this user, written as User:billing
     #[arg(long, value_name = "PRINCIPAL")]
     tokens_of: Option<String>,
-    /// The cluster itself
+    /// Apply the ACL to the cluster resource
     #[arg(long)]
     cluster: bool,
 }
@@ -115,7 +112,7 @@ impl Resource {
             .into_iter()
             .find_map(|(resource_type, name)| Some((resource_type, name?)));
         found.ok_or_else(|| {
-            Fault::usage("no resource is named")
+            Fault::usage("no resource was specified")
                 .hint("add --topic, --group, --transactional-id or --cluster")
         })
     }
@@ -124,15 +121,8 @@ impl Resource {
 fn operation(typed: &str) -> Result<Operation, String> {
     Operation::from_name(typed).ok_or_else(|| {
         let all = Vec::from_iter(Operation::ALL.iter().map(|one| one.name().to_lowercase()));
-        format!("the operations are {}", all.join(", "))
+        format!("valid operations are {}", all.join(", "))
     })
-}
-
-fn principal(typed: &str) -> Principal {
-    match typed.contains(':') {
-        true => Principal(typed.into()),
-        false => Principal::user(typed),
-    }
 }
 
 impl Rules {
@@ -162,23 +152,10 @@ impl Rules {
     fn acls(&self) -> Outcome<Vec<Acl>> {
         let (Some(who), [_, ..]) = (&self.principal, &self.operations[..]) else {
             return Err(Fault::usage("an ACL needs a principal and an operation")
-                .hint("as in `ottla acl create billing read --topic orders`"));
+                .hint("for example: `ottla acl create billing read --topic orders`"));
         };
         let (resource_type, name) = self.resource.named()?;
-        if resource_type == ResourceType::Topic
-            && name.contains('*')
-            && (name != "*" || self.prefixed)
-        {
-            return Err(Fault::usage(format!("\"{name}\" would match no topic"))
-                .hint("write the prefix without *, and add --prefixed"));
-        }
         let host = self.host.as_deref().unwrap_or("*");
-        if !can_match(host) {
-            return Err(
-                Fault::usage(format!("\"{host}\" is neither an address nor a network"))
-                    .why("host names are not resolved, so the rule would match no client"),
-            );
-        }
         let acls = self.operations.iter().map(|&operation| Acl {
             resource_type,
             pattern_type: if self.prefixed {
@@ -196,7 +173,9 @@ impl Rules {
                 Permission::Allow
             },
         });
-        Ok(acls.collect())
+        let acls = Vec::from_iter(acls);
+        acls.iter().try_for_each(check_can_match)?;
+        Ok(acls)
     }
 }
 
@@ -213,18 +192,6 @@ pub(crate) fn run(command: &AclCommand, client: &ClientArgs) -> Outcome {
     };
     show(&acls, client.output);
     Ok(())
-}
-
-fn words(acl: &Acl) -> [String; 7] {
-    [
-        acl.permission.name(),
-        acl.principal.to_string(),
-        acl.operation.name(),
-        acl.resource_type.name(),
-        acl.pattern_type.name(),
-        acl.name.to_string(),
-        acl.host.to_string(),
-    ]
 }
 
 fn show(acls: &[Acl], output: OutputFormat) {
@@ -251,7 +218,7 @@ fn delete(rules: &Rules, yes: bool, client: &ClientArgs) -> Outcome {
     let acls = rules.find(&mut cluster, Patterns::Only(PatternType::Literal))?;
     if acls.is_empty() {
         return Err(Fault::new("E1821", Exit::NotFound, "there is no such ACL")
-            .hint("`ottla acl list` shows all; a prefix needs --prefixed"));
+            .hint("`ottla acl list` shows all ACLs; add --prefixed to match a prefixed ACL"));
     }
     show(&acls, client.output);
     may_delete("these ACLs", yes)?;
@@ -260,23 +227,10 @@ fn delete(rules: &Rules, yes: bool, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-fn check(question: &Question, client: &ClientArgs) -> Outcome {
-    let ((resource_type, name), who) = (question.resource.named()?, principal(&question.principal));
-    let (mut cluster, mut acls) = (client.connect()?, Acls::default());
-    for acl in acls::describe(&mut cluster)? {
-        let is_own = acl.principal == who || acl.principal == Principal::user("*");
-        if is_own
-            && acl.resource_type == resource_type
-            && &*acl.host != "*"
-            && question.host.is_none()
-        {
-            return Err(
-                Fault::usage(format!("the rights of {who} depend on its address"))
-                    .hint("add --host"),
-            );
-        }
-        acls.insert(acl);
-    }
+fn check(question: &CheckArgs, client: &ClientArgs) -> Outcome {
+    let (resource_type, name) = question.resource.named()?;
+    let mut cluster = client.connect()?;
+    let acls = acls::describe(&mut cluster)?;
     let node = cluster.metadata(Some(&[]), false)?.controller_id.0;
     let named = cluster.broker_config(node, "super.users")?;
     let open = cluster.broker_config(node, "allow.everyone.if.no.acl.found")?;
@@ -290,22 +244,20 @@ fn check(question: &Question, client: &ClientArgs) -> Outcome {
         super_users: super_users(&named.unwrap_or_default()).collect(),
         allows_without_acl: open.is_some_and(|open| open.eq_ignore_ascii_case("true")),
     };
-    let identity = Identity::new(
-        who,
-        question.host.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()),
-    );
-    let decision = policy.decide(&acls, &identity, question.operation, resource_type, name);
-    let rule = match decision {
-        Decision::SuperUser => "super.users".to_owned(),
-        Decision::By(acl) => words(acl).join(" "),
-        Decision::NoAcl { is_allowed } => format!("allow.everyone.if.no.acl.found={is_allowed}"),
-        Decision::NoneAllows => "the resource has ACLs, and none allows this".to_owned(),
+    let question = Question {
+        who: principal(&question.principal),
+        host: question.host,
+        operation: question.operation,
+        resource_type,
+        name,
     };
+    let (is_allowed, rule) = question.decide(&policy, acls)?;
     let mut table = Table::new(&["allowed", "rule"]);
-    table.row(vec![json!(decision.is_allowed()), json!(rule)]);
+    table.row(cells![is_allowed, rule]);
     table.print(client.output);
-    match decision.is_allowed() {
-        true => Ok(()),
-        false => Err(Fault::new("E1206", Exit::Auth, "not allowed").told()),
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(Fault::new("E1206", Exit::Auth, "not allowed").told())
     }
 }

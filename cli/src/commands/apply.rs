@@ -8,11 +8,10 @@ mod file;
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_client::cluster::Cluster;
+use ottla_client::cluster::{Cluster, accepted};
 use ottla_client::configuration::{Resource, change};
 use ottla_client::topics;
 use ottla_protocol::error::ErrorCode;
-use serde_json::json;
 
 use super::configure;
 use super::first_of;
@@ -20,7 +19,7 @@ use super::produce::counted;
 use super::topic::replicas;
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, Table, cells, log_notice, notice};
 use difference::{Difference, Present};
 use file::Topic;
 
@@ -43,12 +42,7 @@ pub(crate) fn run(args: &ApplyArgs, client: &ClientArgs) -> Outcome {
     }
     for difference in &differences {
         for (setting, now, wanted) in difference.rows() {
-            table.row(vec![
-                json!(difference.name),
-                json!(setting),
-                json!(now),
-                json!(wanted),
-            ]);
+            table.row(cells![difference.name, setting, now, wanted]);
         }
     }
     let is_for_people = client.output == OutputFormat::Table;
@@ -71,10 +65,7 @@ pub(crate) fn run(args: &ApplyArgs, client: &ClientArgs) -> Outcome {
     if !args.dry_run {
         first_of(failures(false), differences.len())?;
         if is_for_people {
-            log_notice(&format!(
-                "{} changed",
-                counted(differences.len() as u64, "topic")
-            ));
+            notice!("{} changed", counted(differences.len() as u64, "topic"));
         }
     }
     Ok(())
@@ -97,13 +88,7 @@ fn compare(cluster: &mut Cluster, wanted: &Topic) -> Outcome<Option<Difference>>
     else {
         return Ok(Difference::between(None, wanted));
     };
-    if topic.error_code != 0 {
-        return Err(Fault::broker(
-            &format!("topic \"{name}\""),
-            topic.error_code,
-            None,
-        ));
-    }
+    accepted(&format!("topic \"{name}\""), topic.error_code, None)?;
     let resource = Resource::Topic(name);
     let entries = configure::entries(&resource, cluster)?.into_iter();
     let own = entries.filter(|entry| entry.config_source == resource.own_source());
@@ -129,7 +114,7 @@ fn remove(cluster: &mut Cluster, difference: &Difference, dry_run: bool) -> Outc
         replication_factor,
         config,
     } = difference;
-    let in_files_words = |fault: Fault| match fault.id {
+    let with_file_hint = |fault: Fault| match fault.id {
         "E1208" | "E1215" => {
             fault.hint("lower replication_factor in the file, or start more brokers")
         }
@@ -139,25 +124,27 @@ fn remove(cluster: &mut Cluster, difference: &Difference, dry_run: bool) -> Outc
         let config = config
             .iter()
             .filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
-        let (partitions, copies) = (partitions.unwrap_or(-1), replication_factor.unwrap_or(-1));
+        let partitions = partitions.unwrap_or(-1);
+        let copies = replication_factor.unwrap_or(-1);
         let topic = topics::new_topic(name, partitions, copies, &Vec::from_iter(config));
         return topics::create(cluster, topic, dry_run)
-            .map_err(|error| in_files_words(error.into()));
+            .map_err(|error| with_file_hint(error.into()));
     };
     if let Some(total) = *partitions {
         let has = present.replicas.len();
         if (total as usize) < has {
             let what = format!("topic \"{name}\" has {has} partitions, more than {total}");
             return Err(Fault::new("E1214", Exit::Conflict, what)
-                .why("a topic cannot lose partitions")
+                .why("the number of partitions cannot be decreased")
                 .hint(format!(
-                    "write {has} in the file; `ottla topic copy` fills a smaller topic"
+                    "set partitions to {has} in the file, or use `ottla topic copy` to move the \
+                     records to a smaller topic"
                 )));
         }
         topics::add_partitions(cluster, name, total, dry_run)?;
     }
     if let Some(count) = *replication_factor {
-        replicas::set_count(cluster, name, count as usize, dry_run).map_err(in_files_words)?;
+        replicas::set_count(cluster, name, count as usize, dry_run).map_err(with_file_hint)?;
     }
     if !config.is_empty() {
         change(&Resource::Topic(name), config, dry_run, cluster)?;

@@ -16,7 +16,7 @@ mod verify;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Copy new records to the archive, and finish with a point-in-time backup
+    /// Copy new records to the archive, and record a point in time that can be restored
     Create(create::CreateArgs),
     /// List the backups of an archive, or its topics
     #[command(visible_alias = "ls")]
@@ -64,13 +64,16 @@ pub(crate) fn open_store(
     let url = match url {
         Some(url) => url.to_owned(),
         None => of_cluster(client).map_err(|fault| {
-            fault.hint("name the archive: a directory or s3://BUCKET/PREFIX, or set OTTLA_BACKUP")
+            fault.hint("pass the archive as a directory or s3://BUCKET/PREFIX, or set OTTLA_BACKUP")
         })?,
     };
     let mut all = Vec::new();
     for option in options {
         // Do not echo the option in the error: it may contain a secret.
-        all.push(key_value(option).map_err(|_| Fault::usage("--archive-option takes NAME=VALUE"))?);
+        all.push(
+            key_value(option)
+                .map_err(|_| Fault::usage("--archive-option must have the form NAME=VALUE"))?,
+        );
     }
     Ok(Store::open(&url, &all)?)
 }
@@ -82,13 +85,14 @@ fn of_cluster(client: &ClientArgs) -> Outcome<String> {
         .broker_config(broker, "ottla.archive.url")?
         .unwrap_or_default();
     if url.is_empty() {
-        let what = "no archive is named, and the cluster reports no ottla.archive.url";
+        let what = "no archive was specified, and the cluster reports no ottla.archive.url";
         return Err(Fault::new("E2040", Exit::Usage, what));
     }
     if url.starts_with("s3:") {
-        let what = format!("no archive is named, and the cluster's is a bucket: {url:?}");
+        let what =
+            format!("no archive was specified, and the cluster's archive is a bucket: {url:?}");
         return Err(Fault::new("E2040", Exit::Usage, what)
-            .why("your credentials are used only for a bucket that you name"));
+            .why("your credentials are sent only to a bucket that you specify explicitly"));
     }
     Ok(url)
 }
@@ -100,20 +104,13 @@ fn chosen(expressions: &[String], names: &[&str]) -> Outcome<impl Fn(&str) -> bo
         let matches = whole_names(std::slice::from_ref(expression))?;
         if !names.iter().any(|name| matches(name)) {
             let what = format!("no topic matches \"{expression}\"");
-            return Err(Fault::new("E1204", Exit::NotFound, what)
-                .hint("--topics takes regular expressions for whole names, such as 'orders.*'"));
+            return Err(Fault::new("E1204", Exit::NotFound, what).hint(
+                "--topics takes regular expressions that must match the whole topic name, \
+                     such as 'orders.*'",
+            ));
         }
     }
-    let (is_all, matches) = (expressions.is_empty(), whole_names(expressions)?);
+    let is_all = expressions.is_empty();
+    let matches = whole_names(expressions)?;
     Ok(move |name: &str| is_all || matches(name))
-}
-
-fn size_text(bytes: u64) -> String {
-    match bytes.max(1).ilog(1024).min(4) {
-        0 => format!("{bytes} B"),
-        power => {
-            let unit = ["KiB", "MiB", "GiB", "TiB"][power as usize - 1];
-            format!("{:.1} {unit}", bytes as f64 / 1024_u64.pow(power) as f64)
-        }
-    }
 }

@@ -5,6 +5,7 @@
 mod load;
 mod meter;
 
+use ottla_admin::groups::delete_one;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,12 +15,11 @@ use ottla_client::consumer::place::ReadPosition;
 use ottla_client::values::duration;
 
 use super::consume::feed::{Feed, OpenFeed, Step};
-use super::group::delete::delete_one;
 use super::scratch_name;
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::interrupt::stop_signal;
-use crate::output::{OutputFormat, log_notice};
+use crate::output::{OutputFormat, log_notice, notice};
 use load::{Load, LoadArgs};
 use meter::{Meter, POLL_INTERVAL, run_parallel};
 
@@ -27,7 +27,7 @@ const DURATION: Duration = Duration::from_secs(10);
 /// The default rate of `e2e`. At an unlimited rate, end-to-end latency would only measure a queue
 /// that is always full.
 const E2E_RATE: u32 = 1_000;
-const ENDING: &str = "waiting for the last answers";
+const ENDING: &str = "waiting for the last acknowledgements";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
@@ -43,7 +43,8 @@ pub(crate) enum BenchCommand {
 pub(crate) struct ConsumeArgs {
     /// Name of the topic
     topic: String,
-    /// The consumer group; its offsets are committed [default: a new one, deleted at the end]
+    /// The consumer group to join and commit offsets for [default: a temporary group, deleted at
+    /// the end]
     #[arg(short, long)]
     group: Option<String>,
     /// Number of group members that consume in parallel
@@ -75,7 +76,8 @@ pub(crate) fn run(command: &BenchCommand, client: &ClientArgs) -> Outcome {
 fn produce(args: &LoadArgs, client: &ClientArgs) -> Outcome {
     let senders = args.senders(client)?;
     let stopped = stop_signal(ENDING)?;
-    let (load, meter) = (Load::begin(args, args.rate, None), Meter::begin());
+    let load = Load::begin(args, args.rate, None);
+    let meter = Meter::begin();
     meter.watch(client.output, || {
         run_parallel(senders, &stopped, |sender| {
             load.send(sender, &meter, &stopped)
@@ -102,9 +104,10 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
     let members = (0..args.members).map(member).collect::<Outcome<_>>()?;
     let is_endless = !args.exit_at_end && args.records.is_none();
     let duration = args.duration.or_else(|| is_endless.then_some(DURATION));
-    let (stopped, meter) = (stop_signal("leaving the group")?, Meter::waiting());
+    let stopped = stop_signal("leaving the group")?;
+    let meter = Meter::waiting();
     if client.output == OutputFormat::Table {
-        log_notice(&format!("joining group {group}"));
+        notice!("joining group {group}");
     }
     let asked_at = Instant::now();
     let take = |step| {
@@ -131,27 +134,29 @@ fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
     let read = |member: OpenFeed| member.run(&stopped, take);
     let outcome = meter.watch(client.output, || run_parallel(members, &stopped, read));
     if meter.records() == 0 && !args.from_beginning {
-        log_notice("no new records came; --from-beginning reads those that are there");
+        log_notice("no new records arrived; use --from-beginning to read the existing records");
     }
     if args.group.is_some() {
         return outcome;
     }
     let deleted = client
         .connect()
-        .and_then(|mut cluster| delete_one(&mut cluster, &group));
+        .and_then(|mut cluster| Ok(delete_one(&mut cluster, &group)?));
     outcome.and(deleted)
 }
 
 fn end_to_end(args: &LoadArgs, client: &ClientArgs) -> Outcome {
     let senders = args.senders(client)?;
     let readers = readers(&args.topic, client)?;
-    let (stopped, all_read) = (stop_signal(ENDING)?, AtomicBool::new(false));
+    let stopped = stop_signal(ENDING)?;
+    let all_read = AtomicBool::new(false);
     let load = Load::begin(
         args,
         args.rate.or(Some(E2E_RATE)),
         Some(scratch_name("bench")),
     );
-    let (sent, read) = (Meter::begin(), Meter::begin());
+    let sent = Meter::begin();
+    let read = Meter::begin();
     let take = |step| {
         if let Step::Records(records) = step {
             let ages = records.iter().filter_map(|record| load.age_of(record));
@@ -165,7 +170,8 @@ fn end_to_end(args: &LoadArgs, client: &ClientArgs) -> Outcome {
             load.send(sender, &sent, &stopped)
         });
         // Wait for lagging readers as long as they make progress.
-        let (mut seen, mut seen_at) = (0, Instant::now());
+        let mut seen = 0;
+        let mut seen_at = Instant::now();
         while seen < sent.records() && seen_at.elapsed() < client.timeout {
             std::thread::sleep(POLL_INTERVAL);
             if read.records() > seen {
@@ -179,13 +185,11 @@ fn end_to_end(args: &LoadArgs, client: &ClientArgs) -> Outcome {
     read.watch(client.output, || {
         run_parallel(both, &stopped, |half| half())
     })?;
-    let (sent, read) = (sent.records(), read.records());
+    let sent = sent.records();
+    let read = read.records();
     if read < sent {
-        return Err(Fault::new(
-            "E1310",
-            Exit::Unhealthy,
-            format!("{read} of {sent} records came back"),
-        ));
+        let what = format!("only {read} of {sent} produced records were consumed");
+        return Err(Fault::new("E1310", Exit::Unhealthy, what));
     }
     Ok(())
 }

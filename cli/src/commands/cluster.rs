@@ -1,11 +1,17 @@
 //! `ottla cluster`: cluster-wide commands, which work with any Kafka cluster.
 
+mod balance;
 mod configure;
+mod decommission;
 mod describe;
+mod drain;
 mod health;
 pub(super) mod log_dirs;
+mod moves;
+pub(super) mod progress;
 mod strays;
 mod upgrade;
+mod voter;
 
 use clap::Subcommand;
 
@@ -28,6 +34,19 @@ pub(crate) enum ClusterCommand {
     Logdirs(log_dirs::LogDirsArgs),
     /// Show the release of each node, and finalise an upgrade
     Upgrade(upgrade::UpgradeArgs),
+    /// Even out the replicas, leaders and bytes of the brokers
+    Balance(balance::BalanceArgs),
+    /// List the partitions that are being moved; await, limit or cancel the moves
+    Moves(moves::MovesArgs),
+    /// Hand over the partitions that a broker leads, for maintenance (Ottla brokers)
+    Drain(drain::DrainArgs),
+    /// Let a drained broker lead partitions again (Ottla brokers)
+    Undrain(drain::DrainArgs),
+    /// Move all replicas off a node, remove its vote and unregister it (Ottla brokers)
+    Decommission(decommission::DecommissionArgs),
+    /// List, add or remove the voters of the metadata quorum
+    #[command(subcommand, visible_alias = "voters")]
+    Voter(voter::VoterCommand),
 }
 
 pub(crate) fn run(command: &ClusterCommand, client: &ClientArgs) -> Outcome {
@@ -38,5 +57,11 @@ pub(crate) fn run(command: &ClusterCommand, client: &ClientArgs) -> Outcome {
         ClusterCommand::Config(args) => configure::run(args, client),
         ClusterCommand::Logdirs(args) => log_dirs::run(args, client),
         ClusterCommand::Upgrade(args) => upgrade::run(args, client),
+        ClusterCommand::Balance(args) => balance::run(args, client),
+        ClusterCommand::Moves(args) => moves::run(args, client),
+        ClusterCommand::Drain(args) => drain::drain(args, client),
+        ClusterCommand::Undrain(args) => drain::undrain(args, client),
+        ClusterCommand::Decommission(args) => decommission::run(args, client),
+        ClusterCommand::Voter(command) => voter::run(command, client),
     }
 }

@@ -6,10 +6,9 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use ottla_config::Notice;
 use ottla_config::check::{self, KeyStatus};
-use serde_json::json;
 
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, Table, cells, notice};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
@@ -24,9 +23,10 @@ pub(crate) enum ConfigCommand {
 pub(crate) fn run(command: &ConfigCommand, output: OutputFormat) -> Outcome {
     let ConfigCommand::Check { file } = command;
     let report = check::report(file).map_err(|error| {
-        let exit = match error.is_not_found() {
-            true => Exit::NotFound,
-            false => Exit::Usage,
+        let exit = if error.is_not_found() {
+            Exit::NotFound
+        } else {
+            Exit::Usage
         };
         let what = format!("{} cannot be checked", file.display());
         Fault::new("E1401", exit, what).why(error.to_string())
@@ -50,38 +50,30 @@ pub(crate) fn run(command: &ConfigCommand, output: OutputFormat) -> Outcome {
                 )
             }
         };
-        remarks.extend(key.remarks.iter().map(without_place));
-        table.row(vec![
-            if key.line > 0 {
-                json!(key.line)
-            } else {
-                json!(null)
-            },
-            json!(key.key),
-            json!(key.value),
-            json!(verdict),
-            json!(remarks.join("; ")),
+        remarks.extend(key.remarks.iter().map(without_location));
+        table.row(cells![
+            (key.line > 0).then_some(key.line),
+            key.key,
+            key.value,
+            verdict,
+            remarks.join("; ")
         ]);
     }
     table.print(output);
     if !report.is_valid() {
-        return Err(Fault::new(
-            "E1402",
-            Exit::Usage,
-            "a broker would not start with this file",
-        )
-        .hint("the lines marked INVALID say what is wrong"));
+        let what = "a broker would not start with this file";
+        return Err(
+            Fault::new("E1402", Exit::Usage, what).hint("see the lines marked INVALID for details")
+        );
     }
     if unknown > 0 && output == OutputFormat::Table {
-        log_notice(&format!(
-            "{unknown} unknown keys: they are ignored, with a warning at start"
-        ));
+        notice!("{unknown} unknown keys: they are ignored, with a warning at start");
     }
     Ok(())
 }
 
 /// Returns the remark without its `file:line` prefix, which the table already shows.
-fn without_place(remark: &Notice) -> String {
+fn without_location(remark: &Notice) -> String {
     let text = remark.to_string();
     let place = remark.origin().map(|origin| format!("{origin}: "));
     let rest = place.and_then(|place| text.strip_prefix(&place).map(str::to_owned));

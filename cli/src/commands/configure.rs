@@ -8,10 +8,10 @@ use ottla_client::configuration::{
 use ottla_client::values::{config_value, key_value};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
-use serde_json::json;
+use serde_json::Value;
 
 use crate::fault::{Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, Table, cells, log_notice, notice};
 
 #[derive(Debug, Args)]
 pub(crate) struct Changes {
@@ -49,7 +49,7 @@ fn more(resource: &Resource<'_>) -> &'static str {
     }
 }
 
-/// One key as a broker describes it.
+/// One configuration key of a DescribeConfigs response.
 pub(crate) type Entry = api::describe_configs_response::DescribeConfigsResourceResult;
 
 pub(crate) fn run(
@@ -66,7 +66,7 @@ pub(crate) fn run(
     }
     for key in &changes.reset {
         if changed.insert(key.clone(), None).is_some() {
-            return Err(Fault::usage(format!("{key} is both set and reset")));
+            return Err(Fault::usage(format!("{key} cannot be both set and reset")));
         }
     }
     if !changed.is_empty() {
@@ -83,8 +83,9 @@ pub(crate) fn run(
     let table = show(resource, &described, changes.all, &changed);
     if output == OutputFormat::Table {
         if table.is_empty() {
-            let (shown, more) = (resource.shown(), more(resource));
-            log_notice(&format!("nothing is set on {shown}; {more}"));
+            let shown = resource.shown();
+            let more = more(resource);
+            notice!("nothing is set on {shown}; {more}");
         } else if changes.dry_run {
             log_notice("nothing was changed; this would be the result");
         }
@@ -150,12 +151,7 @@ fn show(
         }
         let (value, source) = now;
         let documentation = text(&config.documentation);
-        table.row(vec![
-            json!(key),
-            json!(value),
-            json!(source_name(source)),
-            json!(documentation),
-        ]);
+        table.row(cells![key, value, source_name(source), documentation]);
     }
     // The cluster-wide resource lists only keys that are already set, so add the remaining ones.
     for (key, value) in unseen {
@@ -163,12 +159,7 @@ fn show(
             Some(_) => resource.own_source(),
             None => SOURCE_DEFAULT,
         };
-        table.row(vec![
-            json!(key),
-            json!(value),
-            json!(source_name(source)),
-            json!(null),
-        ]);
+        table.row(cells![key, value, source_name(source), Value::Null]);
     }
     table
 }

@@ -26,13 +26,13 @@ pub(crate) struct ConsumeArgs {
     /// Names of the topics
     #[arg(required = true)]
     topics: Vec<String>,
-    /// Only these partitions, separated by commas
+    /// Read only these partitions, separated by commas
     #[arg(short, long, value_delimiter = ',')]
     partitions: Vec<i32>,
-    /// Where to begin: start, end, an offset, -N for the last N of each partition, @TIME
+    /// Where to begin: start, end, an offset, -N for the last N records of each partition, or @TIME
     #[arg(long, default_value = "start", allow_hyphen_values = true)]
     offset: String,
-    /// Begin at the start, which is the default
+    /// Start at the earliest offset; this is the default
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
     /// Where to stop (exclusive), in the same syntax as --offset, for example @2026-11-24T09:00
@@ -50,8 +50,9 @@ pub(crate) struct ConsumeArgs {
     /// without a committed offset
     #[arg(short, long, conflicts_with = "partitions")]
     group: Option<String>,
-    /// Record format: %t topic %p partition %o offset %k key %v value %h headers %d timestamp %K %V
-    /// lengths, %v{hex} %v{base64} %v{json}, \n \t
+    /// Format of each record: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %d
+    /// timestamp, %K and %V key and value length; encodings %v{hex} %v{base64} %v{json}; escapes \n
+    /// \t
     #[arg(short, long, conflicts_with = "output")]
     format: Option<String>,
     #[command(flatten)]
@@ -98,9 +99,10 @@ pub(crate) fn run(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
 
 fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
     let now = SystemTime::now();
-    let start = match args.from_beginning {
-        true => ReadPosition::Start,
-        false => ReadPosition::parse(&args.offset, now)?,
+    let start = if args.from_beginning {
+        ReadPosition::Start
+    } else {
+        ReadPosition::parse(&args.offset, now)?
     };
     log_parsed_position(&args.offset, start);
     let until = match &args.until {

@@ -84,7 +84,8 @@ type Part = Result<Vec<u8>, String>;
 type Parts = Vec<(String, Part)>;
 
 pub(crate) fn run(DebugCommand::Bundle(args): &DebugCommand, client: &ClientArgs) -> Outcome {
-    let (options, now_ms) = (client.options()?, epoch_ms(SystemTime::now()));
+    let options = client.options()?;
+    let now_ms = epoch_ms(SystemTime::now());
     let mut parts = Parts::new();
     for address in &args.http {
         let address = Address::named(address)?;
@@ -96,14 +97,13 @@ pub(crate) fn run(DebugCommand::Bundle(args): &DebugCommand, client: &ClientArgs
         Ok(more) => parts.extend(more),
         // A broker that is still starting responds only over HTTP.
         Err(fault) if parts.iter().any(|(_, part)| part.is_ok()) => {
-            parts.push((
-                "all that is asked over Kafka's protocol".to_owned(),
-                Err(sentence(fault)),
-            ));
+            let name = "everything that is collected over the Kafka protocol";
+            parts.push((name.to_owned(), Err(sentence(fault))));
         }
         Err(fault) => return Err(fault),
     }
-    let (version, time) = (env!("CARGO_PKG_VERSION"), show_time(now_ms));
+    let version = env!("CARGO_PKG_VERSION");
+    let time = show_time(now_ms);
     let mut contents = format!(
         "ottla {version} asked {} at {time}\n\n",
         options.bootstrap.join(",")
@@ -160,15 +160,13 @@ fn of_cluster(client: &ClientArgs, finds_http: bool) -> Outcome<Parts> {
             entries(&Resource::Broker(id), cluster).map(|all| pretty(&without_secrets(&all)));
         parts.push((format!("broker-{id}/config.json"), config.map_err(sentence)));
         if finds_http {
-            let address = cluster.address(id).to_owned();
-            let untold = || {
+            let no_address = || {
                 "the broker reports no HTTP address that is reachable from here; pass one with \
                  --http"
                     .to_owned()
             };
-            let found = Address::of_broker(cluster, (id, &address), &client.properties()?)
-                .map_err(sentence);
-            let found = found.and_then(|found| found.ok_or_else(untold));
+            let found = Address::of_broker(cluster, id, &client.properties()?).map_err(sentence);
+            let found = found.and_then(|found| found.ok_or_else(no_address));
             parts.extend(over_http(&format!("broker-{id}"), found, client));
         }
     }
@@ -203,7 +201,7 @@ fn over_http(folder: &str, address: Result<Address, String>, client: &ClientArgs
         (200, body) => Ok(body),
         // The body of a 503 response describes the problem.
         (503, body) if path == "/health" => Ok(body),
-        (status, _) => Err(format!("GET {path} was answered with status {status}")),
+        (status, _) => Err(format!("GET {path} returned status {status}")),
     };
     ROUTES
         .map(|(name, path)| (format!("{folder}/{name}"), get(path)))
@@ -211,7 +209,7 @@ fn over_http(folder: &str, address: Result<Address, String>, client: &ClientArgs
 }
 
 fn quorum(cluster: &mut Cluster) -> Part {
-    let quorum = health::quorum(cluster).ok_or("no leader of a metadata quorum answers")?;
+    let quorum = health::quorum(cluster).ok_or("the metadata quorum has no reachable leader")?;
     let node = |node: &ReplicaState| {
         json!({
             "id": node.replica_id.0,

@@ -2,6 +2,7 @@
 //! local cluster (`cluster.rs`).
 
 mod cluster;
+mod demo;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -33,17 +34,21 @@ pub(crate) struct DevArgs {
     /// HTTP port for the console, API, health and metrics [default: 8080]
     #[arg(long)]
     http_port: Option<u16>,
-    /// Port of the schema registry [default: 8081; any free one if another port is 0]
+    /// Port of the schema registry [default: 8081, or any free port if --port or --http-port is 0]
     #[arg(long)]
     registry_port: Option<u16>,
-    /// Run a cluster of N broker processes, with ports 100 apart [default: as many as the existing
-    /// data has, or 1]
+    /// Run a cluster of N broker processes, with ports 100 apart [default: the number of brokers in
+    /// the existing data directories, or 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
     brokers: Option<u16>,
+    /// Run a small shop in the broker: orders with a schema, accounts with a past, and a group that
+    /// lags. Deleted topics can be undeleted for an hour
+    #[arg(long)]
+    demo: bool,
     /// Run as one broker of a dev cluster, and exit when the parent process does
     #[arg(long, hide = true)]
     member: bool,
-    /// Set one key; may be repeated
+    /// Set a broker configuration key; may be repeated
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
 }
@@ -80,6 +85,11 @@ impl DevArgs {
         format!("http://127.0.0.1:{}", self.registry_port())
     }
 
+    fn demo_key(&self) -> Option<String> {
+        self.demo
+            .then(|| "ottla.deleted.topics.retention.ms=3600000".to_owned())
+    }
+
     /// Converts the flags to configuration keys. They take precedence over the environment, but not
     /// over `--override`.
     fn overrides(&self) -> Vec<String> {
@@ -96,7 +106,9 @@ impl DevArgs {
         // use, so the port stays a default.
         let registry = (self.registry_port.is_some() && !self.member)
             .then(|| format!("{REGISTRY_KEY}={}", self.registry_listener()));
-        let options = [kafka, http, registry, data].into_iter().flatten();
+        let options = [kafka, http, registry, data, self.demo_key()]
+            .into_iter()
+            .flatten();
         options.chain(self.overrides.iter().cloned()).collect()
     }
 }
@@ -118,16 +130,26 @@ pub(crate) fn run(args: &DevArgs) -> Outcome {
         .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
         .chain([(REGISTRY_KEY.to_owned(), args.registry_listener())])
         .collect();
-    let storage = match args.memory {
-        true => Storage::Memory,
-        false => Storage::Disk,
+    let storage = if args.memory {
+        Storage::Memory
+    } else {
+        Storage::Disk
     };
     let loaded = sources.load().map_err(|error| refused(&error))?;
     let node = start(loaded, storage, Output::Stderr, &FLAGS)?;
     let signals = signals()?;
-    match args.member {
-        true => cluster::notify_ready(node.http.registry_urls()),
-        false => print_banner(&node, storage, began.elapsed().as_millis()),
+    if args.member {
+        cluster::notify_ready(node.http.registry_urls())
+    } else {
+        print_banner(&node, storage, began.elapsed().as_millis())
+    }
+    if args.demo {
+        let addresses = node.running.kafka_addresses().iter();
+        let bootstrap = addresses
+            .map(|(_, address)| address.to_string())
+            .take(1)
+            .collect();
+        demo::start(bootstrap, node.http.registry_urls(), 1);
     }
     run_until_stopped(node, signals)
 }

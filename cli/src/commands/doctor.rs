@@ -14,11 +14,10 @@ use ottla_client::consumer::place::ReadPosition;
 use ottla_client::error::{ErrorKind, Reason};
 use ottla_client::health::find_problems;
 use ottla_client::record::Record;
-use ottla_client::topics::{create, delete_all, new_topic};
+use ottla_client::topics::{create, new_topic, purge_all};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::health::NOT_AUTHORIZED;
+use ottla_protocol::health::{NOT_AUTHORIZED, Problem};
 use ottla_protocol::messages::MetadataResponse;
-use serde_json::json;
 
 use super::consume::feed::{Feed, Step};
 use super::produce::counted;
@@ -29,7 +28,7 @@ use crate::access::Properties;
 use crate::arguments::{BOOTSTRAP, ClientArgs};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, HttpClient};
-use crate::output::{OutputFormat, Table, log_notice, put};
+use crate::output::{OutputFormat, Table, cells, log_notice, put};
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
@@ -81,7 +80,8 @@ impl Doctor {
     ) -> bool {
         let began = Instant::now();
         let outcome = attempt(&self.options);
-        let (ms, is_ok) = (began.elapsed().as_millis() as u64, outcome.is_ok());
+        let ms = began.elapsed().as_millis() as u64;
+        let is_ok = outcome.is_ok();
         let (verdict, detail) = match &outcome {
             Ok(found) => ("ok", found),
             Err(fault) => ("FAILED", &fault.what),
@@ -89,8 +89,7 @@ impl Doctor {
         if self.output == OutputFormat::Table {
             put(&format!("{verdict:<6}  {name:<12} {ms:>5} ms  {detail}\n"));
         }
-        self.steps
-            .row(vec![json!(name), json!(is_ok), json!(ms), json!(detail)]);
+        self.steps.row(cells![name, is_ok, ms, detail]);
         self.failures.extend(outcome.err());
         is_ok
     }
@@ -147,8 +146,7 @@ impl Doctor {
         if self.output == OutputFormat::Table {
             put(&format!("{:<7} {:<22} {detail}\n", "WARNING", "open"));
         }
-        self.steps
-            .row(vec![json!("open"), json!(true), json!(0), json!(detail)]);
+        self.steps.row(cells!["open", true, 0, detail]);
         self.has_warned = true;
     }
 
@@ -157,16 +155,13 @@ impl Doctor {
     fn round_trip(&mut self, partitions: i32) {
         let topic = scratch_name("doctor");
         let is_made = self.step("create", |options| {
-            let made = create(
-                &mut open(options)?,
-                new_topic(&topic, partitions, -1, &[]),
-                false,
-            );
+            let new = new_topic(&topic, partitions, -1, &[]);
+            let made = create(&mut open(options)?, new, false);
             made.map_err(|fault| match fault.reason {
                 Reason::InvalidReplicationFactor => {
                     fault.hint("start the missing brokers, or lower default.replication.factor")
                 }
-                _ => fault.hint("--read-only leaves out the steps that write"),
+                _ => fault.hint("use --read-only to skip the steps that write"),
             })?;
             Ok(format!("topic {topic}"))
         });
@@ -190,7 +185,7 @@ fn groups(group: &str, options: &ClientOptions) -> Outcome<String> {
             Ok(format!("not known: {}", why.unwrap_or_default()))
         }
         Err(fault) if fault.code == Some(ErrorCode::COORDINATOR_NOT_AVAILABLE) => Err(fault
-            .hint("are there as many brokers as offsets.topic.replication.factor asks for?")
+            .hint("check that there are at least offsets.topic.replication.factor brokers")
             .into()),
         Err(fault) => Err(fault.into()),
     }
@@ -206,13 +201,10 @@ fn cluster_id(response: &MetadataResponse) -> &str {
 
 fn resolve(address: &str) -> Outcome<String> {
     let found = address.to_socket_addrs().map_err(|error| {
-        Fault::new(
-            "E1101",
-            Exit::Unreachable,
-            format!("{address} does not resolve from here"),
-        )
-        .why(error.to_string())
-        .hint("check the spelling; the name of a container is known only inside its network")
+        let what = format!("{address} does not resolve from here");
+        Fault::new("E1101", Exit::Unreachable, what)
+            .why(error.to_string())
+            .hint("check the spelling; a container's name resolves only inside its own network")
     })?;
     let found: Vec<String> = found.map(|one| one.ip().to_string()).collect();
     Ok(format!("{address} is {}", found.join(", ")))
@@ -220,16 +212,12 @@ fn resolve(address: &str) -> Outcome<String> {
 
 fn connect(address: &str, options: &ClientOptions) -> Outcome<String> {
     Client::connect(address, &options.client_id, options.timeout).map_err(|why| {
-        Fault::new(
-            "E1101",
-            Exit::Unreachable,
-            format!("cannot connect to {address}"),
-        )
-        .why(why.to_string())
-        .hint(
-            "start the broker; if it is running, compare its `listeners` setting with this \
-             address, and check that the port is published and not blocked by a firewall",
-        )
+        let what = format!("cannot connect to {address}");
+        let hint = "start the broker; if it is running, compare its `listeners` setting with this \
+                    address, and check that the port is published and not blocked by a firewall";
+        Fault::new("E1101", Exit::Unreachable, what)
+            .why(why.to_string())
+            .hint(hint)
     })?;
     Ok(format!("{address} accepts connections"))
 }
@@ -242,10 +230,13 @@ fn speaks_http(address: &str, options: &ClientOptions) -> bool {
 
 fn versions(address: &str, options: &ClientOptions) -> Outcome<String> {
     let opened = Connection::open(address, options);
-    let connection = opened.map_err(|fault| match speaks_http(address, options) {
-        true => Fault::new("E1104", Exit::Failed, format!("{address} speaks HTTP"))
-            .hint("Kafka clients need the port in the `listeners` setting, by default 9092"),
-        false => fault.into(),
+    let connection = opened.map_err(|fault| {
+        if speaks_http(address, options) {
+            Fault::new("E1104", Exit::Failed, format!("{address} speaks HTTP"))
+                .hint("Kafka clients need the port in the `listeners` setting, by default 9092")
+        } else {
+            fault.into()
+        }
     })?;
     let served = ottla_protocol::api::all()
         .iter()
@@ -261,7 +252,8 @@ fn advertised(
     options: &ClientOptions,
 ) -> Outcome<String> {
     let broker = &response.brokers[index];
-    let (id, address) = (broker.node_id.0, format!("{}:{}", broker.host, broker.port));
+    let id = broker.node_id.0;
+    let address = format!("{}:{}", broker.host, broker.port);
     let wrong = |which: &str, why: Option<String>| {
         let what = format!("broker {id} advertises {address}, which {which}");
         let reachable = match response.brokers.len() {
@@ -273,8 +265,8 @@ fn advertised(
             _ => "NAME-OF-THIS-LISTENER",
         };
         let mut fault = Fault::new("E1108", Exit::Unreachable, what).hint(format!(
-            "if broker {id} runs, set advertised.listeners={listener}://{reachable} on it (in a \
-             container: KAFKA_ADVERTISED_LISTENERS), or connect from inside its network"
+            "if broker {id} is running, set advertised.listeners={listener}://{reachable} on it \
+             (in a container: KAFKA_ADVERTISED_LISTENERS), or connect from inside its network"
         ));
         fault.why = why;
         fault
@@ -317,13 +309,11 @@ fn health(options: &ClientOptions) -> Outcome<String> {
         [only] if only.is(NOT_AUTHORIZED) => return Ok(format!("not known: {}", only.summary(1))),
         _ => {}
     }
-    let lines = problems
-        .iter()
-        .map(|one| format!("{} ({})", one.title(), one.count));
+    let lines = problems.iter().map(Problem::title);
     Err(
         Fault::new("E1217", Exit::Unhealthy, "the cluster is not healthy")
             .why(Vec::from_iter(lines).join("\n"))
-            .hint("`ottla cluster health` names them"),
+            .hint("`ottla cluster health` shows the details of each problem"),
     )
 }
 
@@ -332,17 +322,9 @@ fn produce(topic: &str, partitions: i32, options: &ClientOptions) -> Outcome<Str
     let mut sender = Sender::start(open(options)?, SenderOptions::to(topic), tally)?;
     for partition in 0..partitions {
         // Set a key, in case the cluster's topics are compacted by default.
-        let (key, value) = (Some(topic.into()), Some(topic.into()));
-        sender.add(
-            partition as u64 + 1,
-            Record {
-                partition,
-                key,
-                value,
-                timestamp_ms: -1,
-                ..Record::default()
-            },
-        )?;
+        let mut record = Record::new(Some(topic.into()), Some(topic.into()));
+        record.partition = partition;
+        sender.add(partition as u64 + 1, record)?;
     }
     sender.flush()?;
     sender.tally.outcome(sender.produced())?;
@@ -370,18 +352,15 @@ fn consume(topic: &str, partitions: i32, options: &ClientOptions) -> Outcome<Str
             Ok(())
         })?;
     if same != partitions as usize {
-        return Err(Fault::new(
-            "E1310",
-            Exit::Unhealthy,
-            format!("{same} of {partitions} records came back"),
-        ));
+        let what = format!("only {same} of {partitions} produced records were consumed");
+        return Err(Fault::new("E1310", Exit::Unhealthy, what));
     }
     Ok(format!("{} read back", counted(same as u64, "record")))
 }
 
 fn delete(topic: &str, options: &ClientOptions) -> Outcome<String> {
     let results =
-        open(options).and_then(|mut cluster| Ok(delete_all(&mut cluster, &[topic.to_owned()])?));
+        open(options).and_then(|mut cluster| Ok(purge_all(&mut cluster, &[topic.to_owned()])?));
     let deleted = results.and_then(|all| all.into_iter().try_for_each(|(_, outcome)| Ok(outcome?)));
     deleted.map_err(|fault| {
         fault.hint(format!(

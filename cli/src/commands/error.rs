@@ -5,10 +5,9 @@
 
 use clap::Args;
 use ottla_protocol::error::ErrorCode;
-use serde_json::json;
 
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, put};
+use crate::output::{OutputFormat, Table, cells, put};
 
 const IDS: &str = include_str!("error/ids.txt");
 const KAFKA_CODES: &str = include_str!("error/codes.txt");
@@ -74,13 +73,7 @@ pub(crate) fn run(args: &ErrorArgs, output: OutputFormat) -> Outcome {
     } in entries
     {
         let (name, retried) = kafka.map(|kafka| (kafka.name(), kafka.retriable())).unzip();
-        table.row(vec![
-            json!(code),
-            json!(name),
-            json!(retried),
-            json!(meaning),
-            json!(next_step),
-        ]);
+        table.row(cells![code, name, retried, meaning, next_step]);
         let name = name.map(|name| format!(" {name}")).unwrap_or_default();
         let retried = if retried == Some(true) {
             " (clients try again by themselves)"
@@ -112,14 +105,10 @@ fn find(asked: &str) -> Outcome<Entry> {
         let likeness = names.map(|name| (strsim::jaro_winkler(&letters(name), &wanted), name));
         let hint = match likeness.max_by(|a, b| a.0.total_cmp(&b.0)) {
             Some((0.8.., name)) => format!("did you mean {name}?"),
-            _ => "`ottla error` lists all of them".to_owned(),
+            _ => "`ottla error` lists all error ids and codes".to_owned(),
         };
-        Fault::new(
-            "E1001",
-            Exit::NotFound,
-            format!("there is no error \"{asked}\""),
-        )
-        .hint(hint)
+        let what = format!("there is no error \"{asked}\"");
+        Fault::new("E1001", Exit::NotFound, what).hint(hint)
     })
 }
 

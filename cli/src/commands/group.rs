@@ -4,7 +4,7 @@
 //! Everything uses the Kafka protocol, except the reason for the last rebalance, which comes from
 //! an Ottla broker's HTTP listener (see `group/rebalance.rs`).
 
-pub(super) mod delete;
+mod delete;
 mod describe;
 pub(super) mod list;
 mod past;
@@ -21,7 +21,7 @@ use ottla_client::group::view::GroupView;
 use crate::arguments::ClientArgs;
 use crate::commands::whole_names;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::log_notice;
+use crate::output::notice;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
@@ -77,7 +77,7 @@ pub(super) fn announce_if_new(cluster: &mut Cluster, group: &str) {
     let all = cluster.list_groups(&[], &[]).unwrap_or_default();
     let meant = closest(group, all.iter().map(|one| one.group.as_str()));
     let meant = meant.map_or_else(String::new, |name| format!("; did you mean \"{name}\"?"));
-    log_notice(&format!("group \"{group}\" is new{meant}"));
+    notice!("group \"{group}\" is new{meant}");
 }
 
 /// Returns `names`, or with `regex` all groups whose whole name matches one of `names`.

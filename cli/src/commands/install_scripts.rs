@@ -9,11 +9,11 @@ use clap::Args;
 use super::scripts;
 use crate::fault::Outcome;
 use crate::files::not_made;
-use crate::output::log_notice;
+use crate::output::notice;
 
 #[derive(Debug, Args)]
 pub(crate) struct InstallScriptsArgs {
-    /// Directory for the links, each created with and without .sh; created if missing
+    /// Directory for the links, created if missing; each script gets a link with and without .sh
     dir: PathBuf,
 }
 
@@ -31,10 +31,10 @@ pub(crate) fn run(InstallScriptsArgs { dir }: &InstallScriptsArgs) -> Outcome {
     for link in &links {
         std::os::unix::fs::symlink(&program, link).map_err(|error| not_made(link, &error))?;
     }
-    log_notice(&format!(
+    notice!(
         "{count} links in {} lead to {}",
         dir.display(),
         program.display()
-    ));
+    );
     Ok(())
 }

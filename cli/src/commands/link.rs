@@ -13,9 +13,9 @@ use ottla_link::report::{Health, Progress};
 use serde_json::json;
 
 use crate::access::{access, is_of_security};
-use crate::arguments::{CLIENT_ID, ClientArgs, addresses, properties_of_another};
+use crate::arguments::{CLIENT_ID, ClientArgs, addresses, properties};
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, Table, log_notice, put};
+use crate::output::{OutputFormat, Table, log_notice, notice, put, table};
 
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
@@ -31,11 +31,12 @@ pub(crate) enum LinkCommand {
     List,
     /// Show the lag and the last error of each partition
     Status(Named),
-    /// Stop copying; the topics stay read-only
+    /// Pause copying; the mirrored topics stay read-only
     Pause(Named),
-    /// Resume copying, and check stopped topics again
+    /// Resume copying, and retry the topics that were stopped by an error
     Resume(Named),
-    /// Catch up if the source is reachable, make the topics writable, and report uncopied records
+    /// Fail over: catch up if the source is reachable, make the topics writable, and report the
+    /// records that were not copied
     Promote {
         #[command(flatten)]
         link: Named,
@@ -43,7 +44,7 @@ pub(crate) enum LinkCommand {
         #[arg(long)]
         now: bool,
     },
-    /// Delete a link and its passwords; its topics stay unchanged
+    /// Delete a link and its stored credentials; its topics stay unchanged
     Delete(Named),
 }
 
@@ -70,7 +71,8 @@ pub(crate) struct CreateArgs {
     /// One client property for the source; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     source_property: Vec<String>,
-    /// Move records that only this cluster has to set-aside-N.TOPIC, delete TOPIC and copy it again
+    /// If a local topic has records that the source lacks, move them to set-aside-N.TOPIC, then
+    /// delete the topic and copy it again
     #[arg(long)]
     set_aside: bool,
 }
@@ -87,23 +89,25 @@ pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
         LinkCommand::Status(Named { name }) => show(&admin::status(here, name)?, client.output),
         LinkCommand::Pause(Named { name }) => {
             admin::pause(here, name)?;
-            log_notice(&format!("link \"{name}\" is paused"));
+            notice!("link \"{name}\" is paused");
         }
         LinkCommand::Resume(Named { name }) => {
             admin::resume(here, name)?;
-            log_notice(&format!("link \"{name}\" is following"));
+            notice!("link \"{name}\" is following");
         }
         LinkCommand::Promote { link, now } => {
             let (lacking, notes) = admin::promote(here, &link.name, *now)?;
-            log_notice(&format!(
+            notice!(
                 "link \"{}\" is promoted: its topics are writable",
                 link.name
-            ));
+            );
             notes.iter().for_each(|note| log_notice(note));
             log_notice(match lacking.is_empty() {
                 true if notes.is_empty() => "everything that the source had is copied",
                 true => "apart from that, the copies end where the source does",
-                false => "not copied, as last known; the source may have taken more since:",
+                false => {
+                    "records not copied, as last known; the source may have received more since:"
+                }
             });
             if !lacking.is_empty() || client.output != OutputFormat::Table {
                 lacks(&lacking).print(client.output);
@@ -111,13 +115,13 @@ pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
         }
         LinkCommand::Delete(Named { name }) => {
             let left = admin::delete(here, name)?;
-            log_notice(&format!("link \"{name}\" is deleted"));
+            notice!("link \"{name}\" is deleted");
             if !left.is_empty() {
-                log_notice(&format!(
+                notice!(
                     "still read-only: {}\na new link resumes mirroring them, and `ottla link \
                      promote {name} --now` makes them writable",
                     left.join(", ")
-                ));
+                );
             }
         }
     }
@@ -125,8 +129,10 @@ pub(crate) fn run(command: &LinkCommand, client: &ClientArgs) -> Outcome {
 }
 
 fn create(args: &CreateArgs, here: &mut Cluster, client: &ClientArgs) -> Outcome {
-    let (file, pairs) = (args.source_config.as_deref(), &args.source_property);
-    let mut properties = properties_of_another(file, pairs, "--source-property")?;
+    let file = args.source_config.as_deref();
+    let pairs = &args.source_property;
+    // The file is for the source cluster, so the commands that hints suggest must not use it.
+    let mut properties = properties(file, pairs, "--source-property", &[], |_| ())?;
     properties.retain(|key, _| key == CLIENT_ID || is_of_security(key));
     let link = Link {
         name: args.name.clone(),
@@ -142,10 +148,7 @@ fn create(args: &CreateArgs, here: &mut Cluster, client: &ClientArgs) -> Outcome
         none if none.is_empty() => format!("no topic matches '{}' yet", status.link.topics),
         some => some,
     };
-    log_notice(&format!(
-        "link \"{}\" follows {}: {topics}",
-        args.name, args.from
-    ));
+    notice!("link \"{}\" follows {}: {topics}", args.name, args.from);
     remarks(&status);
     if client.output != OutputFormat::Table {
         summary(&[status]).print(client.output);
@@ -160,8 +163,10 @@ pub(super) fn source_options(link: &Link, timeout: Duration) -> Result<ClientOpt
         .is_some_and(|url| url.trim().starts_with("file:"))
     {
         return Err(
-            Error::invalid_input(format!("{TOKEN_URL} of a link cannot name a file"))
-                .why("a broker would send the content of one of its files to the source"),
+            Error::invalid_input(format!("{TOKEN_URL} of a link must not be a file URL")).why(
+                "otherwise a broker would send the content of one of its own files to the \
+                     source cluster",
+            ),
         );
     }
     let client_id = link.client.get(CLIENT_ID).cloned();
@@ -186,65 +191,42 @@ fn seconds(one: &Progress) -> Option<f64> {
 }
 
 fn summary(all: &[Status]) -> Table {
-    let mut table = Table::new(&[
-        "link",
-        "from",
-        "topics",
-        "state",
-        "lag",
-        "lag_seconds",
-        "trouble",
-    ]);
-    for status in all {
-        let Status {
-            link, partitions, ..
-        } = status;
-        table.row(vec![
-            json!(link.name),
-            json!(link.from),
-            json!(link.topics),
-            json!(link.state.name()),
-            json!(
-                partitions
-                    .iter()
-                    .map(Progress::lag_records)
-                    .sum::<Option<i64>>()
-            ),
-            json!(partitions.iter().filter_map(seconds).reduce(f64::max)),
-            json!(status.trouble()),
-        ]);
+    table! {
+        for status in all;
+        let link = &status.link;
+        let partitions = || status.partitions.iter();
+        "link" => link.name,
+        "from" => link.from,
+        "topics" => link.topics,
+        "state" => link.state.name(),
+        "lag" => partitions().map(Progress::lag_records).sum::<Option<i64>>(),
+        "lag_seconds" => partitions().filter_map(seconds).reduce(f64::max),
+        "trouble" => status.trouble(),
     }
-    table
 }
 
 fn show(status: &Status, output: OutputFormat) {
-    let mut table = Table::new(&[
-        "topic",
-        "partition",
-        "state",
-        "end",
-        "source_end",
-        "lag",
-        "lag_seconds",
-        "last_trouble",
-    ]);
-    let (link, state) = (&status.link, status.link.state);
-    for one in &status.partitions {
+    let link = &status.link;
+    let state = link.state;
+    let table = table! {
+        for one in &status.partitions;
+        let is_normal = one.health == Health::Well || state.has_ended();
+        let state = if is_normal {
+            json!(state.name())
+        } else {
+            json!(one.health)
+        };
         let trouble = one.trouble.as_ref();
-        table.row(vec![
-            json!(one.at.0),
-            json!(one.at.1),
-            match one.health == Health::Well || state.has_ended() {
-                true => json!(state.name()),
-                false => json!(one.health),
-            },
-            json!(one.end),
-            json!(one.source_end),
-            json!(one.lag_records()),
-            json!(seconds(one)),
-            json!(trouble.map(|(time_ms, cause)| format!("{} {cause}", show_time(*time_ms)))),
-        ]);
-    }
+        let trouble = trouble.map(|(time_ms, cause)| format!("{} {cause}", show_time(*time_ms)));
+        "topic" => one.at.0,
+        "partition" => one.at.1,
+        "state" => state,
+        "end" => one.end,
+        "source_end" => one.source_end,
+        "lag" => one.lag_records(),
+        "lag_seconds" => seconds(one),
+        "last_trouble" => trouble,
+    };
     if output == OutputFormat::Json {
         let mut whole = summary(std::slice::from_ref(status))
             .objects()
@@ -255,35 +237,25 @@ fn show(status: &Status, output: OutputFormat) {
         put(&format!("{whole:#}\n"));
         return;
     }
-    log_notice(&format!(
+    notice!(
         "link \"{}\" from {} is {}",
         link.name,
         link.from,
         state.name()
-    ));
+    );
     table.print(output);
     remarks(status);
 }
 
 fn lacks(partitions: &[Progress]) -> Table {
-    let mut table = Table::new(&[
-        "topic",
-        "partition",
-        "from_offset",
-        "not_copied",
-        "known_at",
-        "trouble",
-    ]);
-    for one in partitions {
+    table! {
+        for one in partitions;
         let trouble = one.trouble.as_ref().filter(|_| one.health != Health::Well);
-        table.row(vec![
-            json!(one.at.0),
-            json!(one.at.1),
-            json!(one.end),
-            json!(one.lag_records()),
-            json!(one.heard_ms.map(show_time)),
-            json!(trouble.map(|(_, cause)| cause)),
-        ]);
+        "topic" => one.at.0,
+        "partition" => one.at.1,
+        "from_offset" => one.end,
+        "not_copied" => one.lag_records(),
+        "known_at" => one.heard_ms.map(show_time),
+        "trouble" => trouble.map(|(_, cause)| cause),
     }
-    table
 }

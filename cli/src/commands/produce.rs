@@ -10,6 +10,7 @@ pub(super) mod sender;
 mod structured;
 pub(super) mod tally;
 
+use ottla_registry::encoder::Encoder;
 use std::cell::Cell;
 use std::io::IsTerminal;
 use std::sync::mpsc::RecvTimeoutError;
@@ -19,14 +20,13 @@ use clap::{Args, ValueEnum};
 use ottla_client::record::Record;
 use ottla_client::values::key_value;
 use ottla_protocol::batch::Compression;
-use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, log_notice, notice, table};
 use crate::record_format::RecordFormat;
-use crate::registry::encoding::{Encoder, KeySchemaArgs, ValueSchemaArgs};
-use input::{Ends, Line};
+use crate::registry::encoding::{KeySchemaArgs, ValueSchemaArgs};
+use input::{Line, LineEndings};
 use sender::{Sender, SenderOptions};
 use structured::{InputArgs, Structured};
 use tally::Tally;
@@ -76,7 +76,7 @@ pub(crate) struct ProduceArgs {
     /// Key of every record
     #[arg(short, long)]
     key: Option<String>,
-    /// Split each input line into key and value at this text
+    /// Split each input line into key and value at this delimiter
     #[arg(short = 'K', long, value_name = "TEXT")]
     key_delimiter: Option<String>,
     /// Header of every record, may be repeated
@@ -97,7 +97,7 @@ pub(crate) struct ProduceArgs {
     /// Compression of the batches
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     compression: Codec,
-    /// Which acknowledgements to wait for
+    /// Which acknowledgements to wait for (the producer's acks setting)
     #[arg(short, long, value_enum, default_value = "all")]
     acks: Acks,
     /// Produce empty values as tombstones (null)
@@ -113,7 +113,7 @@ pub(crate) struct ProduceArgs {
 }
 
 pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
-    let shape = RecordTemplate::of(args, client)?;
+    let template = RecordTemplate::of(args, client)?;
     if args.transactional_id.is_some() && args.acks != Acks::All {
         return Err(Fault::usage("a transaction needs --acks all"));
     }
@@ -136,10 +136,10 @@ pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
         known.map_err(|why| Fault::new("E1204", Exit::NotFound, why))?;
     }
     let fed = if args.input.input.is_some() {
-        from_structured(&mut sender, &shape, args)
+        from_structured(&mut sender, &template, args)
     } else if args.values.is_empty() {
-        from_lines(&mut sender, Ends::Lf, |sender, line| {
-            take(&shape, sender, line)
+        from_lines(&mut sender, LineEndings::Lf, |sender, line| {
+            take(&template, sender, line)
         })
     } else {
         let values = (1..).zip(&args.values);
@@ -147,7 +147,7 @@ pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
             number,
             content: Ok(value.clone().into_bytes()),
         });
-        lines.try_for_each(|line| take(&shape, &mut sender, line))
+        lines.try_for_each(|line| take(&template, &mut sender, line))
     };
     let sent = fed.and_then(|()| sender.flush());
     sender.tally.clear();
@@ -156,13 +156,11 @@ pub(crate) fn run(args: &ProduceArgs, client: &ClientArgs) -> Outcome {
     }
     report(&sender, client.output);
     if let Some(number) = sender.first_unconfirmed() {
-        log_notice(&format!(
-            "{unit} {number} is the first that was not confirmed"
-        ));
+        notice!("{unit} {number} is the first that was not confirmed");
     }
-    sent.map_err(|fault| partly(fault, sender.produced()))?;
+    sent.map_err(|fault| as_partial_failure(fault, sender.produced()))?;
     if sender.is_untouched() && client.output == OutputFormat::Table {
-        log_notice("nothing came in, nothing was produced");
+        log_notice("the input was empty, so nothing was produced");
     }
     sender.tally.outcome(sender.produced())
 }
@@ -178,35 +176,26 @@ fn end_transaction(sender: &mut Sender, sent: Outcome, output: OutputFormat) -> 
     // If this abort fails, the coordinator aborts the transaction when it times out.
     let _aborted_later = sender.end_transaction(false, None);
     fault.exit = Exit::Failed;
-    log_notice("the transaction was aborted: nothing of it was produced");
+    log_notice("the transaction was aborted: none of its records were committed");
     Err(fault)
 }
 
 /// Marks the failure as partial if some records were already produced.
-pub(super) fn partly(mut fault: Fault, produced: u64) -> Fault {
+pub(super) fn as_partial_failure(mut fault: Fault, produced: u64) -> Fault {
     if produced > 0 {
         fault.exit = Exit::Partial;
     }
     fault
 }
 
-/// Calls `take` for each line of standard input, and flushes pending records whenever the input
-/// pauses.
-pub(super) fn from_input(
-    sender: &mut Sender,
-    take: impl Fn(&mut Sender, Line) -> Outcome,
-) -> Outcome {
-    from_lines(sender, Ends::Any, take)
-}
-
-fn from_structured(sender: &mut Sender, shape: &RecordTemplate, args: &ProduceArgs) -> Outcome {
-    let is_encoded = shape.encoders.each_ref().map(Option::is_some);
+fn from_structured(sender: &mut Sender, template: &RecordTemplate, args: &ProduceArgs) -> Outcome {
+    let is_encoded = template.encoders.each_ref().map(Option::is_some);
     let mut input = Structured::new(&args.input, &args.topic, is_encoded);
     input.oldest_ms = sender.oldest_kept_ms();
-    from_lines(sender, Ends::Kept, |sender, line| {
+    from_lines(sender, LineEndings::Kept, |sender, line| {
         let read = input.read(line);
         for (number, record) in read.or_else(|fault| sender.flush().and(Err(fault)))? {
-            match record.and_then(|record| shape.completed(record)) {
+            match record.and_then(|record| template.completed(record)) {
                 Ok(record) => sender.add(number, record)?,
                 Err(why) => sender.tally.refuse(number, &why),
             }
@@ -217,28 +206,30 @@ fn from_structured(sender: &mut Sender, shape: &RecordTemplate, args: &ProduceAr
     input.finish()
 }
 
-fn from_lines(
+/// Calls `take` for each line of standard input, and flushes pending records whenever the input
+/// pauses.
+pub(super) fn from_lines(
     sender: &mut Sender,
-    ends: Ends,
+    ends: LineEndings,
     mut take: impl FnMut(&mut Sender, Line) -> Outcome,
 ) -> Outcome {
     if std::io::stdin().is_terminal() {
-        log_notice("one record per line; end with Ctrl-D");
+        log_notice("enter one record per line; press Ctrl-D to finish");
     }
-    let pieces = input::lines_of_stdin(ends);
+    let chunks = input::lines_of_stdin(ends);
     loop {
-        let piece = match pieces.recv_timeout(LINGER) {
+        let chunk = match chunks.recv_timeout(LINGER) {
             Err(RecvTimeoutError::Timeout) => {
                 sender.flush()?;
                 // All records are sent, so block until the next line arrives.
-                pieces.recv().ok()
+                chunks.recv().ok()
             }
             received => received.ok(),
         };
-        let Some(piece) = piece else {
+        let Some(chunk) = chunk else {
             return Ok(());
         };
-        match piece {
+        match chunk {
             Ok(lines) => {
                 let mut lines = lines.into_iter();
                 lines.try_for_each(|line| take(sender, line))?;
@@ -249,18 +240,18 @@ fn from_lines(
     }
 }
 
-fn take(shape: &RecordTemplate, sender: &mut Sender, line: Line) -> Outcome {
+fn take(template: &RecordTemplate, sender: &mut Sender, line: Line) -> Outcome {
     let number = line.number;
     let is_blank = |content: &Vec<u8>| content.trim_ascii().is_empty();
     let blank = line.content.as_ref().is_ok_and(is_blank);
     let is_quoted = line.content.as_ref().is_ok_and(|it| it.starts_with(b"\""));
-    if is_quoted && shape.warns_of_quotes.take() {
-        log_notice(&format!(
-            "warning: line {number} looks like CSV with quotes, which are taken as text; \
-             --input csv reads them"
-        ));
+    if is_quoted && template.warns_of_quotes.take() {
+        notice!(
+            "warning: line {number} looks like quoted CSV, but its quotes are treated as text; \
+             use --input csv to parse them"
+        );
     }
-    match line.content.and_then(|content| shape.record(&content)) {
+    match line.content.and_then(|content| template.record(&content)) {
         Ok(record) => sender.add(number, record)?,
         Err(_) if blank => sender.tally.skip_blank(number),
         Err(why) => sender.tally.refuse(number, &why),
@@ -276,19 +267,17 @@ fn report(sender: &Sender, output: OutputFormat) {
                 None => "unconfirmed (acks=0)".to_owned(),
             };
             let records = counted(written.records, "record");
-            log_notice(&format!("{records} to partition {partition}, {at}"));
+            notice!("{records} to partition {partition}, {at}");
         }
         return;
     }
-    let mut table = Table::new(&["topic", "partition", "records", "last_offset"]);
-    for (partition, written) in sender.written() {
-        table.row(vec![
-            json!(sender.topic()),
-            json!(partition),
-            json!(written.records),
-            json!(written.last_offset),
-        ]);
-    }
+    let table = table! {
+        for (partition, written) in sender.written();
+        "topic" => sender.topic(),
+        "partition" => partition,
+        "records" => written.records,
+        "last_offset" => written.last_offset,
+    };
     table.print(output);
 }
 
@@ -353,10 +342,11 @@ impl RecordTemplate {
         let (record, rest) = self.format.read_start(line)?;
         if !rest.trim_ascii().is_empty() && !self.has_warned_of_rest.replace(true) {
             let rest = String::from_utf8_lossy(rest);
-            log_notice(&format!(
-                "warning: text after the end of the format is ignored, first \"{:.40}\"",
+            notice!(
+                "warning: text after the end of the format is ignored; first occurrence: \
+                 \"{:.40}\"",
                 rest.escape_debug().to_string()
-            ));
+            );
         }
         self.completed(record)
     }

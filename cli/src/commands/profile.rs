@@ -4,11 +4,10 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use serde_json::json;
 
 use crate::arguments::{BOOTSTRAP, CLIENT_ID, ClientArgs, client_options};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{log_notice, notice, table};
 use crate::profiles::{Profile, Profiles};
 
 #[derive(Debug, Subcommand)]
@@ -50,31 +49,26 @@ pub(crate) fn run(command: &ProfileCommand, client: &ClientArgs) -> Outcome {
 fn create(name: &str, client: &ClientArgs) -> Outcome {
     let mut given = client.given()?;
     if !given.contains_key(BOOTSTRAP) {
-        return Err(Fault::usage("a profile needs a cluster").hint("add -b HOST:PORT"));
+        return Err(Fault::usage("a profile needs a bootstrap server").hint("add -b HOST:PORT"));
     }
     let bootstrap = client_options(&given, client.timeout)?.bootstrap.join(",");
     let profile = Profile {
         bootstrap,
         client_id: given.remove(CLIENT_ID),
-        registry: client.registry_to_keep()?,
-        command_config: client.file_to_keep()?,
-        folder: client.folder_to_keep()?,
+        registry: client.registry_to_save()?,
+        command_config: client.file_to_save()?,
+        folder: client.folder_to_save()?,
         file: PathBuf::new(),
         name: name.to_owned(),
     };
     let mut own = Profiles::of_user()?;
     if own.profiles.insert(name.to_owned(), profile).is_some() {
-        return Err(Fault::new(
-            "E1007",
-            Exit::Conflict,
-            format!("profile \"{name}\" exists"),
-        )
-        .hint(format!("`ottla profile delete {name}` removes it")));
+        let what = format!("profile \"{name}\" already exists");
+        return Err(Fault::new("E1007", Exit::Conflict, what)
+            .hint(format!("`ottla profile delete {name}` removes it")));
     }
     own.save()?;
-    log_notice(&format!(
-        "created; `ottla profile use {name}` makes it the current one"
-    ));
+    notice!("created; `ottla profile use {name}` makes it the current one");
     Ok(())
 }
 
@@ -91,13 +85,11 @@ fn choose(name: Option<&str>) -> Outcome {
     });
     for variable in ["OTTLA_BOOTSTRAP", "OTTLA_PROFILE"] {
         if std::env::var_os(variable).is_some() {
-            log_notice(&format!("but {variable} is set here, and takes precedence"));
+            notice!("but {variable} is set here, and takes precedence");
         }
     }
     if let Some(other) = Profiles::of_project()?.current {
-        log_notice(&format!(
-            "but .ottla.toml chooses \"{other}\" here, and takes precedence"
-        ));
+        notice!("but .ottla.toml chooses \"{other}\" here, and takes precedence");
     }
     Ok(())
 }
@@ -112,31 +104,23 @@ fn delete(name: &str) -> Outcome {
 fn take_own(own: &mut Profiles, name: &str) -> Outcome<Profile> {
     own.take(name).or_else(|_| {
         let file = Profiles::of_project()?.take(name)?.file;
-        Err(Fault::new(
-            "E1007",
-            Exit::Usage,
-            format!("profile \"{name}\" is the project's"),
-        )
-        .hint(format!("edit {}", file.display())))
+        let what = format!("profile \"{name}\" is defined in the project's .ottla.toml");
+        Err(Fault::new("E1007", Exit::Usage, what).hint(format!("edit {}", file.display())))
     })
 }
 
 fn list(client: &ClientArgs) -> Outcome {
     let all = Profiles::all()?;
     let current = client.profile.as_ref().or(all.current.as_ref());
-    let mut table = Table::new(&["profile", "current", "bootstrap", "client_id", "file"]);
-    for (name, profile) in &all.profiles {
-        table.row(vec![
-            json!(name),
-            json!(current == Some(name)),
-            json!(profile.bootstrap),
-            json!(profile.client_id),
-            json!(profile.file.to_string_lossy()),
-        ]);
-    }
-    table.print(client.output);
-    if table.is_empty() && client.output == OutputFormat::Table {
-        log_notice("no profiles yet; `ottla profile create NAME -b HOST:PORT` makes one");
-    }
+    let table = table! {
+        for (name, profile) in &all.profiles;
+        "profile" => name,
+        "current" => current == Some(name),
+        "bootstrap" => profile.bootstrap,
+        "client_id" => profile.client_id,
+        "file" => profile.file.to_string_lossy(),
+    };
+    let if_empty = "no profiles yet; `ottla profile create NAME -b HOST:PORT` creates one";
+    table.print_or(client.output, if_empty);
     Ok(())
 }

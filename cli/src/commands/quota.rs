@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{Table, notice};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
@@ -22,7 +22,7 @@ pub(crate) enum QuotaCommand {
         #[arg(required = true, value_name = "KEY=VALUE")]
         quotas: Vec<String>,
         #[command(flatten)]
-        whose: Whose,
+        whose: EntityArgs,
     },
     /// Delete quotas
     Delete {
@@ -30,13 +30,13 @@ pub(crate) enum QuotaCommand {
         #[arg(value_name = "KEY")]
         keys: Vec<String>,
         #[command(flatten)]
-        whose: Whose,
+        whose: EntityArgs,
     },
 }
 
 #[derive(Debug, Args)]
 #[group(required = true)]
-pub(crate) struct Whose {
+pub(crate) struct EntityArgs {
     /// The quotas of this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
@@ -51,7 +51,7 @@ pub(crate) struct Whose {
     each: Vec<String>,
 }
 
-impl Whose {
+impl EntityArgs {
     fn entity(&self) -> Outcome<Entity> {
         let names = [&self.user, &self.client_id, &self.ip].map(Option::as_deref);
         let named = ENTITY_TYPES
@@ -75,9 +75,10 @@ pub(crate) fn run(command: &QuotaCommand, client: &ClientArgs) -> Outcome {
     }
 }
 
-fn show(quotas: &[Quota], output: OutputFormat) {
+fn list(client: &ClientArgs) -> Outcome {
+    let quotas = all(&mut client.connect()?)?;
     let mut table = Table::new(&["user", "client_id", "ip", "key", "value"]);
-    for Quota { entity, key, value } in quotas {
+    for Quota { entity, key, value } in &quotas {
         let [user, client_id, ip] =
             [&entity.user, &entity.client_id, &entity.ip].map(|part| match part {
                 Part::Absent => Value::Null,
@@ -92,25 +93,15 @@ fn show(quotas: &[Quota], output: OutputFormat) {
         };
         table.row(vec![user, client_id, ip, json!(key), value]);
     }
-    table.print(output);
-}
-
-fn list(client: &ClientArgs) -> Outcome {
-    let quotas = all(&mut client.connect()?)?;
-    show(&quotas, client.output);
-    if quotas.is_empty() && client.output == OutputFormat::Table {
-        log_notice("no quotas; `ottla quota set --help` says how to set one");
-    }
+    let if_empty = "no quotas; `ottla quota set --help` shows how to set one";
+    table.print_or(client.output, if_empty);
     Ok(())
 }
 
 fn alter(cluster: &mut Cluster, entity: &Entity, quotas: &[Quota], remove: bool) -> Outcome {
     quotas::alter(cluster, entity, quotas, remove)?;
     let keys = Vec::from_iter(quotas.iter().map(|one| &*one.key)).join(", ");
-    log_notice(&format!(
-        "{} {keys}",
-        if remove { "deleted" } else { "set" }
-    ));
+    notice!("{} {keys}", if remove { "deleted" } else { "set" });
     Ok(())
 }
 
@@ -142,7 +133,7 @@ fn delete(entity: &Entity, keys: &[String], client: &ClientArgs) -> Outcome {
     if quotas.is_empty() {
         return Err(
             Fault::new("E1821", Exit::NotFound, "there is no such quota")
-                .hint("`ottla quota list` shows all"),
+                .hint("`ottla quota list` shows all quotas"),
         );
     }
     alter(&mut cluster, entity, &quotas, true)

@@ -15,7 +15,7 @@ use crate::registry::named::Named;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SchemaCommand {
-    /// List subjects with their latest versions, or all versions of one
+    /// List subjects with their latest versions, or all versions of one subject
     #[command(visible_alias = "ls")]
     List {
         /// Name of the subject
@@ -38,7 +38,8 @@ pub(crate) enum SchemaCommand {
 }
 
 pub(crate) fn run(command: &SchemaCommand, client: &ClientArgs) -> Outcome {
-    let (registry, output) = (&Registry::find(client, client.timeout)?, client.output);
+    let registry = &Registry::find(client, client.timeout)?;
+    let output = client.output;
     match command {
         SchemaCommand::List { subject } => show::list(subject.as_deref(), registry, output),
         SchemaCommand::Get { schema } => show::get(schema, registry, output),

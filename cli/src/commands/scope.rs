@@ -26,8 +26,8 @@ pub(crate) fn parse(texts: &[String]) -> Outcome<Scope> {
                     .map(|number| number.trim().parse())
                     .collect();
                 let numbers = numbers.map_err(|_| {
-                    Fault::usage(format!("\"{text}\" does not name partitions"))
-                        .hint("write orders for all of them, orders:0,2 for some")
+                    Fault::usage(format!("\"{text}\" has an invalid partition list"))
+                        .hint("use orders for all partitions of a topic, or orders:0,2 for some")
                 })?;
                 (topic, Some(numbers))
             }
@@ -51,8 +51,9 @@ pub(crate) fn partitions(cluster: &mut Cluster, scope: &Scope) -> Outcome<BTreeS
         let wanted = wanted.unwrap_or_else(|| existing.clone());
         if let Some(index) = wanted.difference(&existing).next() {
             let what = format!("topic \"{name}\" has no partition {index}");
-            return Err(Fault::new("E1204", Exit::NotFound, what)
-                .hint(format!("`ottla topic describe {name}` shows them")));
+            return Err(Fault::new("E1204", Exit::NotFound, what).hint(format!(
+                "`ottla topic describe {name}` lists its partitions"
+            )));
         }
         all.extend(wanted.into_iter().map(|index| (name.to_owned(), index)));
     }

@@ -30,7 +30,7 @@ use super::server;
 use crate::access::Properties;
 use crate::arguments::{BOOTSTRAP, client_options, properties};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::log_notice;
+use crate::output::notice;
 use crate::tips;
 
 /// Kafka's defaults of `request.timeout.ms` and `default.api.timeout.ms`.
@@ -172,8 +172,8 @@ fn parse(words: &[OsString]) -> Outcome<Script> {
 }
 
 fn unsupported(what: &str) -> Fault {
-    Fault::new("E1009", Exit::Usage, format!("{what} is not served"))
-        .why("this is Ottla's stand-in for Kafka's script")
+    Fault::new("E1009", Exit::Usage, format!("{what} is not supported"))
+        .why("this is Ottla's replacement for Kafka's script, and supports only a subset of it")
 }
 
 impl Connect {
@@ -181,11 +181,8 @@ impl Connect {
     /// lists the keys that the script supports.
     fn properties(&self, pairs: &[String], used: &[&str]) -> Outcome<Properties> {
         let used = [&["request.timeout.ms", "default.api.timeout.ms"], used].concat();
-        let mut all = properties(
-            self.command_config.as_deref(),
-            pairs,
-            ("the property", &used),
-        )?;
+        let file = self.command_config.as_deref();
+        let mut all = properties(file, pairs, "the property", &used, tips::use_file)?;
         all.insert(BOOTSTRAP.to_owned(), self.bootstrap_server.clone());
         Ok(all)
     }
@@ -203,12 +200,12 @@ fn open(properties: &Properties, api_timeout_ms: u32) -> Outcome<Cluster> {
     };
     let options = client_options(properties, time("request.timeout.ms", REQUEST_MS)?)?;
     let mut backoff = Backoff::within(time("default.api.timeout.ms", api_timeout_ms)?);
-    let mut is_told = false;
+    let mut is_reported = false;
     loop {
         match Cluster::connect(options.clone()) {
             Err(fault) if fault.is_unavailable() && !backoff.is_expired() => {
-                if !std::mem::replace(&mut is_told, true) {
-                    log_notice(&format!("{}; trying again", fault.what));
+                if !std::mem::replace(&mut is_reported, true) {
+                    notice!("{}; trying again", fault.what);
                 }
                 backoff.wait();
             }

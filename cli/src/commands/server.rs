@@ -12,7 +12,8 @@ use ottla_server::logging::{self, Output};
 use ottla_server::net::BindError;
 use ottla_server::node::{self, Node, NodeError, ShutdownError};
 use ottla_server::signals::Signals;
-use ottla_server::start::{EndError, StartError, Storage, access};
+use ottla_server::start::{EndError, StartError, Storage};
+use ottla_server::startup_job::StartupJob;
 use ottla_server::{HttpError, REGISTRY_KEY, systemd};
 use ottla_storage::disk::LockError;
 use ottla_storage::layout::{LayoutError, OpenError};
@@ -71,7 +72,8 @@ fn in_log(format: LogFormat, mut fault: Fault) -> Fault {
         return fault;
     }
     add_next_step(&mut fault);
-    let (why, hint) = (fault.why.as_deref(), fault.hint.as_deref());
+    let why = fault.why.as_deref();
+    let hint = fault.hint.as_deref();
     logging::on_stderr(format, || {
         tracing::error!(id = fault.id, why, hint, "{}", fault.what);
     });
@@ -119,9 +121,10 @@ pub(super) fn start(
     let config = node::init_process(loaded, output).map_err(|error| {
         Fault::new("E1403", Exit::Usage, "logging cannot be set up").why(error.to_string())
     })?;
-    let topics = TopicsFile::of(&config)?;
+    let job = TopicsFile::of(&config)?
+        .map(|mut topics| -> StartupJob { Box::new(move |cluster| topics.attempt(cluster)) });
     let hints = Hints::new(&config, flags);
-    let node = Node::start(config, storage, source_options).map_err(|error| match error {
+    Node::start(config, storage, source_options, job).map_err(|error| match error {
         NodeError::MisreadLogDir { configured, actual } => {
             let what = format!(
                 "{} has no data, but {} has",
@@ -137,17 +140,13 @@ pub(super) fn start(
                 .why("ottla.archive.options: must be NAME=VALUE, separated by commas")
         }
         NodeError::Archive(error) => error.into(),
-        NodeError::ArchiveThread(error) => {
-            Fault::new("E1407", Exit::Failed, "the broker did not start")
-                .why(format!("could not start the archiver thread: {error}"))
-        }
+        NodeError::ArchiveThread(error) => start_failure(
+            Exit::Failed,
+            &format!("could not start the archiver thread: {error}"),
+        ),
         NodeError::Http(error) => no_http(&error, &hints),
         NodeError::Broker(error) => not_started(&error, &hints),
-    })?;
-    if let Some((topics, address)) = topics.zip(node.running.inter_broker_address()) {
-        topics.apply_at_start(address, access(node.running.broker()));
-    }
-    Ok(node)
+    })
 }
 
 pub(super) fn signals() -> Outcome<Signals> {
@@ -215,17 +214,19 @@ impl Hints {
     }
 }
 
+fn start_failure(exit: Exit, why: &impl ToString) -> Fault {
+    Fault::new("E1407", exit, "the broker did not start").why(why.to_string())
+}
+
 fn no_http(error: &HttpError, hints: &Hints) -> Fault {
     let exit = match error {
         HttpError::Bind { error, .. } if error.kind() == ErrorKind::AddrInUse => Exit::Conflict,
         _ => Exit::Failed,
     };
-    Fault::new("E1407", exit, "the broker did not start")
-        .why(error.to_string())
-        .hint(match error {
-            HttpError::Bind { key, .. } if *key == REGISTRY_KEY => &hints.registry,
-            _ => &hints.http,
-        })
+    start_failure(exit, error).hint(match error {
+        HttpError::Bind { key, .. } if *key == REGISTRY_KEY => &hints.registry,
+        _ => &hints.http,
+    })
 }
 
 fn not_started(error: &StartError, hints: &Hints) -> Fault {
@@ -259,12 +260,7 @@ fn not_started(error: &StartError, hints: &Hints) -> Fault {
         | StartError::NoLogDir
         | StartError::MetadataElsewhere { .. }
         | StartError::SameDirectory { .. } => (Exit::Usage, CHECK_HINT.to_owned()),
-        _ => {
-            return Fault::new("E1407", Exit::Failed, "the broker did not start")
-                .why(error.to_string());
-        }
+        _ => return start_failure(Exit::Failed, error),
     };
-    Fault::new("E1407", exit, "the broker did not start")
-        .why(error.to_string())
-        .hint(hint)
+    start_failure(exit, error).hint(hint)
 }

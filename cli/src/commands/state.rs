@@ -1,10 +1,9 @@
-//! `ottla state`: shows the keys of a topic as they were at a cut. [`ottla_state`] rebuilds the
-//! states; this module has the arguments, the output formats, and the commands that write a state
-//! to a topic.
+//! `ottla state`: shows the keys of a topic as they were at a cut (a point in time, or an offset
+//! for each partition). [`ottla_state`] rebuilds the states; this module has the arguments, the
+//! output formats, and the commands that write a state to a topic.
 
-mod cells;
 mod cluster;
-mod concurrent_writes;
+mod columns;
 mod copy;
 mod diff;
 mod digest;
@@ -17,47 +16,50 @@ mod session;
 mod sqlite;
 mod upkeep;
 mod view;
-mod writer;
 
 use clap::{Args, Subcommand};
+use ottla_admin::writer::Writer;
 use ottla_client::cut;
+use ottla_client::producer::Producer;
 use ottla_state::At;
 
 use crate::arguments::ClientArgs;
+use crate::commands::produce::Codec;
 use crate::fault::Outcome;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StateCommand {
-    /// Show the record of one key
+    /// Show the last record of one key, now or at an earlier time
     Get(read::GetArgs),
-    /// Show the last record of every key, or write them to an SQLite file
+    /// Show the last record of every key (the topic's state), or write them to an SQLite file
     Dump(read::DumpArgs),
     /// Show every record of one key, oldest first
     History(read::HistoryArgs),
-    /// Show which keys were added, changed and removed between two cuts; JSON values by field
+    /// Show which keys were added, changed and removed between two points in time; JSON values are
+    /// compared field by field
     Diff(diff::DiffArgs),
     /// Restore an earlier state: show the difference, and with --yes append it to the topic
     Revert(revert::RevertArgs),
-    /// Create a new topic that starts with a state
+    /// Create a new topic that starts with the last record of every key of another topic
     Copy(copy::CopyArgs),
-    /// Print the name under which any Kafka client reads a state as a topic
+    /// Print a topic name under which any Kafka client can read the state at a point in time
     View(StateArgs),
     /// Show the topics and configuration that the cluster had at a time
     Cluster(cluster::ClusterArgs),
-    /// Show which cuts can be rebuilt
+    /// Show the range of times and offsets for which a topic's state can be rebuilt
     Window(upkeep::WindowArgs),
     /// Take, list or delete snapshots, which speed up rebuilding states
     Snapshot(upkeep::SnapshotArgs),
     /// Compare every replica, snapshot and index with a plain replay of the leader's log
     Verify(StateArgs),
-    /// Show the digest of a state or of a file; with both, compare them
+    /// Show the digest (checksum) of a topic's state or of a file; given both, compare them
     Digest(digest::DigestArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct AtArgs {
-    /// A time (2026-12-18T03:00:00Z; UTC without a zone), an age (15m), an offset for each
-    /// partition (0:120,1:98), or latest
+    /// The point in the topic's history: a time (2026-12-18T03:00:00Z; UTC if no zone is given), an
+    /// age (15m), an offset for each partition (0:120,1:98), or latest
     #[arg(
         long,
         alias = "offsets",
@@ -91,7 +93,7 @@ struct ArchiveArgs {
     /// An option of the archive's bucket, as for `ottla backup`
     #[arg(long, value_name = "NAME=VALUE", requires = "archive")]
     archive_option: Vec<String>,
-    /// For a cut before the window, use the part of that state that is still in the log
+    /// If the exact state is too old to be rebuilt, use the part of it that is still in the log
     #[arg(long, conflicts_with = "archive")]
     partial: bool,
 }
@@ -126,5 +128,19 @@ pub(crate) fn run(command: &StateCommand, client: &ClientArgs) -> Outcome {
         StateCommand::Snapshot(args) => upkeep::snapshot(args, client),
         StateCommand::Verify(args) => upkeep::verify(args, client),
         StateCommand::Digest(args) => digest::run(args, client),
+    }
+}
+
+#[derive(Debug, Args)]
+struct WriteArgs {
+    /// Compression of the batches
+    #[arg(short = 'z', long, value_enum, default_value = "none")]
+    compression: Codec,
+}
+
+impl WriteArgs {
+    fn writer<'a>(&self, mut producer: Producer, topic: &'a str) -> Writer<'a> {
+        producer.config.compression = self.compression.into();
+        Writer::new(producer, topic)
     }
 }

@@ -9,6 +9,7 @@ mod check;
 mod directory;
 mod dump;
 mod journal;
+mod recover_quorum;
 mod repair;
 
 use clap::Subcommand;
@@ -24,8 +25,11 @@ pub(crate) enum StorageCommand {
     Dump(dump::DumpArgs),
     /// Rebuild derived files, and move damaged records out of a log; no data is deleted
     Repair(repair::RepairArgs),
-    /// Take over a directory that Apache Kafka wrote, with all topics, records and groups
+    /// Convert a data directory written by Apache Kafka in place, keeping all topics, records and
+    /// groups
     Adopt(adopt::AdoptArgs),
+    /// Make a stopped node the only voter, after a majority of the voters was lost for good
+    RecoverQuorum(recover_quorum::RecoverQuorumArgs),
 }
 
 pub(crate) fn run(command: &StorageCommand, output: OutputFormat) -> Outcome {
@@ -34,5 +38,6 @@ pub(crate) fn run(command: &StorageCommand, output: OutputFormat) -> Outcome {
         StorageCommand::Dump(args) => dump::run(args, output),
         StorageCommand::Repair(args) => repair::run(args, output),
         StorageCommand::Adopt(args) => adopt::run(args, output),
+        StorageCommand::RecoverQuorum(args) => recover_quorum::run(args, output),
     }
 }

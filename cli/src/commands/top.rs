@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Fault, Outcome};
-use crate::output::{CLEAR_SCREEN, OutputFormat, Table, log_notice, put};
-use sample::{Ends, Load, Sample};
+use crate::output::{CLEAR_SCREEN, OutputFormat, Table, cells, notice, put, size_text, table};
+use sample::{EndOffsets, Load, Sample};
 
 /// Rates need two samples. The first screen waits at most this long for the second one.
 const FIRST_INTERVAL_MAX: Duration = Duration::from_millis(500);
@@ -35,30 +35,33 @@ pub(crate) struct TopArgs {
 
 pub(crate) fn run(args: &TopArgs, client: &ClientArgs) -> Outcome {
     if client.output == OutputFormat::Csv {
-        return Err(Fault::usage("three tables do not fit in one CSV").hint("use -o json"));
+        return Err(
+            Fault::usage("the three tables of this command cannot be shown as CSV")
+                .hint("use -o json"),
+        );
     }
     let is_screen = std::io::stdout().is_terminal() && client.output == OutputFormat::Table;
     let looks = args.looks.unwrap_or(if is_screen { u64::MAX } else { 1 });
     let mut cluster = client.connect()?;
     let all = cluster.metadata(None, false)?;
-    let mut ends = Ends::of(&mut cluster, &all);
+    let mut ends = EndOffsets::of(&mut cluster, &all);
     for number in 1..=looks {
         std::thread::sleep(if number == 1 {
             args.interval.min(FIRST_INTERVAL_MAX)
         } else {
             args.interval
         });
-        let look = Sample::at(&mut cluster, &mut ends);
+        let sample = Sample::at(&mut cluster, &mut ends);
         if is_screen {
             put(CLEAR_SCREEN);
         }
-        let text = match look {
-            Ok(look) if client.output == OutputFormat::Table => screen(&look),
-            Ok(look) => format!("{}\n", document(&look)),
+        let text = match sample {
+            Ok(sample) if client.output == OutputFormat::Table => screen(&sample),
+            Ok(sample) => format!("{}\n", document(&sample)),
             Err(fault) if number == looks => return Err(fault),
             // Keep running during an outage, so that the user sees the cluster recover.
             Err(fault) => {
-                log_notice(&format!("{}; trying again", fault.what));
+                notice!("{}; trying again", fault.what);
                 continue;
             }
         };
@@ -69,32 +72,32 @@ pub(crate) fn run(args: &TopArgs, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-fn screen(look: &Sample) -> String {
+fn screen(sample: &Sample) -> String {
     let height = terminal_size::terminal_size_of(std::io::stdout());
     let height = height.map_or(usize::MAX, |(_, height)| height.0.into());
     let room = height
-        .saturating_sub(FRAME_LINES + look.brokers.len() + look.problems.len())
+        .saturating_sub(FRAME_LINES + sample.brokers.len() + sample.problems.len())
         .max(2);
-    let topic_rows = (room - look.groups.len().min(room / 2)).min(look.topics.len());
-    let health = if look.problems.is_empty() {
+    let topic_rows = (room - sample.groups.len().min(room / 2)).min(sample.topics.len());
+    let health = if sample.problems.is_empty() {
         "healthy"
     } else {
         "NOT HEALTHY"
     };
     let time = show_time(epoch_ms(SystemTime::now()));
-    let mut text = format!("CLUSTER {}  {health}  {time}\n", look.cluster_id);
-    for problem in &look.problems {
+    let mut text = format!("CLUSTER {}  {health}  {time}\n", sample.cluster_id);
+    for problem in &sample.problems {
         text.push_str(&format!(" ! {problem}\n"));
     }
     for (table, left_out) in [
-        (brokers(look, size_for_people), 0),
+        (brokers(sample, size_for_people), 0),
         (
-            topics(look, topic_rows, size_for_people),
-            look.topics.len() - topic_rows,
+            topics(sample, topic_rows, size_for_people),
+            sample.topics.len() - topic_rows,
         ),
         (
-            groups(look, room - topic_rows),
-            look.groups.len().saturating_sub(room - topic_rows),
+            groups(sample, room - topic_rows),
+            sample.groups.len().saturating_sub(room - topic_rows),
         ),
     ] {
         text.push_str(&format!("\n{}", table.text(OutputFormat::Table)));
@@ -105,47 +108,39 @@ fn screen(look: &Sample) -> String {
     text
 }
 
-fn document(look: &Sample) -> Value {
+fn document(sample: &Sample) -> Value {
     let rows = |table: Table| Vec::from_iter(table.objects());
     json!({
-        "cluster_id": look.cluster_id,
-        "problems": look.problems,
-        "brokers": rows(brokers(look, Value::from)),
-        "topics": rows(topics(look, usize::MAX, Value::from)),
-        "groups": rows(groups(look, usize::MAX)),
+        "cluster_id": sample.cluster_id,
+        "problems": sample.problems,
+        "brokers": rows(brokers(sample, Value::from)),
+        "topics": rows(topics(sample, usize::MAX, Value::from)),
+        "groups": rows(groups(sample, usize::MAX)),
     })
 }
 
 fn size_for_people(bytes: i64) -> Value {
-    let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    match bytes.max(1).ilog(1024) {
-        0 => json!(format!("{bytes} B")),
-        power => json!(format!(
-            "{:.1} {}",
-            bytes as f64 / 1024_f64.powi(power as i32),
-            units[power as usize]
-        )),
-    }
+    size_text(bytes.max(0).unsigned_abs()).into()
 }
 
 fn cells(load: &Load, size: fn(i64) -> Value) -> Vec<Value> {
-    vec![
-        json!(load.partitions),
-        json!(load.records_per_second.round() as u64),
-        size(load.size_bytes),
+    cells![
+        load.partitions,
+        load.records_per_second.round() as u64,
+        size(load.size_bytes)
     ]
 }
 
-fn brokers(look: &Sample, size: fn(i64) -> Value) -> Table {
+fn brokers(sample: &Sample, size: fn(i64) -> Value) -> Table {
     let mut table = Table::new(&["broker", "address", "leads", "records_per_s", "size"]);
-    for (id, (address, load)) in &look.brokers {
-        table.row([vec![json!(id), json!(address)], cells(load, size)].concat());
+    for (id, (address, load)) in &sample.brokers {
+        table.row([cells![id, address], cells(load, size)].concat());
     }
     table
 }
 
-fn topics(look: &Sample, rows: usize, size: fn(i64) -> Value) -> Table {
-    let mut topics = Vec::from_iter(&look.topics);
+fn topics(sample: &Sample, rows: usize, size: fn(i64) -> Value) -> Table {
+    let mut topics = Vec::from_iter(&sample.topics);
     topics
         .sort_by_key(|(_, load)| Reverse((load.records_per_second.ceil() as u64, load.size_bytes)));
     let mut table = Table::new(&["topic", "partitions", "records_per_s", "size"]);
@@ -155,18 +150,15 @@ fn topics(look: &Sample, rows: usize, size: fn(i64) -> Value) -> Table {
     table
 }
 
-fn groups(look: &Sample, rows: usize) -> Table {
-    let mut groups = Vec::from_iter(&look.groups);
+fn groups(sample: &Sample, rows: usize) -> Table {
+    let mut groups = Vec::from_iter(&sample.groups);
     groups.sort_by_key(|group| Reverse(group.lag));
-    let mut table = Table::new(&["group", "state", "members", "lag", "lag_seconds"]);
-    for group in groups.into_iter().take(rows) {
-        table.row(vec![
-            json!(group.name),
-            json!(group.state),
-            json!(group.members),
-            json!(group.lag),
-            json!(group.lag_seconds),
-        ]);
+    table! {
+        for group in groups.into_iter().take(rows);
+        "group" => group.name,
+        "state" => group.state,
+        "members" => group.members,
+        "lag" => group.lag,
+        "lag_seconds" => group.lag_seconds,
     }
-    table
 }

@@ -8,8 +8,10 @@ mod copy;
 mod create;
 mod describe;
 mod digest;
+mod move_partition;
 pub(super) mod replicas;
 mod trim;
+mod undelete;
 
 use clap::Subcommand;
 use ottla_client::cluster::{Cluster, name_of};
@@ -30,8 +32,14 @@ pub(crate) enum TopicCommand {
     /// Delete topics and their data
     #[command(visible_alias = "rm")]
     Delete(change::DeleteArgs),
+    /// List or purge the deleted topics that can be undeleted (Ottla brokers)
+    Deleted(undelete::DeletedArgs),
+    /// Bring back a deleted topic with its records, settings and committed offsets (Ottla brokers)
+    Undelete(undelete::UndeleteArgs),
     /// Increase the number of partitions, or change the number of replicas
     Alter(change::AlterArgs),
+    /// Move a partition to other brokers
+    Move(move_partition::MoveArgs),
     /// Compare the replicas of a topic, byte by byte (Ottla brokers)
     Digest(digest::DigestArgs),
     /// Delete the oldest records
@@ -46,7 +54,7 @@ pub(crate) enum TopicCommand {
     Copy(copy::CopyArgs),
     /// Show or change the configuration of a topic
     Config(configure::ConfigArgs),
-    /// Compact a compacted topic now (Ottla brokers, over HTTP)
+    /// Start compaction of a compacted topic now (Ottla brokers, over HTTP)
     Compact(compact::CompactArgs),
 }
 
@@ -56,7 +64,10 @@ pub(crate) fn run(command: TopicCommand, client: &ClientArgs) -> Outcome {
         TopicCommand::List(args) => describe::list(&args, client),
         TopicCommand::Describe(args) => describe::describe(&args, client),
         TopicCommand::Delete(args) => change::delete(&args, client),
+        TopicCommand::Deleted(args) => undelete::deleted(&args, client),
+        TopicCommand::Undelete(args) => undelete::undelete(&args, client),
         TopicCommand::Alter(args) => change::alter(&args, client),
+        TopicCommand::Move(args) => move_partition::run(&args, client),
         TopicCommand::Digest(args) => digest::run(&args, client),
         TopicCommand::Copy(args) => copy::run(&args, client),
         TopicCommand::Trim(args) => trim::run(&args, client),

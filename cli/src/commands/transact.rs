@@ -2,23 +2,23 @@
 //! output, one transaction per batch. Even after an interruption, the output and the group's
 //! offsets reflect each record exactly once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use ottla_client::cluster::name_of;
-use ottla_client::cluster::offsets::{At, EARLIEST, LATEST};
+use ottla_client::cluster::offsets::{At, EARLIEST};
+use ottla_client::consumer::place::ReadPosition;
 use ottla_client::consumer::reader::{Reader, ReaderOptions, spans};
 use ottla_client::record::Record;
 
 use crate::arguments::ClientArgs;
 use crate::commands::produce::sender::{Sender, SenderOptions};
 use crate::commands::produce::tally::Tally;
-use crate::commands::produce::{Acks, Codec};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::log_notice;
+use crate::output::notice;
 use crate::record_format::RecordFormat;
 
 /// How long to wait for more records to fill a batch.
@@ -56,29 +56,21 @@ pub(crate) struct TransactArgs {
 pub(crate) fn run(args: &TransactArgs, client: &ClientArgs) -> Outcome {
     let format = RecordFormat::for_reading(&args.format)?;
     if args.batch == 0 {
-        return Err(Fault::usage("a transaction has at least one record"));
+        return Err(Fault::usage("--batch must be at least 1"));
     }
+    let id = args.transactional_id.as_ref().unwrap_or(&args.group);
     let options = SenderOptions {
-        topic: args.to.clone(),
-        codec: Codec::None,
-        acks: Acks::All,
         create_missing: true,
-        transactional_id: Some(
-            args.transactional_id
-                .as_ref()
-                .unwrap_or(&args.group)
-                .clone(),
-        ),
+        transactional_id: Some(id.clone()),
+        ..SenderOptions::to(&args.to)
     };
     // Start the producer first, so that a transaction left open by another instance is completed
     // before the offsets are read.
-    let mut sender = Sender::start(
-        client.connect()?,
-        options,
-        Tally::new(client.output, "line"),
-    )?;
+    let tally = Tally::new(client.output, "line");
+    let mut sender = Sender::start(client.connect()?, options, tally)?;
     let mut reader = begin(args, client)?;
-    let (mut read, mut transactions) = (0, 0);
+    let mut read = 0;
+    let mut transactions = 0;
     let mut waiting = Vec::new();
     loop {
         gather(&mut reader, args.batch, &mut waiting)?;
@@ -109,9 +101,7 @@ pub(crate) fn run(args: &TransactArgs, client: &ClientArgs) -> Outcome {
     }
     sender.tally.clear();
     let produced = sender.produced();
-    log_notice(&format!(
-        "{read} records read, {produced} produced, in {transactions} transactions"
-    ));
+    notice!("{read} records read, {produced} produced, in {transactions} transactions");
     Ok(())
 }
 
@@ -137,10 +127,12 @@ fn begin(args: &TransactArgs, client: &ClientArgs) -> Outcome<Reader> {
         next.entry(at)
             .and_modify(|start| *start = offset.max(*start));
     }
-    let stop: BTreeMap<At, i64> = match args.follow {
-        true => partitions.iter().map(|at| (at.clone(), i64::MAX)).collect(),
-        false => cluster.list_offsets_at(&leaders, &partitions, LATEST)?,
+    let until = if args.follow {
+        ReadPosition::NEVER
+    } else {
+        ReadPosition::End
     };
+    let stop = until.offsets(cluster, &leaders, &partitions)?;
     let spans = spans(&partitions, &leaders, &next, &stop);
     if spans.len() < partitions.len() {
         let what = format!("not all partitions of \"{}\" can be read now", args.from);
@@ -166,7 +158,7 @@ fn gather(reader: &mut Reader, enough: usize, waiting: &mut Vec<Record>) -> Outc
 fn work(command: &[String], format: &RecordFormat, batch: &[Record]) -> Outcome<Vec<u8>> {
     let failed = |why: String| {
         let what = format!(
-            "`{}` failed, and its transaction was not begun",
+            "`{}` failed, so no transaction was started for its records",
             command.join(" ")
         );
         Fault::new("E1309", Exit::Failed, what).why(why)
@@ -192,9 +184,10 @@ fn work(command: &[String], format: &RecordFormat, batch: &[Record]) -> Outcome<
         .wait_with_output()
         .map_err(|error| failed(error.to_string()))?;
     let _never_panics = feeder.join();
-    match output.status.success() {
-        true => Ok(output.stdout),
-        false => Err(failed(output.status.to_string())),
+    if output.status.success() {
+        Ok(output.stdout)
+    } else {
+        Err(failed(output.status.to_string()))
     }
 }
 

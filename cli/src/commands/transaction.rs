@@ -1,16 +1,15 @@
 //! `ottla transaction`: lists and describes transactions, and aborts hanging ones.
 
 use clap::{Args, Subcommand};
+use ottla_admin::transactions;
 use ottla_client::cluster::offsets::At;
-use ottla_client::cluster::transactions::Transactions;
-use ottla_client::cluster::{Cluster, str_bytes, topic_name};
+use ottla_client::cluster::{Cluster, accepted, topic_name};
 use ottla_protocol::messages as api;
-use serde_json::json;
 
 use crate::arguments::ClientArgs;
-use crate::commands::{scope, spelled};
+use crate::commands::{canonical_names, scope};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, confirmed, log_notice};
+use crate::output::{Table, cells, confirmed, notice, table};
 
 /// The transaction states in the brokers' spelling. Brokers compare them case-sensitively.
 const STATES: [&str; 6] = [
@@ -83,53 +82,34 @@ pub(crate) fn run(command: &TransactionCommand, client: &ClientArgs) -> Outcome 
 
 fn list(args: &ListArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
-    let mut listed = list_transactions(&mut cluster, &spelled(&args.state, &STATES))?;
+    let mut listed = transactions::list(&mut cluster, &canonical_names(&args.state, &STATES))?;
     listed.sort();
     let mut table = Table::new(&["transactional_id", "producer_id", "state", "coordinator"]);
     for (id, producer_id, state, coordinator) in &listed {
-        table.row(vec![
-            json!(id),
-            json!(producer_id),
-            json!(state),
-            json!(coordinator),
-        ]);
+        table.row(cells![id, producer_id, state, coordinator]);
     }
-    table.print(client.output);
-    if listed.is_empty() && client.output == OutputFormat::Table {
-        log_notice("no transactional ids");
-    }
+    table.print_or(client.output, "no transactional ids");
     Ok(())
 }
 
 fn describe(args: &DescribeArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
-    let columns = [
-        "transactional_id",
-        "state",
-        "producer_id",
-        "epoch",
-        "timeout_ms",
-        "started_ms",
-        "partitions",
-    ];
-    let mut table = Table::new(&columns);
-    for id in &args.ids {
-        let state = describe_transaction(&mut cluster, id)?;
+    let table = table! {
+        for id in &args.ids;
+        let state = transactions::describe(&mut cluster, id)?;
         let started = state.transaction_start_time_ms;
         let partitions = state.topics.iter().flat_map(|topic| {
             let named = move |index: &i32| format!("{}:{index}", topic.topic.0.as_str());
             topic.partitions.iter().map(named)
         });
-        table.row(vec![
-            json!(id),
-            json!(state.transaction_state.as_str()),
-            json!(state.producer_id.0),
-            json!(state.producer_epoch),
-            json!(state.transaction_timeout_ms),
-            json!((started >= 0).then_some(started)),
-            json!(partitions.collect::<Vec<_>>().join(" ")),
-        ]);
-    }
+        "transactional_id" => id,
+        "state" => state.transaction_state.as_str(),
+        "producer_id" => state.producer_id.0,
+        "epoch" => state.producer_epoch,
+        "timeout_ms" => state.transaction_timeout_ms,
+        "started_ms" => (started >= 0).then_some(started),
+        "partitions" => partitions.collect::<Vec<_>>().join(" "),
+    };
     table.print(client.output);
     Ok(())
 }
@@ -147,10 +127,8 @@ fn abort(args: &AbortArgs, client: &ClientArgs) -> Outcome {
         return Err(Fault::usage("nothing was aborted").hint("add --yes to abort without asking"));
     }
     if let Some(id) = &args.id {
-        // Check that the id exists first, because InitProducerId would create it.
-        describe_transaction(&mut cluster, id)?;
-        Transactions::start(&mut cluster, id, 60_000)?;
-        log_notice(&format!("\"{id}\" has no open transaction now"));
+        transactions::abort(&mut cluster, id)?;
+        notice!("\"{id}\" has no open transaction now");
         return Ok(());
     }
     let (Some(partition), Some(producer_id)) = (&args.partition, args.producer_id) else {
@@ -163,65 +141,9 @@ fn abort(args: &AbortArgs, client: &ClientArgs) -> Outcome {
     };
     for index in partitions {
         abort_in_partition(&mut cluster, &(topic.clone(), index), producer_id)?;
-        log_notice(&format!("the transaction in {topic}:{index} was aborted"));
+        notice!("the transaction in {topic}:{index} was aborted");
     }
     Ok(())
-}
-
-/// Returns every transactional id with its producer id, state and coordinator.
-fn list_transactions(
-    cluster: &mut Cluster,
-    states: &[String],
-) -> Outcome<Vec<(String, i64, String, i32)>> {
-    let mut listed = Vec::new();
-    for broker in cluster.broker_ids()? {
-        let response = cluster.on_broker(broker, i16::MAX, |_version| {
-            let states = states.iter().map(|state| str_bytes(state));
-            api::ListTransactionsRequest::default().with_state_filters(states.collect())
-        })?;
-        if response.error_code != 0 {
-            let doing = format!("listing the transactions of broker {broker}");
-            return Err(Fault::broker(&doing, response.error_code, None));
-        }
-        let states = response.transaction_states.iter();
-        listed.extend(states.map(|one| {
-            let id = one.transactional_id.0.to_string();
-            let state = one.transaction_state.to_string();
-            (id, one.producer_id.0, state, broker)
-        }));
-    }
-    Ok(listed)
-}
-
-fn describe_transaction(
-    cluster: &mut Cluster,
-    id: &str,
-) -> Outcome<api::describe_transactions_response::TransactionState> {
-    let error = |response: &api::DescribeTransactionsResponse| {
-        let state = response.transaction_states.first();
-        state.map_or(-1, |state| state.error_code)
-    };
-    let response = cluster.on_transaction_coordinator(
-        id,
-        |_version| {
-            let id = api::TransactionalId(str_bytes(id));
-            api::DescribeTransactionsRequest::default().with_transactional_ids(vec![id])
-        },
-        error,
-    )?;
-    match error(&response) {
-        0 => response
-            .transaction_states
-            .into_iter()
-            .next()
-            .ok_or_else(|| Fault::broker("describing a transaction", -1, None)),
-        105 => {
-            let what = format!("there is no transactional id \"{id}\"");
-            Err(Fault::new("E1219", Exit::NotFound, what)
-                .hint("`ottla transaction list` shows what exists"))
-        }
-        code => Err(Fault::broker("describing a transaction", code, None)),
-    }
 }
 
 /// Writes the abort marker of a hanging transaction directly, with WriteTxnMarkers.
@@ -244,7 +166,7 @@ fn abort_in_partition(cluster: &mut Cluster, at: &At, producer_id: i64) -> Outco
     let open =
         producers.find(|one| one.producer_id.0 == producer_id && one.current_txn_start_offset >= 0);
     let open = open.ok_or_else(|| {
-        let what = format!("producer {producer_id} has no open transaction there");
+        let what = format!("producer {producer_id} has no open transaction in that partition");
         Fault::new("E1219", Exit::NotFound, what)
     })?;
     let mut topic = api::write_txn_markers_request::WritableTxnMarkerTopic::default();
@@ -261,8 +183,6 @@ fn abort_in_partition(cluster: &mut Cluster, at: &At, producer_id: i64) -> Outco
     })?;
     let topics = response.markers.iter().flat_map(|marker| &marker.topics);
     let mut codes = topics.flat_map(|topic| &topic.partitions);
-    match codes.next().map_or(-1, |partition| partition.error_code) {
-        0 => Ok(()),
-        code => Err(Fault::broker("aborting a transaction", code, None)),
-    }
+    let code = codes.next().map_or(-1, |partition| partition.error_code);
+    Ok(accepted("aborting a transaction", code, None)?)
 }

@@ -1,28 +1,22 @@
 //! `ottla user`: manages SCRAM users. Passwords are salted and hashed locally and never sent. No
 //! flag takes a password, because other users of the machine can read command lines.
 
+use ottla_admin::users;
+use ottla_client::users::credentials;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use clap::{Args, Subcommand};
-use ottla_client::cluster::str_bytes;
-use ottla_client::users::{alter, credentials};
-use ottla_protocol::messages::AlterUserScramCredentialsRequest;
-use ottla_protocol::messages::alter_user_scram_credentials_request::{
-    ScramCredentialDeletion, ScramCredentialUpsertion,
-};
 use ottla_security::Secret;
 use ottla_security::credential::{ITERATIONS, ScramMechanism};
+use rand::SeedableRng as _;
 use rand::distr::{Alphanumeric, SampleString as _};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
-use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::commands::may_delete;
-use crate::fault::{Exit, Fault, Outcome};
+use crate::fault::{Fault, Outcome};
 use crate::files::read_text;
-use crate::output::{OutputFormat, Table, log_notice, put};
+use crate::output::{OutputFormat, Table, cells, notice, put};
 
 const PASSWORD_LETTERS: usize = 24;
 
@@ -53,7 +47,7 @@ pub(crate) struct CreateArgs {
     /// Replace the password of an existing user
     #[arg(long)]
     replace: bool,
-    /// Hash iterations, up to 16384; the client computes them at each login
+    /// Number of SCRAM hash iterations, up to 16384; the client computes them at each login
     #[arg(long, value_name = "N", default_value_t = *ITERATIONS.start())]
     iterations: u32,
 }
@@ -70,12 +64,10 @@ fn list(client: &ClientArgs) -> Outcome {
     let mut table = Table::new(&["user", "mechanism", "iterations"]);
     for (name, one) in credentials(&mut client.connect()?)? {
         let mechanism = ScramMechanism::from_code(one.mechanism).map(ScramMechanism::name);
-        table.row(vec![json!(name), json!(mechanism), json!(one.iterations)]);
+        table.row(cells![name, mechanism, one.iterations]);
     }
-    table.print(client.output);
-    if table.is_empty() && client.output == OutputFormat::Table {
-        log_notice("no users yet; `ottla user create NAME` makes one");
-    }
+    let if_empty = "no users yet; `ottla user create NAME` creates one";
+    table.print_or(client.output, if_empty);
     Ok(())
 }
 
@@ -88,51 +80,40 @@ fn read_password(path: &Path) -> Outcome<String> {
     {
         [line] => Ok(line.to_owned()),
         _ => Err(
-            Fault::usage(format!("{} holds no password", path.display()))
-                .why("a password is exactly one line"),
+            Fault::usage(format!("{} does not contain a password", path.display()))
+                .why("the file must contain exactly one non-empty line"),
         ),
     }
 }
 
 fn create(args: &CreateArgs, client: &ClientArgs) -> Outcome {
-    let (name, mut rng) = (&args.name, StdRng::from_os_rng());
+    let name = &args.name;
     if !ITERATIONS.contains(&args.iterations) {
         let (min, max) = ITERATIONS.into_inner();
-        return Err(Fault::usage(format!("--iterations is from {min} to {max}")));
+        return Err(Fault::usage(format!(
+            "--iterations must be between {min} and {max}"
+        )));
     }
     let password = match &args.password_from {
         Some(path) => read_password(path)?,
-        None => Alphanumeric.sample_string(&mut rng, PASSWORD_LETTERS),
+        None => Alphanumeric.sample_string(&mut StdRng::from_os_rng(), PASSWORD_LETTERS),
     };
     let mut cluster = client.connect()?;
-    if !args.replace && credentials(&mut cluster)?.iter().any(|one| one.0 == *name) {
-        let what = format!("user \"{name}\" exists already");
-        return Err(Fault::new("E1820", Exit::Conflict, what).hint("--replace sets a new password"));
-    }
-    for mechanism in ScramMechanism::ALL {
-        let salt: [u8; 24] = rng.random();
-        let salted = mechanism.salted(&Secret::new(&*password), &salt, args.iterations);
-        let given = ScramCredentialUpsertion::default()
-            .with_name(str_bytes(name))
-            .with_mechanism(mechanism as i8)
-            .with_iterations(args.iterations.cast_signed())
-            .with_salt(Bytes::copy_from_slice(&salt))
-            .with_salted_password(Bytes::copy_from_slice(salted.expose()));
-        alter(
-            &mut cluster,
-            AlterUserScramCredentialsRequest::default().with_upsertions(vec![given]),
-        )?;
-    }
+    users::create(
+        &mut cluster,
+        name,
+        &Secret::new(&*password),
+        args.iterations,
+        args.replace,
+    )?;
     if args.password_from.is_some() {
-        log_notice(&format!("stored user \"{name}\""));
+        notice!("stored user \"{name}\"");
     } else if client.output == OutputFormat::Table {
-        log_notice(&format!(
-            "stored user \"{name}\"; its password is shown only this once"
-        ));
+        notice!("stored user \"{name}\"; its password is shown only this once");
         put(&format!("{password}\n"));
     } else {
         let mut table = Table::new(&["user", "password"]);
-        table.row(vec![json!(name), json!(password)]);
+        table.row(cells![name, password]);
         table.print(client.output);
     }
     Ok(())
@@ -140,22 +121,9 @@ fn create(args: &CreateArgs, client: &ClientArgs) -> Outcome {
 
 fn delete(name: &str, yes: bool, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
-    let mut own = credentials(&mut cluster)?;
-    own.retain(|one| one.0 == name);
-    if own.is_empty() {
-        let what = format!("user \"{name}\" does not exist");
-        return Err(Fault::new("E1821", Exit::NotFound, what).hint("`ottla user list` shows all"));
-    }
+    let mechanisms = users::mechanisms_of(&mut cluster, name)?;
     may_delete(&format!("user \"{name}\""), yes)?;
-    for (_, one) in own {
-        let gone = ScramCredentialDeletion::default()
-            .with_name(str_bytes(name))
-            .with_mechanism(one.mechanism);
-        alter(
-            &mut cluster,
-            AlterUserScramCredentialsRequest::default().with_deletions(vec![gone]),
-        )?;
-    }
-    log_notice(&format!("deleted user \"{name}\""));
+    users::delete(&mut cluster, name, &mechanisms)?;
+    notice!("deleted user \"{name}\"");
     Ok(())
 }

@@ -48,7 +48,7 @@ impl Address {
         let url = format!("{scheme}://{}", rest.trim_end_matches('/'));
         if !matches!(scheme.as_str(), "http" | "https") || url.parse::<Uri>().is_err() {
             return Err(Fault::usage(format!("\"{url}\" is not an HTTP address"))
-                .hint("write http://HOST:PORT or https://HOST:PORT"));
+                .hint("use http://HOST:PORT or https://HOST:PORT"));
         }
         Ok(Address {
             url,
@@ -57,15 +57,16 @@ impl Address {
         })
     }
 
-    /// Derives the HTTP address of the broker at `address` (host:port) from its configuration.
+    /// Derives the HTTP address of a broker from its configuration and its advertised host.
     pub(crate) fn of_broker(
         cluster: &mut Cluster,
-        (node_id, address): (i32, &str),
+        node_id: i32,
         properties: &Properties,
     ) -> Outcome<Option<Address>> {
         let listeners = cluster
             .broker_config(node_id, HTTP_LISTENERS)?
             .unwrap_or_default();
+        let address = cluster.address(node_id);
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         Ok(reachable(&listeners, host, protocol(properties)?.has_tls()))
     }
@@ -76,8 +77,7 @@ impl Address {
         properties: &Properties,
     ) -> Outcome<Option<Address>> {
         for node_id in cluster.broker_ids()? {
-            let address = cluster.address(node_id).to_owned();
-            if let Some(found) = Address::of_broker(cluster, (node_id, &address), properties)? {
+            if let Some(found) = Address::of_broker(cluster, node_id, properties)? {
                 return Ok(Some(found));
             }
         }
@@ -94,7 +94,7 @@ impl Address {
             .is_ok_and(|url: Uri| url.host().is_some_and(is_loopback))
     }
 
-    pub(super) fn takes_passwords(&self) -> bool {
+    pub(super) fn may_receive_passwords(&self) -> bool {
         self.is_loopback()
             || match self.origin {
                 Origin::Named => true,
@@ -164,18 +164,18 @@ mod tests {
         let guessed = |host, tls| {
             reachable("http://:1,https://:2", host, tls)
                 .unwrap()
-                .takes_passwords()
+                .may_receive_passwords()
         };
         assert!(guessed("[::1]", false) && guessed("kafka1", true));
         assert!(!guessed("kafka1", false) && !guessed("127.example.test", false));
         let named = |text| Address::named(text).unwrap();
-        assert!(named("http://kafka1:1").takes_passwords());
-        assert!(!named("kafka1:1").takes_passwords());
-        assert!(!named("localhost:1@kafka1:1").takes_passwords());
+        assert!(named("http://kafka1:1").may_receive_passwords());
+        assert!(!named("kafka1:1").may_receive_passwords());
+        assert!(!named("localhost:1@kafka1:1").may_receive_passwords());
         let of_project = Address {
             origin: Origin::Project,
             ..named("https://kafka1")
         };
-        assert!(!of_project.takes_passwords());
+        assert!(!of_project.may_receive_passwords());
     }
 }

@@ -43,9 +43,12 @@ impl Schemas {
             if cluster_id.as_deref() == Some(archive.cluster_id()) {
                 return Ok(Schemas::Registry);
             }
-            let what = format!("the archive has no {SCHEMAS_TOPIC}, and is of another cluster");
-            Err(Fault::new(ABSENT, Exit::NotFound, what)
-                .why("--registry names the registry that its records were written with"))
+            let what =
+                format!("the archive has no {SCHEMAS_TOPIC} topic, and belongs to another cluster");
+            Err(Fault::new(ABSENT, Exit::NotFound, what).why(
+                "use --registry to specify the registry that the archived records were \
+                     written with",
+            ))
         };
         found().unwrap_or_else(Schemas::Unknown)
     }
@@ -53,13 +56,15 @@ impl Schemas {
 
 impl ArchivedSchemas {
     fn read(archive: &Archived) -> Outcome<ArchivedSchemas> {
-        let (brokers, mut index) = (&mut archive.brokers(), Index::default());
+        let brokers = &mut archive.brokers();
+        let mut index = Index::default();
         let state = archive
             .moment(SCHEMAS_TOPIC, &At::Latest)?
             .state(brokers, &[])?;
         let mut entries = state.records().entries();
         while let Some(entry) = entries.next(brokers)? {
-            let (key, value) = (entry.record.key.unwrap_or_default(), entry.record.value);
+            let key = entry.record.key.unwrap_or_default();
+            let value = entry.record.value;
             // Skip undecodable records, as the registry does.
             if let Ok(Some(record)) = Record::decode(&key, value.as_deref()) {
                 index.apply(record);

@@ -15,7 +15,7 @@ use super::{ABSENT, FORBIDDEN, FOREIGN, INVALID, Registry};
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::http::path_segment;
-use crate::output::{OutputFormat, log_notice};
+use crate::output::{OutputFormat, notice};
 
 /// The registry timeout when decoding is on by default and was not requested.
 const IMPLICIT_DECODE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,7 +62,7 @@ impl DecodeArgs {
             registry: None,
             refusal,
             is_demanded: self.decode,
-            has_complained: false,
+            has_reported_failure: false,
         })
     }
 }
@@ -79,14 +79,15 @@ struct Remote {
     /// If set, the registry must not be queried, for this reason.
     refusal: Option<Fault>,
     is_demanded: bool,
-    has_complained: bool,
+    has_reported_failure: bool,
 }
 
 impl Remote {
     fn fetch(&mut self, id: SchemaId, subject: &str) -> Outcome<Schema> {
-        let timeout = match self.is_demanded {
-            true => self.client.timeout,
-            false => self.client.timeout.min(IMPLICIT_DECODE_TIMEOUT),
+        let timeout = if self.is_demanded {
+            self.client.timeout
+        } else {
+            self.client.timeout.min(IMPLICIT_DECODE_TIMEOUT)
         };
         let registry = match &self.registry {
             Some(registry) => registry,
@@ -102,18 +103,17 @@ impl Remote {
         registry.parsed(&content?, "")
     }
 
-    fn complain(&mut self, id: SchemaId, fault: Fault) {
+    fn report_failure(&mut self, id: SchemaId, fault: Fault) {
         let is_read = matches!(self.client.output, OutputFormat::Table | OutputFormat::Csv);
-        if is_read && !std::mem::replace(&mut self.has_complained, true) {
-            let (what, why) = (&fault.what, fault.why.as_deref().unwrap_or(fault.id));
+        if is_read && !std::mem::replace(&mut self.has_reported_failure, true) {
+            let what = &fault.what;
+            let why = fault.why.as_deref().unwrap_or(fault.id);
             let step = if fault.exit == Exit::Unreachable {
-                "; --registry names one"
+                "; specify a registry with --registry"
             } else {
                 ""
             };
-            log_notice(&format!(
-                "bytes that seem to have schema {id} are not decoded: {what} ({why}){step}"
-            ));
+            notice!("records that seem to use schema {id} are not decoded: {what} ({why}){step}");
         }
         if self.is_demanded {
             let what = format!("some records are not decoded: {}", fault.what);
@@ -129,7 +129,7 @@ impl Remote {
 impl Source for Remote {
     fn schema(&mut self, id: SchemaId, subject: &str) -> Result<Arc<Schema>, Missing> {
         if let Some(fault) = self.refusal.clone() {
-            self.complain(id, fault);
+            self.report_failure(id, fault);
             return Err(Missing::Registry);
         }
         self.fetch(id, subject).map(Arc::new).map_err(|fault| {
@@ -139,7 +139,7 @@ impl Source for Remote {
                 return Missing::Schema;
             }
             let is_of_schema = [FORBIDDEN, INVALID].contains(&fault.id);
-            self.complain(id, fault);
+            self.report_failure(id, fault);
             if is_of_schema {
                 return Missing::Schema;
             }
@@ -152,10 +152,10 @@ impl Source for Remote {
     fn subjects(&mut self, id: i32, subject: &str) -> Vec<String> {
         let subject = path_segment(subject);
         let path = format!("/schemas/ids/{id}/subjects?deleted=true&subject={subject}");
-        let told = self
+        let response = self
             .registry
             .as_ref()
             .and_then(|registry| registry.get(&path).ok());
-        told.unwrap_or_default()
+        response.unwrap_or_default()
     }
 }

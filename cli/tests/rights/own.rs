@@ -68,7 +68,7 @@ fn health_cannot_tell_a_user_who_may_not_see_everything() {
         assert!(!is_ok && said.contains(words), "{line}: {said}");
     };
     refused("cluster health", "DESCRIBE on the cluster");
-    refused("cluster can-stop 1", "cannot tell");
+    refused("cluster can-stop 1", "cannot determine");
     refused("cluster logdirs --strays", "does not list");
     server.add_acl("reader", "allow describe cluster kafka-cluster");
     assert!(ottla(&server, "cluster health").0);
@@ -266,7 +266,7 @@ fn a_transaction_counts_from_its_stamp_also_if_it_reaches_a_hidden_topic_later()
     let stamp_ms = i64::from_be_bytes(stamp[0].1[..].try_into().unwrap());
     let (_, said) = ottla(&server, &format!("state digest open --at {stamp_ms}"));
     assert!(
-        said.contains("identifies this state, but its offsets do not"),
+        said.contains("its offsets alone do not identify it"),
         "{said}"
     );
 }

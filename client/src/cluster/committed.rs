@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 
 use ottla_protocol::messages as api;
+use ottla_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 
-use super::offsets::At;
-use super::{Cluster, str_bytes, topic_name};
+use super::offsets::{At, by_topic};
+use super::{Cluster, group_id, str_bytes};
 use crate::error::{Error, Outcome};
 
 const OFFSET_FETCH_VERSION_MAX: i16 = 9;
@@ -33,61 +36,42 @@ impl Cluster {
     }
 
     pub fn committed_with_metadata(&mut self, group: &str) -> Outcome<BTreeMap<At, (i64, String)>> {
-        let response = self.on_coordinator(
-            group,
-            OFFSET_FETCH_VERSION_MAX,
-            |version| {
-                let mut request = api::OffsetFetchRequest::default();
-                if version >= 8 {
-                    let asked = api::offset_fetch_request::OffsetFetchRequestGroup {
-                        group_id: api::GroupId(str_bytes(group)),
-                        member_id: None,
-                        member_epoch: -1,
-                        topics: None,
-                    };
-                    request.groups = vec![asked];
-                } else {
-                    request.group_id = api::GroupId(str_bytes(group));
-                    request.topics = None;
-                }
-                request
-            },
-            answered,
-        )?;
-        let code = answered(&response);
+        let request = |version| {
+            let request = api::OffsetFetchRequest::default();
+            if version < 8 {
+                return request.with_group_id(group_id(group)).with_topics(None);
+            }
+            request.with_groups(vec![api::offset_fetch_request::OffsetFetchRequestGroup {
+                group_id: group_id(group),
+                member_id: None,
+                member_epoch: -1,
+                topics: None,
+            }])
+        };
+        let response =
+            self.on_coordinator(group, OFFSET_FETCH_VERSION_MAX, request, fetch_error)?;
+        let code = fetch_error(&response);
         if code != 0 && code != GROUP_ID_NOT_FOUND {
             let doing = format!("reading the offsets of group \"{group}\"");
             return Err(Error::broker(&doing, code, None));
         }
         let mut offsets = BTreeMap::new();
-        let mut take = |topic: &api::TopicName, partition, error_code, offset, metadata: &str| {
-            if error_code == 0 && offset >= 0 {
-                offsets.insert(
-                    (topic.0.to_string(), partition),
-                    (offset, metadata.to_owned()),
-                );
+        let mut add = |topic: &api::TopicName, index, offset, metadata: Option<&str>| {
+            if offset >= 0 {
+                let metadata = metadata.unwrap_or_default().to_owned();
+                offsets.insert((topic.0.to_string(), index), (offset, metadata));
             }
         };
         for topic in response.groups.iter().flat_map(|group| &group.topics) {
-            for p in &topic.partitions {
-                take(
-                    &topic.name,
-                    p.partition_index,
-                    p.error_code,
-                    p.committed_offset,
-                    p.metadata.as_deref().unwrap_or(""),
-                );
+            for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
+                let text = one.metadata.as_deref();
+                add(&topic.name, one.partition_index, one.committed_offset, text);
             }
         }
         for topic in &response.topics {
-            for p in &topic.partitions {
-                take(
-                    &topic.name,
-                    p.partition_index,
-                    p.error_code,
-                    p.committed_offset,
-                    p.metadata.as_deref().unwrap_or(""),
-                );
+            for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
+                let text = one.metadata.as_deref();
+                add(&topic.name, one.partition_index, one.committed_offset, text);
             }
         }
         Ok(offsets)
@@ -110,49 +94,34 @@ impl Cluster {
         by: Committer<'_>,
         offsets: &BTreeMap<At, (i64, String)>,
     ) -> Outcome<i16> {
-        let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        for ((topic, partition), offset) in offsets {
-            topics.entry(topic).or_default().push((*partition, offset));
-        }
+        let topics = by_topic(offsets, |index, (offset, metadata)| {
+            OffsetCommitRequestPartition::default()
+                .with_partition_index(index)
+                .with_committed_offset(*offset)
+                .with_committed_metadata(Some(str_bytes(metadata)))
+        });
+        let topics = topics.map(|(name, partitions)| {
+            OffsetCommitRequestTopic::default()
+                .with_name(name)
+                .with_partitions(partitions)
+        });
+        let request = api::OffsetCommitRequest::default()
+            .with_group_id(group_id(group))
+            .with_generation_id_or_member_epoch(by.generation)
+            .with_member_id(str_bytes(by.member_id))
+            .with_topics(topics.collect());
         let refused = |response: &api::OffsetCommitResponse| {
             let results = response.topics.iter().flat_map(|topic| &topic.partitions);
             let mut codes = results.map(|result| result.error_code);
             codes.find(|code| *code != 0).unwrap_or(0)
         };
-        let response = self.on_coordinator(
-            group,
-            OFFSET_COMMIT_VERSION_MAX,
-            |_version| {
-                let topics = topics.iter().map(|(name, partitions)| {
-                    let partitions = partitions.iter().map(|(index, (offset, metadata))| {
-                        api::offset_commit_request::OffsetCommitRequestPartition {
-                            partition_index: *index,
-                            committed_offset: *offset,
-                            committed_metadata: Some(str_bytes(metadata)),
-                            ..Default::default()
-                        }
-                    });
-                    api::offset_commit_request::OffsetCommitRequestTopic {
-                        name: topic_name(name),
-                        partitions: partitions.collect(),
-                        ..Default::default()
-                    }
-                });
-                api::OffsetCommitRequest {
-                    group_id: api::GroupId(str_bytes(group)),
-                    generation_id_or_member_epoch: by.generation,
-                    member_id: str_bytes(by.member_id),
-                    topics: topics.collect(),
-                    ..Default::default()
-                }
-            },
-            refused,
-        )?;
+        let build = |_version| request.clone();
+        let response = self.on_coordinator(group, OFFSET_COMMIT_VERSION_MAX, build, refused)?;
         Ok(refused(&response))
     }
 }
 
-fn answered(response: &api::OffsetFetchResponse) -> i16 {
+fn fetch_error(response: &api::OffsetFetchResponse) -> i16 {
     let of_group = response.groups.first().map(|group| group.error_code);
     of_group.unwrap_or(response.error_code)
 }

@@ -13,22 +13,14 @@ const RESOURCE_BROKER: i8 = 4;
 impl Cluster {
     /// Returns the value of a topic's key, or `None` if the cluster does not report it.
     pub fn topic_config(&mut self, topic: &str, key: &str) -> Option<String> {
-        let response = self.any(|_version| request(RESOURCE_TOPIC, topic, key));
+        let response = self.any(|_version| request(RESOURCE_TOPIC, &[topic], key));
         value(&response.ok()?, key)
     }
 
     /// Returns the value of `key` for several topics, with one request. Topics without a reported
     /// value are omitted.
     pub fn topics_config(&mut self, topics: &[String], key: &str) -> BTreeMap<String, String> {
-        let mut request = request(RESOURCE_TOPIC, "", key);
-        let template = request.resources.remove(0);
-        let resources = topics.iter().map(|topic| {
-            let mut resource = template.clone();
-            resource.resource_name = str_bytes(topic);
-            resource
-        });
-        request.resources = resources.collect();
-        let response = self.any(|_version| request);
+        let response = self.any(|_version| request(RESOURCE_TOPIC, topics, key));
         let results = response
             .map(|response| response.results)
             .unwrap_or_default();
@@ -41,10 +33,8 @@ impl Cluster {
 
     /// Returns the value of a broker's key, or `None` if the broker does not know or report it.
     pub fn broker_config(&mut self, node_id: i32, key: &str) -> Outcome<Option<String>> {
-        let name = node_id.to_string();
-        let response = self.on_broker(node_id, i16::MAX, |_version| {
-            request(RESOURCE_BROKER, &name, key)
-        })?;
+        let request = request(RESOURCE_BROKER, &[node_id.to_string()], key);
+        let response = self.on_broker(node_id, i16::MAX, |_version| request)?;
         Ok(value(&response, key))
     }
 
@@ -55,14 +45,14 @@ impl Cluster {
     }
 }
 
-fn request(kind: i8, name: &str, key: &str) -> api::DescribeConfigsRequest {
-    let mut resource = api::describe_configs_request::DescribeConfigsResource::default();
-    resource.resource_type = kind;
-    resource.resource_name = str_bytes(name);
-    resource.configuration_keys = Some(vec![str_bytes(key)]);
-    let mut request = api::DescribeConfigsRequest::default();
-    request.resources = vec![resource];
-    request
+fn request(kind: i8, names: &[impl AsRef<str>], key: &str) -> api::DescribeConfigsRequest {
+    let resources = names.iter().map(|name| {
+        api::describe_configs_request::DescribeConfigsResource::default()
+            .with_resource_type(kind)
+            .with_resource_name(str_bytes(name.as_ref()))
+            .with_configuration_keys(Some(vec![str_bytes(key)]))
+    });
+    api::DescribeConfigsRequest::default().with_resources(resources.collect())
 }
 
 fn value(response: &api::DescribeConfigsResponse, key: &str) -> Option<String> {

@@ -35,7 +35,8 @@ struct Remote {
 impl Connection {
     /// Connects to `host:port` and negotiates API versions.
     pub fn open(address: &str, options: &ClientOptions) -> Outcome<Self> {
-        let (access, timeout) = (&options.access, options.timeout);
+        let access = &options.access;
+        let timeout = options.timeout;
         let to = Remote {
             address: address.to_owned(),
             timeout,
@@ -104,8 +105,8 @@ impl Connection {
 
     /// Sends a request that gets no response (Produce with acks=0).
     pub fn send_oneway<R: Request>(&mut self, version: i16, request: &R) -> Outcome {
-        let told = self.client.send_oneway(version, request);
-        told.map_err(|error| self.to.fault(name_of::<R>(), error))
+        let sent = self.client.send_oneway(version, request);
+        sent.map_err(|error| self.to.fault(name_of::<R>(), error))
     }
 }
 
@@ -127,18 +128,16 @@ impl Remote {
         };
         let why = error.to_string();
         match error {
-            ClientError::Encode(_) => Error::new(
-                Reason::EncodeFailed,
-                ErrorKind::Other,
-                "this request cannot be encoded",
-            )
-            .why(why),
+            ClientError::Encode(_) => {
+                let what = "the request cannot be encoded";
+                Error::new(Reason::EncodeFailed, ErrorKind::Other, what).why(why)
+            }
             ClientError::NotServed | ClientError::TooDifferent { .. } => {
-                let what = format!("{} cannot be asked for {api}", self.address);
+                let what = format!("{} does not support {api}", self.address);
                 Error::new(Reason::UnsupportedApi, ErrorKind::Other, what).why(why)
             }
             ClientError::Garbled(_) => {
-                let what = format!("{} sent an unreadable reply", self.address);
+                let what = format!("{} sent an unreadable response", self.address);
                 Error::new(Reason::MalformedResponse, ErrorKind::Other, what)
                     .why(why)
                     .hint(
@@ -146,7 +145,7 @@ impl Remote {
                          security.protocol is not set",
                     )
             }
-            ClientError::Refused(code) => Error::broker("asking for API versions", code, None),
+            ClientError::Refused(code) => Error::broker("requesting the API versions", code, None),
         }
     }
 
@@ -162,20 +161,18 @@ impl Remote {
             io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
         );
         let why = if waited {
-            format!("no answer within {} ms", self.timeout.as_millis())
+            format!("no response within {} ms", self.timeout.as_millis())
         } else {
             error.to_string()
         };
-        Error::new(
-            Reason::ConnectionLost,
-            ErrorKind::Unavailable,
-            format!("lost the connection to {}", self.address),
-        )
-        .why(why)
-        .hint(format!(
-            "the broker may have stopped, or this port wants another security.protocol than {}",
+        let what = format!("lost the connection to {}", self.address);
+        let hint = format!(
+            "the broker may have stopped, or this port expects a security.protocol other than {}",
             self.protocol
-        ))
+        );
+        Error::new(Reason::ConnectionLost, ErrorKind::Unavailable, what)
+            .why(why)
+            .hint(hint)
     }
 }
 
@@ -190,7 +187,7 @@ fn how_to_start(address: &str) -> String {
         Some(("localhost" | "127.0.0.1", port)) => {
             format!("`ottla dev --port {port}` starts one")
         }
-        _ => "it may have another address".to_owned(),
+        _ => "check the address".to_owned(),
     };
     format!("is a broker running there? {start}")
 }

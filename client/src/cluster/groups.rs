@@ -7,7 +7,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::{Request, Response};
 
-use super::{Cluster, str_bytes};
+use super::{Cluster, closest, str_bytes};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::health::fenced;
 use crate::retry::Backoff;
@@ -26,18 +26,18 @@ pub struct ListedGroup {
     pub protocol_type: String,
     pub state: Option<String>,
     pub kind: Option<String>,
-    /// The broker that listed it, which is its coordinator.
+    /// The id of the group's coordinator, which is the broker that listed the group.
     pub coordinator: i32,
 }
 
 impl Cluster {
     /// Returns the broker that coordinates `group`.
     pub fn coordinator(&mut self, group: &str) -> Outcome<i32> {
-        self.coordinator_of((GROUP_KEY, group))
+        self.coordinator_of(GROUP_KEY, group)
     }
 
     /// Returns the coordinator for a key of the given type.
-    pub fn coordinator_of(&mut self, (key_type, key): (i8, &str)) -> Outcome<i32> {
+    fn coordinator_of(&mut self, key_type: i8, key: &str) -> Outcome<i32> {
         let known = (key_type, key.to_owned());
         if let Some(id) = self.coordinators.get(&known) {
             return Ok(*id);
@@ -45,14 +45,11 @@ impl Cluster {
         let mut backoff = Backoff::within(self.timeout());
         loop {
             let response = self.any(|version| {
-                let mut request = api::FindCoordinatorRequest::default();
-                request.key_type = key_type;
-                if version >= 4 {
-                    request.coordinator_keys = vec![str_bytes(key)];
-                } else {
-                    request.key = str_bytes(key);
+                let request = api::FindCoordinatorRequest::default().with_key_type(key_type);
+                match version {
+                    4.. => request.with_coordinator_keys(vec![str_bytes(key)]),
+                    _ => request.with_key(str_bytes(key)),
                 }
-                request
             })?;
             let (code, id, host, port) = match response.coordinators.first() {
                 Some(c) => (c.error_code, c.node_id.0, &c.host, c.port),
@@ -88,13 +85,14 @@ impl Cluster {
         R: Request,
         R::Response: Response,
     {
-        self.on_coordinator_of((GROUP_KEY, group), highest, build, error)
+        self.on_coordinator_of(GROUP_KEY, group, highest, build, error)
     }
 
     /// Like `on_coordinator`, for any key type.
     pub fn on_coordinator_of<R>(
         &mut self,
-        key: (i8, &str),
+        key_type: i8,
+        key: &str,
         highest: i16,
         build: impl Fn(i16) -> R,
         error: impl Fn(&R::Response) -> i16,
@@ -104,9 +102,9 @@ impl Cluster {
         R::Response: Response,
     {
         let mut backoff = Backoff::within(self.timeout());
-        let known = (key.0, key.1.to_owned());
+        let known = (key_type, key.to_owned());
         loop {
-            let id = self.coordinator_of(key)?;
+            let id = self.coordinator_of(key_type, key)?;
             let response = self.on_broker(id, highest, &build).inspect_err(|_| {
                 // The coordinator may have moved to another broker.
                 self.coordinators.remove(&known);
@@ -187,13 +185,10 @@ impl Cluster {
             let version = self
                 .connection(id)?
                 .version_of::<api::ListGroupsRequest>(i16::MAX)?;
-            let too_old = |what: &str| {
-                Error::new(
-                    Reason::UnsupportedApi,
-                    ErrorKind::Other,
-                    format!("broker {id} cannot filter by {what}"),
-                )
-                .hint(format!("leave --{what} out"))
+            let too_old = |filter: &str| {
+                let what = format!("broker {id} cannot filter by {filter}");
+                Error::new(Reason::UnsupportedApi, ErrorKind::Other, what)
+                    .hint(format!("omit --{filter}"))
             };
             if version < STATES_FROM && !states.is_empty() {
                 return Err(too_old("state"));
@@ -201,12 +196,10 @@ impl Cluster {
             if version < TYPES_FROM && !types.is_empty() {
                 return Err(too_old("type"));
             }
-            let response = self.on_broker(id, version, |_version| {
-                let mut request = api::ListGroupsRequest::default();
-                request.states_filter = texts(states);
-                request.types_filter = texts(types);
-                request
-            })?;
+            let request = api::ListGroupsRequest::default()
+                .with_states_filter(texts(states))
+                .with_types_filter(texts(types));
+            let response = self.on_broker(id, version, |_version| request)?;
             match response.error_code {
                 0 => return Ok((version, response)),
                 code if TRANSIENT.contains(&code) && backoff.wait() => {}
@@ -221,22 +214,13 @@ impl Cluster {
     /// Builds the error for an unknown group, and suggests a similar name.
     pub fn unknown_group(&mut self, name: &str) -> Error {
         let all = self.list_groups(&[], &[]).unwrap_or_default();
-        let closest = all
-            .iter()
-            .map(|known| {
-                (
-                    strsim::damerau_levenshtein(&known.group, name),
-                    &known.group,
-                )
-            })
-            .min()
-            .filter(|(distance, _)| *distance <= name.len().max(3) / 3 + 1);
+        let closest = closest(name, all.iter().map(|known| known.group.as_str()));
         let what = format!("group \"{name}\" does not exist");
         let fault = Error::new(Reason::UnknownGroup, ErrorKind::NotFound, what)
             .code(ErrorCode::GROUP_ID_NOT_FOUND);
         match closest {
-            Some((_, known)) => fault.hint(format!("did you mean \"{known}\"?")),
-            None => fault.hint("`ottla group list` shows what exists"),
+            Some(known) => fault.hint(format!("did you mean \"{known}\"?")),
+            None => fault.hint("`ottla group list` shows the existing groups"),
         }
     }
 }

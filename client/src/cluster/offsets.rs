@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::messages as api;
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::record::{RecordLimits, Records};
 
 use super::{Cluster, topic_name};
@@ -64,29 +66,23 @@ impl Cluster {
         leaders: &Leaders,
         asked: &BTreeMap<At, i64>,
     ) -> Outcome<BTreeMap<At, i64>> {
-        let (mut found, isolation_level) = (BTreeMap::new(), self.isolation_level);
-        for (leader, asked) in by_leader(leaders, asked) {
-            let response = self.on_broker(leader, LIST_OFFSETS_VERSION_MAX, |_version| {
-                let topics = asked.iter().map(|(name, partitions)| {
-                    let mut topic = api::list_offsets_request::ListOffsetsTopic::default();
-                    topic.name = topic_name(name);
-                    topic.partitions = partitions
-                        .iter()
-                        .map(|(index, timestamp)| {
-                            let mut p = api::list_offsets_request::ListOffsetsPartition::default();
-                            p.partition_index = *index;
-                            p.timestamp = *timestamp;
-                            p
-                        })
-                        .collect();
-                    topic
-                });
-                let mut request = api::ListOffsetsRequest::default();
-                request.isolation_level = isolation_level;
-                request.replica_id = api::BrokerId(-1);
-                request.topics = topics.collect();
-                request
-            })?;
+        let mut found = BTreeMap::new();
+        for (leader, asked) in with_leader(leaders, asked) {
+            let topics = by_topic(asked, |index, timestamp| {
+                ListOffsetsPartition::default()
+                    .with_partition_index(index)
+                    .with_timestamp(timestamp)
+            });
+            let topics = topics.map(|(name, all)| {
+                ListOffsetsTopic::default()
+                    .with_name(name)
+                    .with_partitions(all)
+            });
+            let request = api::ListOffsetsRequest::default()
+                .with_isolation_level(self.isolation_level)
+                .with_replica_id(api::BrokerId(-1))
+                .with_topics(topics.collect());
+            let response = self.on_broker(leader, LIST_OFFSETS_VERSION_MAX, |_version| request)?;
             for topic in &response.topics {
                 for partition in topic.partitions.iter().filter(|p| p.error_code == 0) {
                     let at = (topic.name.0.to_string(), partition.partition_index);
@@ -157,30 +153,9 @@ impl Cluster {
         partition_max_bytes: i32,
     ) -> Outcome<BTreeMap<At, bytes::Bytes>> {
         let mut fetched = BTreeMap::new();
-        for (leader, asked) in by_leader(leaders, offsets) {
-            let response = self.on_broker(leader, FETCH_VERSION_MAX, |_version| {
-                let topics = asked.iter().map(|(name, partitions)| {
-                    let mut topic = api::fetch_request::FetchTopic::default();
-                    topic.topic = topic_name(name);
-                    topic.partitions = partitions
-                        .iter()
-                        .map(|(index, offset)| {
-                            let mut p = api::fetch_request::FetchPartition::default();
-                            p.partition = *index;
-                            p.fetch_offset = *offset;
-                            p.partition_max_bytes = partition_max_bytes;
-                            p
-                        })
-                        .collect();
-                    topic
-                });
-                let mut request = api::FetchRequest::default();
-                request.replica_id = api::BrokerId(-1);
-                request.max_bytes = i32::MAX;
-                request.session_epoch = -1;
-                request.topics = topics.collect();
-                request
-            })?;
+        for (leader, asked) in with_leader(leaders, offsets) {
+            let request = fetch_request(asked, partition_max_bytes);
+            let response = self.on_broker(leader, FETCH_VERSION_MAX, |_version| request)?;
             for topic in response.responses {
                 for partition in topic.partitions {
                     if let (0, Some(data)) = (partition.error_code, partition.records) {
@@ -194,20 +169,60 @@ impl Cluster {
     }
 }
 
-/// Groups the requested partitions by leader and then by topic.
-fn by_leader(
+/// Groups partitions by leader. Partitions without a leader are listed under -1.
+pub fn by_leader<'a, T>(
     leaders: &Leaders,
-    asked: &BTreeMap<At, i64>,
-) -> BTreeMap<i32, BTreeMap<String, Vec<(i32, i64)>>> {
-    let mut split: BTreeMap<i32, BTreeMap<String, Vec<(i32, i64)>>> = BTreeMap::new();
+    asked: impl Iterator<Item = (&'a At, T)>,
+) -> BTreeMap<i32, Vec<(&'a At, T)>> {
+    let mut grouped = BTreeMap::<_, Vec<_>>::new();
     for (at, value) in asked {
-        if let Some(leader) = leaders.get(at) {
-            let topics = split.entry(*leader).or_default();
-            let partitions = topics.entry(at.0.clone()).or_default();
-            partitions.push((at.1, *value));
+        let leader = leaders.get(at).copied().unwrap_or(-1);
+        grouped.entry(leader).or_default().push((at, value));
+    }
+    grouped
+}
+
+/// Like [`by_leader`], but omits the partitions without a leader.
+fn with_leader<'a>(
+    leaders: &Leaders,
+    asked: &'a BTreeMap<At, i64>,
+) -> BTreeMap<i32, Vec<(&'a At, i64)>> {
+    let led = asked.iter().filter(|(at, _)| leaders.contains_key(*at));
+    by_leader(leaders, led.map(|(at, value)| (at, *value)))
+}
+
+/// Groups consecutive partitions of the same topic, as requests list them. `build` creates the
+/// request's entry for one partition from its index and its value.
+pub fn by_topic<'a, T, P>(
+    partitions: impl IntoIterator<Item = (&'a At, T)>,
+    build: impl Fn(i32, T) -> P,
+) -> std::vec::IntoIter<(api::TopicName, Vec<P>)> {
+    let mut topics: Vec<(api::TopicName, Vec<P>)> = Vec::new();
+    for ((name, index), value) in partitions {
+        let entry = build(*index, value);
+        match topics.last_mut() {
+            Some((last, entries)) if last.0.as_str() == name => entries.push(entry),
+            _ => topics.push((topic_name(name), vec![entry])),
         }
     }
-    split
+    topics.into_iter()
+}
+
+/// Builds a consumer's Fetch request for the given offsets. The protocol's defaults apply: no fetch
+/// session, no wait, and no limit on the total size.
+pub fn fetch_request<'a>(
+    offsets: impl IntoIterator<Item = (&'a At, i64)>,
+    partition_max_bytes: i32,
+) -> api::FetchRequest {
+    let topics = by_topic(offsets, |index, offset| {
+        FetchPartition::default()
+            .with_partition(index)
+            .with_fetch_offset(offset)
+            .with_partition_max_bytes(partition_max_bytes)
+    });
+    let topics =
+        topics.map(|(name, all)| FetchTopic::default().with_topic(name).with_partitions(all));
+    api::FetchRequest::default().with_topics(topics.collect())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,8 @@ impl ClientOptions {
         }
     }
 
-    /// The explanation and the hint for `code`, if it says that an authorization failed.
+    /// If `code` is an authorization error, returns an explanation that names the user and the
+    /// missing permission, and a hint with the command that grants it.
     pub fn missing_right(
         &self,
         code: Option<ErrorCode>,
@@ -31,8 +32,13 @@ impl ClientOptions {
             }
             _ => return None,
         };
-        let Access { login, tls, .. } = &self.access;
+        let Access {
+            login,
+            tls,
+            speaks_for,
+        } = &self.access;
         let (who, user) = match login {
+            _ if let Some(user) = speaks_for => (user.principal.to_string(), user.principal.name()),
             Some(login) if login.by_token || login.source.is_some() => {
                 ("the token's user".to_owned(), "USER")
             }
@@ -43,12 +49,14 @@ impl ClientOptions {
             }
             None => ("User:ANONYMOUS".to_owned(), "ANONYMOUS"),
         };
-        let (word, user, quoted) = (operation.to_lowercase(), shell_word(user), shell_word(name));
+        let word = operation.to_lowercase();
+        let user = shell_word(user);
+        let quoted = shell_word(name);
         // No backticks around the command, or the command line would add this user's own
         // credentials to it.
         let hint = format!(
-            "unless an ACL denies it, an administrator allows it with: \
-             ottla acl create {user} {word} --{flag} {quoted}"
+            "unless an ACL denies it, an administrator can grant it with: ottla acl create {user} \
+             {word} --{flag} {quoted}"
         );
         let why = format!("{who} needs {operation} on {resource} \"{name}\"");
         Some((why, hint))

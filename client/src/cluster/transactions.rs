@@ -10,12 +10,13 @@ use ottla_protocol::messages::{Request, Response};
 use ottla_protocol::types::ProducerId;
 
 use super::offsets::At;
-use super::{Cluster, str_bytes, topic_name};
+use super::{Cluster, group_id, str_bytes, topic_name};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 
-const TRANSACTION_KEY: i8 = 1;
-/// The last versions of that protocol. In later versions, each transaction has its own epoch, and
-/// the client does not register partitions.
+/// The FindCoordinator key type of a transactional id.
+pub const TRANSACTION_KEY: i8 = 1;
+/// The last API versions of that protocol. In later versions, each transaction has its own epoch,
+/// and the client does not register partitions.
 const INIT_VERSION_MAX: i16 = 4;
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 const END_VERSION_MAX: i16 = 4;
@@ -40,8 +41,9 @@ fn check(id: &str, doing: &str, code: i16) -> Outcome {
             let what = format!("another producer has taken over the transactional id \"{id}\"");
             Err(Error::new(Reason::ProducerFenced, ErrorKind::Conflict, what)
                 .code(ErrorCode(code))
-                .why("the transaction was aborted: it was open for too long, or the id is in use")
-                .hint("choose another --transactional-id, or end the other producer"))
+                .why("the transaction was aborted: it timed out, or another producer is using the \
+                     same id")
+                .hint("choose another --transactional-id, or stop the other producer"))
         }
         code => Err(Error::broker(doing, code, None)),
     }
@@ -52,17 +54,14 @@ impl Transactions {
     /// open transaction. The coordinator aborts a transaction that stays open for longer than
     /// `timeout_ms`.
     pub fn start(cluster: &mut Cluster, id: &str, timeout_ms: i32) -> Outcome<Self> {
-        let transactional_id = || api::TransactionalId(str_bytes(id));
-        let response = cluster.on_coordinator_of(
-            (TRANSACTION_KEY, id),
-            INIT_VERSION_MAX,
-            |_version| {
-                api::InitProducerIdRequest::default()
-                    .with_transactional_id(Some(transactional_id()))
-                    .with_transaction_timeout_ms(timeout_ms)
-            },
-            |response: &api::InitProducerIdResponse| response.error_code,
-        )?;
+        let request = |_version| {
+            api::InitProducerIdRequest::default()
+                .with_transactional_id(Some(api::TransactionalId(str_bytes(id))))
+                .with_transaction_timeout_ms(timeout_ms)
+        };
+        let error = |response: &api::InitProducerIdResponse| response.error_code;
+        let response =
+            cluster.on_coordinator_of(TRANSACTION_KEY, id, INIT_VERSION_MAX, request, error)?;
         check(id, "starting a transactional producer", response.error_code)?;
         Ok(Self {
             id: id.to_owned(),
@@ -81,15 +80,16 @@ impl Transactions {
         &self,
         cluster: &mut Cluster,
         highest: i16,
-        build: impl Fn() -> R,
+        request: &R,
         error: impl Fn(&R::Response) -> i16,
     ) -> Outcome
     where
-        R: Request,
+        R: Request + Clone,
         R::Response: Response,
     {
-        let key = (TRANSACTION_KEY, self.id.as_str());
-        let response = cluster.on_coordinator_of(key, highest, |_version| build(), &error)?;
+        let build = |_version| request.clone();
+        let response =
+            cluster.on_coordinator_of(TRANSACTION_KEY, &self.id, highest, build, &error)?;
         check(&self.id, "a transaction", error(&response))
     }
 
@@ -99,16 +99,14 @@ impl Transactions {
         if self.partitions.contains(at) {
             return Ok(());
         }
-        let build = || {
-            let mut topic = api::add_partitions_to_txn_request::AddPartitionsToTxnTopic::default();
-            topic.name = topic_name(&at.0);
-            topic.partitions = vec![at.1];
-            api::AddPartitionsToTxnRequest::default()
-                .with_v3_and_below_transactional_id(self.wire_id())
-                .with_v3_and_below_producer_id(api::ProducerId(self.producer_id.0))
-                .with_v3_and_below_producer_epoch(self.epoch)
-                .with_v3_and_below_topics(vec![topic])
-        };
+        let topic = api::add_partitions_to_txn_request::AddPartitionsToTxnTopic::default()
+            .with_name(topic_name(&at.0))
+            .with_partitions(vec![at.1]);
+        let request = api::AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(self.wire_id())
+            .with_v3_and_below_producer_id(api::ProducerId(self.producer_id.0))
+            .with_v3_and_below_producer_epoch(self.epoch)
+            .with_v3_and_below_topics(vec![topic]);
         let error = |response: &api::AddPartitionsToTxnResponse| {
             let topics = response.results_by_topic_v3_and_below.iter();
             let mut partitions = topics.flat_map(|topic| &topic.results_by_partition);
@@ -116,7 +114,7 @@ impl Transactions {
                 .next()
                 .map_or(-1, |partition| partition.partition_error_code)
         };
-        self.ask(cluster, ADD_PARTITIONS_VERSION_MAX, build, error)?;
+        self.ask(cluster, ADD_PARTITIONS_VERSION_MAX, &request, error)?;
         self.partitions.insert(at.clone());
         Ok(())
     }
@@ -128,47 +126,37 @@ impl Transactions {
         group: &str,
         offsets: &BTreeMap<At, i64>,
     ) -> Outcome {
-        let group_id = || api::GroupId(str_bytes(group));
-        let build = || {
-            api::AddOffsetsToTxnRequest::default()
-                .with_transactional_id(self.wire_id())
-                .with_producer_id(api::ProducerId(self.producer_id.0))
-                .with_producer_epoch(self.epoch)
-                .with_group_id(group_id())
-        };
+        let request = api::AddOffsetsToTxnRequest::default()
+            .with_transactional_id(self.wire_id())
+            .with_producer_id(api::ProducerId(self.producer_id.0))
+            .with_producer_epoch(self.epoch)
+            .with_group_id(group_id(group));
         let error = |response: &api::AddOffsetsToTxnResponse| response.error_code;
-        self.ask(cluster, ADD_PARTITIONS_VERSION_MAX, build, error)?;
+        self.ask(cluster, ADD_PARTITIONS_VERSION_MAX, &request, error)?;
         self.has_offsets = true;
         let topics = offsets.iter().map(|((topic, index), offset)| {
-            let mut partition =
-                api::txn_offset_commit_request::TxnOffsetCommitRequestPartition::default();
-            partition.partition_index = *index;
-            partition.committed_offset = *offset;
-            partition.committed_metadata = Some(str_bytes(""));
-            let mut wire = api::txn_offset_commit_request::TxnOffsetCommitRequestTopic::default();
-            wire.name = topic_name(topic);
-            wire.partitions = vec![partition];
-            wire
+            let partition =
+                api::txn_offset_commit_request::TxnOffsetCommitRequestPartition::default()
+                    .with_partition_index(*index)
+                    .with_committed_offset(*offset)
+                    .with_committed_metadata(Some(str_bytes("")));
+            api::txn_offset_commit_request::TxnOffsetCommitRequestTopic::default()
+                .with_name(topic_name(topic))
+                .with_partitions(vec![partition])
         });
-        let topics: Vec<_> = topics.collect();
+        let request = api::TxnOffsetCommitRequest::default()
+            .with_transactional_id(self.wire_id())
+            .with_producer_id(api::ProducerId(self.producer_id.0))
+            .with_producer_epoch(self.epoch)
+            .with_group_id(group_id(group))
+            .with_topics(topics.collect());
         let error = |response: &api::TxnOffsetCommitResponse| {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             let mut codes = partitions.map(|partition| partition.error_code);
             codes.find(|code| *code != 0).unwrap_or(0)
         };
-        let response = cluster.on_coordinator(
-            group,
-            COMMIT_OFFSETS_VERSION_MAX,
-            |_version| {
-                api::TxnOffsetCommitRequest::default()
-                    .with_transactional_id(self.wire_id())
-                    .with_producer_id(api::ProducerId(self.producer_id.0))
-                    .with_producer_epoch(self.epoch)
-                    .with_group_id(group_id())
-                    .with_topics(topics.clone())
-            },
-            error,
-        )?;
+        let build = |_version| request.clone();
+        let response = cluster.on_coordinator(group, COMMIT_OFFSETS_VERSION_MAX, build, error)?;
         check(&self.id, "committing offsets", error(&response))
     }
 
@@ -177,33 +165,15 @@ impl Transactions {
         if self.partitions.is_empty() && !self.has_offsets {
             return Ok(());
         }
-        let build = || {
-            api::EndTxnRequest::default()
-                .with_transactional_id(self.wire_id())
-                .with_producer_id(api::ProducerId(self.producer_id.0))
-                .with_producer_epoch(self.epoch)
-                .with_committed(commit)
-        };
+        let request = api::EndTxnRequest::default()
+            .with_transactional_id(self.wire_id())
+            .with_producer_id(api::ProducerId(self.producer_id.0))
+            .with_producer_epoch(self.epoch)
+            .with_committed(commit);
         let error = |response: &api::EndTxnResponse| response.error_code;
-        self.ask(cluster, END_VERSION_MAX, build, error)?;
+        self.ask(cluster, END_VERSION_MAX, &request, error)?;
         self.partitions.clear();
         self.has_offsets = false;
         Ok(())
-    }
-}
-
-impl Cluster {
-    /// Sends a request to the coordinator of a transactional id.
-    pub fn on_transaction_coordinator<R>(
-        &mut self,
-        id: &str,
-        build: impl Fn(i16) -> R,
-        error: impl Fn(&R::Response) -> i16,
-    ) -> Outcome<R::Response>
-    where
-        R: Request,
-        R::Response: Response,
-    {
-        self.on_coordinator_of((TRANSACTION_KEY, id), i16::MAX, build, error)
     }
 }

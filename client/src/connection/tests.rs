@@ -64,7 +64,7 @@ fn an_answer_to_something_else_and_a_lying_length_are_refused() {
     page.put_slice(b"HTTP/1.1 400 Bad Request");
     connection.received(&page);
     let error = connection.answer::<ListGroupsResponse>(4).unwrap_err();
-    assert!(error.to_string().contains("announces"), "{error}");
+    assert!(error.to_string().contains("too large"), "{error}");
 }
 
 #[test]

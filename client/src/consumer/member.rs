@@ -12,14 +12,14 @@ use bytes::Bytes;
 use ottla_protocol::consumer_protocol::{self, Assignment};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
+use ottla_protocol::messages::leave_group_request::MemberIdentity;
 
 use super::assignor::{self, COOPERATIVE, NAMES};
 use super::place::ReadPosition;
 use super::reader::{Reader, spans};
 use crate::cluster::committed::Committer;
-use crate::cluster::name_of;
 use crate::cluster::offsets::At;
-use crate::cluster::{Cluster, str_bytes};
+use crate::cluster::{Cluster, group_id, name_of, str_bytes};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::retry::Backoff;
 
@@ -44,14 +44,14 @@ pub struct Member {
     member_id: String,
     /// `None` if the member is not in the group, or must rejoin.
     generation: Option<i32>,
-    beat: Instant,
+    last_heartbeat: Instant,
     committed: BTreeMap<At, i64>,
     /// The offsets that are processed but not committed yet.
     due: BTreeMap<At, i64>,
     /// The full assignment, while some of its partitions cannot be read.
     incomplete: Option<Assignment>,
     /// Set on the group leader: the partition count of each topic at the last assignment.
-    shared: BTreeMap<String, usize>,
+    assigned_partition_counts: BTreeMap<String, usize>,
 }
 
 impl Member {
@@ -69,11 +69,11 @@ impl Member {
             session: SESSION_TIMEOUT,
             member_id: String::new(),
             generation: None,
-            beat: Instant::now(),
+            last_heartbeat: Instant::now(),
             committed: BTreeMap::new(),
             due: BTreeMap::new(),
             incomplete: None,
-            shared: BTreeMap::new(),
+            assigned_partition_counts: BTreeMap::new(),
         }
     }
 
@@ -89,19 +89,9 @@ impl Member {
     pub fn commit_now(&mut self, cluster: &mut Cluster, offsets: &BTreeMap<At, i64>) -> Outcome {
         let code = match self.generation {
             None => ErrorCode::REBALANCE_IN_PROGRESS.0,
-            Some(generation) => {
-                let member_id = &self.member_id;
-                cluster.commit(
-                    &self.group,
-                    Committer {
-                        member_id,
-                        generation,
-                    },
-                    offsets,
-                )?
-            }
+            Some(generation) => cluster.commit(&self.group, self.committer(generation), offsets)?,
         };
-        self.answered("committing", code)?;
+        self.handle_error_code("committing", code)?;
         if code == 0 {
             return Ok(());
         }
@@ -113,7 +103,7 @@ impl Member {
     /// to `reader`. Returns false if the member is not in the group, and the caller must try again.
     pub fn maintain_membership(&mut self, reader: &mut Reader) -> Outcome<bool> {
         let attended = match self.generation {
-            Some(_) if self.beat.elapsed() < self.session / HEARTBEATS_PER_SESSION => {
+            Some(_) if self.last_heartbeat.elapsed() < self.session / HEARTBEATS_PER_SESSION => {
                 return Ok(true);
             }
             Some(generation) => self
@@ -155,29 +145,32 @@ impl Member {
         }
     }
 
+    fn committer(&self, generation: i32) -> Committer<'_> {
+        Committer {
+            member_id: &self.member_id,
+            generation,
+        }
+    }
+
     fn commit_due(&mut self, cluster: &mut Cluster) -> Outcome {
         let Some(generation) = self.generation else {
-            self.give_up_due(cluster);
+            self.drop_uncommitted(cluster);
             return Ok(());
         };
         if self.due.is_empty() {
             return Ok(());
         }
-        let by = Committer {
-            member_id: &self.member_id,
-            generation,
-        };
-        let code = cluster.commit(&self.group, by, &self.due)?;
+        let code = cluster.commit(&self.group, self.committer(generation), &self.due)?;
         if code == 0 {
             self.committed.append(&mut self.due);
             return Ok(());
         }
-        self.give_up_due(cluster);
-        self.answered("committing", code)
+        self.drop_uncommitted(cluster);
+        self.handle_error_code("committing", code)
     }
 
     /// Drops the pending offsets, which only a member of the previous generation could commit.
-    fn give_up_due(&mut self, cluster: &Cluster) {
+    fn drop_uncommitted(&mut self, cluster: &Cluster) {
         if !std::mem::take(&mut self.due).is_empty() {
             cluster.log_notice(
                 "the group rebalanced before the last records were committed; they may be \
@@ -192,54 +185,46 @@ impl Member {
         if self.member_id.is_empty() {
             return;
         }
-        let left = cluster.on_coordinator(
-            &self.group,
-            VERSION_MAX,
-            |version| {
-                let mut request = api::LeaveGroupRequest::default();
-                request.group_id = api::GroupId(str_bytes(&self.group));
-                if version >= 3 {
-                    let mut leaving = api::leave_group_request::MemberIdentity::default();
-                    leaving.member_id = str_bytes(&self.member_id);
-                    request.members = vec![leaving];
-                } else {
-                    request.member_id = str_bytes(&self.member_id);
-                }
-                request
-            },
-            |_response| 0,
-        );
+        let request = |version| {
+            let request = api::LeaveGroupRequest::default().with_group_id(group_id(&self.group));
+            let id = str_bytes(&self.member_id);
+            match version {
+                3.. => request.with_members(vec![MemberIdentity::default().with_member_id(id)]),
+                _ => request.with_member_id(id),
+            }
+        };
+        let left = cluster.on_coordinator(&self.group, VERSION_MAX, request, |_response| 0);
         if left.is_err() {
             cluster.log_notice(
-                "could not leave the group; it removes this member when the session times out",
+                "could not leave the group; the coordinator removes this member when its session \
+                 times out",
             );
         }
     }
 
     fn heartbeat(&mut self, cluster: &mut Cluster, generation: i32) -> Outcome {
-        let response = cluster.on_coordinator(
-            &self.group,
-            VERSION_MAX,
-            |_version| {
-                let mut request = api::HeartbeatRequest::default();
-                request.group_id = api::GroupId(str_bytes(&self.group));
-                request.generation_id = generation;
-                request.member_id = str_bytes(&self.member_id);
-                request
-            },
-            |response: &api::HeartbeatResponse| response.error_code,
-        )?;
-        self.beat = Instant::now();
-        self.answered("sending a heartbeat", response.error_code)?;
+        let request = |_version| {
+            api::HeartbeatRequest::default()
+                .with_group_id(group_id(&self.group))
+                .with_generation_id(generation)
+                .with_member_id(str_bytes(&self.member_id))
+        };
+        let error = |response: &api::HeartbeatResponse| response.error_code;
+        let response = cluster.on_coordinator(&self.group, VERSION_MAX, request, error)?;
+        self.last_heartbeat = Instant::now();
+        self.handle_error_code("sending a heartbeat", response.error_code)?;
         // Only the leader can assign new partitions, so rejoin to trigger a rebalance.
-        if !self.shared.is_empty() && partition_counts(cluster, &self.shared)? != self.shared {
+        if !self.assigned_partition_counts.is_empty()
+            && partition_counts(cluster, &self.assigned_partition_counts)?
+                != self.assigned_partition_counts
+        {
             self.generation = None;
         }
         Ok(())
     }
 
     /// Updates the membership for the error code of a response. Fails if the error is fatal.
-    fn answered(&mut self, doing: &str, code: i16) -> Outcome {
+    fn handle_error_code(&mut self, doing: &str, code: i16) -> Outcome {
         match ErrorCode(code) {
             ErrorCode::NONE => {}
             ErrorCode::UNKNOWN_MEMBER_ID => {
@@ -276,21 +261,20 @@ impl Member {
             self.member_id = joined.member_id.to_string();
             return Ok(());
         }
-        self.answered("joining", joined.error_code)?;
+        self.handle_error_code("joining", joined.error_code)?;
         if joined.error_code != 0 {
             return Ok(());
         }
         self.member_id = joined.member_id.to_string();
-        let assignments = match joined.leader == joined.member_id && !joined.skip_assignment {
-            true => self.assign(cluster, &joined)?,
-            false => {
-                self.shared.clear();
-                BTreeMap::new()
-            }
+        let assignments = if joined.leader == joined.member_id && !joined.skip_assignment {
+            self.assign(cluster, &joined)?
+        } else {
+            self.assigned_partition_counts.clear();
+            BTreeMap::new()
         };
         self.incomplete = None;
         let synced = self.sync(cluster, &joined, &assignments)?;
-        self.answered("syncing the assignment", synced.error_code)?;
+        self.handle_error_code("syncing the assignment", synced.error_code)?;
         if synced.error_code != 0 {
             return Ok(());
         }
@@ -308,9 +292,9 @@ impl Member {
                 break;
             }
         }
-        self.give_up_due(&reader.cluster);
+        self.drop_uncommitted(&reader.cluster);
         self.generation = Some(joined.generation_id);
-        self.beat = Instant::now();
+        self.last_heartbeat = Instant::now();
         Ok(())
     }
 
@@ -328,8 +312,8 @@ impl Member {
         let readers: BTreeMap<String, BTreeSet<String>> = readers.collect();
         let topics = readers.values().flatten();
         let unknown = topics.map(|topic| (topic.clone(), 0)).collect();
-        self.shared = partition_counts(cluster, &unknown)?;
-        let mut assigned = assignor::range(&readers, &self.shared);
+        self.assigned_partition_counts = partition_counts(cluster, &unknown)?;
+        let mut assigned = assignor::range(&readers, &self.assigned_partition_counts);
         let settled_on = joined.protocol_name.as_ref();
         if settled_on.is_some_and(|name| name.as_str() == COOPERATIVE) {
             let owned = members.iter().map(|member| {
@@ -342,28 +326,21 @@ impl Member {
     }
 
     fn ask_to_join(&self, cluster: &mut Cluster) -> Outcome<api::JoinGroupResponse> {
-        let subscription = consumer_protocol::put_subscription(&self.topics);
-        cluster.on_coordinator(
-            &self.group,
-            i16::MAX,
-            |_version| {
-                let protocols = NAMES.iter().map(|name| {
-                    let mut one = api::join_group_request::JoinGroupRequestProtocol::default();
-                    one.name = str_bytes(name);
-                    one.metadata = Bytes::from(subscription.clone());
-                    one
-                });
-                let mut request = api::JoinGroupRequest::default();
-                request.group_id = api::GroupId(str_bytes(&self.group));
-                request.session_timeout_ms = self.session.as_millis() as i32;
-                request.rebalance_timeout_ms = REBALANCE_TIMEOUT.as_millis() as i32;
-                request.member_id = str_bytes(&self.member_id);
-                request.protocol_type = str_bytes(CONSUMER);
-                request.protocols = protocols.collect();
-                request
-            },
-            |response: &api::JoinGroupResponse| response.error_code,
-        )
+        let subscription = Bytes::from(consumer_protocol::put_subscription(&self.topics));
+        let protocols = NAMES.iter().map(|name| {
+            api::join_group_request::JoinGroupRequestProtocol::default()
+                .with_name(str_bytes(name))
+                .with_metadata(subscription.clone())
+        });
+        let request = api::JoinGroupRequest::default()
+            .with_group_id(group_id(&self.group))
+            .with_session_timeout_ms(self.session.as_millis() as i32)
+            .with_rebalance_timeout_ms(REBALANCE_TIMEOUT.as_millis() as i32)
+            .with_member_id(str_bytes(&self.member_id))
+            .with_protocol_type(str_bytes(CONSUMER))
+            .with_protocols(protocols.collect());
+        let error = |response: &api::JoinGroupResponse| response.error_code;
+        cluster.on_coordinator(&self.group, i16::MAX, |_version| request.clone(), error)
     }
 
     fn sync(
@@ -372,29 +349,23 @@ impl Member {
         joined: &api::JoinGroupResponse,
         assignments: &BTreeMap<String, Assignment>,
     ) -> Outcome<api::SyncGroupResponse> {
-        cluster.on_coordinator(
-            &self.group,
-            VERSION_MAX,
-            |version| {
-                let assignments = assignments.iter().map(|(member_id, assigned)| {
-                    let mut one = api::sync_group_request::SyncGroupRequestAssignment::default();
-                    one.member_id = str_bytes(member_id);
-                    one.assignment = Bytes::from(consumer_protocol::put_assignment(assigned));
-                    one
-                });
-                let mut request = api::SyncGroupRequest::default();
-                request.group_id = api::GroupId(str_bytes(&self.group));
-                request.generation_id = joined.generation_id;
-                request.member_id = str_bytes(&self.member_id);
-                request.assignments = assignments.collect();
-                if version >= 5 {
-                    request.protocol_type = Some(str_bytes(CONSUMER));
-                    request.protocol_name.clone_from(&joined.protocol_name);
-                }
-                request
-            },
-            |response: &api::SyncGroupResponse| response.error_code,
-        )
+        let assignments = assignments.iter().map(|(member_id, assigned)| {
+            api::sync_group_request::SyncGroupRequestAssignment::default()
+                .with_member_id(str_bytes(member_id))
+                .with_assignment(consumer_protocol::put_assignment(assigned).into())
+        });
+        let request = |version: i16| {
+            let has_protocol = version >= 5;
+            api::SyncGroupRequest::default()
+                .with_group_id(group_id(&self.group))
+                .with_generation_id(joined.generation_id)
+                .with_member_id(str_bytes(&self.member_id))
+                .with_assignments(assignments.clone().collect())
+                .with_protocol_type(has_protocol.then(|| str_bytes(CONSUMER)))
+                .with_protocol_name(joined.protocol_name.clone().filter(|_| has_protocol))
+        };
+        let error = |response: &api::SyncGroupResponse| response.error_code;
+        cluster.on_coordinator(&self.group, VERSION_MAX, request, error)
     }
 
     /// Retries the assigned partitions that could not be read. Skipped while a commit is pending,
@@ -429,10 +400,8 @@ impl Member {
             .collect();
         let mut next = self.start.offsets(cluster, &leaders, &uncommitted)?;
         next.extend(committed.clone());
-        let stop = match self.until {
-            Some(until) => until.offsets(cluster, &leaders, &partitions)?,
-            None => partitions.iter().map(|at| (at.clone(), i64::MAX)).collect(),
-        };
+        let until = self.until.unwrap_or(ReadPosition::NEVER);
+        let stop = until.offsets(cluster, &leaders, &partitions)?;
         let spans = spans(&partitions, &leaders, &next, &stop);
         if spans.len() < partitions.len() && !some {
             return Ok(false);

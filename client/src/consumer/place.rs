@@ -8,8 +8,9 @@ use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
 use crate::error::{Error, Outcome};
 use crate::values::{epoch_ms, time_ms_or};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ReadPosition {
+    #[default]
     Start,
     End,
     Offset(i64),
@@ -19,6 +20,9 @@ pub enum ReadPosition {
 }
 
 impl ReadPosition {
+    /// The stop position of a read that has no end.
+    pub const NEVER: Self = Self::Offset(i64::MAX);
+
     pub fn parse(text: &str, now: SystemTime) -> Outcome<Self> {
         match text {
             "start" | "beginning" | "earliest" => return Ok(Self::Start),
@@ -29,7 +33,7 @@ impl ReadPosition {
             Ok(offset) if offset >= 0 => Ok(Self::Offset(offset)),
             Ok(back) => Ok(Self::Last(back.saturating_neg())),
             Err(_) => {
-                let others = "start, end, an offset, -10 for the last ten";
+                let others = "start, end, an offset, -10 for the last ten records";
                 time_ms_or(text, now, "not a position in a topic", others).map(Self::TimeMs)
             }
         }
@@ -41,7 +45,7 @@ impl ReadPosition {
             Self::TimeMs(time) if time > epoch_ms(now) => {
                 Err(Error::invalid_input(format!("\"{text}\" is in the future"))
                     .why("future records have no offsets yet")
-                    .hint("read on without --until, and end with Ctrl-C"))
+                    .hint("omit --until to keep reading, and press Ctrl-C to stop"))
             }
             place => Ok(place),
         }
@@ -60,7 +64,8 @@ impl ReadPosition {
             Self::End => at(LATEST)?,
             Self::Offset(offset) => partitions.iter().map(|at| (at.clone(), offset)).collect(),
             Self::Last(count) => {
-                let (starts, mut ends) = (at(EARLIEST)?, at(LATEST)?);
+                let starts = at(EARLIEST)?;
+                let mut ends = at(LATEST)?;
                 for (at, offset) in &mut ends {
                     let start = starts.get(at).copied().unwrap_or(0);
                     *offset = offset.saturating_sub(count).max(start);
@@ -68,7 +73,8 @@ impl ReadPosition {
                 ends
             }
             Self::TimeMs(time) => {
-                let (mut found, ends) = (at(time)?, at(LATEST)?);
+                let mut found = at(time)?;
+                let ends = at(LATEST)?;
                 // -1 means that no record is that recent, so use the end offset.
                 for (at, offset) in found.iter_mut().filter(|(_, offset)| **offset < 0) {
                     *offset = ends.get(at).copied().unwrap_or(0);

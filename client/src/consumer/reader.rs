@@ -10,8 +10,8 @@ use ottla_protocol::messages as api;
 use ottla_protocol::record::{RecordLimits, Records};
 
 use super::place::ReadPosition;
-use crate::cluster::offsets::{At, EARLIEST, Leaders};
-use crate::cluster::{Cluster, topic_name};
+use crate::cluster::offsets::{At, EARLIEST, Leaders, fetch_request};
+use crate::cluster::{Cluster, accepted};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::record::Record;
 use crate::retry::Backoff;
@@ -46,7 +46,8 @@ pub fn spans(
 ) -> BTreeMap<At, Span> {
     let span = |at: &At| {
         leaders.get(at)?;
-        let (next_offset, stop_offset) = (*next.get(at)?, *stop.get(at)?);
+        let next_offset = *next.get(at)?;
+        let stop_offset = *stop.get(at)?;
         let span = Span {
             next_offset,
             stop_offset,
@@ -185,7 +186,8 @@ impl Reader {
             2.. if self.had_records => Duration::ZERO,
             count => left.wait / count as u32,
         };
-        let (mut records, mut retriable_error) = (Vec::new(), None);
+        let mut records = Vec::new();
+        let mut retriable_error = None;
         for (broker, partitions) in brokers {
             if left.is_used_up() {
                 break;
@@ -284,38 +286,17 @@ impl Reader {
         left: &PollLimits<'_>,
     ) -> Outcome<api::FetchResponse> {
         if leader < 0 {
-            return Err(Error::broker(
-                "fetching",
-                ErrorCode::LEADER_NOT_AVAILABLE.0,
-                None,
-            ));
+            return Err(Error::leader_not_available("fetching"));
         }
-        let mut topics: BTreeMap<&str, Vec<api::fetch_request::FetchPartition>> = BTreeMap::new();
-        for at in partitions {
-            if let Some(span) = self.spans.get(at) {
-                let mut partition = api::fetch_request::FetchPartition::default();
-                partition.partition = at.1;
-                partition.fetch_offset = span.next_offset;
-                partition.partition_max_bytes = PARTITION_SIZE_BYTES;
-                topics.entry(&at.0).or_default().push(partition);
-            }
-        }
-        let mut request = api::FetchRequest::default();
-        request.replica_id = api::BrokerId(-1);
-        request.max_wait_ms = left.wait.as_millis() as i32;
-        request.min_bytes = 1;
-        request.max_bytes = left.size_bytes.min(FETCH_SIZE_BYTES) as i32;
-        request.isolation_level = i8::from(self.reading.read_committed);
-        request.session_epoch = -1;
-        request.topics = topics
-            .into_iter()
-            .map(|(name, partitions)| {
-                let mut topic = api::fetch_request::FetchTopic::default();
-                topic.topic = topic_name(name);
-                topic.partitions = partitions;
-                topic
-            })
-            .collect();
+        let next = |at| Some((at, self.spans.get(at)?.next_offset));
+        let mut offsets: Vec<(&At, i64)> = partitions.iter().filter_map(next).collect();
+        // The sort is stable, so the partitions of each topic stay in fetch order.
+        offsets.sort_by(|a, b| a.0.0.cmp(&b.0.0));
+        let request = fetch_request(offsets, PARTITION_SIZE_BYTES)
+            .with_max_wait_ms(left.wait.as_millis() as i32)
+            .with_min_bytes(1)
+            .with_max_bytes(left.size_bytes.min(FETCH_SIZE_BYTES) as i32)
+            .with_isolation_level(i8::from(self.reading.read_committed));
         self.cluster
             .on_broker(leader, FETCH_VERSION_MAX, |_version| request)
     }
@@ -328,9 +309,7 @@ impl Reader {
         left: &mut PollLimits<'_>,
         into: &mut Vec<Record>,
     ) -> Outcome<Option<Error>> {
-        if response.error_code != 0 {
-            return Err(Error::broker("fetching", response.error_code, None));
-        }
+        accepted("fetching", response.error_code, None)?;
         let mut retriable_error = None;
         for topic in &response.responses {
             let name = topic.topic.0.as_str();
@@ -367,31 +346,32 @@ impl Reader {
 
     /// Handles OFFSET_OUT_OF_RANGE by moving the partition to a valid offset.
     fn reset_offset(&mut self, at: &At) -> Outcome {
-        let this = BTreeSet::from([at.clone()]);
+        let partitions = BTreeSet::from([at.clone()]);
         // The error response does not include the log start offset.
         let starts = self
             .cluster
-            .list_offsets_at(&self.leaders, &this, EARLIEST)?;
+            .list_offsets_at(&self.leaders, &partitions, EARLIEST)?;
         let (Some(span), Some(&start)) = (self.spans.get_mut(at), starts.get(at)) else {
             return Ok(());
         };
-        let (asked, (topic, index)) = (span.next_offset, at);
+        let asked = span.next_offset;
+        let (topic, index) = at;
         if start > asked {
             let last = start - 1;
             self.cluster.log_notice(&format!(
                 "records {asked} to {last} of \"{topic}\" partition {index} are gone (retention); \
-                 going on at {start}"
+                 continuing at offset {start}"
             ));
             span.next_offset = start;
             return Ok(());
         }
         let place = self.reading.lost;
         let place = place.ok_or_else(|| out_of_range(topic, *index, asked))?;
-        let found = place.offsets(&mut self.cluster, &self.leaders, &this)?;
+        let found = place.offsets(&mut self.cluster, &self.leaders, &partitions)?;
         let next = found.get(at).copied().filter(|next| *next != asked);
         let next = next.ok_or_else(|| out_of_range(topic, *index, asked))?;
         self.cluster.log_notice(&format!(
-            "\"{topic}\" partition {index} ends before offset {asked}; going on at {next}"
+            "\"{topic}\" partition {index} ends before offset {asked}; continuing at offset {next}"
         ));
         span.next_offset = next;
         Ok(())
@@ -449,19 +429,14 @@ fn unpack(
             break;
         };
         let corrupt = |why: String| {
-            Error::new(
-                Reason::CorruptBatch,
-                ErrorKind::Other,
-                format!("a batch of \"{topic}\" partition {partition} is unreadable"),
-            )
-            .why(why)
-            .hint(format!(
-                "skip it with --offset {}",
-                batch.last_offset().0 + 1
-            ))
+            let what = format!("a batch of \"{topic}\" partition {partition} is unreadable");
+            let hint = format!("skip it with --offset {}", batch.last_offset().0 + 1);
+            Error::new(Reason::CorruptBatch, ErrorKind::Other, what)
+                .why(why)
+                .hint(hint)
         };
         if !batch.crc_is_valid() {
-            return Err(corrupt("its checksum does not match its bytes".to_owned()));
+            return Err(corrupt("the batch fails its CRC check".to_owned()));
         }
         let producer_id = batch.header().producer_id.0;
         let base_offset = batch.header().base_offset.0;
@@ -509,12 +484,8 @@ fn owned(topic: &str, partition: i32, record: ottla_protocol::record::Record) ->
 }
 
 fn out_of_range(topic: &str, partition: i32, offset: i64) -> Error {
-    Error::broker(
-        &format!("reading \"{topic}\" partition {partition} at offset {offset}"),
-        ErrorCode::OFFSET_OUT_OF_RANGE.0,
-        Some("the partition ends before that offset"),
-    )
-    .hint(format!(
-        "`ottla topic describe {topic}` shows the first and last offsets"
-    ))
+    let doing = format!("reading \"{topic}\" partition {partition} at offset {offset}");
+    let why = "the partition ends before that offset";
+    let hint = format!("`ottla topic describe {topic}` shows the first and last offsets");
+    Error::broker(&doing, ErrorCode::OFFSET_OUT_OF_RANGE.0, Some(why)).hint(hint)
 }

@@ -33,6 +33,8 @@ reasons! {
     BrokerNotReady = "E1604",
     TlsFailed = "E1801",
     LoginFailed = "E1810",
+    UserExists = "E1820",
+    UnknownSecurityEntry = "E1821",
     // Topics and groups.
     BrokerError = "E1200",
     UnknownTopicOrPartition = "E1204",
@@ -46,7 +48,12 @@ reasons! {
     GroupProtocolMismatch = "E1212",
     NoCommittedOffset = "E1213",
     InvalidSetting = "E1214",
+    NoDeletedTopic = "E1235",
+    // Nodes.
+    UnknownNode = "E1231",
+    NodeChangeRefused = "E1232",
     // Records and transactions.
+    UnknownTransaction = "E1219",
     NoLeader = "E1301",
     CorruptBatch = "E1305",
     BatchBuildFailed = "E1306",
@@ -99,4 +106,5 @@ reasons! {
     RestoreRecordsMissing = "E2069",
     StateNotArchived = "E2090",
     UnknownArchivedTopic = "E2091",
+    TooFewPartitions = "E2093",
 }

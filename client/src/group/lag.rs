@@ -47,7 +47,8 @@ pub fn rows(cluster: &mut Cluster, view: &GroupView) -> Outcome<Vec<LagRow>> {
     let rows = partitions.into_iter().map(|at| {
         let offset = committed.get(&at).copied();
         let end = ends.get(&at).copied();
-        let (start, first) = (starts.get(&at).copied(), first.get(&at));
+        let start = starts.get(&at).copied();
+        let first = first.get(&at);
         let lag = offset.zip(end).map(|(offset, end)| {
             let is_at_end = |first: &Found| matches!(first, Found::NoneBefore(at) if *at >= end);
             let has_record = |_| !first.is_some_and(is_at_end);

@@ -41,30 +41,30 @@ pub struct Move {
 }
 
 impl Target {
-    pub fn of(&self, at: &At, marks: &PartitionOffsets) -> Outcome<Move> {
+    pub fn of(&self, at: &At, current: &PartitionOffsets) -> Outcome<Move> {
         let (topic, partition) = at;
         let wanted = match self {
-            Target::Start => marks.start,
-            Target::End => marks.end,
-            Target::Current => marks.committed.unwrap_or(marks.end),
+            Target::Start => current.start,
+            Target::End => current.end,
+            Target::Current => current.committed.unwrap_or(current.end),
             Target::Offset(offset) => *offset,
-            Target::TimeMs(_) => marks.at_time.unwrap_or(marks.end),
-            Target::Shift(by) => match marks.committed {
+            Target::TimeMs(_) => current.at_time.unwrap_or(current.end),
+            Target::Shift(by) => match current.committed {
                 Some(committed) => committed.saturating_add(*by),
                 None => {
-                    let what = format!("nothing is committed for {topic} partition {partition}");
+                    let what = format!("no offset is committed for {topic} partition {partition}");
                     return Err(
                         Error::new(Reason::NoCommittedOffset, ErrorKind::Other, what)
-                            .why("a shift starts from the committed offset")
-                            .hint("leave the partition out, or use --to"),
+                            .why("a shift is relative to the committed offset")
+                            .hint("omit the partition, or use --to"),
                     );
                 }
             },
-            Target::Each(offsets) => offsets.get(at).copied().unwrap_or(marks.end),
+            Target::Each(offsets) => offsets.get(at).copied().unwrap_or(current.end),
         };
         Ok(Move {
-            from: marks.committed,
-            to: wanted.clamp(marks.start, marks.end.max(marks.start)),
+            from: current.committed,
+            to: wanted.clamp(current.start, current.end.max(current.start)),
             wanted,
         })
     }
@@ -98,10 +98,9 @@ pub fn from_csv(text: &str, group: &str) -> Outcome<BTreeMap<At, i64>> {
 }
 
 fn bad_line(number: usize, line: &str) -> Error {
-    Error::invalid_input(format!(
-        "line {number} of the plan is not understood: {line}"
-    ))
-    .hint("write topic,partition,offset, or use what --dry-run -o csv prints")
+    Error::invalid_input(format!("line {number} of the plan is invalid: {line}")).hint(
+        "each line must be topic,partition,offset; the output of --dry-run -o csv is accepted too",
+    )
 }
 
 /// The index of each field in a row.
@@ -166,14 +165,14 @@ mod tests {
 
     #[test]
     fn every_target_ends_inside_the_partition() {
-        let marks = PartitionOffsets {
+        let current = PartitionOffsets {
             committed: Some(5),
             start: 2,
             end: 9,
             at_time: Some(7),
         };
         let to = |target: Target| {
-            let moved = target.of(&at(0), &marks).unwrap();
+            let moved = target.of(&at(0), &current).unwrap();
             (moved.to, moved.wanted)
         };
         assert_eq!(to(Target::Start), (2, 2));
@@ -188,13 +187,13 @@ mod tests {
 
     #[test]
     fn without_a_commit_there_is_nothing_to_shift_and_current_is_the_end() {
-        let marks = PartitionOffsets {
+        let current = PartitionOffsets {
             end: 9,
             ..PartitionOffsets::default()
         };
-        assert_eq!(Target::Current.of(&at(0), &marks).unwrap().to, 9);
-        assert_eq!(Target::TimeMs(1).of(&at(0), &marks).unwrap().to, 9);
-        assert!(Target::Shift(1).of(&at(0), &marks).is_err());
+        assert_eq!(Target::Current.of(&at(0), &current).unwrap().to, 9);
+        assert_eq!(Target::TimeMs(1).of(&at(0), &current).unwrap().to, 9);
+        assert!(Target::Shift(1).of(&at(0), &current).is_err());
     }
 
     #[test]

@@ -22,13 +22,8 @@ pub fn parse_to(text: &str, now: SystemTime) -> Outcome<Target> {
     if let Ok(offset) = text.parse::<i64>() {
         return Ok(Target::Offset(offset));
     }
-    time_ms_or(
-        text,
-        now,
-        "not a position to seek to",
-        "start, end, current, an offset",
-    )
-    .map(Target::TimeMs)
+    let others = "start, end, current, an offset";
+    time_ms_or(text, now, "not a position to seek to", others).map(Target::TimeMs)
 }
 
 pub fn plan(
@@ -52,8 +47,8 @@ pub fn plan(
             let what = format!("{topic} partition {partition} has no leader or does not exist");
             return Err(
                 Error::new(Reason::UnknownTopicOrPartition, ErrorKind::NotFound, what)
-                    .why("nothing was moved")
-                    .hint("leave it out with --topic"),
+                    .why("no offsets were changed")
+                    .hint("use --topic to select only the other partitions"),
             );
         };
         let marks = PartitionOffsets {
@@ -65,7 +60,8 @@ pub fn plan(
         let planned = target.of(at, &marks)?;
         if planned.to != planned.wanted {
             cluster.log_notice(&format!(
-                "{} partition {}: {} is outside of {start} to {end}, so {} is taken",
+                "{} partition {}: offset {} is outside the range {start} to {end}; using {} \
+                 instead",
                 at.0, at.1, planned.wanted, planned.to
             ));
         }
@@ -78,7 +74,7 @@ pub fn commit(cluster: &mut Cluster, group: &str, moves: &BTreeMap<At, Move>) ->
     let offsets = moves.iter().map(|(at, planned)| (at.clone(), planned.to));
     match cluster.commit(group, NON_MEMBER, &offsets.collect())? {
         0 => Ok(()),
-        code => Err(refused(cluster, group, "moving offsets", code)),
+        code => Err(refused(cluster, group, "resetting offsets", code)),
     }
 }
 

@@ -6,8 +6,7 @@
 use ottla_protocol::consumer_protocol::{self, Assignment};
 use ottla_protocol::messages as api;
 
-use crate::cluster::error_text;
-use crate::cluster::{Cluster, str_bytes};
+use crate::cluster::{Cluster, accepted, group_id};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 const CONSUMER_GROUP_DESCRIBE: i16 = 69;
@@ -91,8 +90,8 @@ fn other_kind(cluster: &mut Cluster, group: &str) -> Error {
     }
 }
 
-fn described(group: &str, code: i16, message: Option<&str>) -> Error {
-    Error::broker(&format!("describing group \"{group}\""), code, message)
+fn check_described(group: &str, code: i16, message: Option<api::StrBytes>) -> Outcome {
+    accepted(&format!("describing group \"{group}\""), code, message)
 }
 
 fn texts(names: &[api::TopicName]) -> Vec<String> {
@@ -100,32 +99,21 @@ fn texts(names: &[api::TopicName]) -> Vec<String> {
 }
 
 fn consumer(cluster: &mut Cluster, group: &str) -> Outcome<Option<GroupView>> {
-    let response = cluster.on_coordinator(
-        group,
-        CONSUMER_GROUP_DESCRIBE_VERSION_MAX,
-        |_version| {
-            let mut request = api::ConsumerGroupDescribeRequest::default();
-            request.group_ids = vec![api::GroupId(str_bytes(group))];
-            request
-        },
-        |response: &api::ConsumerGroupDescribeResponse| {
-            response.groups.first().map_or(0, |group| group.error_code)
-        },
-    )?;
-    let Some(found) = response.groups.into_iter().next() else {
-        return Ok(None);
+    let request = |_version| {
+        api::ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(group)])
     };
-    match found.error_code {
-        0 => {}
-        GROUP_ID_NOT_FOUND | UNSUPPORTED_VERSION => return Ok(None),
-        code => {
-            return Err(described(
-                group,
-                code,
-                error_text(found.error_message.as_ref()),
-            ));
+    let error = |response: &api::ConsumerGroupDescribeResponse| {
+        response.groups.first().map_or(0, |group| group.error_code)
+    };
+    let response =
+        cluster.on_coordinator(group, CONSUMER_GROUP_DESCRIBE_VERSION_MAX, request, error)?;
+    let found = match response.groups.into_iter().next() {
+        Some(found) if !matches!(found.error_code, GROUP_ID_NOT_FOUND | UNSUPPORTED_VERSION) => {
+            found
         }
-    }
+        _ => return Ok(None),
+    };
+    check_described(group, found.error_code, found.error_message)?;
     let coordinator = cluster.coordinator(group)?;
     Ok(Some(GroupView {
         group: group.to_owned(),
@@ -173,33 +161,20 @@ fn consumer_member(member: &api::consumer_group_describe_response::Member) -> Me
 }
 
 fn classic(cluster: &mut Cluster, group: &str) -> Outcome<Option<GroupView>> {
-    let response = cluster.on_coordinator(
-        group,
-        DESCRIBE_GROUPS_VERSION_MAX,
-        |_version| {
-            let mut request = api::DescribeGroupsRequest::default();
-            request.groups = vec![api::GroupId(str_bytes(group))];
-            request
-        },
-        |response: &api::DescribeGroupsResponse| {
-            response.groups.first().map_or(0, |group| group.error_code)
-        },
-    )?;
-    let Some(found) = response.groups.into_iter().next() else {
-        return Ok(None);
+    let request =
+        |_version| api::DescribeGroupsRequest::default().with_groups(vec![group_id(group)]);
+    let error = |response: &api::DescribeGroupsResponse| {
+        response.groups.first().map_or(0, |group| group.error_code)
     };
-    match found.error_code {
-        // Before version 6, a group that does not exist is reported as "Dead".
-        0 if found.group_state.as_str() == "Dead" => return Ok(None),
-        0 => {}
-        GROUP_ID_NOT_FOUND => return Ok(None),
-        code => {
-            return Err(described(
-                group,
-                code,
-                error_text(found.error_message.as_ref()),
-            ));
-        }
+    let response = cluster.on_coordinator(group, DESCRIBE_GROUPS_VERSION_MAX, request, error)?;
+    let found = match response.groups.into_iter().next() {
+        Some(found) if found.error_code != GROUP_ID_NOT_FOUND => found,
+        _ => return Ok(None),
+    };
+    check_described(group, found.error_code, found.error_message)?;
+    // Before version 6, a group that does not exist is reported as "Dead".
+    if found.group_state.as_str() == "Dead" {
+        return Ok(None);
     }
     let coordinator = cluster.coordinator(group)?;
     let is_consumer = found.protocol_type.as_str() == CONSUMER;

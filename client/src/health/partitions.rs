@@ -43,9 +43,10 @@ pub(super) fn find(
     }
     let mut topics: Vec<String> = found.iter().map(|one| one.topic.clone()).collect();
     topics.dedup();
-    let wanted: BTreeMap<String, String> = match topics.is_empty() {
-        true => BTreeMap::new(),
-        false => cluster.topics_config(&topics, "min.insync.replicas"),
+    let wanted: BTreeMap<String, String> = if topics.is_empty() {
+        BTreeMap::new()
+    } else {
+        cluster.topics_config(&topics, "min.insync.replicas")
     };
     for partition in &mut found {
         let text = wanted.get(&partition.topic);

@@ -1,4 +1,5 @@
-//! Lists and removes the stray folders of a broker. Apache Kafka and earlier releases list none.
+//! Lists and removes the stray folders of a broker: logs on disk that belong to none of its
+//! replicas. Apache Kafka and earlier Ottla releases do not report them.
 
 use std::time::{Duration, Instant};
 
@@ -36,11 +37,8 @@ pub fn remove(cluster: &mut Cluster, broker: i32, folders: &[StrayFolder]) -> Ou
     let tags = response.unknown_tagged_fields;
     if !tags.contains_key(&REMOVE_STRAYS_TAG) {
         let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
-        return Err(Error::broker(
-            &doing,
-            code,
-            Some("it needs ALTER on the cluster"),
-        ));
+        let why = "this operation requires ALTER on the cluster";
+        return Err(Error::broker(&doing, code, Some(why)));
     }
     let give_up_at = Instant::now() + cluster.timeout();
     loop {
@@ -50,7 +48,7 @@ pub fn remove(cluster: &mut Cluster, broker: i32, folders: &[StrayFolder]) -> Ou
             return Ok(());
         };
         if Instant::now() >= give_up_at {
-            let why = format!("{} is still there: {}", left.folder, left.reason);
+            let why = format!("{} still exists: {}", left.folder, left.reason);
             let code = ErrorCode::REQUEST_TIMED_OUT.0;
             return Err(Error::broker(&doing, code, Some(&why)));
         }

@@ -53,7 +53,7 @@ impl Survey {
         let metadata = cluster.metadata(Some(&[]), false)?;
         if let Some(described) = describe(cluster, Some(REPORT_TAG))? {
             survey.absent.extend(fenced(&described));
-            if let Some(report) = report_in(&described)? {
+            if let Some(report) = tagged::<Report>(&described, REPORT_TAG)? {
                 survey.bootstrap_id = Some(report.node_id);
                 survey.add_report(report);
             }
@@ -143,8 +143,8 @@ impl Survey {
 
     fn add_voters(&mut self, quorum: &PartitionData) {
         let voters = || quorum.current_voters.iter();
-        let heard = voters().map(|voter| voter.last_fetch_timestamp);
-        let now_ms = heard.max().unwrap_or(0);
+        let fetch_times = voters().map(|voter| voter.last_fetch_timestamp);
+        let now_ms = fetch_times.max().unwrap_or(0);
         let behind = voters().filter(|voter| {
             voter.log_end_offset.saturating_add(VOTER_LAG_MAX) < quorum.high_watermark
                 || voter.last_fetch_timestamp < now_ms.saturating_sub(VOTER_SILENCE_MAX_MS)
@@ -166,7 +166,7 @@ fn ask_broker(connection: &mut Connection) -> Outcome<Answer> {
     if connection.serves(DESCRIBE_CLUSTER) {
         let version = connection.version_of::<api::DescribeClusterRequest>(i16::MAX)?;
         let response = connection.call(version, &request(version, Some(REPORT_TAG)))?;
-        if let Some(report) = report_in(&response)? {
+        if let Some(report) = tagged(&response, REPORT_TAG)? {
             return Ok(Answer::Report(report));
         }
     }
@@ -197,19 +197,16 @@ pub(super) fn describe(
     cluster: &mut Cluster,
     tag: Option<i32>,
 ) -> Outcome<Option<api::DescribeClusterResponse>> {
-    match cluster.serves(DESCRIBE_CLUSTER) {
-        true => cluster.any(|version| request(version, tag)).map(Some),
-        false => Ok(None),
+    if cluster.serves(DESCRIBE_CLUSTER) {
+        cluster.any(|version| request(version, tag)).map(Some)
+    } else {
+        Ok(None)
     }
 }
 
 pub(super) fn fenced(response: &api::DescribeClusterResponse) -> Vec<i32> {
     let fenced = response.brokers.iter().filter(|broker| broker.is_fenced);
     fenced.map(|broker| broker.broker_id.0).collect()
-}
-
-fn report_in(response: &api::DescribeClusterResponse) -> Outcome<Option<Report>> {
-    tagged(response, REPORT_TAG)
 }
 
 /// Parses the JSON in a tagged field. Returns `None` if the field is absent.
@@ -220,12 +217,8 @@ pub(super) fn tagged<T: serde::de::DeserializeOwned>(
     let json = response.unknown_tagged_fields.get(&tag);
     let parsed = json.map(|json| serde_json::from_slice(json)).transpose();
     parsed.map_err(|error| {
-        Error::new(
-            Reason::MalformedResponse,
-            ErrorKind::Other,
-            "a broker sent an unreadable report",
-        )
-        .why(error.to_string())
+        let what = "a broker sent an unreadable report";
+        Error::new(Reason::MalformedResponse, ErrorKind::Other, what).why(error.to_string())
     })
 }
 
@@ -262,10 +255,6 @@ pub(super) fn quorum(cluster: &mut Cluster) -> Outcome<Option<PartitionData>> {
     let mut partitions = response.topics.into_iter().flat_map(|one| one.partitions);
     match partitions.next() {
         Some(one) if one.error_code == 0 && one.leader_id.0 >= 0 => Ok(Some(one)),
-        _ => Err(Error::broker(
-            DOING,
-            ErrorCode::LEADER_NOT_AVAILABLE.0,
-            None,
-        )),
+        _ => Err(Error::leader_not_available(DOING)),
     }
 }

@@ -6,14 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_protocol::batch::{BatchError, RecordBatchView};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::private_tags::{APPEND_TIMES_TAG, REMOVALS_TAG, VERBATIM_TAG};
 
-use super::{BatchRange, Limits, VERSION_MAX, by_broker, named, no_leader};
-use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
-use crate::cluster::{Cluster, topic_name};
+use super::{BatchRange, Limits, VERSION_MAX, named, no_leader};
+use crate::cluster::offsets::{At, EARLIEST, LATEST, Leaders, by_leader, fetch_request};
+use crate::cluster::{Cluster, accepted};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 
 /// How long to wait while throttled: several of Apache Kafka's quota windows, which are 11 s by
@@ -25,7 +24,7 @@ type Fetched = BTreeMap<At, Outcome<BatchRange>>;
 impl Cluster {
     /// Fetches the committed batches starting at the offsets in `from`. `brokers` may name leaders
     /// or other replicas. If a log starts after the requested offset, its range [is
-    /// lost](Stretch::is_lost) and ends at the log start offset.
+    /// lost](BatchRange::is_lost) and ends at the log start offset.
     pub fn fetch_ranges(
         &mut self,
         brokers: &Leaders,
@@ -63,11 +62,11 @@ impl Cluster {
                     ..BatchRange::lost(from, start)
                 }),
                 Some((_, &end)) if end < from => {
-                    let what = format!("{} ends at {end}, and its copy at {from}", named(&at));
+                    let what = format!("{} ends at {end}, but its copy ends at {from}", named(&at));
                     Err(
                         Error::new(Reason::SourceEndsEarlier, ErrorKind::Conflict, what)
                             .why("the source has lost records, or the topic was recreated")
-                            .hint("keep this copy as it is, and begin a new one"),
+                            .hint("keep this copy unchanged, and start a new one"),
                     )
                 }
                 _ => Err(no_leader(&at)),
@@ -83,7 +82,7 @@ impl Cluster {
         from: &BTreeMap<At, i64>,
         mut limits: Limits,
     ) -> Fetched {
-        let brokers = by_broker(brokers, from.iter().map(|(at, from)| (at, *from)));
+        let brokers = by_leader(brokers, from.iter().map(|(at, from)| (at, *from)));
         limits.wait = limits.wait.min(self.timeout() / 2) / brokers.len().max(1) as u32;
         let mut fetched = Fetched::new();
         for (broker, mut asked) in brokers {
@@ -116,9 +115,7 @@ impl Cluster {
             return Ok(answers);
         }
         let response = self.fetch_within_quota(broker, asked, limits)?;
-        if response.error_code != 0 {
-            return Err(Error::broker("fetching", response.error_code, None));
-        }
+        accepted("fetching", response.error_code, None)?;
         for topic in response.responses {
             for data in topic.partitions {
                 answers.insert((topic.topic.0.to_string(), data.partition_index), data);
@@ -145,12 +142,10 @@ impl Cluster {
             }
             let pause = Duration::from_millis(response.throttle_time_ms.max(100) as u64);
             wait_left = wait_left.checked_sub(pause).ok_or_else(|| {
-                let why = "the quota lets no batch through: raise this client's consumer_byte_rate";
-                Error::broker(
-                    "fetching",
-                    ErrorCode::THROTTLING_QUOTA_EXCEEDED.0,
-                    Some(why),
-                )
+                let why = "the fetch quota is too low for even one batch: raise this client's \
+                     consumer_byte_rate";
+                let code = ErrorCode::THROTTLING_QUOTA_EXCEEDED.0;
+                Error::broker("fetching", code, Some(why))
             })?;
             std::thread::sleep(pause);
             // Request less: a fetch as large as a whole quota window never succeeds while other
@@ -179,22 +174,10 @@ fn out_of_range(fetched: &Fetched) -> BTreeSet<At> {
 
 fn request(version: i16, asked: &[(&At, i64)], limits: Limits) -> FetchRequest {
     let bounded = |number: usize| i32::try_from(number).unwrap_or(i32::MAX);
-    let partition = |(at, from): &(&At, i64)| {
-        FetchPartition::default()
-            .with_partition(at.1)
-            .with_fetch_offset(*from)
-            .with_partition_max_bytes(bounded(limits.partition_bytes))
-    };
-    let topics = asked.chunk_by(|a, b| a.0.0 == b.0.0).map(|same| {
-        FetchTopic::default()
-            .with_topic(topic_name(&same[0].0.0))
-            .with_partitions(same.iter().map(partition).collect())
-    });
-    let request = FetchRequest::default()
+    let request = fetch_request(asked.iter().copied(), bounded(limits.partition_bytes))
         .with_max_wait_ms(bounded(limits.wait.as_millis() as usize))
         .with_min_bytes(1)
-        .with_max_bytes(bounded(limits.total_bytes))
-        .with_topics(topics.collect());
+        .with_max_bytes(bounded(limits.total_bytes));
     match version {
         VERSION_MAX => request.with_unknown_tagged_field(VERBATIM_TAG as i32, Bytes::new()),
         _ => request,
@@ -211,15 +194,13 @@ impl BatchRange {
                 return Err(damaged(at, from, "the broker reports it as corrupt"));
             }
             error => {
-                return Err(Error::broker(
-                    &format!("fetching {}", named(at)),
-                    error.0,
-                    None,
-                ));
+                let doing = format!("fetching {}", named(at));
+                return Err(Error::broker(&doing, error.0, None));
             }
         }
         let records = data.records.unwrap_or_default();
-        let (mut kept, mut end) = (0..0, from);
+        let mut kept = 0..0;
+        let mut end = from;
         let fault = loop {
             let batch = match RecordBatchView::parse(&records[kept.end..]) {
                 Ok(batch) => batch,
@@ -228,20 +209,22 @@ impl BatchRange {
                 Err(BatchError::Magic { magic: old @ 0..=1 }) => break Some(too_old(at, end, old)),
                 Err(error) => break Some(damaged(at, end, &error.to_string())),
             };
-            let (base, last) = (batch.base_offset().0, batch.last_offset().0);
+            let base = batch.base_offset().0;
+            let last = batch.last_offset().0;
             if !batch.crc_is_valid() {
                 break Some(damaged(at, end, "the checksum does not match"));
             }
             if base < 0 || last < base || (base < end && !kept.is_empty()) {
-                break Some(damaged(at, end, "the offsets go back"));
+                break Some(damaged(at, end, "the batch offsets are not increasing"));
             }
             if last >= data.high_watermark {
                 break None;
             }
             kept.end += batch.size_bytes();
-            match last < from {
-                true => kept.start = kept.end,
-                false => end = last + 1,
+            if last < from {
+                kept.start = kept.end
+            } else {
+                end = last + 1
             }
         };
         if let Some(fault) = fault.filter(|_| kept.is_empty()) {

@@ -11,8 +11,8 @@ use ottla_protocol::mirror::{MIRROR_ACKS, Order, Placement};
 use ottla_protocol::private_tags::ORDERS_TAG;
 use ottla_protocol::types::Offset;
 
-use super::{BatchRange, MIRROR_OF, VERSION_MAX, by_broker, named, no_leader};
-use crate::cluster::offsets::{At, Leaders};
+use super::{BatchRange, MIRROR_OF, VERSION_MAX, named, no_leader};
+use crate::cluster::offsets::{At, Leaders, by_leader};
 use crate::cluster::{Cluster, error_text, topic_name};
 use crate::configuration::{self, Resource};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
@@ -70,10 +70,8 @@ impl Cluster {
             let orders = Vec::from_iter(some.iter().map(|one| (at, append(one))));
             let mut answers = self.order_of(leader, orders.chunks(1))?.into_iter();
             for _ in some {
-                verdict(
-                    at,
-                    answers.next().filter(|one| one.0 == *at).map(|one| one.1),
-                )?;
+                let answer = answers.next().filter(|one| one.0 == *at);
+                check_response(at, answer.map(|one| one.1))?;
             }
         }
         Ok(())
@@ -124,7 +122,7 @@ impl Cluster {
         orders: impl Iterator<Item = Ordered<'a>>,
     ) -> BTreeMap<At, Outcome<Answer>> {
         let mut outcomes = BTreeMap::new();
-        for (leader, orders) in by_broker(leaders, orders) {
+        for (leader, orders) in by_leader(leaders, orders) {
             let mut rest = &orders[..];
             while !rest.is_empty() {
                 let mut size_bytes = 0;
@@ -139,7 +137,7 @@ impl Cluster {
                 {
                     Ok(mut answers) => {
                         for &(at, _) in some {
-                            outcomes.insert(at.clone(), verdict(at, answers.remove(at)));
+                            outcomes.insert(at.clone(), check_response(at, answers.remove(at)));
                         }
                     }
                     Err(fault) => {
@@ -165,8 +163,11 @@ impl Cluster {
         }
         let timeout_ms = self.timeout_ms() / 2;
         let requests = Vec::from_iter(orders.map(|some| request(some).with_timeout_ms(timeout_ms)));
-        let told = self.on_connection(leader, |to| to.produce(VERSION_MAX, &requests))?;
-        for topic in told.into_iter().flat_map(|response| response.responses) {
+        let responses = self.on_connection(leader, |to| to.produce(VERSION_MAX, &requests))?;
+        for topic in responses
+            .into_iter()
+            .flat_map(|response| response.responses)
+        {
             for answer in topic.partition_responses {
                 answers.push(((topic.name.0.to_string(), answer.index), answer));
             }
@@ -208,17 +209,14 @@ fn request(orders: &[Ordered<'_>]) -> ProduceRequest {
         .with_unknown_tagged_field(ORDERS_TAG as i32, tagged.freeze())
 }
 
-fn verdict(at: &At, answer: Option<Answer>) -> Outcome<Answer> {
+fn check_response(at: &At, answer: Option<Answer>) -> Outcome<Answer> {
     let answer = answer.ok_or_else(|| no_leader(at))?;
     if answer.error_code == 0 {
         return Ok(answer);
     }
     let doing = format!("copying to {}", named(at));
-    let fault = Error::broker(
-        &doing,
-        answer.error_code,
-        error_text(answer.error_message.as_ref()),
-    );
+    let message = error_text(answer.error_message.as_ref());
+    let fault = Error::broker(&doing, answer.error_code, message);
     let refused = |fault| Error {
         reason: Reason::MirrorWriteRefused,
         ..fault
@@ -230,8 +228,10 @@ fn verdict(at: &At, answer: Option<Answer>) -> Outcome<Answer> {
             ..fault
         },
         ErrorCode::INVALID_RECORD | ErrorCode::POLICY_VIOLATION => refused(fault),
-        ErrorCode::INVALID_REQUIRED_ACKS => refused(fault)
-            .why("its broker does not support mirrors: it is Apache Kafka, or an earlier Ottla"),
+        ErrorCode::INVALID_REQUIRED_ACKS => refused(fault).why(
+            "the broker does not support mirrors: it is Apache Kafka, or an earlier Ottla \
+                 release",
+        ),
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
             fault.why("this needs WRITE on the topic and CLUSTER_ACTION on the cluster")
         }

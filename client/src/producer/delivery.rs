@@ -1,4 +1,5 @@
-//! The bookkeeping of one send: which batches are still to go, and what became of each record.
+//! Tracks one call of `Producer::send`: the batches that remain to be sent, and the delivery result
+//! of each record.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,9 +13,9 @@ use crate::error::Error;
 use crate::record::Record;
 use crate::values::epoch_ms;
 
-/// Half of a topic's default `max.message.bytes`.
+/// The maximum size of a batch: half of a topic's default `max.message.bytes`.
 pub const BATCH_SIZE_BYTES: usize = 512 * 1024;
-/// Of the retriable errors, those that a broker returns before it appends anything.
+/// The retriable errors that a broker returns before it appends anything.
 const BEFORE_APPEND: [ErrorCode; 3] = [
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode::LEADER_NOT_AVAILABLE,
@@ -28,16 +29,17 @@ pub enum DeliveryResult {
     Stored { partition: i32, offset: i64 },
     /// The record is not in the log.
     Refused(Arc<Error>),
-    /// The record was sent, but no response said in time whether it is in the log.
+    /// The record was sent, but no response arrived in time, so it may or may not be in the log.
     Unknown(Arc<Error>),
 }
 
-/// Follows a send while it runs.
+/// Receives the rejected records and the failed attempts of a send as they occur.
 pub trait DeliveryListener {
-    /// The record at `index` is not acceptable. The others are still sent.
+    /// Called when the record at `index` is rejected. The other records are still sent.
     fn on_rejected(&mut self, _index: usize, _why: &str) {}
 
-    /// An attempt to send a batch has failed. Returning false gives its partition up.
+    /// Called when an attempt to send a batch has failed. Returning false stops the retries, and
+    /// fails all remaining records of the batch's partition.
     fn on_failure(&mut self, _error: &Error) -> bool {
         true
     }
@@ -45,14 +47,14 @@ pub trait DeliveryListener {
 
 impl DeliveryListener for () {}
 
-/// Whether a batch that failed with `error` is worth sending again.
+/// Whether a batch that failed with `error` may succeed if it is resent.
 pub fn can_resend(error: &Error) -> bool {
     error
         .code
         .map_or_else(|| error.is_unavailable(), ErrorCode::retriable)
 }
 
-/// The batches that are still to go to one partition, each as the indexes of its records.
+/// The batches that remain to be sent to one partition, each as the indexes of its records.
 #[derive(Default)]
 pub(super) struct Queue {
     pub(super) batches: VecDeque<Vec<usize>>,
@@ -70,8 +72,8 @@ pub(super) struct Delivery<'a> {
 }
 
 impl<'a> Delivery<'a> {
-    /// Puts the records into batches: all for `target`, or each for the partition that it names or
-    /// that its key belongs to.
+    /// Groups the records into batches. All records go to the partition `target` if it is given;
+    /// otherwise each goes to its explicit partition, or to the partition of its key.
     pub(super) fn plan(
         topic: &'a str,
         target: Option<i32>,
@@ -122,7 +124,8 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// The first batch of `partition` is in the log. Returns its number of records.
+    /// Records that the first batch of `partition` was appended at `base_offset`. Returns its
+    /// number of records.
     pub(super) fn stored(&mut self, partition: i32, base_offset: i64) -> usize {
         let batch = self.take_first(partition);
         self.queue(partition).first_may_be_stored = false;
@@ -133,8 +136,9 @@ impl<'a> Delivery<'a> {
         batch.len()
     }
 
-    /// Drops the records of the first batch that the broker named. If it named none, the batch is
-    /// halved, until a bad record stands alone.
+    /// Removes the records that the broker rejected from the partition's first batch. If the broker
+    /// identified none, splits the batch in half, so that repeated splits isolate the invalid
+    /// record.
     pub(super) fn split(&mut self, partition: i32, rejection: &Rejection) {
         let mut batch = self.take_first(partition);
         let is_alone = batch.len() == 1;
@@ -161,8 +165,9 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Notes a failed attempt of the first batch. Without `may_retry`, or if a retry cannot help,
-    /// all that is left of the partition fails, and the result is false.
+    /// Records a failed attempt to send the partition's first batch, and returns whether to retry.
+    /// If `may_retry` is false or the error is not retriable, all remaining records of the
+    /// partition fail.
     pub(super) fn failed(&mut self, partition: i32, error: Error, may_retry: bool) -> bool {
         let is_before_append = error.code.is_some_and(|code| BEFORE_APPEND.contains(&code));
         self.queue(partition).first_may_be_stored |= can_resend(&error) && !is_before_append;
@@ -195,13 +200,13 @@ impl<'a> Delivery<'a> {
     fn queue(&mut self, partition: i32) -> &mut Queue {
         self.queues
             .get_mut(&partition)
-            .expect("the partition was planned")
+            .expect("every partition of a send has a queue")
     }
 
     fn take_first(&mut self, partition: i32) -> Vec<usize> {
         self.queue(partition)
             .batches
             .pop_front()
-            .expect("a batch was sent")
+            .expect("the queue still holds the batch that was just sent")
     }
 }

@@ -8,7 +8,8 @@ use ottla_protocol::messages::ProduceResponse;
 use crate::cluster::error_text;
 use crate::error::Error;
 
-/// Errors that are caused by records and not by the partition. The other records may be written.
+/// Errors that are caused by individual records and not by the partition. The batch's other records
+/// can still be written.
 const RECORD_ERRORS: [ErrorCode; 4] = [
     ErrorCode::MESSAGE_TOO_LARGE,
     ErrorCode::RECORD_LIST_TOO_LARGE,
@@ -16,8 +17,8 @@ const RECORD_ERRORS: [ErrorCode; 4] = [
     ErrorCode::INVALID_RECORD,
 ];
 
-pub(super) enum Verdict {
-    /// The base offset, which is -1 with `acks=0`.
+pub(super) enum BatchResult {
+    /// The batch was appended at this base offset, which is -1 with `acks=0`.
     Stored(i64),
     Rejected(Rejection),
     /// The partition has no leader, or the leader cannot be connected to.
@@ -25,12 +26,13 @@ pub(super) enum Verdict {
     Failed(Error),
 }
 
-/// A batch was refused because of records in it.
+/// The details of a batch that was rejected because of some of its records.
 pub(super) struct Rejection {
     error: Error,
     /// The cause in one line, for a record that has no message of its own.
     pub(super) why: String,
-    /// The records that the broker named, by their index in the batch, with its message for each.
+    /// The records that the broker reported as invalid, by their index in the batch, each with its
+    /// error message.
     pub(super) records: BTreeMap<usize, Option<String>>,
 }
 
@@ -52,14 +54,14 @@ impl Rejection {
     }
 }
 
-impl Verdict {
+impl BatchResult {
     pub(super) fn of(response: &ProduceResponse, topic: &str, partition: i32) -> Self {
         let mut answers = response
             .responses
             .iter()
             .flat_map(|one| &one.partition_responses);
         let Some(answer) = answers.find(|one| one.index == partition) else {
-            let why = Some("the answer leaves it out");
+            let why = Some("the response has no result for this partition");
             return Self::Failed(error(topic, partition, ErrorCode::NETWORK_EXCEPTION, why));
         };
         let code = ErrorCode(answer.error_code);
@@ -77,7 +79,7 @@ impl Verdict {
         let rejection = Rejection {
             error: error(topic, partition, code, message),
             why: message.map_or_else(
-                || format!("the broker answered {}", code.name()),
+                || format!("the broker returned {}", code.name()),
                 |message| format!("{message} ({})", code.name()),
             ),
             records: records.collect(),
@@ -89,7 +91,8 @@ impl Verdict {
         }
     }
 
-    /// The producer refuses the batch itself, as a broker does not answer an oversized request.
+    /// Rejects a batch without sending it, because a broker does not respond to an oversized
+    /// request.
     pub(super) fn too_large(topic: &str, partition: i32, why: String) -> Self {
         Self::Rejected(Rejection {
             error: error(topic, partition, ErrorCode::MESSAGE_TOO_LARGE, Some(&why)),

@@ -36,7 +36,7 @@ pub fn bytes(json: Option<&RawValue>) -> Result<Option<Vec<u8>>, String> {
         Ok(Binary { base64 }) if json.starts_with('{') => BASE64
             .decode(base64)
             .map(Some)
-            .map_err(|why| format!("it is not base64: {why}")),
+            .map_err(|why| format!("invalid base64: {why}")),
         _ => Ok(Some(json.into())),
     }
 }

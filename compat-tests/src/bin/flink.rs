@@ -12,7 +12,8 @@ use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, value_record};
 use ottla_testkit::process::{cache, wait};
 
-/// Flink's version, the chaining and the strategy.
+/// The test cases. Each names the Flink version, the operator chaining, and the strategy for
+/// transactional ids.
 const CASES: [&str; 8] = [
     "2.0-chained-INCREMENTING",
     "2.0-chained-POOLING",

@@ -47,7 +47,8 @@ fn start(cluster: &mut Cluster, node: i32, old: Option<&Path>) -> Result<()> {
     cluster.begin(node)
 }
 
-/// One step of `docs/upgrade.md`. Afterwards every broker forwards commands to the quorum leader.
+/// Restarts one node with another binary, as in `docs/upgrade.md`. Afterwards every broker must
+/// still forward commands to the quorum leader.
 fn replace(cluster: &mut Cluster, node: i32, old: Option<&Path>) -> Result<()> {
     succeeds(&cluster.bootstrap, &format!("cluster can-stop {node}"))?;
     cluster.take(node)?.stop()?;
@@ -75,7 +76,8 @@ fn change_metadata(cluster: &Cluster) -> Result<()> {
 fn expect_locked_out(cluster: &Cluster, node: i32) -> Result<()> {
     until_true("the old binary logs why it is refused", || {
         let log = cluster.settings(node).log_text();
-        Ok(log.contains("finalised ottla.version 1"))
+        // A broker that has written a journal is stopped by the format of its directory first.
+        Ok(log.contains("finalised ottla.version") || log.contains("it has format 3"))
     })
 }
 
@@ -248,8 +250,8 @@ fn single_broker(old: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The first release is killed under the load of an idempotent producer, which goes on with the
-/// built binary.
+/// Kills the first release under the load of an idempotent producer, which then continues against
+/// the built binary.
 fn first_release(first: &Path) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut settings = Settings::new(folder.path())?;
@@ -257,7 +259,7 @@ fn first_release(first: &Path) -> Result<()> {
     let old = Broker::start(settings)?;
     let bootstrap = old.bootstrap().to_owned();
     client::create_topic(&bootstrap, TOPIC, PARTITIONS, &[])?;
-    let producer = Producer::patient(&bootstrap)?;
+    let producer = Producer::retrying(&bootstrap)?;
     let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
     let write_more = || {
         let wanted = producer.deliveries.len() + 1_000;

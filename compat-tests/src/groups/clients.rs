@@ -127,7 +127,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         name: "java-consumer",
         title: "Apache Kafka's Java consumer 4.4.0, `group.protocol=consumer`",
         how: "the same program with the new protocol (KIP-848); a static member is closed, not \
-              killed, because it must leave its name free",
+              killed, because it must release its instance id",
         needs: &[JAVA],
         command: |options| java("java", &cache().join("kafka/cp"), options),
         options: NEW_PROTOCOL,
@@ -144,9 +144,10 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
     GroupClient {
         name: "kafka-python",
         title: "kafka-python 3.0.12",
-        how: "from PyPI; `compat-tests/clients/kafka_python_group.py`. A static leader that \
-              comes back may join twice, which is a rebalance; only its follower's return is \
-              quiet. It refuses to subscribe to a name with `@`, and so to a view",
+        how: "from PyPI; `compat-tests/clients/kafka_python_group.py`. A static group leader \
+              that returns may join twice, which causes a rebalance, so only the return of a \
+              follower is checked for none. It refuses to \
+              subscribe to a name with `@`, and so to a view",
         scenarios: &[
             Start,
             Resume,
@@ -217,15 +218,16 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         how: "a Go module; `compat-tests/clients/go/franz/main.go`",
         needs: &[GO_CLIENTS],
         command: |options| program(&go_program("franz"), options),
-        // `NoResetOffset` means an offset out of range only.
+        // This client's `NoResetOffset` applies only to an offset that is out of range, not to a
+        // missing one.
         has_none: false,
         ..USUAL
     },
     GroupClient {
         name: "franz-go-consumer",
         title: "franz-go 1.22.3, `ServerSideBalancer`",
-        how: "the same program with the new protocol; as a static member it does not free its name \
-              when it closes",
+        how: "the same program with the new protocol; as a static member it does not release its \
+              instance id when it closes",
         scenarios: &[
             Start,
             Resume,

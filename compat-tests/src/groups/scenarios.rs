@@ -59,38 +59,46 @@ impl GroupScenario {
     pub fn description(self) -> &'static str {
         match self {
             GroupScenario::Start => {
-                "without committed offsets: earliest, latest and, where the client has it, none \
-                 (an error)"
+                "Without committed offsets, the consumer follows its reset policy: earliest, \
+                 latest or, if the client supports it, none (an error)."
             }
             GroupScenario::Resume => {
-                "what was committed is not read again, what was read and not committed is"
+                "After a restart, the consumer reads again only the records whose offsets it had \
+                 not committed."
             }
             GroupScenario::Metadata => {
-                "a note committed with an offset comes back, to the client and to another one"
+                "Metadata that is committed with an offset is returned to this client and to \
+                 another client."
             }
-            GroupScenario::SeekTime => "start at a time: the first record at or after it",
+            GroupScenario::SeekTime => {
+                "A consumer that seeks to a time starts with the first \
+                                        record at or after that time."
+            }
             GroupScenario::Rebalance => {
-                "members join and leave while a producer goes on: nothing is lost, nothing comes \
-                 again after its commit was acknowledged"
+                "Members join and leave while a producer writes. No record is lost, and no \
+                 record is delivered again after its commit was acknowledged."
             }
             GroupScenario::Static => {
-                "a static member is killed and comes back within its session, first the follower, \
-                 then the leader: same partitions, and the other member notices nothing"
+                "A static member is killed and returns within its session timeout, first a \
+                 follower and then the group leader. It gets the same partitions, and the other \
+                 member sees no rebalance."
             }
             GroupScenario::Cooperative => {
-                "a second member joins and leaves: only the partitions that move are revoked"
+                "A second member joins and leaves. Only the partitions that move are revoked."
             }
             GroupScenario::Killed => {
-                "kill -9: the other member goes on with all partitions after the session timeout, \
-                 not before; nothing is lost"
+                "A member is killed with `kill -9`. The other member takes over all partitions \
+                 after the session timeout and not earlier. No record is lost."
             }
             GroupScenario::Deleted => {
-                "a group with members is not deleted (NON_EMPTY_GROUP), one without is, a second \
-                 time is GROUP_ID_NOT_FOUND; then the group starts from nothing"
+                "Deleting a group fails while it has members (NON_EMPTY_GROUP), succeeds when it \
+                 is empty, and fails the second time (GROUP_ID_NOT_FOUND). The group then starts \
+                 without offsets."
             }
             GroupScenario::View => {
-                "a state is read as `TOPIC@2026-12-18T03:00:00Z`: the last record of each key at \
-                 that time with its own offset and nothing else, and the position is committed"
+                "The client reads a state as `TOPIC@2026-12-18T03:00:00Z`. It gets exactly the \
+                 last record of each key at that time, with the original offset, and can commit \
+                 its position."
             }
         }
     }
@@ -459,8 +467,8 @@ fn killed(stage: &mut Stage<'_>) -> Result<()> {
     let b = stage.start(&options)?;
     wait_busy(stage, b, 0)?;
     wait_busy(stage, a, stage.now())?;
-    // Let the assignment settle: until then, a may still deliver records of partitions that have
-    // moved to b.
+    // Let the assignment settle: until then, member `a` may still deliver records of partitions
+    // that have moved to member `b`.
     std::thread::sleep(Duration::from_millis(1000));
     let of_a = stage.log.read(|entries| {
         let last = records(entries, a).into_iter().rev().take(20);

@@ -124,7 +124,8 @@ fn a_cluster_of_46b5426_is_served_and_is_finalised_only_with_all_its_nodes() -> 
     }
     ottla_ok(&bootstrap, &format!("backup verify {archive}"))?;
 
-    // The controller would refuse the deletion if it used a record of level 1.
+    // This deletion must not need a metadata record of `ottla.version` level 1, which the
+    // controller would refuse at level 0.
     ottla_ok(&bootstrap, "topic delete orders --yes")?;
     let stopped = cluster.take(3)?.stop()?;
     check_file_levels(&stopped.data(), 0)?;

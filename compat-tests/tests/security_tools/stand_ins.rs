@@ -65,7 +65,8 @@ fn broker_with_acls() -> Result<Broker> {
     })
 }
 
-/// Sorted, because Kafka prints hash sets. The first entry of a set has a blank before it.
+/// Returns the output's lines sorted, because Kafka prints hash sets. Leading spaces are removed,
+/// because the first entry of a set has one.
 fn sorted_lines(text: &str) -> Vec<&str> {
     let lines = text.lines().filter(|line| !line.contains("$Ended"));
     let mut lines = Vec::from_iter(lines.map(|line| line.trim_start_matches(' ')));
@@ -160,7 +161,7 @@ fn users_of_add_scram_log_in_as_with_kafka_and_one_that_is_deleted_stays_so() ->
     for user in WRONG_USERS {
         let ours = format(storage_stand_in(&binary), &settings, &[user])?;
         ensure!(
-            ours.stderr.contains("--add-scram is refused"),
+            ours.stderr.contains("invalid --add-scram value"),
             "{}",
             ours.all()
         );

@@ -46,9 +46,9 @@ pub struct SecurityChanged {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum SecurityError {
-    #[error("the user has no such credential")]
+    #[error("the user has no SCRAM credential for this mechanism")]
     NoCredential,
-    #[error("there is no such delegation token")]
+    #[error("the delegation token does not exist")]
     NoToken,
     #[error("the delegation token has expired")]
     TokenExpired,
@@ -56,6 +56,6 @@ pub enum SecurityError {
     NotARenewer,
     #[error("there are too many delegation tokens; expire some")]
     TooManyTokens,
-    #[error("one request may change at most {max} entries; send several")]
+    #[error("one request may change at most {max} entries; split it into several requests")]
     TooManyChanges { max: usize },
 }

@@ -18,7 +18,7 @@ use crate::command::{
 use crate::decide::leader_election::{self, ElectionRules, change};
 use crate::decide::{Decision, Limits};
 use crate::image::{MetadataImage, PartitionImage};
-use crate::record::{BrokerEpoch, BrokerRegistrationRecord, MetadataRecord};
+use crate::record::{BrokerEpoch, BrokerRegistrationRecord, MetadataRecord, NodeState};
 
 /// Registers a broker. A new incarnation gets a new broker epoch, and the partitions it leads get
 /// new leader epochs. This distinguishes records that an earlier process acknowledged but lost from
@@ -29,11 +29,7 @@ pub(super) fn register(
     request: &RegisterBroker,
 ) -> Decision {
     if let Err(error) = check_registration(image, limits, request) {
-        let reply = CommandReply::BrokerRegistered(Err(error));
-        return Decision {
-            records: Vec::new(),
-            reply,
-        };
+        return Decision::unchanged(CommandReply::BrokerRegistered(Err(error)));
     }
     let broker_id = request.broker_id;
     let known = image.brokers.get(broker_id);
@@ -51,6 +47,13 @@ pub(super) fn register(
         fenced: false,
     };
     let mut records = vec![MetadataRecord::BrokerRegistration(registration)];
+    if image.nodes.of(broker_id).decommissioned_dirs.is_some() {
+        // The broker has other disks, so it is a new node that reuses the id.
+        records.push(MetadataRecord::Node {
+            node_id: broker_id,
+            state: NodeState::default(),
+        });
+    }
     if repeated.is_none() {
         let has_lost = known.is_some_and(|known| {
             let has = |dir: &uuid::Uuid| request.log_dirs.contains(dir);
@@ -62,15 +65,9 @@ pub(super) fn register(
         };
         // A broker that is the last live ISR member stays leader, unless its disk was replaced.
         let concerned = |p: &PartitionImage| others(p) || (has_lost && p.replicas.len() > 1);
-        remove_from_isrs(
-            image,
-            limits,
-            (broker_id, has_lost),
-            concerned,
-            &mut records,
-        );
+        remove_from_isrs(image, limits, broker_id, has_lost, concerned, &mut records);
         records.push(MetadataRecord::LeaderEpochsBumped { broker_id });
-        elect_for_leaderless(image, limits, (broker_id, has_lost), &mut records);
+        elect_for_leaderless(image, limits, broker_id, has_lost, &mut records);
     }
     Decision {
         records,
@@ -93,6 +90,14 @@ fn check_registration(
     }
     if request.broker_id.0 < 0 {
         return Err(RegisterBrokerError::InvalidBrokerId);
+    }
+    let former_dirs = &image.nodes.of(request.broker_id).decommissioned_dirs;
+    if former_dirs
+        .iter()
+        .flatten()
+        .any(|dir| request.log_dirs.contains(dir))
+    {
+        return Err(RegisterBrokerError::Decommissioned(request.broker_id));
     }
     let max = limits.registration_items_max;
     let items = [
@@ -125,7 +130,8 @@ fn check_registration(
 fn elect_for_leaderless(
     image: &MetadataImage,
     limits: &Limits,
-    (broker, has_lost): (BrokerId, bool),
+    broker: BrokerId,
+    has_lost: bool,
     records: &mut Vec<MetadataRecord>,
 ) {
     let alive = |id: BrokerId| image.brokers.is_alive(id);
@@ -137,7 +143,7 @@ fn elect_for_leaderless(
         }
         p
     };
-    for topic in image.topics.iter() {
+    for topic in image.topics.all() {
         let rules = ElectionRules::of(image, limits, &topic.name);
         for (partition, p) in (0i32..).zip(&topic.partitions) {
             if p.leader == BrokerId::NONE {
@@ -152,50 +158,45 @@ fn elect_for_leaderless(
 pub(super) fn unregister(image: &MetadataImage, limits: &Limits, broker_id: BrokerId) -> Decision {
     if image.brokers.get(broker_id).is_none() {
         let reply = CommandReply::BrokerUnregistered(Err(BrokerNotRegistered(broker_id)));
-        return Decision {
-            records: Vec::new(),
-            reply,
-        };
+        return Decision::unchanged(reply);
     }
     let mut records = vec![MetadataRecord::BrokerUnregistered { broker_id }];
-    remove_from_isrs(image, limits, (broker_id, false), |_| true, &mut records);
+    remove_from_isrs(image, limits, broker_id, false, |_| true, &mut records);
+    if image.nodes.of(broker_id).is_drained {
+        let state = NodeState {
+            is_drained: false,
+            ..image.nodes.of(broker_id).clone()
+        };
+        records.push(MetadataRecord::Node {
+            node_id: broker_id,
+            state,
+        });
+    }
     Decision {
         records,
         reply: CommandReply::BrokerUnregistered(Ok(())),
     }
 }
 
-/// Fences a broker that has missed its heartbeats or is shutting down.
-pub(super) fn fence(
+/// Fences or unfences a broker. A fenced broker is removed from the ISRs, and an unfenced one is
+/// elected for the leaderless partitions that it may lead.
+pub(super) fn set_fenced(
     image: &MetadataImage,
     limits: &Limits,
     broker_id: BrokerId,
     epoch: BrokerEpoch,
+    fenced: bool,
 ) -> Decision {
     let mut records = Vec::new();
     let checked = check_epoch(image, broker_id, epoch);
-    if checked.is_ok() && image.brokers.is_alive(broker_id) {
-        let fenced = true;
+    let was_fenced = !image.brokers.is_alive(broker_id);
+    if checked.is_ok() && fenced != was_fenced {
         records.push(MetadataRecord::BrokerFencing { broker_id, fenced });
-        remove_from_isrs(image, limits, (broker_id, false), |_| true, &mut records);
-    }
-    let reply = CommandReply::FencingChanged(checked);
-    Decision { records, reply }
-}
-
-/// Unfences the broker, and elects it for the leaderless partitions that it may lead.
-pub(super) fn unfence(
-    image: &MetadataImage,
-    limits: &Limits,
-    broker_id: BrokerId,
-    epoch: BrokerEpoch,
-) -> Decision {
-    let mut records = Vec::new();
-    let checked = check_epoch(image, broker_id, epoch);
-    if checked.is_ok() && !image.brokers.is_alive(broker_id) {
-        let fenced = false;
-        records.push(MetadataRecord::BrokerFencing { broker_id, fenced });
-        elect_for_leaderless(image, limits, (broker_id, false), &mut records);
+        if fenced {
+            remove_from_isrs(image, limits, broker_id, false, |_| true, &mut records);
+        } else {
+            elect_for_leaderless(image, limits, broker_id, false, &mut records);
+        }
     }
     let reply = CommandReply::FencingChanged(checked);
     Decision { records, reply }
@@ -218,12 +219,13 @@ fn check_epoch(
 fn remove_from_isrs(
     image: &MetadataImage,
     limits: &Limits,
-    (broker_id, has_lost): (BrokerId, bool),
+    broker_id: BrokerId,
+    has_lost: bool,
     concerned: impl Fn(&PartitionImage) -> bool,
     records: &mut Vec<MetadataRecord>,
 ) {
     let alive = |id: BrokerId| image.brokers.is_alive(id);
-    for topic in image.topics.iter() {
+    for topic in image.topics.all() {
         let rules = ElectionRules::of(image, limits, &topic.name);
         for (partition, p) in (0i32..).zip(&topic.partitions) {
             let has_part = p.leader == broker_id

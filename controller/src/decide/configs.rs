@@ -8,7 +8,7 @@ use crate::command::{
     AlterConfigsError, BrokerNotRegistered, CommandReply, ConfigAlteration, ConfigChange, ConfigOp,
     LimitExceeded,
 };
-use crate::decide::{Decision, Limits};
+use crate::decide::{Decision, Limits, first_of_each};
 use crate::image::MetadataImage;
 use crate::record::{ConfigResource, MetadataRecord};
 
@@ -20,22 +20,14 @@ pub(super) fn alter(
     resources: &[ConfigAlteration],
     validate_only: bool,
 ) -> Decision {
-    let mut seen = BTreeMap::<&ConfigResource, usize>::new();
-    for alteration in resources {
-        *seen.entry(&alteration.resource).or_default() += 1;
-    }
     let mut records = Vec::new();
     let mut results = Vec::new();
-    let mut answered = BTreeSet::new();
-    for alteration in resources {
+    for (alteration, is_duplicate) in first_of_each(resources, |one| &one.resource) {
         let resource = &alteration.resource;
-        // A duplicated resource gets a single result.
-        if !answered.insert(resource) {
-            continue;
-        }
-        let result = match seen[resource] {
-            1 => target(image, limits, alteration),
-            _ => Err(AlterConfigsError::DuplicateResource),
+        let result = if is_duplicate {
+            Err(AlterConfigsError::DuplicateResource)
+        } else {
+            target(image, limits, alteration)
         };
         let result = result.and_then(|target| {
             let epochs = super::mirrors::epochs(image, resource, &target)?;
@@ -78,10 +70,7 @@ fn target(
             target
         }
     };
-    check_values(
-        limits,
-        target.iter().map(|(name, value)| (&**name, &**value)),
-    )?;
+    check_values(limits, &target)?;
     Ok(target)
 }
 
@@ -109,20 +98,15 @@ fn check_keys<'a>(names: impl Iterator<Item = &'a Arc<str>>) -> Result<(), Alter
 }
 
 /// Checks that the keys and values of one resource are within the limits.
-pub(super) fn check_values<'a>(
-    limits: &Limits,
-    configs: impl Iterator<Item = (&'a str, &'a str)>,
-) -> Result<(), LimitExceeded> {
-    let mut keys = 0;
+pub(super) fn check_values(limits: &Limits, configs: &Configs) -> Result<(), LimitExceeded> {
     for (name, value) in configs {
-        keys += 1;
         if name.len().max(value.len()) > limits.config_value_bytes_max {
             return Err(LimitExceeded::ConfigValueSize {
                 max: limits.config_value_bytes_max,
             });
         }
     }
-    if keys > limits.config_keys_max {
+    if configs.len() > limits.config_keys_max {
         return Err(LimitExceeded::ConfigKeys {
             max: limits.config_keys_max,
         });

@@ -1,4 +1,4 @@
-//! Moves leadership away from brokers whose disk is stalled or full.
+//! Moves leadership away from brokers that are drained, or whose disk is stalled or full.
 //!
 //! Brokers report such disks in their heartbeats, which never block on a disk. The reports are not
 //! replicated: every voter receives them, and the active controller adds them to its commands.
@@ -25,7 +25,7 @@ pub struct DiskTrouble {
     pub partitions: BTreeSet<(TopicId, i32)>,
 }
 
-/// The current reports of all nodes that have a stalled or full disk.
+/// The latest disk trouble report of each node that has a stalled or full disk.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct DiskTroubles(pub BTreeMap<BrokerId, DiskTrouble>);
 
@@ -41,24 +41,30 @@ impl DiskTroubles {
     }
 }
 
-/// Moves each leadership on a stalled or full disk to an in-sync replica with a healthy disk. A
-/// partition without such a replica keeps its leader, which still serves reads and deletions.
+/// Moves each leadership on a drained broker, or on a stalled or full disk, to another in-sync
+/// replica. A partition without a better replica keeps its leader, which still serves reads and
+/// deletions. A drained broker is better than one with a stalled or full disk.
 pub(super) fn hand_over(
     image: &MetadataImage,
     limits: &Limits,
     troubles: &DiskTroubles,
 ) -> Decision {
-    let affected = image.topics.iter().flat_map(|topic| {
+    let unfitness = |id: BrokerId, key| (troubles.affect(id, key), image.nodes.of(id).is_drained);
+    let affected = image.topics.all().flat_map(|topic| {
         let partitions = (0i32..).zip(&topic.partitions);
         let leaders = partitions.map(|(index, p)| ((topic.id, index), p.leader));
-        leaders.filter(|(key, leader)| troubles.affect(*leader, *key))
+        leaders.filter(|(key, leader)| unfitness(*leader, *key) != (false, false))
     });
     let asked = affected.map(|(key, _)| (key, key));
     decide_each(image, limits, asked, |p, _, key| {
         let can_lead = |id: &BrokerId| {
-            p.isr.contains(id) && image.brokers.is_alive(*id) && !troubles.affect(*id, key)
+            p.isr.contains(id)
+                && image.brokers.is_alive(*id)
+                && !troubles.affect(*id, key)
+                && unfitness(*id, key) < unfitness(p.leader, key)
         };
-        let leader = p.replicas.iter().copied().find(can_lead);
+        let candidates = p.replicas.iter().copied().filter(can_lead);
+        let leader = candidates.min_by_key(|id| unfitness(*id, key));
         Ok(LeaderAndIsr {
             isr: p.isr.clone(),
             elr: p.elr.clone(),

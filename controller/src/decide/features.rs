@@ -64,7 +64,7 @@ const METADATA_VERSION: &str = "metadata.version";
 
 /// Features of Kafka 4.4 that Ottla does not support. An upgrade to a whole release lists them
 /// together with `metadata.version`, and they are ignored in that case.
-const UNSERVED: &[&str] = &[
+const UNSUPPORTED: &[&str] = &[
     "eligible.leader.replicas.version",
     "share.version",
     "streams.version",
@@ -112,7 +112,7 @@ pub(super) fn update(
     let is_release = updates.iter().any(|u| *u.name == *METADATA_VERSION);
     let updates = updates
         .iter()
-        .filter(|update| !(is_release && UNSERVED.contains(&&*update.name)));
+        .filter(|update| !(is_release && UNSUPPORTED.contains(&&*update.name)));
     let mut names = BTreeSet::new();
     let checked = updates.clone().try_for_each(|update| {
         if !names.insert(&update.name) {
@@ -125,7 +125,8 @@ pub(super) fn update(
     if checked.is_ok() && !validate_only {
         let changed = updates.filter(|u| u.level != image.features.level(&u.name));
         for (update, epoch) in changed.zip(image.features.epoch() + 1..) {
-            let (name, level) = (update.name.clone(), update.level);
+            let name = update.name.clone();
+            let level = update.level;
             records.push(MetadataRecord::Feature { name, level, epoch });
         }
     }
@@ -136,7 +137,8 @@ pub(super) fn update(
 }
 
 fn check(image: &MetadataImage, update: &FeatureUpdate) -> Result<(), UpdateFeaturesError> {
-    let (name, level) = (update.name.clone(), update.level);
+    let name = update.name.clone();
+    let level = update.level;
     let Some(feature) = FEATURES
         .iter()
         .find(|feature| *feature.name == *update.name)
@@ -145,7 +147,8 @@ fn check(image: &MetadataImage, update: &FeatureUpdate) -> Result<(), UpdateFeat
     };
     // Level 0 means "not finalised", which a feature with a larger minimum must never be.
     if level < feature.min || level > feature.max {
-        let (min, max) = (feature.min, feature.max);
+        let min = feature.min;
+        let max = feature.max;
         return Err(UpdateFeaturesError::UnsupportedLevel {
             name,
             level,

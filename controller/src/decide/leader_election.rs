@@ -110,12 +110,13 @@ pub(super) fn without(
     if rules.unclean && p.replicas.iter().any(|id| is_online(*id)) {
         return compare(p);
     }
-    // A partition with a single replica has no other copy, so it restarts empty on a new disk.
+    // A partition with a single replica has no other copy. Its replica stays in the ISR even if it
+    // returns with an empty disk.
     let stays = !has_lost || p.replicas.len() == 1;
     let isr = if stays { p.isr.clone() } else { others };
     let mut elr = p.elr.clone();
     elr.retain(|id| complete.contains(id));
-    // Replicas at level 0 report their logs only while the ELR is not empty.
+    // Brokers at `ottla.version` level 0 report their log ends only while the ELR is not empty.
     if isr.is_empty() && elr.is_empty() {
         elr.push(gone);
     }
@@ -204,9 +205,10 @@ pub(super) fn change(
     if (&isr, &elr, leader) == (&p.isr, &p.elr, p.leader) {
         return None;
     }
-    let leader_epoch = match leader == p.leader {
-        true => p.leader_epoch,
-        false => p.leader_epoch.successor(),
+    let leader_epoch = if leader == p.leader {
+        p.leader_epoch
+    } else {
+        p.leader_epoch.successor()
     };
     Some(MetadataRecord::PartitionChange(PartitionChangeRecord {
         topic_id,

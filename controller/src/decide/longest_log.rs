@@ -38,10 +38,11 @@ pub struct ReportedEnds {
 }
 
 impl ReportedEnds {
-    /// Stores one broker's reports and extends them with the reports of the other brokers.
+    /// Stores one broker's log end reports, and adds to `reports` the log ends that the other
+    /// brokers have reported.
     pub fn complete(&mut self, image: &MetadataImage, reports: &mut [LogEnds], now: Instant) {
         self.received.retain(|(topic, index, epoch), _| {
-            let p = image.topics.by_id(*topic).and_then(|t| t.partition(*index));
+            let p = image.topics.partition(*topic, *index);
             p.is_some_and(|p| p.leader_epoch == *epoch)
         });
         for report in reports {
@@ -69,7 +70,7 @@ impl ReportedEnds {
     ) -> (Vec<Vec<ReplicaEnd>>, bool) {
         let mut is_complete = true;
         let reports = partitions.iter().map(|(topic, index)| {
-            let p = image.topics.by_id(*topic).and_then(|t| t.partition(*index));
+            let p = image.topics.partition(*topic, *index);
             let Some(p) = p.filter(|p| p.leader == BrokerId::NONE) else {
                 return Vec::new();
             };
@@ -86,21 +87,16 @@ impl ReportedEnds {
 pub(super) fn handle_loss_report(
     image: &MetadataImage,
     limits: &Limits,
-    (broker, is_intact): (BrokerId, bool),
+    broker: BrokerId,
+    is_intact: bool,
     partitions: &[(TopicId, i32)],
 ) -> Decision {
     let asked = partitions.iter().map(|key| (*key, ()));
     decide_each(image, limits, asked, |p, rules, ()| {
-        let next = match is_intact {
-            true => {
-                (p.leader == broker && p.replicas.len() > 1).then(|| leader_election::compare(p))
-            }
-            false => leader_election::with_possible_loss(
-                p,
-                broker,
-                |id| image.brokers.is_alive(id),
-                rules,
-            ),
+        let next = if is_intact {
+            (p.leader == broker && p.replicas.len() > 1).then(|| leader_election::compare(p))
+        } else {
+            leader_election::with_possible_loss(p, broker, |id| image.brokers.is_alive(id), rules)
         };
         next.ok_or(ElectLeaderError::NotNeeded)
     })
@@ -110,7 +106,8 @@ pub(super) fn elect(image: &MetadataImage, limits: &Limits, reports: &[LogEnds])
     let mut elections = Vec::new();
     let asked = reports.iter().map(|r| ((r.topic_id, r.partition), r));
     let decision = decide_each(image, limits, asked, |p, rules, report| {
-        // No log changes during a leader epoch that has no leader.
+        // Reports of the current leader epoch are still accurate, because logs do not change while
+        // the partition has no leader.
         let may_elect = p.compares_logs() || (rules.unclean && p.leader == BrokerId::NONE);
         if !may_elect || p.leader_epoch != report.leader_epoch {
             return Err(ElectLeaderError::NotNeeded);
@@ -143,11 +140,13 @@ pub(super) fn elect_unclean(
             return Err(ElectLeaderError::NotNeeded);
         }
         let reports = ends.get(at).map_or(&[][..], Vec::as_slice);
-        // Brokers of an earlier release do not always report.
+        // Brokers of an earlier release do not always report their log ends. Without any report,
+        // elect the first live replica.
         let unreported = || {
             let mut replicas = p.isr.iter().chain(&p.elr).chain(&p.replicas).copied();
             let leader = replicas.find(|id| alive(*id))?;
-            let (isr, elr) = (vec![leader], Vec::new());
+            let isr = vec![leader];
+            let elr = Vec::new();
             Some(LeaderAndIsr { isr, elr, leader })
         };
         let next = longest(p, rules, &running_ends(image, p, reports)).or_else(unreported);

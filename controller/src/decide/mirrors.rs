@@ -27,9 +27,10 @@ pub(super) fn first_epoch<'a>(
     let is_mirror = configs
         .into_iter()
         .any(|(name, value)| makes_mirror(name, value));
-    match is_mirror && !NEVER_MIRRORS.contains(&topic) {
-        true => LeaderEpoch::FIRST_OF_MIRROR,
-        false => LeaderEpoch(0),
+    if is_mirror && !NEVER_MIRRORS.contains(&topic) {
+        LeaderEpoch::FIRST_OF_MIRROR
+    } else {
+        LeaderEpoch(0)
     }
 }
 

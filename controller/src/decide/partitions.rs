@@ -1,7 +1,6 @@
 //! Adds partitions to topics, and validates replica assignments supplied by a client.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
 use ottla_protocol::types::BrokerId;
 use rand::Rng;
@@ -9,9 +8,10 @@ use rand::Rng;
 use crate::command::{AssignmentError, CommandReply, CreatePartitionsError, MorePartitions};
 use crate::decide::placement::BrokerRing;
 use crate::decide::topics::{append_partitions, check_partition_limits};
-use crate::decide::{Decision, Limits};
-use crate::image::{BrokersImage, MetadataImage, TopicImage};
+use crate::decide::{Decision, Limits, first_of_each};
+use crate::image::{MetadataImage, TopicImage};
 use crate::record::ConfigResource;
+use crate::version::Level;
 
 pub(super) fn create(
     image: &MetadataImage,
@@ -20,25 +20,16 @@ pub(super) fn create(
     validate_only: bool,
     rng: &mut impl Rng,
 ) -> Decision {
-    let circle = BrokerRing::new(&image.brokers);
-    let mut seen = BTreeMap::<&Arc<str>, usize>::new();
-    for topic in topics {
-        *seen.entry(&topic.name).or_default() += 1;
-    }
+    let ring = BrokerRing::new(image);
     let mut used = 0;
     let mut records = Vec::new();
     let mut results = Vec::new();
-    let mut answered = BTreeSet::new();
-    for request in topics {
-        // A duplicated name gets a single result.
-        if !answered.insert(&request.name) {
-            continue;
-        }
+    for (request, is_duplicate) in first_of_each(topics, |topic| &topic.name) {
         let name = request.name.clone();
-        let result = if seen[&request.name] > 1 {
+        let result = if is_duplicate {
             Err(CreatePartitionsError::DuplicateInRequest { name })
         } else {
-            check(image, limits, request, &circle, used).map(|(topic, added)| {
+            check(image, limits, request, &ring, used).map(|(topic, added)| {
                 used += added;
                 if validate_only {
                     return;
@@ -46,7 +37,7 @@ pub(super) fn create(
                 let current = topic.partitions.len();
                 let assignments = match &request.assignments {
                     Some(assignments) => assignments.clone(),
-                    None => circle.place(current, added, replication_factor(topic), rng),
+                    None => ring.place(current, added, replication_factor(topic), rng),
                 };
                 let first = request.count - added as i32;
                 let configs = image.configs.of(&ConfigResource::Topic(topic.name.clone()));
@@ -75,7 +66,7 @@ fn check<'a>(
     image: &'a MetadataImage,
     limits: &Limits,
     request: &MorePartitions,
-    circle: &BrokerRing,
+    ring: &BrokerRing,
     used: usize,
 ) -> Result<(&'a TopicImage, usize), CreatePartitionsError> {
     let Some(topic) = image.topics.by_name(&request.name) else {
@@ -85,7 +76,8 @@ fn check<'a>(
     };
     let current = topic.partitions.len() as i32;
     if request.count <= current {
-        let (name, requested) = (request.name.clone(), request.count);
+        let name = request.name.clone();
+        let requested = request.count;
         return Err(CreatePartitionsError::NotAnIncrease {
             name,
             current,
@@ -101,12 +93,12 @@ fn check<'a>(
                 let assigned = assignments.len();
                 return Err(AssignmentError::WrongCount { assigned, added }.into());
             }
-            check_replicas(&image.brokers, current, assignments, needed)?;
+            check_replicas(image, current, assignments, needed, &[])?;
         }
-        None if needed > circle.len() => {
+        None if needed > ring.len() => {
             return Err(CreatePartitionsError::NotEnoughBrokers {
                 needed,
-                alive: circle.len(),
+                alive: ring.len(),
             });
         }
         None => {}
@@ -114,12 +106,14 @@ fn check<'a>(
     Ok((topic, added as usize))
 }
 
-/// Validates a client's replica assignment for the partitions `first`, `first + 1`, …
+/// Validates a client's replica assignment for the partitions `first`, `first + 1`, … A cordoned
+/// broker may appear only if it is one of the `current` replicas.
 pub(super) fn check_replicas(
-    brokers: &BrokersImage,
+    image: &MetadataImage,
     first: i32,
     assignments: &[Vec<BrokerId>],
     expected: usize,
+    current: &[BrokerId],
 ) -> Result<(), AssignmentError> {
     for (partition, replicas) in (first..).zip(assignments) {
         if replicas.is_empty() {
@@ -127,8 +121,15 @@ pub(super) fn check_replicas(
         }
         let mut seen = BTreeSet::new();
         for broker in replicas.iter().copied() {
-            if brokers.get(broker).is_none() {
+            if image.brokers.get(broker).is_none() {
                 return Err(AssignmentError::UnknownBroker { partition, broker });
+            }
+            // A node of an earlier release could not read this error.
+            if Level::of(image) >= Level::OPERATIONS
+                && image.is_cordoned(broker)
+                && !current.contains(&broker)
+            {
+                return Err(AssignmentError::Cordoned { partition, broker });
             }
             if !seen.insert(broker) {
                 return Err(AssignmentError::DuplicateReplica { partition, broker });

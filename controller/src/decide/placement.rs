@@ -2,7 +2,8 @@
 //! leadership. A partition's other replicas follow on the same ring of brokers, at a distance that
 //! grows with every round, so that the load of a failed broker spreads over all the others. Racks
 //! that the partition does not use yet are preferred. Fenced brokers get replicas only if there are
-//! too few live brokers, so that topics can be created while a broker restarts.
+//! too few live brokers, so that topics can be created while a broker restarts. Cordoned brokers
+//! get none.
 //!
 //! [`FactorChange`] adds replicas to existing partitions or removes some. It takes plain values
 //! instead of an image, so that the command line can use it with the Metadata response of any Kafka
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_protocol::types::BrokerId;
 use rand::Rng;
 
-use crate::image::BrokersImage;
+use crate::image::MetadataImage;
 
 /// A broker on the ring, with the index of its rack. A broker without a rack gets an index of its
 /// own.
@@ -28,9 +29,15 @@ pub(super) struct BrokerRing {
 }
 
 impl BrokerRing {
-    pub(super) fn new(brokers: &BrokersImage) -> BrokerRing {
+    pub(super) fn new(image: &MetadataImage) -> BrokerRing {
+        let brokers = || {
+            image
+                .brokers
+                .iter()
+                .filter(|broker| !image.is_cordoned(broker.id))
+        };
         let mut by_rack = BTreeMap::<_, Vec<BrokerId>>::new();
-        for broker in brokers.alive() {
+        for broker in brokers().filter(|broker| !broker.fenced) {
             let own = broker.rack.is_none().then_some(broker.id);
             by_rack
                 .entry((broker.rack.clone(), own))
@@ -45,7 +52,7 @@ impl BrokerRing {
                 slots.extend(brokers.get(turn).map(|broker| (*broker, rack)));
             }
         }
-        let fenced = brokers.iter().filter(|broker| broker.fenced);
+        let fenced = brokers().filter(|broker| broker.fenced);
         BrokerRing {
             slots,
             racks: racks.len(),

@@ -11,7 +11,7 @@ use crate::decide::Decision;
 use crate::image::MetadataImage;
 use crate::record::{BrokerEpoch, MetadataRecord};
 
-/// Ids per block, as in Kafka.
+/// The number of producer ids in a block, as in Kafka.
 pub const PRODUCER_ID_BLOCK_COUNT: i32 = 1000;
 
 pub(super) fn allocate(
@@ -30,10 +30,7 @@ pub(super) fn allocate(
                 reply: CommandReply::ProducerIdsAllocated(Ok(block)),
             }
         }
-        Err(error) => Decision {
-            records: Vec::new(),
-            reply: CommandReply::ProducerIdsAllocated(Err(error)),
-        },
+        Err(error) => Decision::unchanged(CommandReply::ProducerIdsAllocated(Err(error))),
     }
 }
 

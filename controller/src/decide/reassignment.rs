@@ -10,41 +10,75 @@
 //! one (`broker/src/isr_and_elections/reassignments.rs`). A leader election does not complete it:
 //! the new leader may still report data loss, and then the old replicas are needed.
 
-use std::collections::BTreeSet;
-
 use ottla_protocol::types::{BrokerId, TopicId};
 
-use crate::command::{AssignmentError, CommandReply, ReassignError, Reassignment};
+use crate::command::{CommandReply, ReassignError, Reassignment};
 use crate::decide::leader_election::ElectionRules;
+use crate::decide::partitions::check_replicas;
 use crate::decide::{Decision, Limits};
 use crate::elect::elect;
 use crate::image::{MetadataImage, PartitionImage};
-use crate::record::{MetadataRecord, PartitionEpoch, PartitionRecord};
+use crate::record::{MetadataRecord, PartitionEpoch};
+use crate::version::Level;
 
 pub(super) fn reassign(
     image: &MetadataImage,
     limits: &Limits,
     partitions: &[Reassignment],
     may_change_factor: bool,
+    is_limited: bool,
 ) -> Decision {
     let mut records = Vec::new();
     let decided = partitions.iter().map(|wanted| {
         let topic = image.topics.by_id(wanted.topic_id);
         let found = topic.and_then(|topic| Some((topic, topic.partition(wanted.partition)?)));
         let (topic, p) = found.ok_or(ReassignError::UnknownPartition)?;
+        if wanted
+            .expected
+            .as_ref()
+            .is_some_and(|expected| *expected != p.target_replicas())
+        {
+            return Ok(());
+        }
         let rules = ElectionRules::of(image, limits, &topic.name);
         let next = match &wanted.replicas {
             Some(replicas) => begin(image, p, wanted.partition, replicas, may_change_factor)?,
             None => cancel(p, rules)?,
         };
-        let next = finished(image, &next, rules).unwrap_or(next);
+        let mut next = finished(image, &next, rules).unwrap_or(next);
+        let is_reassigning = next.is_reassigning();
+        if is_limited && !is_reassigning {
+            elect_first(image, &mut next);
+        }
+        let Reassignment {
+            topic_id,
+            partition,
+            ..
+        } = *wanted;
         if next != *p {
-            records.push(replace(wanted.topic_id, wanted.partition, p, next));
+            records.push(replace(topic_id, partition, p, next));
+        }
+        if is_limited && is_reassigning && Level::of(image) >= Level::OPERATIONS {
+            records.push(MetadataRecord::LimitedMove {
+                topic_id,
+                partition,
+            });
         }
         Ok(())
     });
     let reply = CommandReply::PartitionsReassigned(decided.collect());
     Decision { records, reply }
+}
+
+/// Makes the first replica the leader if it is in sync and not drained.
+pub(super) fn elect_first(image: &MetadataImage, p: &mut PartitionImage) {
+    let can_lead = |id: &BrokerId| {
+        p.isr.contains(id) && image.brokers.is_alive(*id) && !image.nodes.of(*id).is_drained
+    };
+    let first = p.replicas.first().copied().filter(can_lead);
+    if let Some(first) = first.filter(|_| p.leader != BrokerId::NONE) {
+        p.leader = first;
+    }
 }
 
 fn without(ids: &[BrokerId], others: &[BrokerId]) -> Vec<BrokerId> {
@@ -64,18 +98,13 @@ fn begin(
     target: &[BrokerId],
     may_change_factor: bool,
 ) -> Result<PartitionImage, ReassignError> {
-    if target.is_empty() {
-        return Err(AssignmentError::NoReplica { partition }.into());
-    }
-    let mut seen = BTreeSet::new();
-    for broker in target.iter().copied() {
-        if image.brokers.get(broker).is_none() {
-            return Err(AssignmentError::UnknownBroker { partition, broker }.into());
-        }
-        if !seen.insert(broker) {
-            return Err(AssignmentError::DuplicateReplica { partition, broker }.into());
-        }
-    }
+    check_replicas(
+        image,
+        partition,
+        &[target.to_vec()],
+        target.len(),
+        &p.replicas,
+    )?;
     let current = original(p).len();
     if !may_change_factor && current != target.len() {
         let wanted = target.len();
@@ -124,7 +153,7 @@ pub(super) fn finished(
     if !p.is_reassigning() {
         return None;
     }
-    let replicas = without(&p.replicas, &p.removing);
+    let replicas = p.target_replicas();
     let isr = without(&p.isr, &p.removing);
     let new_are_in_sync = without(&without(&p.adding, &p.removing), &isr).is_empty();
     if !new_are_in_sync || isr.len() < rules.min_isr.min(replicas.len()) {
@@ -149,23 +178,14 @@ pub(super) fn replace(
     topic_id: TopicId,
     partition: i32,
     p: &PartitionImage,
-    next: PartitionImage,
+    mut next: PartitionImage,
 ) -> MetadataRecord {
     let loses_one = p.replicas.iter().any(|id| !next.replicas.contains(id));
-    let leader_epoch = match loses_one || next.leader != p.leader {
-        true => p.leader_epoch.successor(),
-        false => p.leader_epoch,
+    next.leader_epoch = if loses_one || next.leader != p.leader {
+        p.leader_epoch.successor()
+    } else {
+        p.leader_epoch
     };
-    MetadataRecord::Partition(PartitionRecord {
-        topic_id,
-        partition,
-        replicas: next.replicas,
-        isr: next.isr,
-        elr: next.elr,
-        adding: next.adding,
-        removing: next.removing,
-        leader: next.leader,
-        leader_epoch,
-        partition_epoch: PartitionEpoch(p.partition_epoch.0.saturating_add(1)),
-    })
+    next.partition_epoch = PartitionEpoch(p.partition_epoch.0.saturating_add(1));
+    next.into_record(topic_id, partition)
 }

@@ -20,7 +20,7 @@ pub(super) fn alter(image: &MetadataImage, limits: &Limits, request: &AlterParti
     let is_current = registered.is_some_and(|broker| broker.epoch == request.broker_epoch);
     let mut records = Vec::new();
     let decided = request.partitions.iter().map(|wanted| {
-        let found = partition(image, wanted.topic_id, wanted.partition);
+        let found = image.topics.partition(wanted.topic_id, wanted.partition);
         let p = found.ok_or(AlterPartitionError::UnknownPartition)?;
         if !is_current || p.leader != leader || p.leader_epoch != wanted.leader_epoch {
             return Err(AlterPartitionError::NotLeader);
@@ -35,19 +35,21 @@ pub(super) fn alter(image: &MetadataImage, limits: &Limits, request: &AlterParti
             elr: next.elr.clone(),
             ..p.clone()
         };
-        let (id, index) = (wanted.topic_id, wanted.partition);
+        let id = wanted.topic_id;
+        let index = wanted.partition;
         match reassignment::finished(image, &altered, rules) {
-            Some(finished) => records.push(reassignment::replace(id, index, p, finished)),
+            Some(mut finished) => {
+                if image.topics.limited_moves().contains(&(id, index)) {
+                    reassignment::elect_first(image, &mut finished);
+                }
+                records.push(reassignment::replace(id, index, p, finished));
+            }
             None => records.extend(change(id, index, p, next)),
         }
         Ok(())
     });
     let reply = CommandReply::PartitionsAltered(decided.collect());
     Decision { records, reply }
-}
-
-fn partition(image: &MetadataImage, topic: TopicId, partition: i32) -> Option<&PartitionImage> {
-    image.topics.by_id(topic)?.partition(partition)
 }
 
 fn check_isr(
@@ -88,7 +90,7 @@ pub(super) fn elect_preferred(
         if p.leader == preferred {
             return Err(ElectLeaderError::NotNeeded);
         }
-        if troubles.affect(preferred, key) {
+        if troubles.affect(preferred, key) || image.nodes.of(preferred).is_drained {
             return Err(ElectLeaderError::NotAvailable);
         }
         Ok(LeaderAndIsr {

@@ -3,6 +3,7 @@
 
 pub(crate) mod laws;
 mod longest_log;
+mod nodes;
 mod placement;
 mod reassignment;
 mod replicas;

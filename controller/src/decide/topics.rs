@@ -1,7 +1,7 @@
 //! Topic creation and deletion. A topic is fully counted and validated before its replicas are
 //! placed, so a hostile request is cheap to reject.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_protocol::topic_name;
@@ -15,9 +15,9 @@ use crate::command::{
 use crate::decide::configs::check_values;
 use crate::decide::partitions::check_replicas;
 use crate::decide::placement::BrokerRing;
-use crate::decide::{Decision, Limits};
+use crate::decide::{Decision, Limits, first_of_each};
 use crate::elect::elect;
-use crate::image::MetadataImage;
+use crate::image::{MetadataImage, TopicImage};
 use crate::record::{ConfigResource, MetadataRecord, PartitionEpoch, PartitionRecord};
 
 /// The partitions and topic names that a request has used so far.
@@ -34,38 +34,21 @@ pub(super) fn create(
     now_ms: i64,
     rng: &mut impl Rng,
 ) -> Decision {
-    let circle = BrokerRing::new(&image.brokers);
-    let mut seen = BTreeMap::<&str, usize>::new();
-    for topic in &request.topics {
-        *seen.entry(&topic.name).or_default() += 1;
-    }
+    let ring = BrokerRing::new(image);
     let mut progress = Progress::default();
     let mut records = Vec::new();
     let mut results = Vec::new();
-    let mut answered = BTreeSet::new();
-    for topic in &request.topics {
-        // A duplicated name gets a single result.
-        if !answered.insert(&topic.name) {
-            continue;
-        }
+    for (topic, is_duplicate) in first_of_each(&request.topics, |topic| &topic.name) {
         let name = topic.name.clone();
-        let result = if seen[&*topic.name] > 1 {
+        let result = if is_duplicate {
             Err(CreateTopicError::DuplicateInRequest { name })
         } else {
-            check(
-                image,
-                limits,
-                request.defaults,
-                topic,
-                &circle,
-                &mut progress,
-            )
-            .map(|shape| {
+            check(image, limits, request.defaults, topic, &ring, &mut progress).map(|shape| {
                 if request.validate_only {
                     return created(topic, TopicId::ZERO, &shape);
                 }
                 let id = new_topic_id(image, now_ms, rng);
-                append_topic(image, topic, id, &shape, &circle, rng, &mut records);
+                append_topic(image, topic, id, &shape, &ring, rng, &mut records);
                 created(topic, id, &shape)
             })
         };
@@ -90,10 +73,14 @@ fn check(
     limits: &Limits,
     defaults: TopicDefaults,
     topic: &NewTopic,
-    circle: &BrokerRing,
+    ring: &BrokerRing,
     progress: &mut Progress,
 ) -> Result<Shape, CreateTopicError> {
     topic_name::validate(&topic.name)?;
+    if topic_name::hidden_id(&topic.name).is_some() {
+        let name = topic.name.clone();
+        return Err(CreateTopicError::ReservedName { name });
+    }
     if image.topics.by_name(&topic.name).is_some() {
         return Err(CreateTopicError::AlreadyExists {
             name: topic.name.clone(),
@@ -108,16 +95,11 @@ fn check(
         let name = topic.name.clone();
         return Err(CreateTopicError::NameCollision { name, existing });
     }
-    check_values(
-        limits,
-        topic
-            .configs
-            .iter()
-            .map(|(name, value)| (&**name, &**value)),
-    )?;
-    let shape = match topic.assignments.is_empty() {
-        true => counted_shape(defaults, topic, circle)?,
-        false => assigned_shape(image, topic)?,
+    check_values(limits, &topic.configs)?;
+    let shape = if topic.assignments.is_empty() {
+        counted_shape(defaults, topic, ring)?
+    } else {
+        assigned_shape(image, topic)?
     };
     check_partition_limits(image, limits, progress.partitions, shape.partitions)?;
     progress.partitions += shape.partitions;
@@ -147,7 +129,7 @@ pub(super) fn check_partition_limits(
 fn counted_shape(
     defaults: TopicDefaults,
     topic: &NewTopic,
-    circle: &BrokerRing,
+    ring: &BrokerRing,
 ) -> Result<Shape, CreateTopicError> {
     let requested = if topic.partitions == -1 {
         defaults.partitions
@@ -166,10 +148,10 @@ fn counted_shape(
         .ok()
         .filter(|factor| *factor > 0)
         .ok_or(CreateTopicError::InvalidReplicationFactor { requested })?;
-    if replication_factor > circle.len() {
+    if replication_factor > ring.len() {
         return Err(CreateTopicError::NotEnoughBrokers {
             requested,
-            alive: circle.len(),
+            alive: ring.len(),
         });
     }
     Ok(Shape {
@@ -196,7 +178,7 @@ fn assigned_shape(image: &MetadataImage, topic: &NewTopic) -> Result<Shape, Crea
     }
     let assignments: Vec<Vec<BrokerId>> = by_partition.into_values().cloned().collect();
     let replication_factor = assignments[0].len();
-    check_replicas(&image.brokers, 0, &assignments, replication_factor)?;
+    check_replicas(image, 0, &assignments, replication_factor, &[])?;
     Ok(Shape {
         partitions: assignments.len(),
         replication_factor,
@@ -207,8 +189,8 @@ fn assigned_shape(image: &MetadataImage, topic: &NewTopic) -> Result<Shape, Crea
 fn created(topic: &NewTopic, topic_id: TopicId, shape: &Shape) -> CreatedTopic {
     CreatedTopic {
         topic_id,
-        // Both values came from an i32 and an i16, or are bounded by the limits and the number of
-        // brokers.
+        // The partition count and replication factor came from an i32 and an i16, or are bounded by
+        // the limits and the number of brokers.
         partitions: i32::try_from(shape.partitions).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(shape.replication_factor).unwrap_or(i16::MAX),
         configs: topic.configs.clone(),
@@ -220,7 +202,7 @@ fn append_topic(
     topic: &NewTopic,
     topic_id: TopicId,
     shape: &Shape,
-    circle: &BrokerRing,
+    ring: &BrokerRing,
     rng: &mut impl Rng,
     records: &mut Vec<MetadataRecord>,
 ) {
@@ -230,7 +212,7 @@ fn append_topic(
     });
     let assignments = match &shape.assignments {
         Some(assignments) => assignments.clone(),
-        None => circle.place(0, shape.partitions, shape.replication_factor, rng),
+        None => ring.place(0, shape.partitions, shape.replication_factor, rng),
     };
     let epoch = super::mirrors::first_epoch(&topic.name, &topic.configs);
     append_partitions(image, topic_id, 0, epoch, assignments, records);
@@ -288,9 +270,20 @@ fn new_topic_id(image: &MetadataImage, now_ms: i64, rng: &mut impl Rng) -> Topic
 }
 
 pub(super) fn delete(image: &MetadataImage, topics: &[TopicRef]) -> Decision {
+    delete_with(image, topics, |topic, records| {
+        records.push(MetadataRecord::RemoveTopic { topic_id: topic.id });
+    })
+}
+
+/// Checks a request to delete topics, and calls `remove` for each topic that it names correctly.
+pub(super) fn delete_with(
+    image: &MetadataImage,
+    topics: &[TopicRef],
+    remove: impl Fn(&TopicImage, &mut Vec<MetadataRecord>),
+) -> Decision {
     let resolved = |topic: &TopicRef| match topic {
         TopicRef::Name(name) => image.topics.by_name(name),
-        TopicRef::Id(id) => image.topics.by_id(*id),
+        TopicRef::Id(id) => image.topics.visible_by_id(*id),
     };
     let mut asked = BTreeMap::<TopicId, usize>::new();
     for topic in topics.iter().filter_map(resolved) {
@@ -306,7 +299,7 @@ pub(super) fn delete(image: &MetadataImage, topics: &[TopicRef]) -> Decision {
             (None, TopicRef::Id(id)) => Err(DeleteTopicError::UnknownId { id: *id }),
             (Some(found), _) if asked[&found.id] > 1 => Err(DeleteTopicError::DuplicateInRequest),
             (Some(found), _) => {
-                records.push(MetadataRecord::RemoveTopic { topic_id: found.id });
+                remove(found, &mut records);
                 Ok(DeletedTopic {
                     topic_id: found.id,
                     name: found.name.clone(),

@@ -58,6 +58,12 @@ impl ConfigsImage {
             .remove(&ConfigResource::Topic(name.clone()));
     }
 
+    pub(super) fn rename_topic(&mut self, from: Arc<str>, to: Arc<str>) {
+        if let Some(configs) = self.by_resource.remove(&ConfigResource::Topic(from)) {
+            self.by_resource.insert(ConfigResource::Topic(to), configs);
+        }
+    }
+
     pub(super) fn snapshot(&self, records: &mut Vec<MetadataRecord>) {
         for (resource, configs) in &self.by_resource {
             for (name, value) in &**configs {

@@ -50,7 +50,9 @@ impl FeaturesImage {
     /// `metadata.version` is never removed.
     pub(super) fn snapshot(&self, records: &mut Vec<MetadataRecord>) {
         for (name, level) in &self.levels {
-            let (name, level, epoch) = (name.clone(), *level, self.epoch);
+            let name = name.clone();
+            let level = *level;
+            let epoch = self.epoch;
             records.push(MetadataRecord::Feature { name, level, epoch });
         }
     }

@@ -13,7 +13,7 @@ use crate::record::{MetadataRecord, RemovedReplica};
 const TOPICS_MAX: usize = 10_000;
 const REPLICAS_MAX: usize = 20_000;
 
-/// Both lists have their oldest entry first.
+/// The recently deleted topics and removed replicas, each oldest first.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RemovalsImage {
     topics: VecDeque<TopicId>,

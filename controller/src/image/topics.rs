@@ -2,17 +2,23 @@
 //! an index of names that would collide in metric names (`a.b` and `a_b`).
 //!
 //! A topic's partition ids are dense: partition `n` is element `n`. Epochs never decrease.
+//!
+//! A hidden topic was deleted and can still be undeleted. It has a reserved name and is still
+//! replicated. Only `by_id`, `partition`, `all` and `hidden` find it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_protocol::topic_name::hidden_name;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
+use serde::{Deserialize, Serialize};
 
 use crate::record::{
-    MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord, UnsafeElection,
+    Deletion, MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord,
+    UnsafeElection,
 };
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartitionImage {
     /// In order of preference: the first is the preferred leader.
     pub replicas: Vec<BrokerId>,
@@ -35,10 +41,32 @@ impl PartitionImage {
         !(self.adding.is_empty() && self.removing.is_empty())
     }
 
+    /// Returns the replicas that the partition has once its ongoing reassignment, if any, is done.
+    pub fn target_replicas(&self) -> Vec<BrokerId> {
+        let stays = |id: &BrokerId| !self.removing.contains(id);
+        self.replicas.iter().copied().filter(stays).collect()
+    }
+
     /// Whether the partition awaits an election by log comparison: the ISR is empty, and the ELR
     /// lists the replicas to wait for. See `decide/longest_log.rs`.
     pub fn compares_logs(&self) -> bool {
         self.isr.is_empty()
+    }
+
+    /// Returns the record that sets partition `partition` of the topic to this state.
+    pub(crate) fn into_record(self, topic_id: TopicId, partition: i32) -> MetadataRecord {
+        MetadataRecord::Partition(PartitionRecord {
+            topic_id,
+            partition,
+            replicas: self.replicas,
+            isr: self.isr,
+            elr: self.elr,
+            adding: self.adding,
+            removing: self.removing,
+            leader: self.leader,
+            leader_epoch: self.leader_epoch,
+            partition_epoch: self.partition_epoch,
+        })
     }
 }
 
@@ -62,13 +90,41 @@ pub struct TopicsImage {
     /// Topics whose name contains `.` or `_`, keyed by the name with every `.` replaced by `_`.
     by_collision_key: BTreeMap<Arc<str>, TopicId>,
     partitions: usize,
+    deletions: BTreeMap<TopicId, Deletion>,
     /// The most recent unsafe election of each partition.
     unsafe_elections: BTreeMap<(TopicId, i32), UnsafeElection>,
+    /// See [`MetadataRecord::LimitedMove`].
+    limited_moves: BTreeSet<(TopicId, i32)>,
 }
 
 impl TopicsImage {
     pub fn by_id(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
         self.by_id.get(&id)
+    }
+
+    /// Like `by_id`, for requests of clients: it does not find a hidden topic.
+    pub fn visible_by_id(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
+        self.by_id(id).filter(|_| !self.deletions.contains_key(&id))
+    }
+
+    /// Returns the deletion of a hidden topic.
+    pub fn deletion(&self, id: TopicId) -> Option<&Deletion> {
+        self.deletions.get(&id)
+    }
+
+    /// The hidden topics, in the order of their ids.
+    pub fn hidden(&self) -> impl Iterator<Item = (&Arc<TopicImage>, &Deletion)> {
+        let deletions = self.deletions.iter();
+        deletions.filter_map(|(id, deletion)| Some((self.by_id(*id)?, deletion)))
+    }
+
+    /// Every topic that has replicas: those of `iter`, and then the hidden ones.
+    pub fn all(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
+        self.iter().chain(self.hidden().map(|(topic, _)| topic))
+    }
+
+    pub fn partition(&self, id: TopicId, partition: i32) -> Option<&PartitionImage> {
+        self.by_id(id)?.partition(partition)
     }
 
     pub fn by_name(&self, name: &str) -> Option<&Arc<TopicImage>> {
@@ -91,11 +147,11 @@ impl TopicsImage {
 
     /// Number of topics.
     pub fn len(&self) -> usize {
-        self.by_id.len()
+        self.by_name.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
+        self.by_name.is_empty()
     }
 
     /// Number of partitions of all topics.
@@ -114,13 +170,27 @@ impl TopicsImage {
         self.unsafe_elections.get(&(id, partition)).copied()
     }
 
+    /// Returns the partitions with an ongoing reassignment that Ottla has started.
+    pub fn limited_moves(&self) -> &BTreeSet<(TopicId, i32)> {
+        &self.limited_moves
+    }
+
+    pub(super) fn limit_move(&mut self, id: TopicId, index: i32) {
+        if self
+            .partition(id, index)
+            .is_some_and(PartitionImage::is_reassigning)
+        {
+            self.limited_moves.insert((id, index));
+        }
+    }
+
     pub(super) fn note_unsafe_election(
         &mut self,
         id: TopicId,
         index: i32,
         election: UnsafeElection,
     ) {
-        if self.by_id(id).is_some_and(|t| t.partition(index).is_some()) {
+        if self.partition(id, index).is_some() {
             self.unsafe_elections.insert((id, index), election);
         }
     }
@@ -129,10 +199,7 @@ impl TopicsImage {
         if self.by_id.contains_key(&id) || self.by_name.contains_key(name) {
             return;
         }
-        self.by_name.insert(name.clone(), id);
-        if let Some(key) = collision_key(name) {
-            self.by_collision_key.insert(Arc::from(key), id);
-        }
+        self.index_name(name, id);
         let topic = TopicImage {
             id,
             name: name.clone(),
@@ -141,14 +208,52 @@ impl TopicsImage {
         self.by_id.insert(id, Arc::new(topic));
     }
 
-    pub(super) fn remove(&mut self, id: TopicId) -> Option<Arc<str>> {
-        let topic = self.by_id.remove(&id)?;
-        self.by_name.remove(&topic.name);
-        if let Some(key) = collision_key(&topic.name) {
+    fn index_name(&mut self, name: &Arc<str>, id: TopicId) {
+        self.by_name.insert(name.clone(), id);
+        if let Some(key) = collision_key(name) {
+            self.by_collision_key.insert(Arc::from(key), id);
+        }
+    }
+
+    fn unindex_name(&mut self, name: &str) {
+        if self.by_name.remove(name).is_some()
+            && let Some(key) = collision_key(name)
+        {
             self.by_collision_key.remove(key.as_str());
         }
+    }
+
+    /// Hides or undeletes a topic. Returns its former and its new name.
+    pub(super) fn set_deletion(
+        &mut self,
+        id: TopicId,
+        deletion: Option<&Deletion>,
+    ) -> Option<(Arc<str>, Arc<str>)> {
+        let former = self.by_id.get(&id)?.name.clone();
+        let name = match deletion {
+            Some(deletion) => {
+                self.unindex_name(&former);
+                self.deletions.insert(id, deletion.clone());
+                Arc::from(hidden_name(id))
+            }
+            None if self.by_name.contains_key(&self.deletion(id)?.name) => return None,
+            None => {
+                let name = self.deletions.remove(&id)?.name;
+                self.index_name(&name, id);
+                name
+            }
+        };
+        Arc::make_mut(self.by_id.get_mut(&id)?).name = name.clone();
+        Some((former, name))
+    }
+
+    pub(super) fn remove(&mut self, id: TopicId) -> Option<Arc<str>> {
+        let topic = self.by_id.remove(&id)?;
+        self.unindex_name(&topic.name);
+        self.deletions.remove(&id);
         self.partitions -= topic.partitions.len();
         self.unsafe_elections.retain(|(topic, _), _| *topic != id);
+        self.limited_moves.retain(|(topic, _)| *topic != id);
         Some(topic.name.clone())
     }
 
@@ -172,6 +277,9 @@ impl TopicsImage {
             leader_epoch: r.leader_epoch,
             partition_epoch: r.partition_epoch,
         };
+        if !partition.is_reassigning() {
+            self.limited_moves.remove(&(r.topic_id, r.partition));
+        }
         let partitions = &mut Arc::make_mut(topic).partitions;
         match partitions.get_mut(index) {
             Some(existing) => *existing = partition,
@@ -216,22 +324,21 @@ impl TopicsImage {
 
     pub(super) fn snapshot(&self, records: &mut Vec<MetadataRecord>) {
         for topic in self.by_id.values() {
-            let (topic_id, name) = (topic.id, topic.name.clone());
+            let topic_id = topic.id;
+            let name = topic.name.clone();
             records.push(MetadataRecord::Topic { topic_id, name });
-            for (partition, p) in (0i32..).zip(&topic.partitions) {
-                records.push(MetadataRecord::Partition(PartitionRecord {
-                    topic_id,
-                    partition,
-                    replicas: p.replicas.clone(),
-                    isr: p.isr.clone(),
-                    elr: p.elr.clone(),
-                    adding: p.adding.clone(),
-                    removing: p.removing.clone(),
-                    leader: p.leader,
-                    leader_epoch: p.leader_epoch,
-                    partition_epoch: p.partition_epoch,
-                }));
+            if let deletion @ Some(_) = self.deletion(topic_id).cloned() {
+                records.push(MetadataRecord::TopicDeletion { topic_id, deletion });
             }
+            for (partition, p) in (0i32..).zip(&topic.partitions) {
+                records.push(p.clone().into_record(topic_id, partition));
+            }
+        }
+        for &(topic_id, partition) in &self.limited_moves {
+            records.push(MetadataRecord::LimitedMove {
+                topic_id,
+                partition,
+            });
         }
         for (&(topic_id, partition), &election) in &self.unsafe_elections {
             records.push(MetadataRecord::UnsafeElection {
@@ -243,10 +350,11 @@ impl TopicsImage {
     }
 
     pub(super) fn check_invariants(&self) {
-        assert_eq!(self.by_id.len(), self.by_name.len());
+        assert_eq!(self.by_id.len(), self.by_name.len() + self.deletions.len());
         let mut partitions = 0;
         for (id, topic) in &self.by_id {
-            assert_eq!((*id, self.by_name.get(&topic.name)), (topic.id, Some(id)));
+            let indexed = self.deletion(*id).is_none().then_some(id);
+            assert_eq!((*id, self.by_name.get(&topic.name)), (topic.id, indexed));
             partitions += topic.partitions.len();
             for partition in &topic.partitions {
                 assert!(!partition.replicas.is_empty());

@@ -19,11 +19,11 @@ const LEADER_UNCHANGED: i32 = -2;
 pub enum KafkaRecordError {
     #[error("the record is malformed: {0}")]
     Malformed(#[from] DecodeError),
-    #[error("the record's frame has version {0}")]
+    #[error("the record has the unsupported frame version {0}")]
     Frame(u32),
-    #[error("record {key} has version {version}, which only a newer Kafka writes")]
+    #[error("record type {key} has version {version}, which only a newer Kafka writes")]
     Version { key: u32, version: u32 },
-    #[error("record {0} is not known; only a newer Kafka writes it")]
+    #[error("record type {0} is not known; only a newer Kafka writes it")]
     Unknown(u32),
     #[error("an ACL or a credential has the code {0}, which only a newer Kafka writes")]
     Code(i8),
@@ -67,7 +67,8 @@ impl PartitionChange {
             partition.directories = directories;
         }
         let moving = |ids: Option<Vec<i32>>| ids.map(|ids| !ids.is_empty());
-        let (removing, adding) = (moving(self.removing), moving(self.adding));
+        let removing = moving(self.removing);
+        let adding = moving(self.adding);
         if removing.is_some() || adding.is_some() {
             partition.reassigned = removing == Some(true) || adding == Some(true);
         }
@@ -132,7 +133,8 @@ pub(super) fn decode(value: &[u8]) -> Result<KafkaRecord, KafkaRecordError> {
     if frame != FRAME_VERSION {
         return Err(KafkaRecordError::Frame(frame));
     }
-    let (key, version) = (body.unsigned_varint()?, body.unsigned_varint()?);
+    let key = body.unsigned_varint()?;
+    let version = body.unsigned_varint()?;
     let newest = match key {
         0 => 4,
         3 | 5 => 2,
@@ -173,7 +175,8 @@ fn decode_body(
             level: body.i16()?,
         },
         15 => {
-            let (_broker, _epoch) = (body.i32()?, body.i64()?);
+            let _broker = body.i32()?;
+            let _epoch = body.i64()?;
             let next = ProducerId(body.i64()?);
             KafkaRecord::ProducerIds { next }
         }
@@ -197,7 +200,9 @@ fn partition(version: u32, body: &mut Reader<'_>) -> Result<KafkaRecord, KafkaRe
     let _isr = ids(body)?;
     let removing = ids(body)?.unwrap_or_default();
     let adding = ids(body)?.unwrap_or_default();
-    let (leader, leader_epoch, partition_epoch) = (body.i32()?, body.i32()?, body.i32()?);
+    let leader = body.i32()?;
+    let leader_epoch = body.i32()?;
+    let partition_epoch = body.i32()?;
     let directories = match version {
         0 => Vec::new(),
         _ => uuids(body)?.unwrap_or_default(),

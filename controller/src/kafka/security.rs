@@ -22,7 +22,7 @@ pub(super) enum Change {
     Acl(TopicId, Option<Acl>),
     Ours(SecurityRecord),
     /// A quota that Ottla does not support, such as one for a host name.
-    Unserved {
+    Unsupported {
         what: String,
         is_set: bool,
     },
@@ -32,7 +32,7 @@ pub(super) enum Change {
 pub(super) struct Security {
     acls: BTreeMap<TopicId, Option<Acl>>,
     records: Vec<SecurityRecord>,
-    unserved: BTreeSet<String>,
+    unsupported: BTreeSet<String>,
 }
 
 impl Security {
@@ -40,9 +40,9 @@ impl Security {
         match change {
             Change::Acl(id, acl) => drop(self.acls.insert(id, acl)),
             Change::Ours(record) => self.records.push(record),
-            Change::Unserved { what, is_set } => {
-                self.unserved.remove(&what);
-                self.unserved.extend(is_set.then_some(what));
+            Change::Unsupported { what, is_set } => {
+                self.unsupported.remove(&what);
+                self.unsupported.extend(is_set.then_some(what));
             }
         }
     }
@@ -65,11 +65,12 @@ impl Security {
             let note = "the ACLs protect nothing unless authorizer.class.name is set, as in Kafka";
             adopted.notes.push(note.to_owned());
         }
-        let messages = match leave_out {
-            true => &mut adopted.notes,
-            false => &mut adopted.refusals,
+        let messages = if leave_out {
+            &mut adopted.notes
+        } else {
+            &mut adopted.refusals
         };
-        messages.extend(self.unserved.iter().cloned());
+        messages.extend(self.unsupported.iter().cloned());
     }
 }
 
@@ -83,7 +84,8 @@ pub(super) fn decode(
         (10, _) => Change::Ours(token(body)?),
         (26, _) => Change::Ours(SecurityRecord::Token(body.string(true)?.into(), None)),
         (11 | 22, _) => {
-            let (user, mechanism) = (body.string(true)?, coded(body, ScramMechanism::from_code)?);
+            let user = body.string(true)?;
+            let mechanism = coded(body, ScramMechanism::from_code)?;
             let credential = (key == 11).then(|| credential(body)).transpose()?;
             Change::Ours(SecurityRecord::Scram(user.into(), mechanism, credential))
         }
@@ -145,10 +147,8 @@ fn quota(body: &mut Reader<'_>) -> Result<Change, DecodeError> {
         let pair = (body.string(true)?, body.nullable_string(true)?);
         body.skip_tagged_fields().map(|()| pair)
     })?;
-    let (key, value) = (
-        body.string(true)?,
-        f64::from_bits(body.i64()?.cast_unsigned()),
-    );
+    let key = body.string(true)?;
+    let value = f64::from_bits(body.i64()?.cast_unsigned());
     let is_set = body.u8()? == 0;
     let ours = Entity::parse(pairs.unwrap_or_default()).and_then(|entity| {
         let kind = entity.kind(key)?;
@@ -157,6 +157,6 @@ fn quota(body: &mut Reader<'_>) -> Result<Change, DecodeError> {
     });
     Ok(ours.unwrap_or_else(|error| {
         let what = format!("a quota {key} would be lost: {error}");
-        Change::Unserved { what, is_set }
+        Change::Unsupported { what, is_set }
     }))
 }

@@ -249,8 +249,8 @@ fn what_cannot_be_served_is_refused_by_name() {
             ],
             "remote storage",
         ),
-        (vec![quota_of_a_host_name()], "no IP address"),
-        (vec![framed(23, 0, |_| {})], "half done"),
+        (vec![quota_of_a_host_name()], "not a valid IP address"),
+        (vec![framed(23, 0, |_| {})], "is unfinished"),
         (
             vec![framed(12, 0, |out| {
                 put_string(out, "metadata.version");
@@ -270,7 +270,7 @@ fn what_cannot_be_served_is_refused_by_name() {
     log(&disk, 0, &[framed(77, 0, |_| {})]);
     let error = KafkaMetadata::read(&disk).unwrap_err();
     assert!(
-        error.to_string().contains("record 77 is not known"),
+        error.to_string().contains("record type 77 is not known"),
         "{error}"
     );
     assert!(matches!(

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 
 use ottla_storage::disk::{Disk, read_file, write_file_atomically};
 
-use super::ControllerError;
+use super::error::{ControllerError, damaged};
 use crate::record::{MetadataRecord, decode_batch, encode_batch};
 
 const FILE: &str = "ottla.bootstrap";
@@ -29,8 +29,10 @@ pub fn read_bootstrap(disk: &dyn Disk) -> Result<Vec<MetadataRecord>, Controller
         .split_last_chunk()
         .filter(|(batch, checksum)| crc32c::crc32c(batch).to_be_bytes() == **checksum)
         .and_then(|(batch, _)| decode_batch(batch).ok())
-        .ok_or_else(|| ControllerError::Damaged {
-            path: FILE.to_owned(),
-            problem: "its records cannot be read; delete it if the cluster has run before",
+        .ok_or_else(|| {
+            damaged(
+                FILE,
+                "the records are corrupt; delete the file if the cluster has run before",
+            )
         })
 }

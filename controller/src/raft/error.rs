@@ -13,7 +13,7 @@ use crate::version::Level;
 /// A fatal error: the controller cannot guarantee durability, or cannot trust its stored state.
 #[derive(Debug, thiserror::Error)]
 pub enum ControllerError {
-    #[error("the metadata log's disk failed at {path}")]
+    #[error("I/O error in the metadata log at {path}")]
     Io { path: String, source: io::Error },
     #[error("the metadata log cannot be synced")]
     Sync(#[source] io::Error),
@@ -21,7 +21,7 @@ pub enum ControllerError {
     Log(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("{path} is damaged: {problem}")]
     Damaged { path: String, problem: &'static str },
-    #[error("{path} has format {found}, this release reads format {known}")]
+    #[error("{path} has format {found}, but this release reads format {known}")]
     UnknownFormat { path: String, found: u8, known: u8 },
     #[error("entry {index} of the metadata log cannot be read")]
     UnreadableEntry { index: u64, source: RecordError },
@@ -31,11 +31,13 @@ pub enum ControllerError {
         Level::NEWEST
     )]
     UnsupportedLevel { finalized: Level },
-    #[error("the metadata log has entries but no snapshot that they continue")]
+    #[error("the metadata log has entries but no snapshot to apply them to")]
     NoSnapshot,
     #[error("node {node_id} is not a member of this metadata quorum")]
     NotAMember { node_id: BrokerId },
-    #[error("a metadata quorum has at least one voter, each only once and none negative")]
+    #[error(
+        "a metadata quorum must have at least one voter, and ids must be unique and not negative"
+    )]
     InvalidVoters,
     #[error("the data belongs to cluster {actual}, not to {expected}")]
     ClusterIdMismatch {
@@ -44,10 +46,17 @@ pub enum ControllerError {
     },
     #[error(
         "the leader of the quorum lacks metadata that is committed on this node, at offset \
-         {index}: a voter that was restored from an older copy has elected it while this node was \
-         away. Move this node's log directories aside, keep them, and start it with empty ones"
+         {index}: a voter that was restored from an older copy elected that leader while \
+         this node was down. Move this node's log directories aside, keep them, and start \
+         the node with empty ones"
     )]
     Diverged { index: u64 },
+    #[error(
+        "node {by} reports that the metadata quorum was recovered without this node, whose \
+         metadata is now obsolete. Move the folder ottla-metadata out of this node's log \
+         directory, keep the other folders, and start the node again"
+    )]
+    Superseded { by: BrokerId },
     #[error("the Raft library reported a fatal error")]
     Consensus(#[source] raft::Error),
     /// The controller failed earlier. Its on-disk state is unknown until a restart.
@@ -61,8 +70,17 @@ impl ControllerError {
         move |source| ControllerError::Io { path, source }
     }
 
+    /// Fails unless the file at `path` has the format that this release knows.
+    pub(super) fn check_format(path: &str, found: u8, known: u8) -> Result<(), ControllerError> {
+        if found == known {
+            return Ok(());
+        }
+        let path = path.to_owned();
+        Err(ControllerError::UnknownFormat { path, found, known })
+    }
+
     /// Whether the file system has become read-only, which leaves the stored data unchanged.
-    pub fn is_of_a_read_only_disk(&self) -> bool {
+    pub fn is_read_only_disk(&self) -> bool {
         let kind = self.io_error().map(io::Error::kind);
         kind == Some(io::ErrorKind::ReadOnlyFilesystem)
     }
@@ -102,33 +120,38 @@ impl ControllerError {
 /// outdated.
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
-    #[error("message of format {0} is not known to this release")]
+    #[error("Raft message format {0} is not supported by this release")]
     UnknownFormat(u8),
-    #[error("message is not well-formed")]
+    #[error("the Raft message is malformed")]
     Malformed,
-    #[error("message of a kind that controllers do not send each other")]
+    #[error("the Raft message has a type that controllers do not send to each other")]
     UnexpectedKind,
-    #[error("message from node {claimed:?} came from node {actual}")]
+    #[error("the Raft message claims to be from node {claimed:?} but came from node {actual}")]
     WrongSender {
         claimed: Option<BrokerId>,
         actual: BrokerId,
     },
-    #[error("message is for another node")]
+    #[error("the Raft message is addressed to another node")]
     WrongReceiver,
-    #[error("entries of the message are not consecutive")]
+    #[error("the entries in the Raft message are not consecutive")]
     InconsistentEntries,
-    #[error("message carries records that cannot be read")]
+    #[error("the Raft message contains metadata records that cannot be decoded")]
     UnreadableRecords(#[source] RecordError),
     #[error("the sender refers to entries that this node does not have")]
     BeyondLog,
-    #[error("the sender's log contradicts entries that are committed here")]
+    #[error("the sender's log contradicts entries that are committed on this node")]
     ContradictsCommitted,
     #[error("this node has not been added to the quorum yet")]
     NotYetMember,
     #[error("the election waits for a voter that may have a longer log")]
     ElectionWaits,
-    #[error("message was dropped")]
+    #[error("the Raft message was dropped")]
     Raft(#[source] raft::Error),
     #[error("the controller has stopped")]
     Stopped,
+}
+
+pub(super) fn damaged(path: &str, problem: &'static str) -> ControllerError {
+    let path = path.to_owned();
+    ControllerError::Damaged { path, problem }
 }

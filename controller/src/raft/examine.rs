@@ -3,10 +3,9 @@
 //! The files are copied into memory once and opened there with the startup code, so the disk is not
 //! modified. The caller is responsible for locking the directory.
 
-use std::io::IoSlice;
 use std::sync::Arc;
 
-use ottla_storage::disk::{Disk, MemoryDisk, read_file};
+use ottla_storage::disk::{Disk, MemoryDisk, read_file, write_file_atomically};
 use raft::eraftpb::ConfState;
 
 use super::error::ControllerError;
@@ -15,7 +14,7 @@ use super::store::Store;
 use super::{decode_entry, log};
 
 /// The result of examining a directory's metadata.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Examined {
     pub snapshots: usize,
     /// The number of log entries after the second-newest snapshot.
@@ -33,19 +32,11 @@ pub fn examine(disk: &dyn Disk) -> Result<Option<Examined>, ControllerError> {
     if !disk.exists(DIRECTORY).map_err(io())? {
         return Ok(None);
     }
-    let copy = MemoryDisk::volatile();
+    let (copy, bytes) = copy_to_memory(disk)?;
     let mut examined = Examined {
-        snapshots: 0,
-        entries: 0,
-        bytes: 0,
-        damaged: Vec::new(),
-        fatal: None,
+        bytes,
+        ..Examined::default()
     };
-    for folder in [DIRECTORY, log::DIRECTORY] {
-        if disk.exists(folder).map_err(io())? {
-            examined.bytes += copy_files(disk, &copy, folder)?;
-        }
-    }
     for index in state::list_snapshots(&copy)? {
         examined.snapshots += 1;
         if let Err(error) = state::load_snapshot(&copy, index) {
@@ -58,13 +49,13 @@ pub fn examine(disk: &dyn Disk) -> Result<Option<Examined>, ControllerError> {
         return Ok(Some(examined));
     }
     match Store::open(Arc::new(copy), Some(&ConfState::default())) {
-        Ok((store, _)) => look_at_entries(&store, &mut examined),
+        Ok((store, _)) => check_entries(&store, &mut examined),
         Err(error) => examined.fatal = Some(error),
     }
     Ok(Some(examined))
 }
 
-fn look_at_entries(store: &Store, examined: &mut Examined) {
+fn check_entries(store: &Store, examined: &mut Examined) {
     for index in store.first_index()..=store.last_index() {
         let Some(entry) = store.entry(index) else {
             continue;
@@ -76,18 +67,34 @@ fn look_at_entries(store: &Store, examined: &mut Examined) {
     }
 }
 
-/// Copies the files of `folder` and returns their total size in bytes.
-fn copy_files(from: &dyn Disk, to: &MemoryDisk, folder: &str) -> Result<u64, ControllerError> {
+/// Returns a copy of the metadata files, and their total size in bytes.
+pub(super) fn copy_to_memory(disk: &dyn Disk) -> Result<(MemoryDisk, u64), ControllerError> {
+    let copy = MemoryDisk::volatile();
+    let mut bytes = 0;
+    for folder in [DIRECTORY, log::DIRECTORY] {
+        if disk.exists(folder).map_err(ControllerError::io(folder))? {
+            bytes += copy_files(disk, folder, &copy, folder)?;
+        }
+    }
+    Ok((copy, bytes))
+}
+
+/// Copies the files of `folder` durably into `target`, and returns their total size in bytes.
+pub(super) fn copy_files(
+    from: &dyn Disk,
+    folder: &str,
+    to: &dyn Disk,
+    target: &str,
+) -> Result<u64, ControllerError> {
     let io = |path: &str| ControllerError::io(path.to_owned());
-    to.create_dir(folder).map_err(io(folder))?;
+    to.create_dir(target).map_err(io(target))?;
     let mut bytes = 0;
     let entries = from.list(folder).map_err(io(folder))?;
     for entry in entries.into_iter().filter(|entry| !entry.is_dir) {
         let path = format!("{folder}/{}", entry.name);
         let content = read_file(from, &path, u64::MAX).map_err(io(&path))?;
-        let file = to.create(&path).map_err(io(&path))?;
-        let written = file.write_at(0, &[IoSlice::new(&content)]);
-        written.map_err(io(&path))?;
+        let path = format!("{target}/{}", entry.name);
+        write_file_atomically(to, &path, &content).map_err(io(&path))?;
         bytes += content.len() as u64;
     }
     Ok(bytes)

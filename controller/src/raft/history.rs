@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use ottla_storage::disk::{Disk, RecordData};
-use raft::eraftpb::{Entry, EntryType};
+use raft::eraftpb::Entry;
 
 use super::error::ControllerError;
 use super::log::{decode_entries, proposed_at_ms};
@@ -33,15 +33,10 @@ impl History {
 }
 
 fn history_entry(entry: &Entry) -> Result<HistoryEntry, ControllerError> {
-    let normal = EntryType::from_i32(entry.entry_type) == Some(EntryType::EntryNormal);
     Ok(HistoryEntry {
         position: position(entry.index),
         term: entry.term,
         proposed_at_ms: Some(proposed_at_ms(entry)).filter(|ms| *ms > 0),
-        records: if normal {
-            decode_entry(entry)?
-        } else {
-            Vec::new()
-        },
+        records: decode_entry(entry)?,
     })
 }

@@ -19,7 +19,7 @@ use ottla_storage::log::{AppendAt, Log, LogConfig, LogError, OpenLog, Origin, Ta
 use raft::eraftpb::Entry;
 use uuid::Uuid;
 
-use super::error::ControllerError;
+use super::error::{ControllerError, damaged};
 
 pub(super) const DIRECTORY: &str = "ottla-metadata/log";
 /// The id that Kafka gives its own metadata topic.
@@ -70,13 +70,11 @@ impl EntryLog {
     /// Whether there are entries on disk. Does not open (and thereby repair) the log, because
     /// without a snapshot its valid start is unknown.
     pub(super) fn exists(disk: &dyn Disk) -> Result<bool, ControllerError> {
-        let io = ControllerError::io(DIRECTORY);
-        if !disk.exists(DIRECTORY).map_err(io)? {
+        let io = || ControllerError::io(DIRECTORY);
+        if !disk.exists(DIRECTORY).map_err(io())? {
             return Ok(false);
         }
-        let files = disk
-            .list(DIRECTORY)
-            .map_err(ControllerError::io(DIRECTORY))?;
+        let files = disk.list(DIRECTORY).map_err(io())?;
         Ok(files
             .iter()
             .any(|file| file.name.ends_with(".log") && file.len_bytes > 0))
@@ -118,7 +116,7 @@ impl EntryLog {
         };
         assert!(
             first.index <= self.next_index(),
-            "the metadata log has no gaps"
+            "an append must not leave a gap in the metadata log"
         );
         if first.index < self.next_index() {
             self.log.truncate_to(offset(first.index)).map_err(failed)?;
@@ -140,7 +138,7 @@ impl EntryLog {
             let appended = self.log.append(encode_entry(entry)?, &at).map_err(failed)?;
             assert!(
                 appended.base_offset == offset(entry.index),
-                "offset = index"
+                "the offset of a metadata log entry must equal its Raft index"
             );
             rolled |= appended.rolled;
             self.entries.push_back(entry.clone());
@@ -246,10 +244,7 @@ fn encode_entry(entry: &Entry) -> Result<RecordBatch, ControllerError> {
 
 fn decode_entry(batch: &RecordBatchView<'_>) -> Result<Entry, ControllerError> {
     let header = batch.header();
-    let damaged = |problem| ControllerError::Damaged {
-        path: DIRECTORY.to_owned(),
-        problem,
-    };
+    let damaged = |problem| damaged(DIRECTORY, problem);
     let limits = RecordLimits::default();
     let mut records = Records::open(*batch, limits).map_err(failed)?;
     let record = records
@@ -262,14 +257,7 @@ fn decode_entry(batch: &RecordBatchView<'_>) -> Result<Entry, ControllerError> {
     let [format, entry_type, context @ ..] = key else {
         return Err(damaged("the key of an entry is too short"));
     };
-    if *format != ENTRY_FORMAT {
-        let (path, known) = (DIRECTORY.to_owned(), ENTRY_FORMAT);
-        return Err(ControllerError::UnknownFormat {
-            path,
-            found: *format,
-            known,
-        });
-    }
+    ControllerError::check_format(DIRECTORY, *format, ENTRY_FORMAT)?;
     Ok(Entry {
         entry_type: i32::from(*entry_type),
         term: u64::try_from(header.leader_epoch.0).map_err(|_| damaged("a term is negative"))?,
@@ -311,11 +299,7 @@ pub(super) fn decode_entries(located: &[RecordData]) -> Result<VecDeque<Entry>, 
 fn push_entry(entries: &mut VecDeque<Entry>, entry: Entry) -> Result<(), ControllerError> {
     let follows = |last: &Entry| entry.index == last.index + 1 && entry.term >= last.term;
     if !entries.back().is_none_or(follows) {
-        let problem = "its entries are not consecutive";
-        return Err(ControllerError::Damaged {
-            path: DIRECTORY.to_owned(),
-            problem,
-        });
+        return Err(damaged(DIRECTORY, "the log entries are not consecutive"));
     }
     entries.push_back(entry);
     Ok(())

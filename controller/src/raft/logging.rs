@@ -41,15 +41,14 @@ struct Line<'a> {
 impl fmt::Display for Line<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.record.msg())?;
-        let mut pairs = Pairs {
-            text: String::new(),
-        };
+        let mut pairs = Pairs::default();
         let _ = self.record.kv().serialize(self.record, &mut pairs);
         let _ = self.context.serialize(self.record, &mut pairs);
         f.write_str(&pairs.text)
     }
 }
 
+#[derive(Default)]
 struct Pairs {
     text: String,
 }

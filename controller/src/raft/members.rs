@@ -1,11 +1,13 @@
-//! Quorum membership: adds nodes and promotes them to voters, one change at a time.
+//! Quorum membership: adds, promotes, demotes and removes nodes, one change at a time.
 //!
-//! Every node announces its role ([`Controller::greeted`]), and the leader acts on it. A node
-//! always joins as a learner, and is promoted to voter, if it wants to vote, once it has all
+//! Every node announces its role ([`Controller::note_announcement`]), and the leader acts on it. A
+//! node always joins as a learner, and is promoted to voter, if it wants to vote, once it has all
 //! committed entries. A known member with an empty disk has lost entries that it acknowledged, so
 //! it is removed and added again as a new node. It casts no vote until the leader's snapshot has
 //! arrived, so a node that has lost its state never helps to elect a leader. A node whose log is
 //! shorter than the leader expects was restored from an older copy, and is handled the same way.
+//!
+//! `voters.rs` decides which nodes should vote.
 //!
 //! Raft silently ignores a change that is proposed before the previous one is applied, and still
 //! returns Ok, so a change is proposed only when none is pending. The leader takes a snapshot after
@@ -17,30 +19,37 @@ use uuid::Uuid;
 
 use super::*;
 
-/// The state that a node has announced about itself.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct AnnouncedNode {
-    wants_to_vote: bool,
-    /// The node has an empty disk and is waiting to be added.
-    is_joining: bool,
+/// The state that a node announces about itself.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Announcement {
     /// Identifies the node's process. A node loses no state within one incarnation.
-    incarnation: Uuid,
-    /// This leader has added that incarnation to the quorum.
+    pub incarnation: Uuid,
+    pub wants_to_vote: bool,
+    /// The node has an empty disk and is waiting to be added.
+    pub is_joining: bool,
+    /// `None` if the node runs a release that does not announce its settings.
+    pub settings: Option<QuorumSettings>,
+}
+
+pub(super) struct AnnouncedNode {
+    pub(super) latest: Announcement,
+    /// This leader has already added the node's current incarnation to the quorum.
     is_added: bool,
+    /// The ticks since the latest announcement; the maximum if the process is known to have exited.
+    pub(super) silent_ticks: usize,
 }
 
 impl Controller {
     /// Records the role that a node has announced. Call it for every announcement.
-    pub fn greeted(&mut self, node: BrokerId, incarnation: Uuid, wants_to_vote: bool, joins: bool) {
+    pub fn note_announcement(&mut self, node: BrokerId, latest: Announcement) {
         let known = self.announced_nodes.get(&raft_id(node));
-        let same = known.filter(|known| known.incarnation == incarnation);
-        let announcement = AnnouncedNode {
-            wants_to_vote,
-            is_joining: joins,
-            incarnation,
+        let same = known.filter(|known| known.latest.incarnation == latest.incarnation);
+        let announced = AnnouncedNode {
             is_added: same.is_some_and(|known| known.is_added),
+            latest,
+            silent_ticks: 0,
         };
-        self.announced_nodes.insert(raft_id(node), announcement);
+        self.announced_nodes.insert(raft_id(node), announced);
     }
 
     /// Handles a heartbeat from a node's process, which names the leader of its term. A controller
@@ -49,7 +58,8 @@ impl Controller {
     /// follows.
     pub fn on_peer_heartbeat(&mut self, node: BrokerId, term: u64, leader: Option<BrokerId>) {
         let timeout_ticks = DISK_STALL_TIMEOUTS * self.options.election_ticks as u32;
-        let (peer, raft) = (raft_id(node), &mut self.node.raft);
+        let peer = raft_id(node);
+        let raft = &mut self.node.raft;
         let agrees = raft.term == term && leader.map(raft_id) == Some(raft.leader_id);
         let silent = self.silent.get(&peer);
         if !agrees || silent.is_none_or(|ticks| *ticks >= timeout_ticks) {
@@ -80,8 +90,8 @@ impl Controller {
             tracing::warn!(
                 log_end = last,
                 confirmed = message.commit,
-                "the metadata log is older than it was, probably restored from a copy: this node \
-                 rejoins the quorum as a learner"
+                "the metadata log has lost acknowledged entries and was probably restored from a \
+                 copy: this node rejoins the quorum as a learner"
             );
             self.lost_to = Some(message.commit);
         }
@@ -89,7 +99,8 @@ impl Controller {
 
     /// Clears `lost_to` once the leader has re-added this node as a learner and it has caught up.
     pub(super) fn notice_rejoined(&mut self) {
-        let (raft, applied) = (&self.node.raft, self.image.applied.0.unsigned_abs());
+        let raft = &self.node.raft;
+        let applied = self.image.applied.0.unsigned_abs();
         let is_learner = raft.store().members().learners.contains(&raft.id);
         self.lost_to.take_if(|lost| is_learner && applied >= *lost);
     }
@@ -103,7 +114,11 @@ impl Controller {
     /// timeout is skipped: the first remaining voter campaigns immediately, and the others soon
     /// after.
     pub fn peer_ended(&mut self, node: BrokerId) {
-        let (peer, raft) = (raft_id(node), &mut self.node.raft);
+        let peer = raft_id(node);
+        if let Some(announced) = self.announced_nodes.get_mut(&peer) {
+            announced.silent_ticks = usize::MAX;
+        }
+        let raft = &mut self.node.raft;
         if self.stopped || self.stalled.is_some() || raft.leader_id != peer {
             return;
         }
@@ -122,7 +137,8 @@ impl Controller {
                     tracing::debug!(%error, "could not start an early election");
                 }
             }
-            // The timeout is at least `election_ticks`.
+            // Each later voter campaigns two ticks after the previous one. The election timeout is
+            // at least `election_ticks`.
             rank => raft.election_elapsed = self.options.election_ticks.saturating_sub(2 * rank),
         }
         self.after_raft();
@@ -149,13 +165,13 @@ impl Controller {
     /// On the leader, proposes the next membership change towards the roles that the nodes have
     /// announced.
     pub(super) fn change_members(&mut self) {
-        if self.announced_nodes.is_empty() || self.node.raft.has_pending_conf() {
+        if self.node.raft.has_pending_conf() {
             return;
         }
-        let Some((id, change)) = self.next_change() else {
+        let Some((id, kind)) = self.next_addition().or_else(|| self.next_removal()) else {
             return;
         };
-        let change_type = change as i32;
+        let change_type = kind as i32;
         let change = ConfChangeV2 {
             changes: vec![ConfChangeSingle {
                 change_type,
@@ -171,8 +187,8 @@ impl Controller {
                 }
                 tracing::info!(
                     node = broker_id(id).map_or(-1, |id| id.0),
-                    change = ?ConfChangeType::from_i32(change_type),
-                    "the metadata quorum changes"
+                    change = ?kind,
+                    "proposed a metadata quorum membership change"
                 );
             }
             Err(error) => {
@@ -181,29 +197,31 @@ impl Controller {
         }
     }
 
-    fn next_change(&self) -> Option<(u64, ConfChangeType)> {
+    fn next_addition(&self) -> Option<(u64, ConfChangeType)> {
         let raft = &self.node.raft;
         let members = raft.store().members();
-        let voters = &self.options.voters;
-        let configured =
-            |id: &u64| voters.is_empty() || voters.iter().any(|node| raft_id(*node) == *id);
-        self.announced_nodes.iter().find_map(|(id, announcement)| {
-            let (votes, learns) = (members.voters.contains(id), members.learners.contains(id));
-            if *id == raft.id {
+        self.announced_nodes.iter().find_map(|(id, announced)| {
+            let announcement = &announced.latest;
+            let votes = members.voters.contains(id);
+            let learns = members.learners.contains(id);
+            if *id == raft.id || !self.is_running(*id) {
                 return None;
             }
             if !votes && !learns {
                 return Some((*id, ConfChangeType::AddLearnerNode));
             }
             let matched = raft.prs().get(*id).map_or(0, |progress| progress.matched);
-            if announcement.is_joining && !announcement.is_added {
-                // The node has lost entries that it once had, or would be asked for its vote.
+            if announcement.is_joining && !announced.is_added {
+                // The node has an empty disk. Remove it first if it is a voter or has acknowledged
+                // entries.
                 let forgot = votes || matched > 0;
                 return forgot.then_some((*id, ConfChangeType::RemoveNode));
             }
             let is_ready = matched >= raft.raft_log.committed;
-            let wanted =
-                learns && announcement.wants_to_vote && !announcement.is_joining && configured(id);
+            let wanted = learns
+                && announcement.wants_to_vote
+                && !announcement.is_joining
+                && self.may_vote(*id);
             (wanted && is_ready).then_some((*id, ConfChangeType::AddNode))
         })
     }

@@ -42,6 +42,7 @@ struct Leadership {
     rng: StdRng,
 }
 
+#[derive(Default)]
 pub(super) struct Proposals {
     max: usize,
     seed: u64,
@@ -55,9 +56,7 @@ impl Proposals {
         Proposals {
             max,
             seed,
-            waiting: VecDeque::new(),
-            in_flight: VecDeque::new(),
-            leadership: None,
+            ..Proposals::default()
         }
     }
 
@@ -115,7 +114,7 @@ impl Proposals {
         ))
     }
 
-    /// The image that decisions are made on.
+    /// Returns the image with all proposed records applied, on which commands are decided.
     pub(super) fn image(&self) -> Option<&MetadataImage> {
         Some(&self.leadership.as_ref()?.proposed)
     }
@@ -155,14 +154,9 @@ impl Proposals {
     /// applied.
     pub(super) fn applied(&mut self, image: &MetadataImage, replies: &mut Vec<Event>) {
         let index = image.applied.0.unsigned_abs();
-        while self
-            .in_flight
-            .front()
-            .is_some_and(|first| first.index <= index)
-        {
-            if let Some(InFlight { ticket, reply, .. }) = self.in_flight.pop_front() {
-                replies.push(Event::Reply { ticket, reply });
-            }
+        let is_applied = |first: &mut InFlight| first.index <= index;
+        while let Some(InFlight { ticket, reply, .. }) = self.in_flight.pop_front_if(is_applied) {
+            replies.push(Event::Reply { ticket, reply });
         }
         if let Some(leadership) = &mut self.leadership
             && leadership.proposed.applied <= image.applied
@@ -171,7 +165,7 @@ impl Proposals {
             // its memory.
             debug_assert!(
                 leadership.proposed.applied != image.applied || leadership.proposed == *image,
-                "the proposed image equals the applied image"
+                "the proposed image must equal the applied image at the same position"
             );
             leadership.proposed = image.clone();
         }

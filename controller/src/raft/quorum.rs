@@ -11,7 +11,16 @@ use crate::command::CommandReply;
 use crate::decide::Limits;
 use crate::delta::MetadataDelta;
 use crate::image::MetadataImage;
-use crate::record::MetadataRecord;
+use crate::record::{ControllerAddress, MetadataRecord};
+
+/// The part of a node's configuration that the quorum leader needs to know.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct QuorumSettings {
+    /// The ids in the node's `controller.quorum.voters`; empty if it does not use that key.
+    pub listed_voters: Vec<BrokerId>,
+    /// `None` if the node is not a controller.
+    pub address: Option<ControllerAddress>,
+}
 
 #[derive(Clone, Debug)]
 pub struct ControllerOptions {
@@ -23,6 +32,8 @@ pub struct ControllerOptions {
     /// If set, a node with an empty disk neither bootstraps a quorum nor votes. It waits until a
     /// quorum leader adds it.
     pub joins: bool,
+    /// The settings that this node announces to the others.
+    pub settings: QuorumSettings,
     /// The required cluster id. `None` accepts the stored id, and generates one for a new cluster.
     pub cluster_id: Option<Arc<str>>,
     /// The initial records besides the cluster id and features, used if this node bootstraps the
@@ -50,6 +61,7 @@ impl ControllerOptions {
             node_id,
             voters,
             joins: false,
+            settings: QuorumSettings::default(),
             cluster_id: None,
             bootstrap_records: Vec::new(),
             seed,
@@ -71,7 +83,7 @@ impl ControllerOptions {
 /// An output of the controller. The state that an event reports is already on disk.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The answer to a command submitted here.
+    /// The reply to a command that was submitted to this controller.
     Reply { ticket: u64, reply: CommandReply },
     /// The cluster's metadata changed. This event precedes the replies to the commands that changed
     /// it.

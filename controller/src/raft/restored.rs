@@ -36,7 +36,7 @@ use super::{Controller, ControllerError, StepError};
 const GRACE_TIMEOUTS: usize = 5;
 /// A voter counts as absent this many election timeouts after its last heartbeat.
 const ABSENT_TIMEOUTS: usize = 2;
-/// The positions are written at most this often.
+/// The minimum interval between two writes of the other voters' log positions.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
 /// A term derived from the wall clock is the number of seconds since 2020.
 const CLOCK_TERMS_SINCE_MS: i64 = 1_577_836_800_000;
@@ -61,12 +61,14 @@ struct VoterReport {
 }
 
 /// What this node knows of the logs of the other voters.
+#[derive(Default)]
 pub(super) struct VoterLogs {
     reported: BTreeMap<u64, VoterReport>,
     reached: BTreeMap<u64, u64>,
     is_stored: bool,
     store_at: Option<Instant>,
-    /// Ticks of the grace period that have passed; `None` once this process has known a leader.
+    /// The ticks of the startup grace period that have passed; `None` once this process has known a
+    /// leader.
     grace_ticks: Option<usize>,
     has_warned: bool,
     clock_term: u64,
@@ -80,14 +82,10 @@ impl VoterLogs {
             BTreeMap::new()
         });
         VoterLogs {
-            reported: BTreeMap::new(),
             reached,
             is_stored: true,
-            store_at: None,
             grace_ticks: Some(0),
-            has_warned: false,
-            clock_term: 0,
-            has_taken_clock_term: false,
+            ..VoterLogs::default()
         }
     }
 
@@ -128,7 +126,8 @@ impl Controller {
     /// Records the log end from the heartbeat of a node whose controller is running.
     pub fn note_log_end(&mut self, node: BrokerId, incarnation: Uuid, log: Option<LogEnd>) {
         let own = (self.node.raft.id, self.log_end().applied);
-        let (id, logs) = (raft_id(node), &mut self.voter_logs);
+        let id = raft_id(node);
+        let logs = &mut self.voter_logs;
         if id == own.0 || !self.node.store().members().voters.contains(&id) {
             return;
         }
@@ -186,9 +185,12 @@ impl Controller {
             MessageType::MsgRequestPreVoteResponse if !message.reject => (own.term, own.index),
             _ => return Ok(()),
         };
-        let (logs, timeout) = (&self.voter_logs, self.options.election_ticks);
+        let logs = &self.voter_logs;
+        let timeout = self.options.election_ticks;
         let voters = &self.node.store().members().voters;
-        let (mut absent, mut restored, mut is_longest) = (Vec::new(), Vec::new(), true);
+        let mut absent = Vec::new();
+        let mut restored = Vec::new();
+        let mut is_longest = true;
         for id in voters.iter().filter(|id| **id != self.node.raft.id) {
             let reported = logs.reported.get(id);
             let reported =
@@ -223,14 +225,15 @@ impl Controller {
     /// Raises the term to the clock-derived one. The current election fails, and the next has a
     /// higher term.
     fn take_clock_term(&mut self) {
-        let (logs, raft) = (&mut self.voter_logs, &mut self.node.raft);
+        let logs = &mut self.voter_logs;
+        let raft = &mut self.node.raft;
         if std::mem::replace(&mut logs.has_taken_clock_term, true) || raft.term >= logs.clock_term {
             return;
         }
         tracing::info!(
             epoch = logs.clock_term,
-            "the quorum elects a leader without the absent voters, so its epoch is raised above \
-             any that they can have"
+            "electing a quorum leader without the absent voters; raising the quorum epoch above \
+             any epoch that they can have"
         );
         raft.become_follower(logs.clock_term, raft::INVALID_ID);
         // Campaign without waiting for another election timeout.
@@ -243,8 +246,9 @@ fn warn_of_waiting(restored: &[i32], absent: &[i32]) {
         ?restored,
         ?absent,
         "the quorum election waits for the absent voters: the restored voters have an older \
-         metadata log than they had, so committed metadata may be only on the absent ones. Start \
-         those. If they are lost for good, stop this node, delete {VOTER_POSITIONS} in its \
-         metadata directory and start it again; that gives up what only they had"
+         metadata log than before, so committed metadata may exist only on the absent \
+         voters. Start the absent voters. If they are permanently lost, stop this node, \
+         delete {VOTER_POSITIONS} in its metadata directory and start it again; metadata \
+         that only the absent voters had is then lost"
     );
 }

@@ -13,10 +13,10 @@ use ottla_protocol::types::Offset;
 use ottla_storage::disk::{Disk, read_file, write_file_atomically};
 use raft::eraftpb::{ConfState, HardState, Snapshot, SnapshotMetadata};
 
-use super::error::ControllerError;
+use super::error::{ControllerError, damaged};
 use super::wire::is_simple;
 use crate::image::MetadataImage;
-use crate::record::{Reader, RecordError, decode_batch, put_varint};
+use crate::record::{Field, Reader, RecordError, decode_batch};
 
 /// The directory that holds all of the controller's files.
 pub(super) const DIRECTORY: &str = "ottla-metadata";
@@ -34,7 +34,7 @@ const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 pub(super) fn store_hard_state(disk: &dyn Disk, state: &HardState) -> Result<(), ControllerError> {
     let mut body = Vec::new();
     for number in [state.term, state.vote, state.commit] {
-        body.extend_from_slice(&number.to_be_bytes());
+        number.write_to(&mut body);
     }
     let bytes = seal(HARD_STATE_MAGIC, &body);
     write_file_atomically(disk, HARD_STATE, &bytes).map_err(ControllerError::io(HARD_STATE))
@@ -53,8 +53,8 @@ pub(super) fn load_hard_state(disk: &dyn Disk) -> Result<Option<HardState>, Cont
         bytes: unseal(HARD_STATE_MAGIC, HARD_STATE, &bytes)?,
     };
     let mut read = || {
-        body.u64()
-            .map_err(|_| damaged(HARD_STATE, "it is too short"))
+        body.read()
+            .map_err(|_| damaged(HARD_STATE, "the file is too short"))
     };
     Ok(Some(HardState {
         term: read()?,
@@ -63,8 +63,8 @@ pub(super) fn load_hard_state(disk: &dyn Disk) -> Result<Option<HardState>, Cont
     }))
 }
 
-/// `[raft id u64][index u64]` for each voter. The file is overwritten without a sync: on a slow
-/// disk, more syncs would delay every change of the metadata.
+/// Stores the applied index of each voter as `[raft id u64][index u64]`. The file is overwritten
+/// without a sync: on a slow disk, more syncs would delay every change of the metadata.
 pub(super) fn store_voter_positions(
     disk: &dyn Disk,
     positions: &BTreeMap<u64, u64>,
@@ -73,9 +73,10 @@ pub(super) fn store_voter_positions(
     let body: Vec<u8> = numbers.flat_map(|number| number.to_be_bytes()).collect();
     let bytes = seal(VOTER_POSITIONS_MAGIC, &body);
     let write = || {
-        let file = match disk.exists(VOTER_POSITIONS)? {
-            true => disk.open(VOTER_POSITIONS)?,
-            false => disk.create(VOTER_POSITIONS)?,
+        let file = if disk.exists(VOTER_POSITIONS)? {
+            disk.open(VOTER_POSITIONS)?
+        } else {
+            disk.create(VOTER_POSITIONS)?
         };
         file.write_at(0, &[IoSlice::new(&bytes)])?;
         file.truncate(bytes.len() as u64)
@@ -92,7 +93,7 @@ pub(super) fn load_voter_positions(disk: &dyn Disk) -> Result<BTreeMap<u64, u64>
     let mut body = Reader {
         bytes: unseal(VOTER_POSITIONS_MAGIC, VOTER_POSITIONS, &bytes)?,
     };
-    Ok(std::iter::from_fn(|| body.u64().ok().zip(body.u64().ok())).collect())
+    Ok(std::iter::from_fn(|| body.read().ok().zip(body.read().ok())).collect())
 }
 
 /// A stored snapshot: its Raft metadata and its encoded records.
@@ -131,13 +132,10 @@ pub(super) fn store_snapshot(
     let members = metadata.conf_state.clone().unwrap_or_default();
     debug_assert!(is_simple(&members));
     let mut body = Vec::new();
-    body.extend_from_slice(&metadata.index.to_be_bytes());
-    body.extend_from_slice(&metadata.term.to_be_bytes());
-    for ids in [&members.voters, &members.learners] {
-        put_varint(&mut body, ids.len() as u64);
-        ids.iter()
-            .for_each(|id| body.extend_from_slice(&id.to_be_bytes()));
-    }
+    metadata.index.write_to(&mut body);
+    metadata.term.write_to(&mut body);
+    members.voters.write_to(&mut body);
+    members.learners.write_to(&mut body);
     body.extend_from_slice(&snapshot.data);
     let path = snapshot_path(metadata.index);
     write_file_atomically(disk, &path, &seal(SNAPSHOT_MAGIC, &body))
@@ -171,12 +169,12 @@ pub(super) fn load_snapshot(
     let mut body = Reader {
         bytes: unseal(SNAPSHOT_MAGIC, &path, &bytes)?,
     };
-    let metadata =
-        decode_metadata(&mut body).map_err(|_| damaged(&path, "its header is malformed"))?;
+    let metadata = decode_metadata(&mut body)
+        .map_err(|_| damaged(&path, "the snapshot header is malformed"))?;
     if metadata.index != index || !metadata.conf_state.as_ref().is_some_and(is_simple) {
         return Err(damaged(
             &path,
-            "its header is inconsistent or does not match its file name",
+            "the snapshot header is inconsistent or does not match the file name",
         ));
     }
     Ok(StoredSnapshot {
@@ -186,17 +184,11 @@ pub(super) fn load_snapshot(
 }
 
 fn decode_metadata(body: &mut Reader<'_>) -> Result<SnapshotMetadata, RecordError> {
-    let (index, term) = (body.u64()?, body.u64()?);
-    let mut ids = || {
-        let count = body.count(8)?;
-        (0..count)
-            .map(|_| body.u64())
-            .collect::<Result<Vec<u64>, RecordError>>()
-    };
-    let (voters, learners) = (ids()?, ids()?);
+    let index = body.read()?;
+    let term = body.read()?;
     let members = ConfState {
-        voters,
-        learners,
+        voters: body.read()?,
+        learners: body.read()?,
         ..ConfState::default()
     };
     Ok(SnapshotMetadata {
@@ -230,7 +222,7 @@ pub(super) fn snapshot_path(index: u64) -> String {
     format!("{DIRECTORY}/{index:020}{SNAPSHOT_SUFFIX}")
 }
 
-/// `[magic][format u8][body][crc32c of everything before]`.
+/// Frames a file's body as `[magic][format u8][body][crc32c of everything before]`.
 fn seal(magic: &[u8; 4], body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(body.len() + 9);
     bytes.extend_from_slice(magic);
@@ -244,27 +236,16 @@ fn seal(magic: &[u8; 4], body: &[u8]) -> Vec<u8> {
 fn unseal<'a>(magic: &[u8; 4], path: &str, bytes: &'a [u8]) -> Result<&'a [u8], ControllerError> {
     let (sealed, crc) = bytes
         .split_last_chunk()
-        .ok_or_else(|| damaged(path, "it is too short"))?;
+        .ok_or_else(|| damaged(path, "the file is too short"))?;
     if crc32c::crc32c(sealed) != u32::from_be_bytes(*crc) {
-        return Err(damaged(path, "its checksum is wrong"));
+        return Err(damaged(path, "the checksum does not match"));
     }
     let Some((format, body)) = sealed.strip_prefix(magic).and_then(<[u8]>::split_first) else {
-        return Err(damaged(path, "it is another kind of file"));
-    };
-    if *format != FORMAT {
-        let path = path.to_owned();
-        return Err(ControllerError::UnknownFormat {
+        return Err(damaged(
             path,
-            found: *format,
-            known: FORMAT,
-        });
-    }
+            "the magic number is wrong for this type of file",
+        ));
+    };
+    ControllerError::check_format(path, *format, FORMAT)?;
     Ok(body)
-}
-
-fn damaged(path: &str, problem: &'static str) -> ControllerError {
-    ControllerError::Damaged {
-        path: path.to_owned(),
-        problem,
-    }
 }

@@ -22,7 +22,7 @@ use ottla_storage::disk::{Disk, MemoryDisk, read_file};
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use super::error::ControllerError;
+use super::error::{ControllerError, damaged};
 use super::history::History;
 use super::log::EntryLog;
 use super::state::{self, DIRECTORY, StoredSnapshot};
@@ -74,7 +74,8 @@ impl Store {
                 None => Ok((Store::joining(disk)?, MetadataImage::empty())),
             };
         }
-        let hard_state = state::load_hard_state(&*disk)?.ok_or_else(|| damaged("no hard state"))?;
+        let hard_state = state::load_hard_state(&*disk)?
+            .ok_or_else(|| damaged(DIRECTORY, "there is no hard state file"))?;
         let (newest, before) = readable_snapshots(&*disk, &indexes)?;
         let image = image_of(&newest)?;
         let mut store = Store {
@@ -130,6 +131,7 @@ impl Store {
         let first = self.log.first_index().unwrap_or(newest.0 + 1);
         if first > newest.0 + 1 {
             return Err(damaged(
+                DIRECTORY,
                 "entries between the snapshot and the log are missing",
             ));
         }
@@ -155,11 +157,15 @@ impl Store {
         let last = self.last();
         if self.hard_state.commit > last.0 {
             return Err(damaged(
+                DIRECTORY,
                 "entries that were committed are missing from the log",
             ));
         }
         if self.hard_state.term < last.1 {
-            return Err(damaged("the hard state is older than the log"));
+            return Err(damaged(
+                DIRECTORY,
+                "the Raft hard state has an older term than the log",
+            ));
         }
         self.hard_state.commit = self.hard_state.commit.max(self.snapshot.index);
         Ok(())
@@ -387,13 +393,6 @@ pub(super) fn image_of(snapshot: &StoredSnapshot) -> Result<MetadataImage, Contr
         .map_err(|source| ControllerError::UnreadableEntry { index, source })
 }
 
-fn damaged(problem: &'static str) -> ControllerError {
-    ControllerError::Damaged {
-        path: DIRECTORY.to_owned(),
-        problem,
-    }
-}
-
 /// Returns whether the node is a voter, and whether it is a learner.
 fn role(members: &ConfState, id: u64) -> (bool, bool) {
     (members.voters.contains(&id), members.learners.contains(&id))
@@ -466,7 +465,7 @@ impl Storage for Store {
         match state::load_snapshot(&*self.disk, self.snapshot.index) {
             Ok(snapshot) => Ok(snapshot.into_raft()),
             Err(error) => {
-                tracing::error!(%error, "metadata snapshot cannot be sent");
+                tracing::error!(%error, "could not load the metadata snapshot for a peer");
                 Err(StorageError::SnapshotTemporarilyUnavailable.into())
             }
         }

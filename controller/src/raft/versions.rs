@@ -12,7 +12,7 @@ use ottla_protocol::types::BrokerId;
 
 use super::wire::broker_id;
 use super::{Controller, ControllerError};
-use crate::command::{Command, CommandReply, Refusal, UpdateFeaturesError};
+use crate::command::{Command, CommandReply, NodeChange, Refusal, UpdateFeaturesError};
 use crate::decide::Decision;
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
@@ -51,11 +51,14 @@ impl Controller {
     /// Returns the finalised level and the versions of the voters, the registered brokers and other
     /// running nodes. A learner that is none of these is a decommissioned broker.
     pub fn versions(&self) -> ClusterVersions {
-        let (own, peers) = (self.options.node_id, &self.peer_versions.0);
+        let own = self.options.node_id;
+        let peers = &self.peer_versions.0;
         let mut ids = BTreeSet::from([own]);
         let voters = self.node.store().members().voters.iter();
         ids.extend(voters.filter_map(|id| broker_id(*id)));
-        ids.extend(&self.options.voters);
+        if self.image.cluster_id.is_empty() {
+            ids.extend(&self.options.voters);
+        }
         ids.extend(self.image.brokers.iter().map(|broker| broker.id));
         let running = peers.iter().filter(|(_, (_, ticks))| *ticks > 0);
         ids.extend(running.map(|(node, _)| *node));
@@ -79,6 +82,18 @@ impl Controller {
 
     /// Refuses a command that the quorum leader may not know yet.
     pub fn check_forwarding(&self, command: &Command) -> Result<(), Refusal> {
+        // A stopped voter must be removable before the upgrade is finalised.
+        let leader = self.leader().and_then(|id| self.peer_versions.0.get(&id));
+        if matches!(
+            command,
+            Command::ChangeNode {
+                change: NodeChange::RemoveVoter,
+                ..
+            }
+        ) && leader.is_some_and(|(version, _)| version.supports(command.level()))
+        {
+            return Ok(());
+        }
         check_level(command.level(), &self.image)
     }
 
@@ -91,7 +106,7 @@ impl Controller {
     }
 
     /// Returns the level for a new cluster: the highest that all initial nodes support.
-    pub(super) fn founding_level(&self) -> Level {
+    pub(super) fn initial_level(&self) -> Level {
         let nodes = self.versions().nodes.into_iter();
         let highest = nodes.map(|node| node.version.map_or(Level::BASE, |version| version.max));
         highest.min().unwrap_or(Level::BASE)
@@ -118,16 +133,16 @@ impl Controller {
                 broker: nodes.find(|node| !node.is_ready_for(level))?.node,
             })
         });
-        refusal.map_or(decision, |error| Decision {
-            records: Vec::new(),
-            reply: CommandReply::FeaturesUpdated(Err(error)),
+        refusal.map_or(decision, |error| {
+            Decision::unchanged(CommandReply::FeaturesUpdated(Err(error)))
         })
     }
 }
 
 /// Returns the image's snapshot records that every node of the cluster can read.
 pub(super) fn snapshot_records(image: &MetadataImage) -> Vec<MetadataRecord> {
-    let (mut records, finalized) = (image.snapshot(), Level::of(image));
+    let mut records = image.snapshot();
+    let finalized = Level::of(image);
     records.retain(|record| record.level() <= finalized);
     records
 }
@@ -144,8 +159,9 @@ pub(super) fn check_supported(image: &MetadataImage) -> Result<(), ControllerErr
 }
 
 fn check_level(needed: Level, image: &MetadataImage) -> Result<(), Refusal> {
-    match needed <= Level::of(image) {
-        true => Ok(()),
-        false => Err(Refusal::NotFinalized { needed }),
+    if needed <= Level::of(image) {
+        Ok(())
+    } else {
+        Err(Refusal::NotFinalized { needed })
     }
 }

@@ -17,7 +17,7 @@ const FORMAT: u8 = 1;
 
 /// Returns a node's Raft id. It is never 0, which Raft reserves for "no node".
 pub(super) fn raft_id(node: BrokerId) -> u64 {
-    // Broker ids are not negative; this is checked with the options.
+    // Broker ids are not negative: `Controller::open` checks the voter ids.
     node.0.unsigned_abs() as u64 + 1
 }
 
@@ -72,9 +72,10 @@ fn check_kind(message: &Message) -> Result<(), StepError> {
         | MessageType::MsgTimeoutNow => {}
         _ => return Err(StepError::UnexpectedKind),
     }
-    match message.entries.is_empty() {
-        true => Ok(()),
-        false => Err(StepError::Malformed),
+    if message.entries.is_empty() {
+        Ok(())
+    } else {
+        Err(StepError::Malformed)
     }
 }
 
@@ -227,7 +228,7 @@ mod tests {
         ] {
             assert_eq!(refused(snapshot(voters, learners, &[1, 0])), malformed);
         }
-        assert!(refused(snapshot(&[1], &[], &[9])).contains("records that cannot be read"));
+        assert!(refused(snapshot(&[1], &[], &[9])).contains("records that cannot be decoded"));
     }
 
     #[test]

@@ -20,6 +20,14 @@ pub(crate) fn any_record() -> impl Strategy<Value = MetadataRecord> {
         (topic_id(), name()).prop_map(|(topic_id, name)| MetadataRecord::Topic { topic_id, name }),
         topic_id().prop_map(|topic_id| MetadataRecord::RemoveTopic { topic_id }),
         any_partition().prop_map(MetadataRecord::Partition),
+        (topic_id(), 0i32..).prop_map(|(topic_id, partition)| MetadataRecord::LimitedMove {
+            topic_id,
+            partition
+        }),
+        (broker(), any_node_state())
+            .prop_map(|(node_id, state)| MetadataRecord::Node { node_id, state }),
+        (topic_id(), option::of(any_deletion()))
+            .prop_map(|(topic_id, deletion)| MetadataRecord::TopicDeletion { topic_id, deletion }),
         any_partition().prop_map(|p| MetadataRecord::PartitionChange(PartitionChangeRecord {
             topic_id: p.topic_id,
             partition: p.partition,
@@ -40,6 +48,34 @@ pub(crate) fn any_record() -> impl Strategy<Value = MetadataRecord> {
             next_producer_id: ProducerId(id)
         }),
     ]
+}
+
+fn any_deletion() -> impl Strategy<Value = Deletion> {
+    (name(), any::<i64>(), any::<i64>()).prop_map(|(name, deleted_ms, purge_ms)| Deletion {
+        name,
+        deleted_ms,
+        purge_ms,
+    })
+}
+
+fn any_node_state() -> impl Strategy<Value = NodeState> {
+    let dirs = option::of(vec(any::<u128>().prop_map(Uuid::from_u128), 0..3));
+    let address = (name(), any::<u16>()).prop_map(|(host, port)| ControllerAddress { host, port });
+    (
+        any::<(Option<bool>, [bool; 3])>(),
+        dirs,
+        option::of(address),
+    )
+        .prop_map(
+            |((votes, flags), decommissioned_dirs, controller_address)| NodeState {
+                votes,
+                is_drained: flags[0],
+                is_cordoned: flags[1],
+                is_decommissioning: flags[2],
+                decommissioned_dirs,
+                controller_address,
+            },
+        )
 }
 
 fn name() -> impl Strategy<Value = Arc<str>> {

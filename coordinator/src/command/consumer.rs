@@ -23,15 +23,15 @@ pub struct ConsumerHeartbeat {
     pub instance_id: Option<String>,
     pub rack_id: Option<String>,
     pub client: Client,
-    /// -1: unchanged.
+    /// The member's rebalance timeout, or -1 if unchanged.
     pub rebalance_timeout_ms: i32,
-    /// `None`: unchanged.
+    /// The topics that the member subscribes to, or `None` if unchanged.
     pub subscribed_topic_names: Option<Vec<String>>,
-    /// `None`: unchanged. An empty string removes the regex subscription.
+    /// The member's regex subscription, or `None` if unchanged. An empty string removes it.
     pub subscribed_topic_regex: Option<String>,
-    /// `None`: unchanged.
+    /// The assignor that the member requests, or `None` if unchanged.
     pub server_assignor: Option<String>,
-    /// The partitions that the member owns. `None`: unchanged.
+    /// The partitions that the member owns, or `None` if unchanged.
     pub owned: Option<Vec<TopicPartitions>>,
     /// The client generates its own member id (version 1 and later, KIP-1082).
     pub makes_own_id: bool,
@@ -42,11 +42,11 @@ pub struct ConsumerHeartbeat {
 pub struct ConsumerHeartbeatReply {
     pub error: ErrorCode,
     pub message: Option<String>,
-    /// `None` if the reply is an error.
+    /// The member's id, or `None` if the reply is an error.
     pub member_id: Option<String>,
     pub member_epoch: i32,
     pub heartbeat_interval_ms: i32,
-    /// `None`: unchanged.
+    /// The member's assignment, or `None` if unchanged.
     pub assignment: Option<Vec<TopicPartitions>>,
 }
 
@@ -123,7 +123,7 @@ pub struct FetchOffsets {
     /// The id of a consumer group member (version 9 and later). The member is validated if either
     /// the id or the epoch is given.
     pub member_id: Option<String>,
-    /// -1: not given.
+    /// The member epoch, or -1 if the request has none.
     pub member_epoch: i32,
     /// Mark the offsets that an open transaction may change as unstable.
     pub only_stable: bool,

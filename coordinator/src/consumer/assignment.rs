@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_protocol::types::TopicId;
 
 use crate::command::TopicPartitions;
-use crate::records::OwnedTopic;
+use crate::records::{ConsumerRecord, OwnedTopic};
 
 /// A member's target assignment. Every topic in the map has at least one partition.
 pub(crate) type Target = BTreeMap<TopicId, BTreeSet<i32>>;
@@ -36,6 +36,23 @@ pub(crate) fn of_target(target: &Target) -> Vec<TopicPartitions> {
     topics.collect()
 }
 
+/// Returns the record that sets a member's target assignment.
+pub(crate) fn target_record(member_id: &str, target: &Target) -> ConsumerRecord {
+    ConsumerRecord::Target {
+        member_id: member_id.to_owned(),
+        value: Some(of_target(target)),
+    }
+}
+
+/// Collects single partitions into a target assignment.
+pub(crate) fn collect_target(partitions: impl IntoIterator<Item = (TopicId, i32)>) -> Target {
+    let mut target = Target::new();
+    for (topic_id, partition) in partitions {
+        target.entry(topic_id).or_default().insert(partition);
+    }
+    target
+}
+
 /// Converts from the record format. Partitions without a stored epoch count as assigned at `epoch`.
 pub(crate) fn owned_of(topics: &[OwnedTopic], epoch: i32) -> Owned {
     let since = epoch.max(0);
@@ -61,7 +78,7 @@ pub(crate) fn of_owned(owned: &Owned) -> Vec<OwnedTopic> {
 }
 
 /// Converts owned partitions to the form sent to the member, without epochs.
-pub(crate) fn told(owned: &Owned) -> Vec<TopicPartitions> {
+pub(crate) fn without_epochs(owned: &Owned) -> Vec<TopicPartitions> {
     let topics = owned.iter().map(|(topic_id, partitions)| TopicPartitions {
         topic_id: *topic_id,
         partitions: partitions.keys().copied().collect(),

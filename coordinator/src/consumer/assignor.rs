@@ -65,19 +65,19 @@ impl Assignor {
         best
     }
 
-    /// Returns one target assignment for each of `readers`, in the same order.
+    /// Returns one target assignment for each of `subscribers`, in the same order.
     pub(super) fn assign(
         self,
-        readers: &[Reader<'_>],
+        subscribers: &[Subscriber<'_>],
         subscriptions: &[Subscription],
     ) -> Vec<Target> {
         match self {
             Assignor::Uniform if subscriptions.len() <= 1 => {
                 let reads = subscriptions.first().map(Vec::as_slice).unwrap_or_default();
-                uniform::assign(readers, reads)
+                uniform::assign(subscribers, reads)
             }
-            Assignor::Uniform => mixed::assign(readers, subscriptions),
-            Assignor::Range => range::assign(readers, subscriptions),
+            Assignor::Uniform => mixed::assign(subscribers, subscriptions),
+            Assignor::Range => range::assign(subscribers, subscriptions),
         }
     }
 }
@@ -87,7 +87,7 @@ pub(super) type Subscription = Vec<(TopicId, i32)>;
 
 /// A group member as input to an assignor.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reader<'a> {
+pub(super) struct Subscriber<'a> {
     pub(super) id: &'a str,
     pub(super) instance_id: Option<&'a str>,
     /// The index of the member's subscription in `subscriptions`.
@@ -131,14 +131,6 @@ fn free<'a>(
             .filter(is_free)
             .map(move |partition| (*topic_id, partition))
     })
-}
-
-fn target_of(partitions: impl IntoIterator<Item = (TopicId, i32)>) -> Target {
-    let mut target = Target::new();
-    for (topic_id, partition) in partitions {
-        target.entry(topic_id).or_default().insert(partition);
-    }
-    target
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 
 use super::ConsumerGroup;
-use super::assignment::told;
+use super::assignment::without_epochs;
 use super::embedded::{self, Named};
 use super::member::{Member, MemberState};
 use crate::command::{LeavingMember, LeftMember, MemberRef, SyncGroup, SyncReply, TopicPartitions};
@@ -16,7 +16,8 @@ impl ConsumerGroup {
     pub(crate) fn sync(
         &mut self,
         timers: &mut Timers,
-        (now_ms, topics): (i64, &dyn Topics),
+        now_ms: i64,
+        topics: &dyn Topics,
         request: &SyncGroup,
     ) -> SyncReply {
         let member = match self.check_classic(&request.member) {
@@ -39,7 +40,7 @@ impl ConsumerGroup {
             self.expect_join(timers, &id, now_ms);
             return SyncReply::error(ErrorCode::REBALANCE_IN_PROGRESS);
         }
-        let assignment = assignment_for(member, &told(&member.assigned), topics);
+        let assignment = assignment_for(member, &without_epochs(&member.assigned), topics);
         self.synced(&id);
         self.renew_classic_session(timers, &id, now_ms);
         SyncReply {
@@ -81,11 +82,8 @@ impl ConsumerGroup {
             .get(member_id)
             .and_then(|member| member.classic.as_ref());
         if let Some(timeout_ms) = classic.map(|classic| classic.session_timeout_ms) {
-            self.renew_session(
-                timers,
-                member_id,
-                now_ms.saturating_add(i64::from(timeout_ms)),
-            );
+            let until_ms = now_ms.saturating_add(i64::from(timeout_ms));
+            self.renew_session(timers, member_id, until_ms);
         }
     }
 
@@ -143,11 +141,7 @@ impl ConsumerGroup {
                 }
                 Err(error) => error,
             };
-            LeftMember {
-                member_id: member.member_id,
-                instance_id: member.instance_id,
-                error,
-            }
+            member.into_result(error)
         });
         (left.collect(), gone)
     }

@@ -24,9 +24,9 @@ impl ConsumerGroup {
         &self,
         request: &CommitOffsets,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
-        let told = request.member.generation;
+        let request_epoch = request.member.generation;
         let all = |error: ErrorCode| vec![error; request.offsets.len()];
-        if told < 0 && self.is_empty() {
+        if request_epoch < 0 && self.is_empty() {
             return Ok(all(ErrorCode::NONE));
         }
         let member = self.members.get(request.member.member_id.as_str());
@@ -34,25 +34,26 @@ impl ConsumerGroup {
         if member.classic.is_none() && !request.knows_member_epochs {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
-        if told == member.epoch {
+        if request_epoch == member.epoch {
             return Ok(all(ErrorCode::NONE));
         }
-        if told > member.epoch {
+        if request_epoch > member.epoch {
             return Err(stale(member));
         }
         let had = |partition: &TopicPartitionId| {
-            let (topic_id, partition) = (partition.topic_id, partition.partition);
+            let topic_id = partition.topic_id;
+            let partition = partition.partition;
             let since = epoch_of(&member.assigned, topic_id, partition)
                 .or_else(|| epoch_of(&member.revoking, topic_id, partition));
-            since.is_some_and(|since| told >= since)
+            since.is_some_and(|since| request_epoch >= since)
         };
-        let results = request
-            .offsets
-            .iter()
-            .map(|(partition, _)| match had(partition) {
-                true => ErrorCode::NONE,
-                false => stale(member),
-            });
+        let results = request.offsets.iter().map(|(partition, _)| {
+            if had(partition) {
+                ErrorCode::NONE
+            } else {
+                stale(member)
+            }
+        });
         Ok(results.collect())
     }
 
@@ -63,9 +64,10 @@ impl ConsumerGroup {
         }
         let member = member_id.and_then(|id| self.members.get(id));
         let member = member.ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        match epoch == member.epoch {
-            true => Ok(()),
-            false => Err(stale(member)),
+        if epoch == member.epoch {
+            Ok(())
+        } else {
+            Err(stale(member))
         }
     }
 }

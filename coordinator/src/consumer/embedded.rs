@@ -41,21 +41,21 @@ pub(super) fn subscription(bytes: &Bytes) -> Option<Subscription> {
 }
 
 fn read_subscription(version: i16, reader: &mut Reader<'_>) -> Result<Subscription, DecodeError> {
-    let mut told = Subscription::default();
+    let mut subscription = Subscription::default();
     for _ in 0..reader.array_len(false, 2)? {
-        told.topics.push(reader.string(false)?.to_owned());
+        subscription.topics.push(reader.string(false)?.to_owned());
     }
     skip_bytes(reader)?;
     if version >= OWNED_FROM {
-        told.owned = named(reader)?;
+        subscription.owned = named(reader)?;
     }
     if version >= GENERATION_FROM {
         reader.i32()?;
     }
     if version >= RACK_FROM {
-        told.rack_id = reader.nullable_string(false)?.map(str::to_owned);
+        subscription.rack_id = reader.nullable_string(false)?.map(str::to_owned);
     }
-    Ok(told)
+    Ok(subscription)
 }
 
 /// Decodes an assignment. Returns `None` if it is malformed.
@@ -110,24 +110,27 @@ mod tests {
     fn subscriptions_of_every_version_are_read() {
         let topics = b"\0\0\0\x01\0\x01t\0\0\0\x02ud";
         let owned = b"\0\0\0\x01\0\x01o\0\0\0\x02\0\0\0\x04\0\0\0\x05";
-        let mut told = Subscription {
+        let mut expected = Subscription {
             topics: vec!["t".to_owned()],
             ..Subscription::default()
         };
         let read = |parts: &[&[u8]]| subscription(&Bytes::from(parts.concat()));
-        assert_eq!(read(&[b"\0\0", topics]), Some(told.clone()));
-        told.owned = vec![("o".to_owned(), vec![4, 5])];
-        assert_eq!(read(&[b"\0\x01", topics, owned]), Some(told.clone()));
+        assert_eq!(read(&[b"\0\0", topics]), Some(expected.clone()));
+        expected.owned = vec![("o".to_owned(), vec![4, 5])];
+        assert_eq!(read(&[b"\0\x01", topics, owned]), Some(expected.clone()));
         assert_eq!(
             read(&[b"\0\x02", topics, owned, b"\0\0\0\x07"]),
-            Some(told.clone())
+            Some(expected.clone())
         );
-        told.rack_id = Some("r".to_owned());
+        expected.rack_id = Some("r".to_owned());
         let more = b"\0\0\0\x07\0\x01r";
-        assert_eq!(read(&[b"\0\x03", topics, owned, more]), Some(told.clone()));
+        assert_eq!(
+            read(&[b"\0\x03", topics, owned, more]),
+            Some(expected.clone())
+        );
         assert_eq!(
             read(&[b"\0\x09", topics, owned, more, b"newer"]),
-            Some(told)
+            Some(expected)
         );
         assert_eq!(read(&[b"\0\x01", topics]), None);
         assert_eq!(read(&[b"\xff\xff", topics]), None);

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::index::more;
-use super::member::{AWAY_EPOCH, Member, gone};
+use super::index::increment;
+use super::member::{Member, STATIC_LEAVE_EPOCH, member_tombstones};
 use super::{ConsumerGroup, GroupContext};
 use crate::command::{ConsumerHeartbeat, Refusal};
-use crate::records::{ConsumerRecord, TargetEpochValue};
+use crate::records::ConsumerRecord;
 
 impl ConsumerGroup {
     /// Returns the id of the member that a heartbeat with epoch -1 or -2 refers to.
@@ -26,12 +26,12 @@ impl ConsumerGroup {
 
     /// Returns the records for a static member that leaves temporarily. It keeps its partitions
     /// until it rejoins.
-    pub(crate) fn plan_away(&self, member_id: &str) -> Vec<ConsumerRecord> {
+    pub(crate) fn plan_temporary_leave(&self, member_id: &str) -> Vec<ConsumerRecord> {
         let Some(member) = self.members.get(member_id) else {
             return Vec::new();
         };
         let mut member = member.clone();
-        member.epoch = AWAY_EPOCH;
+        member.epoch = STATIC_LEAVE_EPOCH;
         member.revoking.clear();
         // The member that rejoins counts as having owned these partitions since epoch 0.
         for epoch in member
@@ -55,16 +55,21 @@ impl ConsumerGroup {
             .iter()
             .filter_map(|id| self.members.get(id.as_str()));
         let members: Vec<&Member> = members.collect();
-        let mut records: Vec<ConsumerRecord> =
-            members.iter().flat_map(|member| gone(&member.id)).collect();
+        let mut records: Vec<ConsumerRecord> = members
+            .iter()
+            .flat_map(|member| member_tombstones(&member.id))
+            .collect();
         let mut names: BTreeMap<&str, usize> = BTreeMap::new();
         let mut regexes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in &members {
-            member.names.iter().for_each(|name| more(&mut names, name));
+            member
+                .names
+                .iter()
+                .for_each(|name| increment(&mut names, name));
             member
                 .regex()
                 .into_iter()
-                .for_each(|regex| more(&mut regexes, regex));
+                .for_each(|regex| increment(&mut regexes, regex));
         }
         // When the last member with a regular expression leaves, the group unsubscribes from the
         // topics that it matched.
@@ -80,24 +85,22 @@ impl ConsumerGroup {
                 .get(*regex)
                 .into_iter()
                 .flat_map(|value| &value.topics);
-            topics.for_each(|topic| more(&mut matched, topic));
+            topics.for_each(|topic| increment(&mut matched, topic));
         }
         let gone_of =
             |counts: &BTreeMap<&str, usize>, name: &str| counts.get(name).copied().unwrap_or(0);
-        let still_read = self.index.topics.iter().filter(|(name, readers)| {
-            readers.members > gone_of(&names, name) || readers.regexes > gone_of(&matched, name)
+        let still_read = self.index.topics.iter().filter(|(name, subscribers)| {
+            subscribers.members > gone_of(&names, name)
+                || subscribers.regexes > gone_of(&matched, name)
         });
         let names = still_read.map(|(name, _)| name.as_str());
         let hash = group_context.hashes.of_group(group_context.topics, names);
         let epoch = self.epoch.saturating_add(1);
-        records.push(self.epoch_record(epoch, hash));
+        records.push(ConsumerRecord::group_epoch(epoch, hash));
         if members.len() == self.members.len() {
             // The target assignment of an empty group is up to date. The timestamp is 0 so that the
             // next member does not wait for the assignment interval.
-            records.push(ConsumerRecord::TargetEpoch(Some(TargetEpochValue {
-                epoch,
-                timestamp_ms: 0,
-            })));
+            records.push(ConsumerRecord::target_epoch(epoch, 0));
         }
         records
     }

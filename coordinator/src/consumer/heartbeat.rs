@@ -4,8 +4,8 @@
 
 use ottla_protocol::error::ErrorCode;
 
-use super::assignment::{holds_all, told};
-use super::member::{AWAY_EPOCH, Member, gone};
+use super::assignment::{holds_all, target_record, without_epochs};
+use super::member::{Member, STATIC_LEAVE_EPOCH, member_tombstones};
 use super::reconcile::Goal;
 use super::subscribe::{Draft, RegexChange};
 use super::{ConsumerGroup, GroupContext};
@@ -36,8 +36,8 @@ impl ConsumerGroup {
     ) -> Result<Plan, Refusal> {
         self.check_size(group_context.limits.consumer.max_size, member_id)?;
         let mut draft = match &request.instance_id {
-            None => self.dynamic(request, member_id)?,
-            Some(instance_id) => self.fixed(request, member_id, instance_id)?,
+            None => self.dynamic_draft(request, member_id)?,
+            Some(instance_id) => self.static_draft(request, member_id, instance_id)?,
         };
         draft.member.update_from_heartbeat(request);
         let names_changed = draft.put_member();
@@ -67,7 +67,11 @@ impl ConsumerGroup {
         Err(Refusal::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message))
     }
 
-    fn dynamic(&self, request: &ConsumerHeartbeat, member_id: &str) -> Result<Draft<'_>, Refusal> {
+    fn dynamic_draft(
+        &self,
+        request: &ConsumerHeartbeat,
+        member_id: &str,
+    ) -> Result<Draft<'_>, Refusal> {
         let member = match self.members.get(member_id) {
             Some(member) => member.clone(),
             None if request.member_epoch == 0 => Member::new(member_id),
@@ -77,7 +81,7 @@ impl ConsumerGroup {
         Ok(Draft::new(self, member))
     }
 
-    fn fixed(
+    fn static_draft(
         &self,
         request: &ConsumerHeartbeat,
         member_id: &str,
@@ -94,7 +98,7 @@ impl ConsumerGroup {
             let member = member.unwrap_or_else(|| Member::new(member_id));
             return Ok(Draft::new(self, member));
         };
-        if known.classic.is_none() && known.epoch != AWAY_EPOCH {
+        if known.classic.is_none() && known.epoch != STATIC_LEAVE_EPOCH {
             // The member missed the response to its first heartbeat and is retrying. Kafka rejects
             // this retry although the member id is the same.
             if *known.id == *member_id {
@@ -116,12 +120,9 @@ impl ConsumerGroup {
         let target = self.targets.get(&*known.id).cloned().unwrap_or_default();
         let mut draft = Draft::new(self, member);
         draft.replaced = Some(known.id.to_string());
-        draft.records.extend(gone(&known.id));
+        draft.records.extend(member_tombstones(&known.id));
         draft.records.push(draft.member.record());
-        draft.records.push(ConsumerRecord::Target {
-            member_id: member_id.to_owned(),
-            value: Some(super::assignment::of_target(&target)),
-        });
+        draft.records.push(target_record(member_id, &target));
         draft.records.push(draft.member.current_record());
         draft
     }
@@ -171,23 +172,23 @@ impl Member {
     /// Validates the member epoch of a heartbeat. The previous epoch is accepted if the member owns
     /// only partitions that are assigned to it: it has merely missed the last response.
     fn check_epoch(&self, request: &ConsumerHeartbeat) -> Result<(), Refusal> {
-        let told = request.member_epoch;
-        if told == 0 || told == self.epoch {
+        let epoch = request.member_epoch;
+        if epoch == 0 || epoch == self.epoch {
             return Ok(());
         }
         let owned: Option<&[TopicPartitions]> = request.owned.as_deref();
-        let may_lag = told == self.previous_epoch
+        let may_lag = epoch == self.previous_epoch
             && owned.is_some_and(|owned| holds_all(&self.assigned, owned));
-        if told < self.epoch && may_lag {
+        if epoch < self.epoch && may_lag {
             return Ok(());
         }
-        let side = if told > self.epoch {
+        let side = if epoch > self.epoch {
             "greater"
         } else {
             "smaller"
         };
         let message = format!(
-            "The consumer group member has a {side} member epoch ({told}) than the one known by \
+            "The consumer group member has a {side} member epoch ({epoch}) than the one known by \
              the group coordinator ({}). The member must abandon all its partitions and rejoin.",
             self.epoch
         );
@@ -247,7 +248,7 @@ impl Draft<'_> {
         let assignment = (request.member_epoch == 0
             || is_full_request
             || self.member.assigned != self.base.assigned)
-            .then(|| told(&self.member.assigned));
+            .then(|| without_epochs(&self.member.assigned));
         Plan {
             reply: ConsumerHeartbeatReply {
                 error: ErrorCode::NONE,

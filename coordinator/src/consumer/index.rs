@@ -11,7 +11,7 @@ use super::member::Member;
 
 /// The subscriber counts of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Readers {
+pub(super) struct SubscriberCounts {
     pub(super) members: usize,
     /// The number of distinct regular expressions that match the topic.
     pub(super) regexes: usize,
@@ -19,9 +19,9 @@ pub(super) struct Readers {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Index {
-    /// Instance id -> member id.
+    /// The member id of each static member, by instance id.
     pub(super) statics: BTreeMap<String, Arc<str>>,
-    pub(super) topics: BTreeMap<String, Readers>,
+    pub(super) topics: BTreeMap<String, SubscriberCounts>,
     /// The number of members that subscribe with each regular expression.
     pub(super) regexes: BTreeMap<String, usize>,
     /// The number of members that request each assignor.
@@ -33,11 +33,11 @@ pub(super) struct Index {
     pub(super) owners: BTreeMap<(TopicId, i32), Arc<str>>,
 }
 
-pub(super) fn more<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) {
+pub(super) fn increment<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) {
     *counts.entry(key).or_default() += 1;
 }
 
-pub(super) fn less(counts: &mut BTreeMap<String, usize>, key: &str) {
+pub(super) fn decrement(counts: &mut BTreeMap<String, usize>, key: &str) {
     if let Some(count) = counts.get_mut(key) {
         *count -= 1;
         if *count == 0 {
@@ -59,18 +59,18 @@ impl Index {
         }
         if differ(|old, new| old.regex == new.regex) {
             if let Some(regex) = old.and_then(Member::regex) {
-                less(&mut self.regexes, regex);
+                decrement(&mut self.regexes, regex);
             }
             if let Some(regex) = new.and_then(Member::regex) {
-                more(&mut self.regexes, regex.to_owned());
+                increment(&mut self.regexes, regex.to_owned());
             }
         }
         if differ(|old, new| old.assignor == new.assignor) {
             if let Some(name) = old.and_then(|member| member.assignor.as_deref()) {
-                less(&mut self.assignors, name);
+                decrement(&mut self.assignors, name);
             }
             if let Some(name) = new.and_then(|member| member.assignor.clone()) {
-                more(&mut self.assignors, name);
+                increment(&mut self.assignors, name);
             }
         }
         if differ(|old, new| old.classic == new.classic) {
@@ -84,17 +84,17 @@ impl Index {
 
     fn replace_names(&mut self, old: Option<&Member>, new: Option<&Member>) {
         for name in old.into_iter().flat_map(|member| &member.names) {
-            self.forget_reader(name, |readers| readers.members -= 1);
+            self.remove_subscriber(name, |subscribers| subscribers.members -= 1);
         }
         for name in new.into_iter().flat_map(|member| &member.names) {
             self.topics.entry(name.clone()).or_default().members += 1;
         }
     }
 
-    fn forget_reader(&mut self, topic: &str, forget: impl FnOnce(&mut Readers)) {
-        if let Some(readers) = self.topics.get_mut(topic) {
-            forget(readers);
-            if *readers == Readers::default() {
+    fn remove_subscriber(&mut self, topic: &str, forget: impl FnOnce(&mut SubscriberCounts)) {
+        if let Some(subscribers) = self.topics.get_mut(topic) {
+            forget(subscribers);
+            if *subscribers == SubscriberCounts::default() {
                 self.topics.remove(topic);
             }
         }
@@ -103,7 +103,7 @@ impl Index {
     /// Updates the indexes for a regular expression whose matches change from `old` to `new`.
     pub(super) fn replace_matches(&mut self, old: &[String], new: &[String]) {
         for topic in old {
-            self.forget_reader(topic, |readers| readers.regexes -= 1);
+            self.remove_subscriber(topic, |subscribers| subscribers.regexes -= 1);
         }
         for topic in new {
             self.topics.entry(topic.clone()).or_default().regexes += 1;
@@ -114,13 +114,13 @@ impl Index {
         if let Some(classic) = old.and_then(|member| member.classic.as_ref()) {
             self.classic_members -= 1;
             for (name, _) in &classic.protocols {
-                less(&mut self.protocols, name);
+                decrement(&mut self.protocols, name);
             }
         }
         if let Some(classic) = new.and_then(|member| member.classic.as_ref()) {
             self.classic_members += 1;
             for (name, _) in &classic.protocols {
-                more(&mut self.protocols, name.clone());
+                increment(&mut self.protocols, name.clone());
             }
         }
     }

@@ -124,8 +124,7 @@ impl ConsumerGroup {
         }
         let until_ms = now_ms.saturating_add(i64::from(plan.session_timeout_ms));
         self.renew_session(timers, &plan.member_id, until_ms);
-        let wait = (now_ms, plan.rebalance_timeout_ms);
-        self.expect_sync(timers, &plan.member_id, wait);
+        self.expect_sync(timers, &plan.member_id, now_ms, plan.rebalance_timeout_ms);
     }
 }
 
@@ -141,17 +140,17 @@ fn owned_of(named: &Named, topics: &dyn Topics) -> Vec<TopicPartitions> {
 }
 
 impl Member {
-    fn update_from_join(&mut self, request: &JoinGroup, told: &embedded::Subscription) {
+    fn update_from_join(&mut self, request: &JoinGroup, subscription: &embedded::Subscription) {
         if request.instance_id.is_some() {
             self.instance_id.clone_from(&request.instance_id);
         }
-        if told.rack_id.is_some() {
-            self.rack_id.clone_from(&told.rack_id);
+        if subscription.rack_id.is_some() {
+            self.rack_id.clone_from(&subscription.rack_id);
         }
         if request.rebalance_timeout_ms != -1 {
             self.rebalance_timeout_ms = request.rebalance_timeout_ms;
         }
-        self.names = told.topics.iter().cloned().collect();
+        self.names = subscription.topics.iter().cloned().collect();
         // The classic protocol has no regex subscriptions.
         self.regex.clear();
         self.client.clone_from(&request.client);

@@ -5,18 +5,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::assignment::{Owned, Target, of_owned, owned_of, partitions};
+use super::assignment::{Owned, Target, collect_target, of_owned, owned_of, partitions};
 use crate::command::Client;
 use crate::records::{ClassicValue, ConsumerMemberValue, ConsumerRecord, CurrentValue};
 
 /// The epoch of a member that is leaving permanently or has left.
 pub(crate) const LEFT_EPOCH: i32 = -1;
 /// The epoch of a static member that leaves temporarily.
-pub(crate) const AWAY_EPOCH: i32 = -2;
+pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum MemberState {
     /// The member owns its full target assignment for its epoch.
+    #[default]
     Stable,
     /// The member must revoke partitions before it can move to the next epoch.
     Unrevoked,
@@ -46,7 +47,7 @@ impl MemberState {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(super) id: Arc<str>,
     pub(super) epoch: i32,
@@ -70,19 +71,9 @@ impl Member {
     pub(super) fn new(id: &str) -> Member {
         Member {
             id: Arc::from(id),
-            epoch: 0,
             previous_epoch: -1,
-            instance_id: None,
-            rack_id: None,
             rebalance_timeout_ms: -1,
-            client: Client::default(),
-            names: BTreeSet::new(),
-            regex: String::new(),
-            assignor: None,
-            state: MemberState::Stable,
-            assigned: Owned::new(),
-            revoking: Owned::new(),
-            classic: None,
+            ..Member::default()
         }
     }
 
@@ -98,12 +89,8 @@ impl Member {
     }
 
     /// Returns the assigned partitions together with those pending revocation.
-    pub(super) fn may_have(&self) -> Target {
-        let mut all = Target::new();
-        for (topic_id, partition) in partitions(&self.assigned).chain(partitions(&self.revoking)) {
-            all.entry(topic_id).or_default().insert(partition);
-        }
-        all
+    pub(super) fn all_partitions(&self) -> Target {
+        collect_target(partitions(&self.assigned).chain(partitions(&self.revoking)))
     }
 
     pub(super) fn is_reconciled_to(&self, target_epoch: i32) -> bool {
@@ -187,7 +174,7 @@ impl Member {
 }
 
 /// Returns tombstones for all records of a member.
-pub(super) fn gone(member_id: &str) -> [ConsumerRecord; 3] {
+pub(super) fn member_tombstones(member_id: &str) -> [ConsumerRecord; 3] {
     [
         ConsumerRecord::Current {
             member_id: member_id.to_owned(),

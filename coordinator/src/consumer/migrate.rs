@@ -8,16 +8,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 
-use super::assignment::{Target, of_target, partitions};
+use super::assignment::{Target, of_target, partitions, target_record};
 use super::classic::named;
 use super::embedded::{self, Named};
 use super::join::Downgrade;
-use super::member::{Member, gone};
+use super::member::{Member, member_tombstones};
 use super::{ConsumerGroup, GroupContext};
 use crate::command::Refusal;
-use crate::context::GroupLimits;
-use crate::group::{CONSUMER, Group, Migrant};
-use crate::records::{ClassicValue, ConsumerRecord, GroupRecord, TargetEpochValue};
+use crate::context::{CommandContext, GroupLimits};
+use crate::group::{CONSUMER, ConvertedMember, Group};
+use crate::records::{ClassicValue, ConsumerRecord, GroupRecord};
 use crate::topics::Topics;
 
 /// Builds the error for a group that cannot be upgraded. As in Kafka, the code is
@@ -42,24 +42,21 @@ impl ConsumerGroup {
             let why = "the group does not use the consumer embedded protocol.";
             return Err(refused(id, why));
         }
-        let migrants = classic.migrants();
-        if migrants.len() > limits.max_size {
+        let converted_members = classic.converted_members();
+        if converted_members.len() > limits.max_size {
             let why = "the group size exceeds the consumer group maximum size.";
             return Err(refused(id, why));
         }
         let mut records = Vec::new();
-        for migrant in &migrants {
+        for converted in &converted_members {
             records.extend(member_records(
                 id,
-                migrant,
+                converted,
                 classic.generation(),
                 group_context.topics,
             )?);
         }
-        records.push(ConsumerRecord::TargetEpoch(Some(TargetEpochValue {
-            epoch: classic.generation(),
-            timestamp_ms: 0,
-        })));
+        records.push(ConsumerRecord::target_epoch(classic.generation(), 0));
         let mut group = ConsumerGroup::new(Arc::clone(&classic.id));
         for record in &records {
             group.apply(record);
@@ -73,14 +70,10 @@ impl ConsumerGroup {
         }
         let names = group.index.topics.keys().map(String::as_str);
         let hash = group_context.hashes.of_group(group_context.topics, names);
-        let epoch = group.epoch_record(classic.generation(), hash);
+        let epoch = ConsumerRecord::group_epoch(classic.generation(), hash);
         group.apply(&epoch);
         records.push(epoch);
-        let gone = GroupRecord::Group {
-            group: id.to_owned(),
-            value: None,
-        };
-        let records = [vec![gone], group.named(records)].concat();
+        let records = [vec![classic.tombstone_record()], group.named(records)].concat();
         Ok((group, records))
     }
 
@@ -125,25 +118,27 @@ impl ConsumerGroup {
     /// conversion. Returns `None` if the members have no protocol in common.
     pub(crate) fn to_classic(
         &self,
-        (now_ms, topics): (i64, &dyn Topics),
+        context: &CommandContext<'_>,
         leaving: &BTreeSet<String>,
         joining: Option<&Downgrade>,
     ) -> Option<(Group, Vec<GroupRecord>)> {
         let replaced = joining.map(|downgrade| downgrade.replaced.as_str());
         let stays = |id: &str| !leaving.contains(id) && replaced != Some(id);
         let staying = self.members.values().filter(|member| stays(&member.id));
-        let mut migrants: Vec<Migrant> = staying.filter_map(Self::migrant).collect();
+        let mut converted_members: Vec<ConvertedMember> =
+            staying.filter_map(Self::converted).collect();
         if let Some(downgrade) = joining {
-            migrants.extend(Self::migrant(&downgrade.joining));
+            converted_members.extend(Self::converted(&downgrade.joining));
         }
-        let mut group = Group::of_migrants(&self.id, (now_ms, self.epoch), migrants)?;
+        let mut group =
+            Group::from_converted_members(&self.id, context.now_ms, self.epoch, converted_members)?;
         group.assign(|member_id, metadata| {
-            let target = self.handed_over(member_id, joining);
-            assignment(&target, metadata, topics)
+            let target = self.downgraded_assignment(member_id, joining);
+            assignment(&target, metadata, context.topics)
         });
         let mut tombstone_records = self.tombstone_records();
         if let Some(downgrade) = joining {
-            tombstone_records.splice(0..0, gone(&downgrade.joining.id));
+            tombstone_records.splice(0..0, member_tombstones(&downgrade.joining.id));
         }
         let mut records = self.named(tombstone_records);
         records.extend(group.snapshot());
@@ -157,7 +152,7 @@ impl ConsumerGroup {
     /// taken as their current assignment. A partition that a member owns outside its target could
     /// then get two owners. So when a rebalance follows, this function returns the partitions that
     /// the member owns.
-    fn handed_over(&self, member_id: &str, joining: Option<&Downgrade>) -> Target {
+    fn downgraded_assignment(&self, member_id: &str, joining: Option<&Downgrade>) -> Target {
         let takes_over = joining.filter(|downgrade| *downgrade.joining.id == *member_id);
         if joining.is_some_and(|downgrade| !downgrade.rebalance) {
             let key = takes_over.map_or(member_id, |downgrade| &downgrade.replaced);
@@ -166,13 +161,13 @@ impl ConsumerGroup {
         let member = takes_over.map(|downgrade| &downgrade.joining);
         member
             .or_else(|| self.members.get(member_id))
-            .map(Member::may_have)
+            .map(Member::all_partitions)
             .unwrap_or_default()
     }
 
-    fn migrant(member: &Member) -> Option<Migrant> {
+    fn converted(member: &Member) -> Option<ConvertedMember> {
         let classic = member.classic.as_ref()?;
-        Some(Migrant {
+        Some(ConvertedMember {
             member_id: member.id.to_string(),
             instance_id: member.instance_id.clone(),
             client: member.client.clone(),
@@ -193,15 +188,15 @@ fn assignment(target: &Target, metadata: &Bytes, topics: &dyn Topics) -> Bytes {
 /// Returns the consumer group records for a member of the classic group, with its last assignment.
 fn member_records(
     group: &str,
-    migrant: &Migrant,
+    converted: &ConvertedMember,
     generation: i32,
     topics: &dyn Topics,
 ) -> Result<[ConsumerRecord; 3], Refusal> {
     let malformed = || refused(group, "the embedded consumer protocol is malformed.");
-    let told = embedded::subscription(&migrant.metadata).ok_or_else(malformed)?;
+    let subscription = embedded::subscription(&converted.metadata).ok_or_else(malformed)?;
     let mut partitions = Named::new();
-    if !migrant.assignment.is_empty() {
-        let assigned = embedded::assigned(&migrant.assignment).ok_or_else(malformed)?;
+    if !converted.assignment.is_empty() {
+        let assigned = embedded::assigned(&converted.assignment).ok_or_else(malformed)?;
         if assigned.has_user_data {
             let why = "an unsupported custom assignor is in use. Please refer to the documentation \
                        or switch to a default assignor before re-attempting the upgrade.";
@@ -209,17 +204,17 @@ fn member_records(
         }
         partitions = assigned.partitions;
     }
-    let mut member = Member::new(&migrant.member_id);
+    let mut member = Member::new(&converted.member_id);
     member.epoch = generation;
     member.previous_epoch = generation;
-    member.instance_id.clone_from(&migrant.instance_id);
-    member.rack_id = told.rack_id;
-    member.rebalance_timeout_ms = migrant.rebalance_timeout_ms;
-    member.client.clone_from(&migrant.client);
-    member.names = told.topics.into_iter().collect();
+    member.instance_id.clone_from(&converted.instance_id);
+    member.rack_id = subscription.rack_id;
+    member.rebalance_timeout_ms = converted.rebalance_timeout_ms;
+    member.client.clone_from(&converted.client);
+    member.names = subscription.topics.into_iter().collect();
     member.classic = Some(ClassicValue {
-        session_timeout_ms: migrant.session_timeout_ms,
-        protocols: migrant.protocols.clone(),
+        session_timeout_ms: converted.session_timeout_ms,
+        protocols: converted.protocols.clone(),
     });
     let mut target = Target::new();
     for (name, partitions) in partitions
@@ -232,9 +227,6 @@ fn member_records(
             owned.extend(partitions.iter().map(|partition| (*partition, generation)));
         }
     }
-    let target = ConsumerRecord::Target {
-        member_id: migrant.member_id.clone(),
-        value: Some(of_target(&target)),
-    };
+    let target = target_record(&converted.member_id, &target);
     Ok([member.record(), target, member.current_record()])
 }

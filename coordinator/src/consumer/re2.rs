@@ -43,9 +43,10 @@ pub(super) fn translated(pattern: &str) -> Result<String, NotRe2> {
         let is_repetition = reader.item(next, was_repetition)?;
         was_repetition = is_repetition;
     }
-    match reader.groups.is_empty() {
-        true => Ok(reader.out),
-        false => Err(NotRe2("missing closing )")),
+    if reader.groups.is_empty() {
+        Ok(reader.out)
+    } else {
+        Err(NotRe2("missing closing )"))
     }
 }
 
@@ -180,7 +181,7 @@ impl<'p> Reader<'p> {
             (least, most) => least.is_some() && least <= count(most),
         };
         if !is_right {
-            return Err(NotRe2("invalid repeat count: up to 1000 are possible"));
+            return Err(NotRe2("invalid repeat count: the maximum is 1000"));
         }
         self.rest = rest;
         Ok(Some(format!("{{{inner}}}")))
@@ -206,7 +207,8 @@ impl<'p> Reader<'p> {
 
     /// Parses flags such as `i-ms:` or `i-ms)`. Returns true if they open a group.
     fn flags(&mut self) -> Result<bool, NotRe2> {
-        let (mut to, mut is_complete) = (true, true);
+        let mut to = true;
+        let mut is_complete = true;
         loop {
             match self.next() {
                 Some('i') => self.folds = to,
@@ -353,7 +355,7 @@ impl<'p> Reader<'p> {
             last = self.char_of_class()?;
         }
         if last < first {
-            return Err(NotRe2("a range that ends before it begins"));
+            return Err(NotRe2("a character range ends before it begins"));
         }
         Ok(Set::of_chars(first, last, self.folds))
     }

@@ -20,7 +20,7 @@ use crate::topics::Topics;
 pub(super) struct Goal<'a> {
     pub(super) epoch: i32,
     pub(super) target: &'a Target,
-    /// The partitions that the client reports as owned. `None`: unchanged.
+    /// The partitions that the client reports as owned, or `None` if it reports no change.
     pub(super) owned: Option<&'a [TopicPartitions]>,
     /// The subscription changed, so unsubscribed topics must be revoked even if the target did not
     /// change.

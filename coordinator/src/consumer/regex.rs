@@ -51,7 +51,7 @@ pub(super) fn compile(pattern: &str) -> Result<Pattern, Refusal> {
         Refusal::new(ErrorCode::INVALID_REGULAR_EXPRESSION, message)
     };
     if pattern.len() > PATTERN_MAX_BYTES {
-        return Err(refused(&"it is longer than 64 KiB"));
+        return Err(refused(&"the expression is longer than 64 KiB"));
     }
     let translated = translated(pattern).map_err(|error| refused(&error))?;
     let table = DFA::config()
@@ -66,7 +66,7 @@ pub(super) fn compile(pattern: &str) -> Result<Pattern, Refusal> {
         .syntax(syntax::Config::new().unicode(false).utf8(false))
         .build(&format!(r"(?:{translated})\z"))
         .map(Pattern)
-        .map_err(|_| refused(&"it is too large or too deeply nested"))
+        .map_err(|_| refused(&"the expression is too large or too deeply nested"))
 }
 
 /// Returns the sorted topics that each pattern matches. A pattern that does not compile, which can
@@ -154,7 +154,7 @@ impl ConsumerGroup {
             .index
             .topics
             .iter()
-            .filter(|(_, readers)| readers.members > 0);
+            .filter(|(_, subscribers)| subscribers.members > 0);
         let mut names: BTreeSet<&str> = named.map(|(name, _)| name.as_str()).collect();
         names.extend(found.values().flatten().map(String::as_str));
         let known = known
@@ -165,7 +165,8 @@ impl ConsumerGroup {
             .hashes
             .of_group(group_context.topics, names.into_iter());
         if changed || hash != self.metadata_hash {
-            records.push(self.epoch_record(self.epoch.saturating_add(1), hash));
+            let epoch = self.epoch.saturating_add(1);
+            records.push(ConsumerRecord::group_epoch(epoch, hash));
         }
         records
     }

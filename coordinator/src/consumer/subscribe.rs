@@ -100,7 +100,8 @@ impl<'g> Draft<'g> {
             .of_group(group_context.topics, names.into_iter());
         if bump || hash != self.group.metadata_hash {
             self.epoch = self.group.epoch.saturating_add(1);
-            self.records.push(self.group.epoch_record(self.epoch, hash));
+            self.records
+                .push(ConsumerRecord::group_epoch(self.epoch, hash));
         }
         if self.group.partition_metadata.is_some() {
             self.records.push(ConsumerRecord::PartitionMetadata(None));
@@ -118,11 +119,10 @@ impl<'g> Draft<'g> {
         let dropped = dropped
             .map(|value| value.topics.as_slice())
             .unwrap_or_default();
-        let counted = group.index.topics.iter().filter(|(name, readers)| {
-            let leaves = group.has_member(&self.base.id) || self.replaced.is_some();
-            let names = leaves && self.base.names.contains(*name);
-            readers.members > usize::from(names)
-                || readers.regexes > usize::from(dropped.binary_search(name).is_ok())
+        let counted = group.index.topics.iter().filter(|(name, subscribers)| {
+            let names = self.is_counted() && self.base.names.contains(*name);
+            subscribers.members > usize::from(names)
+                || subscribers.regexes > usize::from(dropped.binary_search(name).is_ok())
         });
         let mut names: BTreeSet<&str> = counted.map(|(name, _)| name.as_str()).collect();
         names.extend(self.member.names.iter().map(String::as_str));

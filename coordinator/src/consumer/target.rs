@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use super::assignment::{Target, of_target};
-use super::assignor::{Assignor, Reader, Subscription};
-use super::index::{less, more};
+use super::assignment::{Target, target_record};
+use super::assignor::{Assignor, Subscriber, Subscription};
+use super::index::{decrement, increment};
 use super::member::Member;
 use super::subscribe::Draft;
 use super::{ConsumerGroup, GroupContext};
-use crate::records::{ConsumerRecord, TargetEpochValue};
+use crate::records::ConsumerRecord;
 use crate::topics::Topics;
 
 impl ConsumerGroup {
@@ -47,10 +47,10 @@ impl Draft<'_> {
         }
         let mut asked = group.index.assignors.clone();
         if let Some(name) = self.base.assignor.as_deref().filter(|_| self.is_counted()) {
-            less(&mut asked, name);
+            decrement(&mut asked, name);
         }
         if let Some(name) = self.member.assignor.clone() {
-            more(&mut asked, name);
+            increment(&mut asked, name);
         }
         let assignor = Assignor::preferred(&asked, &group_context.limits.consumer);
         let targets = self.assign(assignor, group_context.topics);
@@ -62,17 +62,11 @@ impl Draft<'_> {
             // The target of a member that replaces another exists only in the pending records, not
             // yet in `group.targets`.
             if group.targets.get(&member_id) != Some(&target) {
-                self.records.push(ConsumerRecord::Target {
-                    member_id,
-                    value: Some(of_target(&target)),
-                });
+                self.records.push(target_record(&member_id, &target));
             }
         }
-        self.records
-            .push(ConsumerRecord::TargetEpoch(Some(TargetEpochValue {
-                epoch: self.epoch,
-                timestamp_ms: group_context.now_ms,
-            })));
+        let record = ConsumerRecord::target_epoch(self.epoch, group_context.now_ms);
+        self.records.push(record);
         (self.epoch, mine)
     }
 
@@ -87,9 +81,9 @@ impl Draft<'_> {
         let others = group.members.values().filter(|member| !leaves(&member.id));
         let mine = self.replaced.as_deref().unwrap_or(&self.member.id);
         let mut subscriptions = Subscriptions::default();
-        let mut readers: Vec<Reader<'_>> = others
+        let mut subscribers: Vec<Subscriber<'_>> = others
             .chain([&self.member])
-            .map(|member| Reader {
+            .map(|member| Subscriber {
                 id: &member.id,
                 instance_id: member.instance_id.as_deref(),
                 subscription: subscriptions.of(group, topics, member),
@@ -100,9 +94,11 @@ impl Draft<'_> {
                 }),
             })
             .collect();
-        readers.sort_by_key(|reader| reader.id);
-        let targets = assignor.assign(&readers, &subscriptions.all);
-        let ids = readers.iter().map(|reader| reader.id.to_owned());
+        subscribers.sort_by_key(|subscriber| subscriber.id);
+        let targets = assignor.assign(&subscribers, &subscriptions.all);
+        let ids = subscribers
+            .iter()
+            .map(|subscriber| subscriber.id.to_owned());
         ids.zip(targets).collect()
     }
 }

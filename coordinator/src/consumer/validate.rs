@@ -3,7 +3,7 @@
 use ottla_protocol::error::ErrorCode;
 
 use super::assignor::Assignor;
-use super::member::{AWAY_EPOCH, LEFT_EPOCH};
+use super::member::{LEFT_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::command::{ConsumerHeartbeat, Refusal};
 use crate::context::ConsumerLimits;
 
@@ -62,8 +62,10 @@ fn check_epoch(request: &ConsumerHeartbeat) -> Result<(), Refusal> {
                  (re-)joining.",
             ))
         }
-        AWAY_EPOCH if request.instance_id.is_none() => Err(invalid("InstanceId can't be null.")),
-        epoch if epoch < AWAY_EPOCH => Err(invalid("MemberEpoch is invalid.")),
+        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
+            Err(invalid("InstanceId can't be null."))
+        }
+        epoch if epoch < STATIC_LEAVE_EPOCH => Err(invalid("MemberEpoch is invalid.")),
         _ => Ok(()),
     }
 }

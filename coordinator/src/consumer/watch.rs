@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::ConsumerGroup;
 use super::member::MemberState;
+use crate::context::RemovalCause;
 use crate::timers::{Kind, Timers};
 
 /// The deadlines of one member. Postponing a deadline does not move its timer: the deadline is
@@ -32,11 +33,8 @@ impl Watch {
     }
 }
 
-/// The reasons for removing a member.
-pub(crate) const SESSION_EXPIRED: &str = "its session timed out";
+/// The reason for removing a member of the consumer protocol at the rebalance timeout.
 const UNREVOKED: &str = "it did not revoke its partitions within the rebalance timeout";
-const NOT_JOINED: &str = "it did not join again within the rebalance timeout";
-const NOT_SYNCED: &str = "it joined but did not sync within the rebalance timeout";
 
 /// The delay before a failed removal is retried.
 const RETRY_MS: i64 = 500;
@@ -95,7 +93,8 @@ impl ConsumerGroup {
         &mut self,
         timers: &mut Timers,
         member_id: &str,
-        (now_ms, timeout_ms): (i64, i32),
+        now_ms: i64,
+        timeout_ms: i32,
     ) {
         let Some((id, _)) = self.members.get_key_value(member_id) else {
             return;
@@ -126,7 +125,8 @@ impl ConsumerGroup {
     pub(crate) fn overdue(
         &mut self,
         timers: &mut Timers,
-        (at_ms, now_ms): (i64, i64),
+        at_ms: i64,
+        now_ms: i64,
         kind: &Kind,
     ) -> Option<(String, &'static str)> {
         let due = |deadline: Option<i64>| deadline.is_some_and(|deadline| deadline <= now_ms);
@@ -142,7 +142,7 @@ impl ConsumerGroup {
                     self.renew_session(timers, member_id, until_ms);
                     return None;
                 }
-                (member_id, SESSION_EXPIRED)
+                (member_id, RemovalCause::Session.reason())
             }
             Kind::MemberRebalance(member_id) => {
                 let (deadline, epoch) = self.watches.get(member_id.as_str())?.rebalance?;
@@ -153,11 +153,11 @@ impl ConsumerGroup {
             }
             Kind::MemberJoin(member_id) => {
                 let deadline = self.watches.get(member_id.as_str())?.join_ms;
-                due(deadline).then_some((member_id, NOT_JOINED))?
+                due(deadline).then_some((member_id, RemovalCause::Rebalance.reason()))?
             }
             Kind::MemberSync(member_id) => {
                 let deadline = self.watches.get(member_id.as_str())?.sync_ms;
-                due(deadline).then_some((member_id, NOT_SYNCED))?
+                due(deadline).then_some((member_id, RemovalCause::Sync.reason()))?
             }
             _ => return None,
         };
@@ -194,16 +194,14 @@ impl ConsumerGroup {
     pub(crate) fn finish_loading(
         &mut self,
         timers: &mut Timers,
-        (now_ms, session_timeout_ms): (i64, i32),
+        now_ms: i64,
+        session_timeout_ms: i32,
     ) {
         self.rebuild_index();
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
-            self.renew_session(
-                timers,
-                &id,
-                now_ms.saturating_add(i64::from(session_timeout_ms)),
-            );
+            let until_ms = now_ms.saturating_add(i64::from(session_timeout_ms));
+            self.renew_session(timers, &id, until_ms);
             self.watch_revocation(timers, &id, now_ms);
         }
     }

@@ -12,16 +12,15 @@ use crate::command::{
     ConsumerHeartbeat, ConsumerHeartbeatReply, DescribedConsumerGroup, LeaveGroup, LeftMember,
     Refusal,
 };
-use crate::consumer::{ConsumerGroup, GroupContext, check_heartbeat};
+use crate::consumer::{ConsumerGroup, GroupContext, STATIC_LEAVE_EPOCH, check_heartbeat};
 use crate::context::{
     CommandContext, ConsumerLimits, GroupEvent, GroupLimits, RebalanceCause, RemovalCause,
 };
+use crate::group::Group;
 use crate::records::{ConsumerRecord, GroupRecord};
 use crate::timers::Kind;
 use crate::topics::Topics;
 
-/// The epoch of a static member that leaves temporarily.
-const AWAY_EPOCH: i32 = -2;
 const SUBSCRIPTION_OR_TOPICS: &str = "changed its subscription, or the topics have changed";
 
 fn not_found(message: String) -> Refusal {
@@ -57,7 +56,7 @@ impl GroupCoordinator {
         // which has the configured limits.
         let timeout_ms = ConsumerLimits::default().session_timeout_ms;
         for group in self.consumers.values_mut() {
-            group.finish_loading(&mut self.timers, (now_ms, timeout_ms));
+            group.finish_loading(&mut self.timers, now_ms, timeout_ms);
             self.timers.add(now_ms, &group.id, Kind::Loaded);
         }
     }
@@ -83,9 +82,10 @@ impl GroupCoordinator {
         request: ConsumerHeartbeat,
     ) -> Result<ConsumerHeartbeatReply, Refusal> {
         let id: Arc<str> = Arc::from(request.group.as_str());
-        let member_id = match request.member_id.is_empty() {
-            true => TopicId((context.new_id)()).to_string(),
-            false => request.member_id.clone(),
+        let member_id = if request.member_id.is_empty() {
+            TopicId((context.new_id)()).to_string()
+        } else {
+            request.member_id.clone()
         };
         let mut group_context = GroupContext::of(context, &id, &mut self.hashes);
         let mut made = None;
@@ -106,10 +106,7 @@ impl GroupCoordinator {
                     }
                     other => (
                         ConsumerGroup::new(Arc::clone(&id)),
-                        other
-                            .map(|classic| classic.tombstone_record())
-                            .into_iter()
-                            .collect(),
+                        other.map(Group::tombstone_record).into_iter().collect(),
                     ),
                 };
                 records = conversion;
@@ -131,8 +128,8 @@ impl GroupCoordinator {
                 (_, true) => (RebalanceCause::SubscriptionChanged, SUBSCRIPTION_OR_TOPICS),
                 (_, false) => (RebalanceCause::TopicsChanged, SUBSCRIPTION_OR_TOPICS),
             };
-            let reason = format!("epoch {epoch}: {member_id} {why}");
-            record_rebalance(context, &id, cause, reason);
+            let reason = format!("{member_id} {why} (epoch {epoch})");
+            context.note_rebalance(&id, cause, &reason);
         }
         self.refresh_regexes(context, &id);
         Ok(plan.reply)
@@ -165,8 +162,8 @@ impl GroupCoordinator {
             group.refreshed(context.now_ms, version);
         }
         if let Some(epoch) = bumped {
-            let reason = format!("epoch {epoch}: its regular expressions match other topics");
-            record_rebalance(context, id, RebalanceCause::TopicsChanged, reason);
+            let reason = format!("the regex subscriptions match different topics (epoch {epoch})");
+            context.note_rebalance(id, RebalanceCause::TopicsChanged, &reason);
         }
     }
 
@@ -177,25 +174,21 @@ impl GroupCoordinator {
     ) -> Result<ConsumerHeartbeatReply, Refusal> {
         let id: Arc<str> = Arc::from(request.group.as_str());
         let Some(group) = self.consumers.get(&id) else {
-            return Err(match self.knows(&id) {
-                true => not_found(format!("Group {id} is not a consumer group.")),
-                false => super::group_not_found(&id),
+            return Err(if self.knows(&id) {
+                not_found(format!("Group {id} is not a consumer group."))
+            } else {
+                super::group_not_found(&id)
             });
         };
         let member_id = group.leaving(request)?.to_owned();
-        if request.member_epoch == AWAY_EPOCH && request.instance_id.is_some() {
-            let records = group.named(group.plan_away(&member_id));
+        if request.member_epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_some() {
+            let records = group.named(group.plan_temporary_leave(&member_id));
             self.write(context, &records).map_err(not_written)?;
         } else {
             let leaving = BTreeSet::from([member_id.clone()]);
             let reason = format!("{member_id} leaves");
-            self.fence(
-                context,
-                &id,
-                &leaving,
-                (RebalanceCause::MemberLeft, &reason),
-            )
-            .map_err(not_written)?;
+            self.fence(context, &id, &leaving, RebalanceCause::MemberLeft, &reason)
+                .map_err(not_written)?;
         }
         Ok(ConsumerHeartbeatReply {
             error: ErrorCode::NONE,
@@ -214,22 +207,22 @@ impl GroupCoordinator {
         context: &mut CommandContext<'_>,
         id: &Arc<str>,
         leaving: &BTreeSet<String>,
-        (cause, reason): (RebalanceCause, &str),
+        cause: RebalanceCause,
+        reason: &str,
     ) -> Result<(), ErrorCode> {
         let Some(group) = self.consumers.get(id).filter(|_| !leaving.is_empty()) else {
             return Ok(());
         };
         if group.downgrades_without(context.limits, leaving)
-            && let Some(converted) =
-                group.to_classic((context.now_ms, context.topics), leaving, None)
+            && let Some((classic, records)) = group.to_classic(context, leaving, None)
         {
-            let reason = format!("it is a classic group again: {reason}");
-            return self.become_classic(context, id, converted, Some((cause, &reason)));
+            let reason = format!("downgraded to a classic group: {reason}");
+            return self.become_classic(context, id, classic, &records, Some((cause, &reason)));
         }
         let mut group_context = GroupContext::of(context, id, &mut self.hashes);
         let records = group.named(group.plan_fence(&mut group_context, leaving));
         self.write(context, &records)?;
-        record_rebalance(context, id, cause, reason.to_owned());
+        context.note_rebalance(id, cause, reason);
         Ok(())
     }
 
@@ -247,12 +240,7 @@ impl GroupCoordinator {
         let (left, leaving) = group.leaving_classic(request.members);
         let who: Vec<&str> = leaving.iter().map(String::as_str).collect();
         let reason = format!("{} leaves", who.join(", "));
-        self.fence(
-            context,
-            &id,
-            &leaving,
-            (RebalanceCause::MemberLeft, &reason),
-        )?;
+        self.fence(context, &id, &leaving, RebalanceCause::MemberLeft, &reason)?;
         Ok(left)
     }
 
@@ -268,10 +256,10 @@ impl GroupCoordinator {
             return;
         };
         if kind == Kind::Loaded {
-            return group.finish_loading(&mut self.timers, (context.now_ms, timeout_ms));
+            return group.finish_loading(&mut self.timers, context.now_ms, timeout_ms);
         }
-        let times = (at_ms, context.now_ms);
-        let Some((member_id, reason)) = group.overdue(&mut self.timers, times, &kind) else {
+        let overdue = group.overdue(&mut self.timers, at_ms, context.now_ms, &kind);
+        let Some((member_id, reason)) = overdue else {
             return;
         };
         let leaving = BTreeSet::from([member_id.clone()]);
@@ -281,8 +269,8 @@ impl GroupCoordinator {
             Kind::MemberSync(_) => RemovalCause::Sync,
             _ => RemovalCause::Rebalance,
         };
-        let because = (RebalanceCause::MemberRemoved, why.as_str());
-        if self.fence(context, id, &leaving, because).is_err() {
+        let fenced = self.fence(context, id, &leaving, RebalanceCause::MemberRemoved, &why);
+        if fenced.is_err() {
             if let Some(group) = self.consumers.get_mut(id) {
                 group.try_again(&mut self.timers, context.now_ms, kind);
             }
@@ -320,17 +308,4 @@ impl GroupCoordinator {
             .map(|group| group.named(group.tombstone_records()))
             .unwrap_or_default()
     }
-}
-
-fn record_rebalance(
-    context: &mut CommandContext<'_>,
-    group: &str,
-    cause: RebalanceCause,
-    reason: String,
-) {
-    context.events.push(GroupEvent::RebalanceStarted {
-        group: group.to_owned(),
-        cause,
-        reason,
-    });
 }

@@ -9,7 +9,7 @@ use ottla_protocol::types::TopicId;
 use super::GroupCoordinator;
 use crate::command::{JoinGroup, JoinReply};
 use crate::consumer::GroupContext;
-use crate::context::{Answer, CommandContext, GroupEvent, RebalanceCause, Token};
+use crate::context::{CommandContext, GroupEvent, RebalanceCause};
 use crate::group::{ClassicContext, Group};
 use crate::records::GroupRecord;
 
@@ -28,10 +28,7 @@ impl GroupCoordinator {
         context.writer.append(records)?;
         if let Some(mut classic) = self.groups.remove(id) {
             let had_members = !classic.is_empty();
-            classic.abandon(&mut ClassicContext {
-                context,
-                timers: &mut self.timers,
-            });
+            classic.abandon(&mut ClassicContext::new(context, &mut self.timers));
             if had_members {
                 context.events.push(GroupEvent::Converted {
                     group: id.to_string(),
@@ -54,36 +51,24 @@ impl GroupCoordinator {
         &mut self,
         context: &mut CommandContext<'_>,
         id: &Arc<str>,
-        (mut group, records): (Group, Vec<GroupRecord>),
+        mut group: Group,
+        records: &[GroupRecord],
         rebalance: Option<(RebalanceCause, &str)>,
     ) -> Result<(), ErrorCode> {
-        self.write(context, &records)?;
+        self.write(context, records)?;
         context.events.push(GroupEvent::Converted {
             group: id.to_string(),
             to: "classic",
         });
         group.finish_loading(context.now_ms, &mut self.timers);
         if let Some((cause, reason)) = rebalance {
-            let mut at = ClassicContext {
-                context,
-                timers: &mut self.timers,
-            };
-            group.force_rebalance(&mut at, cause, reason);
+            let mut at = ClassicContext::new(context, &mut self.timers);
+            group.rebalance(&mut at, cause, reason);
         }
         // Replace the group that was built from the record, which stores only one protocol per
         // member.
         self.groups.insert(Arc::clone(id), group);
         Ok(())
-    }
-
-    /// Deletes an empty consumer group so that a classic group can take its id.
-    pub(super) fn delete_empty_consumer_group(
-        &mut self,
-        context: &mut CommandContext<'_>,
-        group: &str,
-    ) -> Result<(), ErrorCode> {
-        let records = self.consumer_tombstones(group);
-        self.write(context, &records)
     }
 
     /// Handles JoinGroup for a consumer group that has members.
@@ -92,9 +77,10 @@ impl GroupCoordinator {
         context: &mut CommandContext<'_>,
         request: &JoinGroup,
     ) -> JoinReply {
-        let member_id = match request.member_id.is_empty() {
-            true => TopicId((context.new_id)()).to_string(),
-            false => request.member_id.clone(),
+        let member_id = if request.member_id.is_empty() {
+            TopicId((context.new_id)()).to_string()
+        } else {
+            request.member_id.clone()
         };
         match self.try_join_consumer(context, request, &member_id) {
             Ok(reply) => reply,
@@ -121,17 +107,16 @@ impl GroupCoordinator {
         let mut records = group.named(plan.records.clone());
         let leaving = BTreeSet::new();
         let converted = plan.downgrade.as_ref().and_then(|downgrade| {
-            let now = (context.now_ms, context.topics);
-            let (classic, gone) = group.to_classic(now, &leaving, Some(downgrade))?;
+            let (classic, gone) = group.to_classic(context, &leaving, Some(downgrade))?;
             Some((classic, gone, downgrade.rebalance))
         });
         if let Some((classic, gone, rebalance)) = converted {
             records.extend(gone);
             let reason = rebalance.then_some((
                 RebalanceCause::SubscriptionChanged,
-                "it is a classic group again, with other topics",
+                "downgraded to a classic group with changed subscriptions",
             ));
-            self.become_classic(context, &id, (classic, records), reason)?;
+            self.become_classic(context, &id, classic, &records, reason)?;
             return Ok(plan.reply);
         }
         self.write(context, &records)?;
@@ -139,22 +124,9 @@ impl GroupCoordinator {
             group.finish_join(&mut self.timers, &plan, context.now_ms);
         }
         if let Some(epoch) = plan.bumped {
-            context.events.push(GroupEvent::RebalanceStarted {
-                group: id.to_string(),
-                cause: RebalanceCause::MemberJoined,
-                reason: format!("epoch {epoch}: {member_id} joins with the classic protocol"),
-            });
+            let reason = format!("{member_id} joins with the classic protocol (epoch {epoch})");
+            context.note_rebalance(&id, RebalanceCause::MemberJoined, &reason);
         }
         Ok(plan.reply)
-    }
-
-    pub(super) fn answer_join_consumer(
-        &mut self,
-        context: &mut CommandContext<'_>,
-        token: Token,
-        request: &JoinGroup,
-    ) {
-        let reply = self.join_consumer(context, request);
-        context.answer(token, Answer::Join(reply));
     }
 }

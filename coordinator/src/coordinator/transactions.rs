@@ -20,16 +20,17 @@ impl GroupCoordinator {
         request: CommitOffsets,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         // Some clients send only the group id. Their transaction is what entitles them to commit.
-        let allowed = match request.member.is_anonymous() && !request.group.is_empty() {
-            true => vec![ErrorCode::NONE; request.offsets.len()],
-            false => match self.check_commit(context, &request) {
+        let allowed = if request.member.is_anonymous() && !request.group.is_empty() {
+            vec![ErrorCode::NONE; request.offsets.len()]
+        } else {
+            match self.check_commit(context, &request) {
                 // Records consumed before the rebalance are part of the transaction, so the commit
                 // is accepted.
                 Err(ErrorCode::REBALANCE_IN_PROGRESS) => {
                     vec![ErrorCode::NONE; request.offsets.len()]
                 }
                 checked => checked?,
-            },
+            }
         };
         self.write_allowed(context, request, &allowed, |machine, context, records| {
             if records.is_empty() {
@@ -52,8 +53,8 @@ impl GroupCoordinator {
             value: Some(value),
         } = record
         {
-            let key = (topic.as_str(), *partition);
-            self.pending.put(producer, group, key, value.clone());
+            self.pending
+                .put(producer, group, topic, *partition, value.clone());
         }
     }
 
@@ -61,8 +62,7 @@ impl GroupCoordinator {
     pub fn replay_end(&mut self, producer: ProducerId, committed: bool) {
         let taken = self.pending.take(producer, committed).into_iter();
         for (group, (topic, partition), value) in taken.filter(|_| committed) {
-            let key = (topic.as_str(), partition);
-            self.offsets.apply(&group, key, Some(&value));
+            self.offsets.apply(&group, &topic, partition, Some(&value));
         }
     }
 

@@ -3,7 +3,7 @@
 use ottla_protocol::error::ErrorCode;
 
 use super::{ClassicContext, Group, Member, State};
-use crate::command::{JoinGroup, JoinReply};
+use crate::command::JoinGroup;
 use crate::context::{Answer, RebalanceCause, Token};
 use crate::coordinator::PREFIX_MAX_BYTES;
 use crate::timers::Kind;
@@ -28,8 +28,7 @@ impl Group {
             None
         };
         if let Some(error) = refused {
-            let reply = JoinReply::error(error, request.member_id);
-            return at.context.answer(token, Answer::Join(reply));
+            return at.context.fail_join(token, error, &request.member_id);
         }
         if request.member_id.is_empty() {
             self.join_new(at, token, &request);
@@ -77,8 +76,8 @@ impl Group {
         self.pending.insert(member_id.clone(), lapses_ms);
         at.timers
             .add(lapses_ms, &self.id, Kind::Pending(member_id.clone()));
-        let reply = JoinReply::error(ErrorCode::MEMBER_ID_REQUIRED, member_id);
-        at.context.answer(token, Answer::Join(reply));
+        at.context
+            .fail_join(token, ErrorCode::MEMBER_ID_REQUIRED, &member_id);
     }
 
     fn join_known(&mut self, at: &mut ClassicContext<'_, '_>, token: Token, request: &JoinGroup) {
@@ -88,8 +87,7 @@ impl Group {
             return self.add(at, token, request, member_id.clone());
         }
         if let Err(error) = self.check_member(member_id, request.instance_id.as_deref()) {
-            let reply = JoinReply::error(error, member_id.clone());
-            return at.context.answer(token, Answer::Join(reply));
+            return at.context.fail_join(token, error, member_id);
         }
         let member = &self.members[member_id];
         let unchanged = member.protocols == request.protocols;
@@ -102,7 +100,7 @@ impl Group {
             }
             State::Stable if leads => {
                 self.update(at, token, request);
-                let reason = format!("the leader {member_id} joins again (its reason: {why})");
+                let reason = format!("the leader {member_id} joins again (client reason: {why})");
                 self.rebalance(at, RebalanceCause::LeaderRejoined, &reason);
             }
             State::Completing | State::Stable if unchanged => {
@@ -111,12 +109,12 @@ impl Group {
             }
             State::Completing | State::Stable => {
                 self.update(at, token, request);
-                let reason = format!("{member_id} changed its subscription (its reason: {why})");
+                let reason = format!("{member_id} changed its subscription (client reason: {why})");
                 self.rebalance(at, RebalanceCause::SubscriptionChanged, &reason);
             }
             State::Empty => {
-                let reply = JoinReply::error(ErrorCode::UNKNOWN_MEMBER_ID, member_id.clone());
-                at.context.answer(token, Answer::Join(reply));
+                at.context
+                    .fail_join(token, ErrorCode::UNKNOWN_MEMBER_ID, member_id);
             }
         }
     }
@@ -139,7 +137,7 @@ impl Group {
         // phase yet.
         self.note_new_member();
         let why = request.reason.as_deref().unwrap_or("not given");
-        let reason = format!("{member_id} joins (its reason: {why})");
+        let reason = format!("{member_id} joins (client reason: {why})");
         self.rebalance(at, RebalanceCause::MemberJoined, &reason);
     }
 
@@ -163,8 +161,7 @@ impl Group {
             // The member has abandoned its earlier request, so fail that request.
             Some(given_up) => {
                 let error = ErrorCode::REBALANCE_IN_PROGRESS;
-                let reply = JoinReply::error(error, member.id.clone());
-                at.context.answer(given_up, Answer::Join(reply));
+                at.context.fail_join(given_up, error, &member.id);
             }
         }
         self.members.insert(member.id.clone(), member);

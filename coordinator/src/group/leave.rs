@@ -4,8 +4,8 @@
 use ottla_protocol::error::ErrorCode;
 
 use super::{ClassicContext, Group};
-use crate::command::{JoinReply, LeavingMember, LeftMember, SyncReply};
-use crate::context::{Answer, GroupEvent, RebalanceCause, RemovalCause};
+use crate::command::{LeavingMember, LeftMember};
+use crate::context::{GroupEvent, RebalanceCause, RemovalCause};
 
 impl Group {
     /// Handles LeaveGroup. Returns a result for each member, and starts a single rebalance for all
@@ -22,20 +22,16 @@ impl Group {
                 Ok(()) => {
                     let why = member.reason.as_deref().unwrap_or("not given");
                     let who = member.instance_id.as_ref().unwrap_or(&member.member_id);
-                    gone.push(format!("{who} leaves (its reason: {why})"));
+                    gone.push(format!("{who} leaves (client reason: {why})"));
                     ErrorCode::NONE
                 }
                 Err(error) => error,
             };
-            LeftMember {
-                member_id: member.member_id,
-                instance_id: member.instance_id,
-                error,
-            }
+            member.into_result(error)
         });
         let left: Vec<LeftMember> = left.collect();
         if self.members.len() < members_before {
-            self.changed_by_leaving(at, RebalanceCause::MemberLeft, &gone.join(", "));
+            self.rebalance_after_leave(at, RebalanceCause::MemberLeft, &gone.join(", "));
         } else {
             // At most pending member ids were removed, which needs no rebalance.
             self.end_join_phase_if_complete(at);
@@ -65,7 +61,7 @@ impl Group {
     }
 
     /// Starts a rebalance after members have left, unless the group is Empty.
-    fn changed_by_leaving(
+    fn rebalance_after_leave(
         &mut self,
         at: &mut ClassicContext<'_, '_>,
         cause: RebalanceCause,
@@ -78,7 +74,7 @@ impl Group {
 
     /// Removes a member, and fails its waiting JoinGroup or SyncGroup request.
     pub(super) fn remove(&mut self, at: &mut ClassicContext<'_, '_>, member_id: &str) {
-        let Some(member) = self.members.remove(member_id) else {
+        let Some(mut member) = self.members.remove(member_id) else {
             return;
         };
         self.count_protocols(&member.protocols, false);
@@ -90,16 +86,24 @@ impl Group {
             let first = self.members.values().min_by_key(|member| member.arrival);
             self.leader = first.map(|member| member.id.clone());
         }
-        let error = ErrorCode::UNKNOWN_MEMBER_ID;
-        if let Some(token) = member.awaiting_join {
-            self.waiting_joins -= 1;
-            let reply = JoinReply::error(error, member_id);
-            at.context.answer(token, Answer::Join(reply));
-        }
-        if let Some(token) = member.awaiting_sync {
-            at.context
-                .answer(token, Answer::Sync(SyncReply::error(error)));
-        }
+        self.waiting_joins -= usize::from(member.awaiting_join.is_some());
+        member.fail_waiting(at.context, ErrorCode::UNKNOWN_MEMBER_ID);
+    }
+
+    /// Removes a member that has missed a deadline, and reports the removal as an event.
+    pub(super) fn expire_member(
+        &mut self,
+        at: &mut ClassicContext<'_, '_>,
+        member_id: &str,
+        cause: RemovalCause,
+    ) {
+        self.remove(at, member_id);
+        at.context.events.push(GroupEvent::MemberExpired {
+            group: self.id.to_string(),
+            member: member_id.to_owned(),
+            cause,
+            reason: cause.reason(),
+        });
     }
 
     pub(crate) fn session_timer_fired(
@@ -108,23 +112,16 @@ impl Group {
         at_ms: i64,
         member_id: &str,
     ) {
-        let times = (at_ms, at.now_ms());
         let lost = self
             .members
             .get_mut(member_id)
-            .is_some_and(|member| member.is_lost(&self.id, times, at.timers));
+            .is_some_and(|member| member.is_lost(&self.id, at_ms, at.now_ms(), at.timers));
         if !lost {
             return;
         }
-        self.remove(at, member_id);
-        at.context.events.push(GroupEvent::MemberExpired {
-            group: self.id.to_string(),
-            member: member_id.to_owned(),
-            cause: RemovalCause::Session,
-            reason: "its session timed out",
-        });
+        self.expire_member(at, member_id, RemovalCause::Session);
         let reason = format!("{member_id} was removed because its session timed out");
-        self.changed_by_leaving(at, RebalanceCause::MemberRemoved, &reason);
+        self.rebalance_after_leave(at, RebalanceCause::MemberRemoved, &reason);
     }
 
     pub(crate) fn pending_timer_fired(&mut self, at: &mut ClassicContext<'_, '_>, member_id: &str) {

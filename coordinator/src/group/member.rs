@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_protocol::error::ErrorCode;
 
 use crate::command::{Client, JoinGroup};
-use crate::context::Token;
+use crate::context::{CommandContext, Token};
 use crate::records::MemberValue;
 use crate::timers::{Kind, Timers};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Member {
     pub(crate) id: String,
     pub(crate) instance_id: Option<String>,
@@ -26,9 +27,9 @@ pub(crate) struct Member {
     pub(super) is_new: bool,
     pub(super) arrival: u64,
     /// When the member's session expires unless it is renewed.
-    deadline_ms: i64,
+    pub(super) deadline_ms: i64,
     /// When the timer that checks `deadline_ms` fires.
-    armed_ms: Option<i64>,
+    pub(super) armed_ms: Option<i64>,
 }
 
 impl Member {
@@ -40,13 +41,9 @@ impl Member {
             rebalance_timeout_ms: request.rebalance_timeout_ms,
             session_timeout_ms: request.session_timeout_ms,
             protocols: request.protocols.clone(),
-            assignment: Bytes::new(),
             awaiting_join: Some(token),
-            awaiting_sync: None,
             is_new: true,
-            arrival: 0,
-            deadline_ms: 0,
-            armed_ms: None,
+            ..Member::default()
         }
     }
 
@@ -62,12 +59,7 @@ impl Member {
             session_timeout_ms: value.session_timeout_ms,
             protocols: vec![(protocol, value.subscription.clone())],
             assignment: value.assignment.clone(),
-            awaiting_join: None,
-            awaiting_sync: None,
-            is_new: false,
-            arrival: 0,
-            deadline_ms: 0,
-            armed_ms: None,
+            ..Member::default()
         }
     }
 
@@ -108,7 +100,8 @@ impl Member {
     pub(super) fn is_lost(
         &mut self,
         group: &Arc<str>,
-        (at_ms, now_ms): (i64, i64),
+        at_ms: i64,
+        now_ms: i64,
         timers: &mut Timers,
     ) -> bool {
         if self.armed_ms != Some(at_ms) {
@@ -131,6 +124,16 @@ impl Member {
     pub(super) fn is_watched(&self) -> bool {
         let waits = self.awaiting_join.is_some() || self.awaiting_sync.is_some();
         self.armed_ms.is_some() || (waits && !self.is_new)
+    }
+
+    /// Fails the member's waiting JoinGroup and SyncGroup requests with `error`.
+    pub(super) fn fail_waiting(&mut self, context: &mut CommandContext<'_>, error: ErrorCode) {
+        if let Some(token) = self.awaiting_join.take() {
+            context.fail_join(token, error, &self.id);
+        }
+        if let Some(token) = self.awaiting_sync.take() {
+            context.fail_sync(token, error);
+        }
     }
 
     /// Changes the id of a static member that rejoined with a new member id.

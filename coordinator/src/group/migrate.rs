@@ -6,11 +6,10 @@ use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 
 use super::{CONSUMER, ClassicContext, Group, Member, State};
-use crate::command::{Client, JoinGroup, JoinReply, SyncReply};
-use crate::context::{Answer, RebalanceCause, Token};
+use crate::command::Client;
 
 /// A classic member that is transferred between the two group types.
-pub(crate) struct Migrant {
+pub(crate) struct ConvertedMember {
     pub(crate) member_id: String,
     pub(crate) instance_id: Option<String>,
     pub(crate) client: Client,
@@ -27,11 +26,11 @@ impl Group {
         self.generation
     }
 
-    pub(crate) fn migrants(&self) -> Vec<Migrant> {
+    pub(crate) fn converted_members(&self) -> Vec<ConvertedMember> {
         // No protocol is selected before the first generation.
         let chosen = self.protocol.clone().or_else(|| self.choose_protocol());
         let protocol = chosen.unwrap_or_default();
-        let members = self.in_order().into_iter().map(|member| Migrant {
+        let members = self.in_order().into_iter().map(|member| ConvertedMember {
             member_id: member.id.clone(),
             instance_id: member.instance_id.clone(),
             client: member.client.clone(),
@@ -47,46 +46,31 @@ impl Group {
     /// Fails all waiting requests with REBALANCE_IN_PROGRESS, so that the members rejoin the
     /// converted group.
     pub(crate) fn abandon(&mut self, at: &mut ClassicContext<'_, '_>) {
-        let error = ErrorCode::REBALANCE_IN_PROGRESS;
         for member in self.members.values_mut() {
-            if let Some(token) = member.awaiting_join.take() {
-                let reply = JoinReply::error(error, member.id.clone());
-                at.context.answer(token, Answer::Join(reply));
-            }
-            if let Some(token) = member.awaiting_sync.take() {
-                at.context
-                    .answer(token, Answer::Sync(SyncReply::error(error)));
-            }
+            member.fail_waiting(at.context, ErrorCode::REBALANCE_IN_PROGRESS);
         }
     }
 
     /// Builds a Stable group from these members. Returns `None` if they have no protocol in common.
-    pub(crate) fn of_migrants(
+    pub(crate) fn from_converted_members(
         id: &Arc<str>,
-        (now_ms, generation): (i64, i32),
-        migrants: Vec<Migrant>,
+        now_ms: i64,
+        generation: i32,
+        converted_members: Vec<ConvertedMember>,
     ) -> Option<Group> {
         let mut group = Group::new(Arc::clone(id), now_ms);
         group.generation = generation;
         group.protocol_type = Some(CONSUMER.to_owned());
-        for migrant in migrants {
-            let request = JoinGroup {
-                group: id.to_string(),
-                member_id: migrant.member_id.clone(),
-                instance_id: migrant.instance_id,
-                client: migrant.client,
-                protocol_type: CONSUMER.to_owned(),
-                protocols: migrant.protocols,
-                session_timeout_ms: migrant.session_timeout_ms,
-                rebalance_timeout_ms: migrant.rebalance_timeout_ms,
-                requires_known_member_id: false,
-                supports_skipping_assignment: false,
-                reason: None,
-            };
-            let mut member = Member::join(migrant.member_id, &request, Token(0));
-            member.awaiting_join = None;
-            member.is_new = false;
-            group.insert(member);
+        for member in converted_members {
+            group.insert(Member {
+                id: member.member_id,
+                instance_id: member.instance_id,
+                client: member.client,
+                rebalance_timeout_ms: member.rebalance_timeout_ms,
+                session_timeout_ms: member.session_timeout_ms,
+                protocols: member.protocols,
+                ..Member::default()
+            });
         }
         group.protocol = Some(group.choose_protocol()?);
         group.state = State::Stable;
@@ -103,15 +87,5 @@ impl Group {
             member.assignment = assignment(&member.id, &member.metadata(&protocol));
         }
         self.durable = Some(self.value(self.state_since_ms, &std::collections::BTreeMap::new()));
-    }
-
-    /// Starts a rebalance: all members must rejoin.
-    pub(crate) fn force_rebalance(
-        &mut self,
-        at: &mut ClassicContext<'_, '_>,
-        cause: RebalanceCause,
-        reason: &str,
-    ) {
-        self.rebalance(at, cause, reason);
     }
 }

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use ottla_protocol::error::ErrorCode;
 
 use super::{ClassicContext, Group, Initial, JoinPhase, State};
-use crate::command::{JoinReply, JoinedMember, SyncReply};
+use crate::command::{JoinReply, JoinedMember};
 use crate::context::{Answer, GroupEvent, RebalanceCause, RemovalCause};
 use crate::timers::Kind;
 
 /// The minimum wait for absent static members. Clients choose the rebalance timeout and may choose
 /// 0, which must not cause a busy loop when all members are absent.
-const AWAY_WAIT_MIN_MS: i64 = 1_000;
+const ABSENT_WAIT_MIN_MS: i64 = 1_000;
 
 impl Group {
     /// Starts a rebalance after a change to the group. If the join phase is already running, checks
     /// whether the change completes it.
-    pub(super) fn rebalance(
+    pub(crate) fn rebalance(
         &mut self,
         at: &mut ClassicContext<'_, '_>,
         cause: RebalanceCause,
@@ -38,11 +38,7 @@ impl Group {
         if self.state == State::Completing {
             self.refuse_waiting_syncs(at, ErrorCode::REBALANCE_IN_PROGRESS);
         }
-        at.context.events.push(GroupEvent::RebalanceStarted {
-            group: self.id.to_string(),
-            cause,
-            reason: reason.to_owned(),
-        });
+        at.context.note_rebalance(&self.id, cause, reason);
         self.sync_deadline_ms = None;
         self.pending_sync.clear();
         let timeout_ms = self.rebalance_timeout_ms();
@@ -80,7 +76,7 @@ impl Group {
         i64::from(timeouts.max().unwrap_or(0).max(0))
     }
 
-    /// A new member extends the initial delay.
+    /// Notes that a member has joined during the initial rebalance delay, which extends the delay.
     pub(super) fn note_new_member(&mut self) {
         if let Some(JoinPhase {
             initial: Some(initial),
@@ -130,7 +126,7 @@ impl Group {
         self.remove_absent(at);
         if !self.members.is_empty() && !self.ensure_joined_leader() {
             // Only absent static members remain, so keep waiting for them.
-            let wait_ms = self.rebalance_timeout_ms().max(AWAY_WAIT_MIN_MS);
+            let wait_ms = self.rebalance_timeout_ms().max(ABSENT_WAIT_MIN_MS);
             self.wait_for_joins(at, wait_ms, None);
             return;
         }
@@ -156,13 +152,7 @@ impl Group {
             .map(|member| member.id.clone())
             .collect();
         for member_id in absent {
-            self.remove(at, &member_id);
-            at.context.events.push(GroupEvent::MemberExpired {
-                group: self.id.to_string(),
-                member: member_id,
-                cause: RemovalCause::Rebalance,
-                reason: "it did not join again within the rebalance timeout",
-            });
+            self.expire_member(at, &member_id, RemovalCause::Rebalance);
         }
     }
 
@@ -257,8 +247,7 @@ impl Group {
             if let Some(token) = member.awaiting_sync.take() {
                 let deadline_ms = now_ms + i64::from(member.session_timeout_ms);
                 member.arm(&self.id, deadline_ms, at.timers);
-                at.context
-                    .answer(token, Answer::Sync(SyncReply::error(error)));
+                at.context.fail_sync(token, error);
             }
         }
     }

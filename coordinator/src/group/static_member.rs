@@ -8,7 +8,7 @@ use ottla_protocol::error::ErrorCode;
 
 use super::subscription::topics_of_all;
 use super::{ClassicContext, Group, State};
-use crate::command::{Client, JoinGroup, JoinReply, SyncReply};
+use crate::command::{Client, JoinGroup};
 use crate::context::{Answer, RebalanceCause, Token};
 
 /// The member properties that a JoinGroup request sets.
@@ -30,15 +30,6 @@ impl JoinProperties {
     }
 }
 
-/// A static member that has replaced its old member id.
-struct Resumed<'a> {
-    old_id: &'a str,
-    new_id: &'a str,
-    /// The member is the group leader.
-    led: bool,
-    before: JoinProperties,
-}
-
 impl Group {
     pub(super) fn replace_static(
         &mut self,
@@ -48,18 +39,11 @@ impl Group {
         old_id: &str,
         new_id: String,
     ) {
-        let led = self.leader.as_deref() == Some(old_id);
         self.fence(at, old_id);
         self.rename(old_id, &new_id);
         let before = self.swap_properties(&new_id, JoinProperties::of(request));
         if self.state == State::Stable && self.can_skip_rebalance(&new_id, &before) {
-            let resumed = Resumed {
-                old_id,
-                new_id: &new_id,
-                led,
-                before,
-            };
-            return self.resume_static(at, token, request, resumed);
+            return self.resume_static(at, token, request, old_id, &new_id, before);
         }
         let request = JoinGroup {
             member_id: new_id.clone(),
@@ -86,7 +70,8 @@ impl Group {
             let found = of.iter().find(|(name, _)| name == protocol);
             found.map(|(_, metadata)| metadata.clone())
         };
-        let (was, is) = (metadata(&before.protocols), metadata(&member.protocols));
+        let was = metadata(&before.protocols);
+        let is = metadata(&member.protocols);
         let topics = |metadata: &Option<Bytes>| {
             let consumes = self.protocol_type.as_deref() == Some(super::CONSUMER);
             topics_of_all(metadata.clone().filter(|_| consumes).into_iter())
@@ -121,16 +106,8 @@ impl Group {
         let Some(member) = self.members.get_mut(old_id) else {
             return;
         };
-        let error = ErrorCode::FENCED_INSTANCE_ID;
-        if let Some(token) = member.awaiting_join.take() {
-            self.waiting_joins -= 1;
-            let reply = JoinReply::error(error, old_id);
-            at.context.answer(token, Answer::Join(reply));
-        }
-        if let Some(token) = member.awaiting_sync.take() {
-            at.context
-                .answer(token, Answer::Sync(SyncReply::error(error)));
-        }
+        self.waiting_joins -= usize::from(member.awaiting_join.is_some());
+        member.fail_waiting(at.context, ErrorCode::FENCED_INSTANCE_ID);
     }
 
     fn rename(&mut self, old_id: &str, new_id: &str) {
@@ -158,28 +135,24 @@ impl Group {
         at: &mut ClassicContext<'_, '_>,
         token: Token,
         request: &JoinGroup,
-        resumed: Resumed<'_>,
+        old_id: &str,
+        new_id: &str,
+        before: JoinProperties,
     ) {
-        let Resumed {
-            old_id,
-            new_id,
-            led,
-            before,
-        } = resumed;
         if let Err(error) = self.append(at.context.writer, at.context.now_ms, &BTreeMap::new()) {
             self.swap_properties(new_id, before);
             self.rename(new_id, old_id);
             self.renew_session(at, old_id);
-            let reply = JoinReply::error(error, "");
-            return at.context.answer(token, Answer::Join(reply));
+            return at.context.fail_join(token, error, "");
         }
         self.state_since_ms = at.now_ms();
         self.compute_subscribed();
         self.renew_session(at, new_id);
         let mut reply = self.join_reply(new_id);
-        if led && request.supports_skipping_assignment {
+        let leads = self.leader.as_deref() == Some(new_id);
+        if leads && request.supports_skipping_assignment {
             reply.skip_assignment = true;
-        } else if led {
+        } else if leads {
             // An old client would compute a new assignment if it saw itself as the leader, so
             // report its old member id as the leader.
             old_id.clone_into(&mut reply.leader);

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
+use ottla_protocol::wire::Reader;
 
 /// Returns the topics of all subscriptions, or `None` if any subscription is malformed.
 pub(super) fn topics_of_all(
@@ -11,25 +12,19 @@ pub(super) fn topics_of_all(
 ) -> Option<BTreeSet<String>> {
     let mut all = BTreeSet::new();
     for subscription in subscriptions {
-        add_topics(subscription, &mut all)?;
+        add_topics(&subscription, &mut all)?;
     }
     Some(all)
 }
 
 /// Parses `version: i16, topics: [string], ...`. The later fields are ignored.
-fn add_topics(mut bytes: Bytes, all: &mut BTreeSet<String>) -> Option<()> {
-    let version = bytes.try_get_i16().ok()?;
-    let count = bytes.try_get_i32().ok()?;
-    if version < 0 || count < 0 {
+fn add_topics(bytes: &[u8], all: &mut BTreeSet<String>) -> Option<()> {
+    let mut reader = Reader::new(bytes);
+    if reader.i16().ok()? < 0 {
         return None;
     }
-    for _ in 0..count {
-        let len = usize::try_from(bytes.try_get_i16().ok()?).ok()?;
-        if bytes.remaining() < len {
-            return None;
-        }
-        let name = bytes.split_to(len);
-        all.insert(std::str::from_utf8(&name).ok()?.to_owned());
+    for _ in 0..reader.array_len(false, 2).ok()? {
+        all.insert(reader.string(false).ok()?.to_owned());
     }
     Some(())
 }

@@ -7,7 +7,7 @@ use ottla_protocol::error::ErrorCode;
 
 use super::{ClassicContext, Group, State};
 use crate::command::{SyncGroup, SyncReply};
-use crate::context::{Answer, GroupEvent, RebalanceCause, RemovalCause, Token};
+use crate::context::{Answer, RebalanceCause, RemovalCause, Token};
 
 impl Group {
     pub(crate) fn sync(
@@ -26,9 +26,7 @@ impl Group {
             },
         };
         if let Some(error) = error {
-            return at
-                .context
-                .answer(token, Answer::Sync(SyncReply::error(error)));
+            return at.context.fail_sync(token, error);
         }
         self.pending_sync.remove(&member_id);
         if self.state == State::Stable {
@@ -37,8 +35,8 @@ impl Group {
         if let Some(member) = self.members.get_mut(&member_id)
             && let Some(given_up) = member.awaiting_sync.replace(token)
         {
-            let reply = SyncReply::error(ErrorCode::REBALANCE_IN_PROGRESS);
-            at.context.answer(given_up, Answer::Sync(reply));
+            at.context
+                .fail_sync(given_up, ErrorCode::REBALANCE_IN_PROGRESS);
         }
         if self.leader.as_ref() == Some(&member_id) {
             self.accept_assignment(at, request.assignments);
@@ -117,13 +115,7 @@ impl Group {
             return;
         }
         for member_id in &missing {
-            self.remove(at, member_id);
-            at.context.events.push(GroupEvent::MemberExpired {
-                group: self.id.to_string(),
-                member: member_id.clone(),
-                cause: RemovalCause::Sync,
-                reason: "it joined but did not sync within the rebalance timeout",
-            });
+            self.expire_member(at, member_id, RemovalCause::Sync);
         }
         self.rebalance(
             at,

@@ -25,7 +25,7 @@ const FLEXIBLE_FROM: i16 = 4;
 const TOPIC_ID_TAG: u32 = 0;
 
 impl GroupRecord {
-    /// Key and value; a value of `None` is a tombstone.
+    /// Encodes the record's key and value. A value of `None` is a tombstone.
     pub fn encode(&self) -> (Bytes, Option<Bytes>) {
         let mut key = BytesMut::new();
         let value = match self {

@@ -9,29 +9,29 @@ use crate::command::TopicPartitions;
 /// One record; a value of `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConsumerRecord {
-    /// ConsumerGroupMetadata.
+    /// The group epoch (Kafka's ConsumerGroupMetadata).
     GroupEpoch(Option<GroupEpochValue>),
     /// ConsumerGroupPartitionMetadata, which Kafka wrote before 4.1. Ottla only deletes this
     /// record, and does not decode its value.
     PartitionMetadata(Option<Bytes>),
-    /// ConsumerGroupMemberMetadata.
+    /// A member's subscription and client details (ConsumerGroupMemberMetadata).
     Member {
         member_id: String,
         value: Option<ConsumerMemberValue>,
     },
-    /// ConsumerGroupTargetAssignmentMetadata.
+    /// The epoch of the target assignment (ConsumerGroupTargetAssignmentMetadata).
     TargetEpoch(Option<TargetEpochValue>),
-    /// ConsumerGroupTargetAssignmentMember.
+    /// A member's target assignment (ConsumerGroupTargetAssignmentMember).
     Target {
         member_id: String,
         value: Option<Vec<TopicPartitions>>,
     },
-    /// ConsumerGroupCurrentMemberAssignment.
+    /// A member's current assignment (ConsumerGroupCurrentMemberAssignment).
     Current {
         member_id: String,
         value: Option<CurrentValue>,
     },
-    /// ConsumerGroupRegularExpression.
+    /// The topics that a regular expression matches (ConsumerGroupRegularExpression).
     Regex {
         regex: String,
         value: Option<RegexValue>,
@@ -39,6 +39,20 @@ pub enum ConsumerRecord {
 }
 
 impl ConsumerRecord {
+    pub(crate) fn group_epoch(epoch: i32, metadata_hash: i64) -> ConsumerRecord {
+        ConsumerRecord::GroupEpoch(Some(GroupEpochValue {
+            epoch,
+            metadata_hash,
+        }))
+    }
+
+    pub(crate) fn target_epoch(epoch: i32, timestamp_ms: i64) -> ConsumerRecord {
+        ConsumerRecord::TargetEpoch(Some(TargetEpochValue {
+            epoch,
+            timestamp_ms,
+        }))
+    }
+
     pub fn is_tombstone(&self) -> bool {
         match self {
             ConsumerRecord::GroupEpoch(value) => value.is_none(),
@@ -108,7 +122,7 @@ pub struct OwnedTopic {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RegexValue {
-    /// The matching topics, sorted.
+    /// The names of the topics that the regular expression matches, sorted.
     pub topics: Vec<String>,
     /// The metadata version against which the expression was resolved.
     pub version: i64,

@@ -3,7 +3,6 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_protocol::error::DecodeError;
-use ottla_protocol::types::TopicId;
 use ottla_protocol::wire::{
     Reader, put_array_len, put_no_tags, put_nullable_string, put_string, put_unsigned_varint,
 };
@@ -24,7 +23,7 @@ const CURRENT: i16 = 8;
 const REGEX: i16 = 16;
 
 const VALUE: i16 = 0;
-/// Each schema has at most this one tag.
+/// The number of the only tagged field that any of these schemas has.
 const TAG: u32 = 0;
 
 pub(super) fn is_key(version: i16) -> bool {
@@ -120,8 +119,7 @@ fn put_tagged_i64(buf: &mut BytesMut, number: i64) {
     if number == 0 {
         return put_no_tags(buf, true);
     }
-    buf.put_slice(&[1, 0, 8]);
-    buf.put_i64(number);
+    put_tagged(buf, &number.to_be_bytes());
 }
 
 fn tagged_i64(reader: &mut Reader<'_>) -> Result<i64, RecordError> {
@@ -133,6 +131,28 @@ fn tagged_i64(reader: &mut Reader<'_>) -> Result<i64, RecordError> {
         Ok(())
     })?;
     Ok(number)
+}
+
+/// Writes the tagged fields: only `field`, under the tag `TAG`.
+fn put_tagged(buf: &mut BytesMut, field: &[u8]) {
+    buf.put_slice(&[1, 0]);
+    // The length fits in a `u32`, because the data comes from a request.
+    put_unsigned_varint(buf, u32::try_from(field.len()).unwrap_or(u32::MAX));
+    buf.put_slice(field);
+}
+
+fn put_strings(buf: &mut BytesMut, strings: &[String]) {
+    put_array_len(buf, true, strings.len());
+    for string in strings {
+        put_string(buf, true, string);
+    }
+}
+
+fn strings(reader: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {
+    let count = reader.array_len(true, 1)?;
+    (0..count)
+        .map(|_| Ok(reader.string(true)?.to_owned()))
+        .collect()
 }
 
 fn encode_group_epoch(epoch: &GroupEpochValue) -> Bytes {
@@ -169,10 +189,7 @@ fn encode_member(member: &ConsumerMemberValue) -> Bytes {
     put_nullable_string(&mut buf, true, member.rack_id.as_deref());
     put_string(&mut buf, true, &member.client_id);
     put_string(&mut buf, true, &member.client_host);
-    put_array_len(&mut buf, true, member.subscribed_topic_names.len());
-    for name in &member.subscribed_topic_names {
-        put_string(&mut buf, true, name);
-    }
+    put_strings(&mut buf, &member.subscribed_topic_names);
     put_nullable_string(&mut buf, true, member.subscribed_topic_regex.as_deref());
     buf.put_i32(member.rebalance_timeout_ms);
     put_nullable_string(&mut buf, true, member.server_assignor.as_deref());
@@ -200,10 +217,7 @@ fn put_classic(buf: &mut BytesMut, classic: Option<&ClassicValue>) {
         put_no_tags(&mut field, true);
     }
     put_no_tags(&mut field, true);
-    buf.put_slice(&[1, 0]);
-    // The length fits in a `u32`, because the data comes from a request.
-    put_unsigned_varint(buf, u32::try_from(field.len()).unwrap_or(u32::MAX));
-    buf.put_slice(&field);
+    put_tagged(buf, &field);
 }
 
 fn decode_member(reader: &mut Reader<'_>) -> Result<ConsumerMemberValue, RecordError> {
@@ -212,16 +226,12 @@ fn decode_member(reader: &mut Reader<'_>) -> Result<ConsumerMemberValue, RecordE
         rack_id: reader.nullable_string(true)?.map(str::to_owned),
         client_id: reader.string(true)?.to_owned(),
         client_host: reader.string(true)?.to_owned(),
+        subscribed_topic_names: strings(reader)?,
+        subscribed_topic_regex: reader.nullable_string(true)?.map(str::to_owned),
+        rebalance_timeout_ms: reader.i32()?,
+        server_assignor: reader.nullable_string(true)?.map(str::to_owned),
         classic: Some(ClassicValue::default()),
-        ..ConsumerMemberValue::default()
     };
-    for _ in 0..reader.array_len(true, 1)? {
-        let name = reader.string(true)?.to_owned();
-        member.subscribed_topic_names.push(name);
-    }
-    member.subscribed_topic_regex = reader.nullable_string(true)?.map(str::to_owned);
-    member.rebalance_timeout_ms = reader.i32()?;
-    member.server_assignor = reader.nullable_string(true)?.map(str::to_owned);
     let mut classic = None;
     reader.tagged_fields(|tag, field| {
         if tag == TAG {
@@ -268,15 +278,11 @@ fn numbers(reader: &mut Reader<'_>) -> Result<Vec<i32>, DecodeError> {
 /// The minimum size of a topic: its id, an empty partition list and no tags.
 const TOPIC_MIN_BYTES: usize = 18;
 
-fn put_topic_id(buf: &mut BytesMut, id: TopicId) {
-    buf.put_slice(id.0.as_bytes());
-}
-
 fn encode_target(topics: &[TopicPartitions]) -> Bytes {
     let mut buf = value();
     put_array_len(&mut buf, true, topics.len());
     for topic in topics {
-        put_topic_id(&mut buf, topic.topic_id);
+        buf.put_slice(topic.topic_id.0.as_bytes());
         put_numbers(&mut buf, &topic.partitions);
         put_no_tags(&mut buf, true);
     }
@@ -312,7 +318,7 @@ fn encode_current(current: &CurrentValue) -> Bytes {
 fn put_owned(buf: &mut BytesMut, topics: &[OwnedTopic]) {
     put_array_len(buf, true, topics.len());
     for topic in topics {
-        put_topic_id(buf, topic.topic_id);
+        buf.put_slice(topic.topic_id.0.as_bytes());
         put_numbers(buf, &topic.partitions);
         if topic.epochs.is_empty() {
             put_no_tags(buf, true);
@@ -320,9 +326,7 @@ fn put_owned(buf: &mut BytesMut, topics: &[OwnedTopic]) {
         }
         let mut field = BytesMut::new();
         put_numbers(&mut field, &topic.epochs);
-        buf.put_slice(&[1, 0]);
-        put_unsigned_varint(buf, u32::try_from(field.len()).unwrap_or(u32::MAX));
-        buf.put_slice(&field);
+        put_tagged(buf, &field);
     }
 }
 
@@ -361,10 +365,7 @@ fn owned(reader: &mut Reader<'_>) -> Result<Vec<OwnedTopic>, DecodeError> {
 
 fn encode_regex(regex: &RegexValue) -> Bytes {
     let mut buf = value();
-    put_array_len(&mut buf, true, regex.topics.len());
-    for topic in &regex.topics {
-        put_string(&mut buf, true, topic);
-    }
+    put_strings(&mut buf, &regex.topics);
     buf.put_i64(regex.version);
     buf.put_i64(regex.timestamp_ms);
     put_no_tags(&mut buf, true);
@@ -372,10 +373,8 @@ fn encode_regex(regex: &RegexValue) -> Bytes {
 }
 
 fn decode_regex(reader: &mut Reader<'_>) -> Result<RegexValue, RecordError> {
-    let count = reader.array_len(true, 1)?;
-    let topics = (0..count).map(|_| reader.string(true).map(str::to_owned));
     let regex = RegexValue {
-        topics: topics.collect::<Result<_, _>>()?,
+        topics: strings(reader)?,
         version: reader.i64()?,
         timestamp_ms: reader.i64()?,
     };

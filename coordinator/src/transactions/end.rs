@@ -3,7 +3,10 @@
 use ottla_protocol::error::ErrorCode;
 
 use super::init::new_producer;
-use super::{EPOCH_MAX, Partitions, Producer, State, TransactionContext, TransactionCoordinator};
+use super::{
+    EPOCH_MAX, Partitions, Producer, State, TransactionContext, TransactionCoordinator,
+    TransactionValue,
+};
 
 /// The transaction protocol that a client uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,34 +55,27 @@ impl TransactionCoordinator {
         let Some(transaction) = self.ids.get(id) else {
             return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
         };
-        let (state, current) = (transaction.value.state, transaction.value.producer);
+        let state = transaction.value.state;
+        let current = transaction.value.producer;
         let is_implicit = request.generation == Generation::Implicit;
+        let is_implicit_and_current = is_implicit && request_epoch == RequestEpoch::Current;
         let done = match state {
             State::CompleteCommit => Some(true),
             State::CompleteAbort => Some(false),
             _ => None,
         };
         match state {
-            State::Ongoing => self.prepare(context, request),
-            State::PrepareCommit | State::PrepareAbort => {
-                let is_same = (state == State::PrepareCommit) == request.commit;
-                Err(
-                    match (
-                        is_same,
-                        is_implicit && request_epoch == RequestEpoch::Current,
-                    ) {
-                        (_, true) => ErrorCode::PRODUCER_FENCED,
-                        (true, _) => ErrorCode::CONCURRENT_TRANSACTIONS,
-                        (false, _) => ErrorCode::INVALID_TXN_STATE,
-                    },
-                )
+            State::Ongoing => self.prepare(context, request, transaction.value.clone()),
+            State::PrepareCommit | State::PrepareAbort if is_implicit_and_current => {
+                Err(ErrorCode::PRODUCER_FENCED)
             }
-            _ if is_implicit && request_epoch == RequestEpoch::Current && !request.commit => {
-                self.abort_empty(context, id)
+            State::PrepareCommit if request.commit => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
+            State::PrepareAbort if !request.commit => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
+            State::PrepareCommit | State::PrepareAbort => Err(ErrorCode::INVALID_TXN_STATE),
+            _ if is_implicit_and_current && !request.commit => {
+                self.abort_empty(context, id, transaction.value.clone())
             }
-            _ if is_implicit && request_epoch == RequestEpoch::Current => {
-                Err(ErrorCode::INVALID_TXN_STATE)
-            }
+            _ if is_implicit_and_current => Err(ErrorCode::INVALID_TXN_STATE),
             State::Empty if is_implicit => Err(ErrorCode::PRODUCER_FENCED),
             _ if done == Some(request.commit) => Ok(current),
             _ => Err(ErrorCode::INVALID_TXN_STATE),
@@ -105,9 +101,10 @@ impl TransactionCoordinator {
         if may_repeat && (is_before || had_last_of_id) {
             return Ok(RequestEpoch::Previous);
         }
-        match producer.id == current.id || producer.id == value.previous_producer_id {
-            true => Err(ErrorCode::PRODUCER_FENCED),
-            false => Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING),
+        if producer.id == current.id || producer.id == value.previous_producer_id {
+            Err(ErrorCode::PRODUCER_FENCED)
+        } else {
+            Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
         }
     }
 
@@ -115,16 +112,14 @@ impl TransactionCoordinator {
         &mut self,
         context: &mut TransactionContext<'_>,
         request: &EndTransaction,
+        mut next: TransactionValue,
     ) -> Result<Producer, ErrorCode> {
         let id = request.transactional_id.as_str();
-        let Some(transaction) = self.ids.get(id) else {
-            return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
-        };
-        let mut next = transaction.value.clone();
         let last_epoch = next.producer.epoch;
-        next.state = match request.commit {
-            true => State::PrepareCommit,
-            false => State::PrepareAbort,
+        next.state = if request.commit {
+            State::PrepareCommit
+        } else {
+            State::PrepareAbort
         };
         next.generation = request.generation;
         if request.generation == Generation::Explicit {
@@ -149,11 +144,8 @@ impl TransactionCoordinator {
         &mut self,
         context: &mut TransactionContext<'_>,
         id: &str,
+        mut next: TransactionValue,
     ) -> Result<Producer, ErrorCode> {
-        let Some(transaction) = self.ids.get(id) else {
-            return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
-        };
-        let mut next = transaction.value.clone();
         let last = next.producer;
         if last.epoch >= EPOCH_MAX {
             next.producer = new_producer(context)?;

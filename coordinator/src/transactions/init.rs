@@ -35,10 +35,12 @@ impl TransactionCoordinator {
         }
         let Some(transaction) = self.ids.get(id) else {
             let first = new_producer(context)?;
-            return self.start_epoch(context, request, first, (ProducerId::NONE, None));
+            return self.start_epoch(context, request, first, ProducerId::NONE, None);
         };
-        let (value, last_epoch) = (&transaction.value, transaction.last_epoch);
-        let (state, current) = (value.state, value.producer);
+        let value = &transaction.value;
+        let last_epoch = transaction.last_epoch;
+        let state = value.state;
+        let current = value.producer;
         let previous = value.previous_producer_id;
         let is_retry = match request.had {
             None => false,
@@ -61,7 +63,7 @@ impl TransactionCoordinator {
         }
         if current.epoch >= EPOCH_MAX {
             let first = new_producer(context)?;
-            return self.start_epoch(context, request, first, (current.id, None));
+            return self.start_epoch(context, request, first, current.id, None);
         }
         if is_retry {
             return Ok(current);
@@ -71,7 +73,7 @@ impl TransactionCoordinator {
             ..current
         };
         let last_epoch = request.had.map(|had| had.epoch);
-        self.start_epoch(context, request, next, (previous, last_epoch))
+        self.start_epoch(context, request, next, previous, last_epoch)
     }
 
     fn start_epoch(
@@ -79,7 +81,8 @@ impl TransactionCoordinator {
         context: &mut TransactionContext<'_>,
         request: &InitProducer,
         producer: Producer,
-        (previous_producer_id, last_epoch): (ProducerId, Option<i16>),
+        previous_producer_id: ProducerId,
+        last_epoch: Option<i16>,
     ) -> Result<Producer, ErrorCode> {
         let id = request.transactional_id.as_str();
         let value = TransactionValue {

@@ -93,7 +93,7 @@ impl Story {
     fn add(&mut self, producer: Producer, generation: Generation) -> Result<(), ErrorCode> {
         let partitions = Partitions::one("t", 0);
         self.run(|machine, context| {
-            machine.add_partitions(context, ID, producer, (generation, &partitions))
+            machine.add_partitions(context, ID, producer, generation, &partitions)
         })
     }
 
@@ -220,7 +220,7 @@ fn the_end_of_a_transaction_with_its_own_epoch_can_be_asked_for_again_and_never_
                 let epoch = current.epoch + i16::from(!is_again);
                 assert_eq!(next, producer(7, epoch), "{what}");
             }
-            assert!(story.machine.endings().is_empty());
+            assert!(story.machine.prepared_ids().is_empty());
         }
     }
 }
@@ -329,9 +329,10 @@ fn ids_are_forgotten_when_nothing_is_open_and_their_time_is_over() {
     let opened = story.run(|machine, context| machine.init_producer(context, &open));
     story.now_ms += 7 * 24 * 3_600_000;
     let partitions = Partitions::one("t", 0);
-    let wanted = (OLD, &partitions);
     story
-        .run(|machine, context| machine.add_partitions(context, "open", opened.unwrap(), wanted))
+        .run(|machine, context| {
+            machine.add_partitions(context, "open", opened.unwrap(), OLD, &partitions)
+        })
         .unwrap();
     story.run(|machine, context| machine.tick(context));
     assert!(story.machine.describe(ID).is_none());
@@ -418,7 +419,7 @@ fn a_clock_that_was_ahead_keeps_no_transaction_open() {
     story.machine.finish_loading(story.now_ms);
     let partitions = Partitions::one("t", 1);
     story
-        .run(|machine, context| machine.add_partitions(context, ID, first, (NEW, &partitions)))
+        .run(|machine, context| machine.add_partitions(context, ID, first, NEW, &partitions))
         .unwrap();
     assert_eq!(story.machine.next_deadline_ms(), Some(65_000));
     story.now_ms = 65_000;

@@ -71,14 +71,14 @@ pub enum AlterError {
     #[error("invalid value for {key}: {problem}")]
     InvalidValue { key: String, problem: ValueError },
     #[error("{key} cannot be {value}: {why}")]
-    Untaken {
+    UnsupportedValue {
         key: String,
         value: &'static str,
         why: &'static str,
     },
     #[error("{key} is read-only: change it in the configuration file and restart the broker")]
     ReadOnly { key: String },
-    #[error("{key} can be set for one broker only, not as the default of all")]
+    #[error("{key} can be set for one broker only, not as a cluster-wide default")]
     NotADefault { key: String },
     #[error("{key} is not a list, so nothing can be appended or subtracted")]
     NotAList { key: String },
@@ -94,12 +94,13 @@ pub enum AlterError {
     Cordon(#[from] CordonError),
 }
 
-/// Values that cannot be set dynamically, although they are accepted in existing files and topics.
-const UNTAKEN: &[(&str, &str, &str)] = &[
+/// The key, the value and the reason for each value that cannot be set dynamically, although it is
+/// accepted in existing files and topics.
+const UNSUPPORTED_VALUES: &[(&str, &str, &str)] = &[
     (
         "compression.gzip.level",
         "0",
-        "levels go from 1 to 9, and -1 is the default",
+        "the level must be from 1 to 9, or -1 for the default",
     ),
     (
         "remote.storage.enable",
@@ -117,19 +118,15 @@ pub type Changes = BTreeMap<String, Option<String>>;
 
 /// IncrementalAlterConfigs: applies the operations to the stored entries, and returns the changes
 /// to store.
-pub fn apply<K, V>(
+pub fn apply<S: Borrow<str> + Ord>(
     target: Target,
-    current: &BTreeMap<K, V>,
+    current: &BTreeMap<S, S>,
     changes: &[Change<'_>],
     config: &Config,
-) -> Result<Changes, AlterError>
-where
-    K: Borrow<str> + Ord,
-    V: AsRef<str>,
-{
+) -> Result<Changes, AlterError> {
     let mut resolved = Changes::new();
     for change in changes {
-        let now = current.get(change.key).map(AsRef::as_ref);
+        let now = current.get(change.key).map(S::borrow);
         let Some(value) = resolve(target, now, change, config)? else {
             continue;
         };
@@ -139,21 +136,17 @@ where
             });
         }
     }
-    check_together(target, current, &resolved, config)?;
+    check_cross_key_rules(target, current, &resolved, config)?;
     Ok(resolved)
 }
 
 /// AlterConfigs, the older API: `wanted` replaces all stored entries.
-pub fn replace<K, V>(
+pub fn replace<S: Borrow<str> + Ord>(
     target: Target,
-    current: &BTreeMap<K, V>,
+    current: &BTreeMap<S, S>,
     wanted: &[(&str, Option<&str>)],
     config: &Config,
-) -> Result<Changes, AlterError>
-where
-    K: Borrow<str> + Ord,
-    V: AsRef<str>,
-{
+) -> Result<Changes, AlterError> {
     let mut resolved: Changes = current
         .keys()
         .map(|key| (key.borrow().to_owned(), None))
@@ -174,7 +167,7 @@ where
             resolved.insert((*key).to_owned(), value);
         }
     }
-    check_together(target, current, &resolved, config)?;
+    check_cross_key_rules(target, current, &resolved, config)?;
     Ok(resolved)
 }
 
@@ -230,7 +223,8 @@ fn resolve(
         // and reported as sensitive.
         return Ok(Some(Some(wanted()?.to_owned())));
     }
-    let (key, wanted) = (found?, wanted()?);
+    let key = found?;
+    let wanted = wanted()?;
     if config.sasl.is_fixed(key.name) {
         let key = name.to_owned();
         return Err(AlterError::ReadOnly { key });
@@ -257,25 +251,26 @@ fn resolve(
 }
 
 fn refuse_placeholder(name: &str, text: &str) -> Result<(), AlterError> {
-    match crate::load::has_placeholder(text) {
-        true => Err(AlterError::Untaken {
+    if crate::load::has_placeholder(text) {
+        Err(AlterError::UnsupportedValue {
             key: name.to_owned(),
             value: "a placeholder",
             why: "placeholders for files and environment variables are allowed only in the \
                  broker's static configuration",
-        }),
-        false => Ok(()),
+        })
+    } else {
+        Ok(())
     }
 }
 
 /// Validates a value. `name` is the key as written in the change, which may have a listener prefix.
 fn check_value(key: &Key, name: &str, text: &str) -> Result<(), AlterError> {
     let value = key.parse(text);
-    let untaken = UNTAKEN
+    let unsupported = UNSUPPORTED_VALUES
         .iter()
-        .find(|(known, untaken, _)| *known == name && key.parse(untaken) == value);
-    if let Some((_, value, why)) = untaken {
-        return Err(AlterError::Untaken {
+        .find(|(known, unsupported, _)| *known == name && key.parse(unsupported) == value);
+    if let Some((_, value, why)) = unsupported {
+        return Err(AlterError::UnsupportedValue {
             key: name.to_owned(),
             value,
             why,
@@ -344,16 +339,12 @@ fn find_key(target: Target, name: &str) -> Result<&'static Key, AlterError> {
 }
 
 /// Checks the rules that involve several keys, on the resource's configuration after the changes.
-fn check_together<K, V>(
+fn check_cross_key_rules<S: Borrow<str> + Ord>(
     target: Target,
-    current: &BTreeMap<K, V>,
+    current: &BTreeMap<S, S>,
     changes: &Changes,
     config: &Config,
-) -> Result<(), AlterError>
-where
-    K: Borrow<str> + Ord,
-    V: AsRef<str>,
-{
+) -> Result<(), AlterError> {
     if !matches!(target, Target::Topic | Target::Group) {
         let cordoned = changes.get(cordon::KEY).and_then(Option::as_deref);
         let cordoned = split_list(cordoned.unwrap_or_default());
@@ -361,7 +352,7 @@ where
     }
     let mut result: BTreeMap<&str, &str> = current
         .iter()
-        .map(|(key, value)| (key.borrow(), value.as_ref()))
+        .map(|(key, value)| (key.borrow(), value.borrow()))
         .collect();
     for (key, value) in changes {
         match value {
@@ -374,7 +365,8 @@ where
     }
     let nothing = BTreeMap::new();
     let topic = TopicConfig::effective(&result, &nothing, &nothing, config);
-    let (min_ms, max_ms) = (topic.min_compaction_lag_ms, topic.max_compaction_lag_ms);
+    let min_ms = topic.min_compaction_lag_ms;
+    let max_ms = topic.max_compaction_lag_ms;
     if min_ms > max_ms {
         return Err(AlterError::CompactionLag { min_ms, max_ms });
     }

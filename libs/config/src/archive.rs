@@ -62,6 +62,7 @@ impl ArchiveConfig {
 pub(crate) fn patterns(list: &[String]) -> Result<Option<Regex>, GrammarError> {
     let whole: Vec<_> = list.iter().map(|one| format!("^(?:{one})$")).collect();
     let any = (!whole.is_empty()).then(|| Regex::new(&whole.join("|")));
-    any.transpose()
-        .map_err(|_| GrammarError("regular expressions with commas between, as orders.*,payments"))
+    any.transpose().map_err(|_| {
+        GrammarError("a comma-separated list of regular expressions, such as orders.*,payments")
+    })
 }

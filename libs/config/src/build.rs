@@ -5,13 +5,12 @@
 //! All errors are reported at once, each with its key and the place where it was set.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::path::PathBuf;
 
 use ottla_protocol::types::BrokerId;
 
 use super::cordon::{self, CordonError};
-use super::document::why_idle;
+use super::document::why_ineffective;
 use super::group::{self, GroupConfigError};
 use super::key::{Effect, Key, KeyType, Value, ValueError, split_list};
 use super::listeners::{
@@ -66,21 +65,24 @@ pub enum Problem {
          controllers"
     )]
     NoController,
-    #[error("names this node, which is no controller by process.roles")]
+    #[error("lists this node, but process.roles does not include controller")]
     VoterWithoutRole,
-    #[error("names nodes that connect to this one: name a listener in controller.listener.names")]
+    #[error(
+        "lists other nodes, which need a controller listener on this node: set \
+         controller.listener.names"
+    )]
     NoControllerListener,
-    #[error("names {0}, which is no listener for clients")]
+    #[error("names {0}, which is not a client listener")]
     NoSuchListener(String),
-    #[error("is {0}, which no listener for clients speaks")]
+    #[error("is {0}, but no client listener uses that protocol")]
     NoSuchProtocol(String),
-    #[error("names node {0} twice")]
+    #[error("lists node {0} twice")]
     VoterTwice(i32),
     #[error("'{0}' is not of the form id@host:port")]
     Voter(String),
     #[error("'{0}' is not of the form host:port")]
     Address(String),
-    #[error("{0} is for clients, and a node that is only a controller serves none")]
+    #[error("{0} is a client listener, but a controller-only node does not serve clients")]
     ClientsOfController(Listener),
     #[error("names node {voter}, but this node is {node_id}")]
     OtherNode { voter: i32, node_id: i32 },
@@ -88,11 +90,11 @@ pub enum Problem {
     NoListener,
     #[error("must name at least one directory")]
     NoLogDir,
-    #[error("{} is named twice", .0.display())]
+    #[error("{} is listed twice", .0.display())]
     DuplicateLogDir(PathBuf),
     #[error(
-        "{listener} would be reachable from other machines without authentication; name it in the \
-         configuration to confirm, or start with --insecure"
+        "{listener} would be reachable from other machines without authentication; set it \
+         explicitly in the configuration to confirm, or start with --insecure"
     )]
     Unauthenticated { listener: String },
     #[error("'{0}' is not an address followed by a number of connections, as in 10.0.0.7:20")]
@@ -109,22 +111,9 @@ pub struct ConfigError {
 }
 
 /// All errors of a configuration, displayed one per line.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[error("{}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("\n"))]
 pub struct ConfigErrors(pub Vec<ConfigError>);
-
-impl fmt::Display for ConfigErrors {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, error) in self.0.iter().enumerate() {
-            if at > 0 {
-                f.write_str("\n")?;
-            }
-            write!(f, "{error}")?;
-        }
-        Ok(())
-    }
-}
-
-impl std::error::Error for ConfigErrors {}
 
 /// The broker session timeout that applies unless the operator sets `broker.session.timeout.ms`. It
 /// can be this short because Ottla has no multi-second pauses like a JVM's.
@@ -138,7 +127,7 @@ const CLAMPED_FACTORS: &[&str] = &[
 ];
 
 /// The result of validating a set of values: a configuration or errors, and notices in both cases.
-pub(super) struct Examined {
+pub(super) struct Validated {
     pub config: Option<Config>,
     pub notices: Vec<Notice>,
     pub errors: Vec<ConfigError>,
@@ -148,14 +137,14 @@ pub(super) fn build(
     values: StaticValues,
     build_options: &BuildOptions,
 ) -> Result<(Config, Vec<Notice>), ConfigErrors> {
-    let examined = examine(values, build_options);
-    match examined.config {
-        Some(config) => Ok((config, examined.notices)),
-        None => Err(ConfigErrors(examined.errors)),
+    let validated = validate(values, build_options);
+    match validated.config {
+        Some(config) => Ok((config, validated.notices)),
+        None => Err(ConfigErrors(validated.errors)),
     }
 }
 
-pub(super) fn examine(mut values: StaticValues, build_options: &BuildOptions) -> Examined {
+pub(super) fn validate(mut values: StaticValues, build_options: &BuildOptions) -> Validated {
     complete_identity(&mut values);
     let mut builder = Builder {
         values,
@@ -166,16 +155,13 @@ pub(super) fn examine(mut values: StaticValues, build_options: &BuildOptions) ->
     builder.check_values();
     // Fields are set only from valid values, so the settings that depend on several keys are
     // resolved only if every value is valid.
-    let config = if builder.errors.is_empty() {
-        Some(builder.assemble())
-    } else {
-        None
-    };
+    let config = builder.errors.is_empty().then(|| builder.assemble());
     let config = config.filter(|_| builder.errors.is_empty());
-    let (mut notices, mut errors) = (builder.notices, builder.errors);
+    let mut notices = builder.notices;
+    let mut errors = builder.errors;
     notices.sort_by(|one, other| one.origin().cmp(&other.origin()));
     errors.sort_by(|one, other| one.origin.cmp(&other.origin));
-    Examined {
+    Validated {
         config,
         notices,
         errors,
@@ -245,18 +231,37 @@ impl Builder<'_> {
 
     /// Returns the key's effective typed value, or `None` if it is null.
     fn value(&self, name: &str) -> Option<Value> {
-        let key = keys::broker_key(name).expect("build reads only keys of the table");
+        let key = keys::broker_key(name).expect("only keys of the broker tables are read");
         Layers::static_only(&self.values).typed(key)
     }
 
     fn text(&self, name: &str) -> Option<String> {
-        let text = self.values.text(name).map(str::to_owned).or_else(|| {
-            keys::broker_key(name)
-                .and_then(|key| key.default)
-                .map(str::to_owned)
-        })?;
-        let text = text.trim();
+        let default = || keys::broker_key(name)?.default;
+        let text = self.values.text(name).or_else(default)?.trim();
         (!text.is_empty()).then(|| text.to_owned())
+    }
+
+    /// Returns the items of a list key, or none if the key is null.
+    fn list(&self, name: &str) -> Vec<String> {
+        split_list(&self.text(name).unwrap_or_default())
+    }
+
+    /// Parses the key's value, which is empty if the key is null. Records the error, if any.
+    fn parse<T>(
+        &mut self,
+        name: &str,
+        parse: impl Fn(&str) -> Result<T, ListenerError>,
+    ) -> Option<T> {
+        let parsed = parse(&self.text(name).unwrap_or_default());
+        parsed.map_err(|error| self.refuse(name, error)).ok()
+    }
+
+    /// Warns of a risky setting at the place where `key` was set.
+    fn warn(&mut self, key: &'static str, why: &'static str) {
+        if let Some(value) = self.values.get(key) {
+            let origin = value.origin.clone();
+            self.notices.push(Notice::Dangerous { key, origin, why });
+        }
     }
 
     fn assemble(&mut self) -> Config {
@@ -276,6 +281,15 @@ impl Builder<'_> {
         self.log_dirs(&mut config);
         if let Err(error) = cordon::check(&config.cordoned_log_dirs, &config.log_dirs) {
             self.refuse(cordon::KEY, Problem::Cordon(error));
+        }
+        let selector = self.text("replica.selector.class").unwrap_or_default();
+        if !(selector.is_empty()
+            || selector.ends_with(".LeaderSelector")
+            || config.replication.is_rack_aware)
+        {
+            let why =
+                "only Kafka's RackAwareReplicaSelector is built in, so consumers read from leaders";
+            self.warn("replica.selector.class", why);
         }
         self.kafka_listeners(&mut config);
         if let Err(error) = crate::sasl::resolve(&self.values, &mut config) {
@@ -308,7 +322,8 @@ impl Builder<'_> {
 
     fn identity(&mut self, config: &mut Config) {
         let id = |value: Option<Value>| value.map_or(-1, |value| value.i32());
-        let (node_id, broker_id) = (id(self.value("node.id")), id(self.value("broker.id")));
+        let node_id = id(self.value("node.id"));
+        let broker_id = id(self.value("broker.id"));
         if node_id != broker_id {
             self.refuse("broker.id", Problem::TwoIds { node_id, broker_id });
         }
@@ -326,33 +341,24 @@ impl Builder<'_> {
     fn quorum(&mut self, config: &mut Config) {
         let key = "controller.quorum.voters";
         let own = BrokerId(config.node_id);
-        for entry in split_list(&self.text(key).unwrap_or_default()) {
+        let voters = &mut config.replication.voters;
+        for entry in self.list(key) {
             match parse_voter(&entry) {
                 None => self.refuse(key, Problem::Voter(entry)),
-                Some(voter)
-                    if config
-                        .replication
-                        .voters
-                        .iter()
-                        .any(|known| known.id == voter.id) =>
-                {
+                Some(voter) if voters.iter().any(|known| known.id == voter.id) => {
                     self.refuse(key, Problem::VoterTwice(voter.id.0));
                 }
-                Some(voter) => config.replication.voters.push(voter),
+                Some(voter) => voters.push(voter),
             }
         }
-        let is_named = config
-            .replication
-            .voters
-            .iter()
-            .any(|voter| voter.id == own);
+        let is_named = voters.iter().any(|voter| voter.id == own);
         let node_id = config.node_id;
-        let key_of_servers = "controller.quorum.bootstrap.servers";
-        let servers = split_list(&self.text(key_of_servers).unwrap_or_default());
+        let servers_key = "controller.quorum.bootstrap.servers";
+        let servers = self.list(servers_key);
         match (
             config.replication.is_controller,
             is_named,
-            config.replication.voters.as_slice(),
+            voters.as_slice(),
         ) {
             (true, false, [first, ..]) => {
                 let voter = first.id.0;
@@ -373,29 +379,21 @@ impl Builder<'_> {
             for server in servers {
                 match parse_address(&server) {
                     Some(address) => config.replication.bootstrap.push(address),
-                    None => self.refuse(key_of_servers, Problem::Address(server)),
+                    None => self.refuse(servers_key, Problem::Address(server)),
                 }
             }
         }
     }
 
-    /// Returns true if the only bootstrap address is this node's own, as in Kafka's sample file.
-    /// The node then forms a cluster by itself.
+    /// Returns true if `address`, the only bootstrap address, is this node's own, as in Kafka's
+    /// sample file. The node then forms a cluster by itself.
     fn is_own(&self, config: &Config, address: &Address) -> bool {
         let mut listeners = config.controller_listeners.iter();
-        let here = [
-            "localhost",
-            "127.0.0.1",
-            "::1",
-            &*self.build_options.hostname,
-        ];
+        let hostname = self.build_options.hostname.as_str();
         let own = |listener: &Listener| {
-            let host = address.host.eq_ignore_ascii_case(&listener.host);
-            let host = host
-                || here
-                    .iter()
-                    .any(|one| one.eq_ignore_ascii_case(&address.host));
-            host && listener.port == address.port
+            let hosts = [&*listener.host, "localhost", "127.0.0.1", "::1", hostname];
+            let is_own_host = |host: &&str| host.eq_ignore_ascii_case(&address.host);
+            listener.port == address.port && hosts.iter().any(is_own_host)
         };
         config.controller_listeners.is_empty() || listeners.any(own)
     }
@@ -403,14 +401,9 @@ impl Builder<'_> {
     /// Decides whether this node runs alone, accepts joining nodes, or has peers. Its own listeners
     /// must already be resolved.
     fn resolve_peers(&mut self, config: &mut Config) {
-        let is_alone = match &config.replication.bootstrap[..] {
-            [only] => {
-                config.replication.is_broker
-                    && config.replication.is_controller
-                    && self.is_own(config, only)
-            }
-            _ => false,
-        };
+        let is_alone = config.replication.is_broker
+            && config.replication.is_controller
+            && matches!(&config.replication.bootstrap[..], [only] if self.is_own(config, only));
         if is_alone {
             let own = config.replication.bootstrap.drain(..);
             let id = BrokerId(config.node_id);
@@ -423,13 +416,14 @@ impl Builder<'_> {
         if !config.replication.is_controller || !config.is_clustered() {
             return;
         }
-        let key = match config.replication.bootstrap.is_empty() {
-            true => "controller.quorum.voters",
-            false => "controller.quorum.bootstrap.servers",
+        let key = if config.replication.bootstrap.is_empty() {
+            "controller.quorum.voters"
+        } else {
+            "controller.quorum.bootstrap.servers"
         };
         match config.controller_listeners.first().cloned() {
-            // A broker that can run alone still starts if its controller listener may not be
-            // opened. It then accepts no other nodes.
+            // A broker that can run alone still starts if its controller listener must stay closed
+            // because it has no authentication. The broker then accepts no other nodes.
             Some(listener) if config.replication.is_open && !self.may_open(&listener, config) => {
                 config.replication.is_open = false;
             }
@@ -440,13 +434,11 @@ impl Builder<'_> {
 
     fn connection_overrides(&mut self, config: &mut Config) {
         let name = "max.connections.per.ip.overrides";
-        for entry in split_list(&self.text(name).unwrap_or_default()) {
+        let overrides = &mut config.max_connections.per_ip_overrides;
+        for entry in self.list(name) {
             match keys::parse_connection_override(&entry) {
                 Some((address, limit)) => {
-                    config
-                        .max_connections
-                        .per_ip_overrides
-                        .insert(address, limit);
+                    overrides.insert(address, limit);
                 }
                 None => self.refuse(name, Problem::ConnectionOverride(entry)),
             }
@@ -459,18 +451,15 @@ impl Builder<'_> {
         } else {
             "log.dir"
         };
-        let dirs = split_list(&self.text(name).unwrap_or_default());
-        let mut seen = BTreeSet::new();
-        for dir in dirs
-            .into_iter()
-            .filter(|dir| !dir.is_empty())
-            .map(PathBuf::from)
-        {
-            if !seen.insert(dir.clone()) {
+        for dir in self.list(name).iter().filter(|dir| !dir.is_empty()) {
+            let dir = PathBuf::from(dir);
+            if config.log_dirs.contains(&dir) {
                 self.refuse(name, Problem::DuplicateLogDir(dir));
                 continue;
             }
-            self.warn_of_temporary_dir(&dir);
+            if dir.starts_with("/tmp") {
+                self.warn_of_temporary_dir();
+            }
             config.log_dirs.push(dir);
         }
         if config.log_dirs.is_empty() {
@@ -478,29 +467,20 @@ impl Builder<'_> {
         }
     }
 
-    fn warn_of_temporary_dir(&mut self, dir: &std::path::Path) {
-        if !dir.starts_with("/tmp") {
-            return;
-        }
-        for key in ["log.dirs", "log.dir"] {
-            if let Some(value) = self.values.named_by_operator(key) {
-                let why = "a temporary directory may be emptied at any time, with all data in it";
-                self.notices.push(Notice::Dangerous {
-                    key,
-                    origin: value.origin.clone(),
-                    why,
-                });
-                return;
-            }
+    fn warn_of_temporary_dir(&mut self) {
+        let is_explicit = |key: &&str| self.values.named_by_operator(key).is_some();
+        if let Some(key) = ["log.dirs", "log.dir"].into_iter().find(is_explicit) {
+            let why = "a temporary directory may be emptied at any time, which would lose all data";
+            self.warn(key, why);
         }
     }
 
     fn kafka_listeners(&mut self, config: &mut Config) {
-        let controller_names: BTreeSet<ListenerName> =
-            split_list(&self.text("controller.listener.names").unwrap_or_default())
-                .iter()
-                .map(|name| ListenerName::new(name))
-                .collect();
+        let controller_names: BTreeSet<ListenerName> = self
+            .list("controller.listener.names")
+            .iter()
+            .map(|name| ListenerName::new(name))
+            .collect();
         let Some(protocols) = self.protocol_map(&controller_names) else {
             return;
         };
@@ -511,7 +491,7 @@ impl Builder<'_> {
         } else {
             "listeners"
         };
-        let Some(mut bound) = self.parse_key(source, &protocols) else {
+        let Some(mut bound) = self.parse(source, |text| parse_listeners(text, &protocols)) else {
             return;
         };
         if from_advertised {
@@ -537,6 +517,7 @@ impl Builder<'_> {
         config.controller_listeners = controller;
         config.advertised_listeners = self.advertised(&clients, &controller_names, &protocols);
         config.listeners = clients;
+        config.replication.controller_address = self.controller_address(config, &protocols);
         config.replication.controller_listener = self.to_controllers(config, &protocols);
         config.tls = TlsConfig::new(config, &Layers::static_only(&self.values));
         for listener in &config.listeners {
@@ -551,49 +532,73 @@ impl Builder<'_> {
     /// security that it lacks, no other node can join it.
     fn security_between_nodes(&mut self, config: &mut Config) {
         let key = "security.inter.broker.protocol";
-        let is_spoken = |name: &str| {
+        let is_served = |name: &str| {
             config
                 .listeners
                 .iter()
                 .any(|one| one.protocol.name() == name)
         };
-        let unspoken = self.text(key).filter(|wanted| {
+        let unserved = self.text(key).filter(|wanted| {
             self.values.named_by_operator(key).is_some()
                 && self.text("inter.broker.listener.name").is_none()
                 && !config.listeners.is_empty()
-                && !is_spoken(wanted)
+                && !is_served(wanted)
         });
         let plain = SecurityProtocol::Plaintext;
         let is_plain = config.listeners.iter().all(|one| one.protocol == plain);
         let builder = "principal.builder.class";
         let is_foreign = |class: String| !class.ends_with(".DefaultKafkaPrincipalBuilder");
         if !is_plain && self.text(builder).is_some_and(is_foreign) {
-            let why = "Java classes cannot be loaded, and without it users would have other names";
+            let why = "Java classes cannot be loaded, and ignoring this one would change the \
+                 names of users";
             self.refuse(builder, Problem::Security(why.to_owned()));
         }
         let is_alone = config.replication.is_open || !config.is_clustered();
         if !(is_alone && is_plain && config.replication.is_broker) {
-            unspoken
-                .into_iter()
-                .for_each(|one| self.refuse(key, Problem::NoSuchProtocol(one)));
+            if let Some(protocol) = unserved {
+                self.refuse(key, Problem::NoSuchProtocol(protocol));
+            }
             return;
         }
         let of_controller = config.replication.controller_listener.as_ref();
-        let key = match (unspoken, of_controller) {
+        let key = match (unserved, of_controller) {
             (Some(_), _) => key,
             (_, Some((_, protocol))) if *protocol != plain => "controller.listener.names",
             _ => return,
         };
         config.controller_listeners.clear();
-        (
-            config.replication.is_open,
-            config.replication.controller_listener,
-        ) = (false, None);
-        if let Some(value) = self.values.get(key) {
-            let why = "no node can join this broker until a listener for brokers is secured, too";
-            let origin = value.origin.clone();
-            self.notices.push(Notice::Dangerous { key, origin, why });
+        config.replication.is_open = false;
+        config.replication.controller_listener = None;
+        let why = "no other node can join this broker until its inter-broker listener is secured";
+        self.warn(key, why);
+    }
+
+    /// Returns the address of this node's controller listener for other nodes: its own entry in
+    /// `controller.quorum.voters`, or else the advertised or the bound address of that listener. A
+    /// wildcard host is replaced by the host that clients use.
+    fn controller_address(&self, config: &Config, protocols: &ProtocolMap) -> Option<Address> {
+        let bound = config.controller_listeners.first()?;
+        let mut voters = config.replication.voters.iter();
+        if let Some(own) = voters.find(|voter| voter.id.0 == config.node_id) {
+            return Some(Address {
+                host: own.host.clone(),
+                port: own.port,
+            });
         }
+        let advertised = self.text("advertised.listeners").unwrap_or_default();
+        let advertised = parse_listeners(&advertised, protocols).unwrap_or_default();
+        let own = advertised
+            .iter()
+            .find(|one| one.name == bound.name)
+            .unwrap_or(bound);
+        let mut candidates = [own].into_iter().chain(&config.advertised_listeners);
+        let named = candidates.find(|one| !one.host.is_empty() && !one.is_wildcard());
+        Some(Address {
+            host: named
+                .map_or(&self.build_options.hostname, |one| &one.host)
+                .clone(),
+            port: own.port,
+        })
     }
 
     /// Returns the listener for connecting to controllers: this node's own controller listener, or
@@ -644,14 +649,15 @@ impl Builder<'_> {
     /// listener named after the protocol. Here any listener with that protocol is accepted, and the
     /// first listener is the fallback.
     fn by_protocol<'a>(&self, clients: &'a [Listener]) -> Option<&'a Listener> {
-        let (key, first) = ("security.inter.broker.protocol", clients.first()?);
+        let key = "security.inter.broker.protocol";
+        let first = clients.first()?;
         let wanted = self.text(key)?;
-        let mut speakers = clients.iter().filter(|one| one.protocol.name() == wanted);
-        let is_said = self.values.named_by_operator(key).is_some();
-        let named = speakers
+        let mut candidates = clients.iter().filter(|one| one.protocol.name() == wanted);
+        let is_explicit = self.values.named_by_operator(key).is_some();
+        let named = candidates
             .clone()
-            .find(|one| is_said && one.name.as_str() == wanted);
-        let found = named.or_else(|| speakers.next());
+            .find(|one| is_explicit && one.name.as_str() == wanted);
+        let found = named.or_else(|| candidates.next());
         found.or(Some(first))
     }
 
@@ -670,32 +676,13 @@ impl Builder<'_> {
     }
 
     fn protocol_map(&mut self, controller_names: &BTreeSet<ListenerName>) -> Option<ProtocolMap> {
-        let name = "listener.security.protocol.map";
-        match parse_protocol_map(&self.text(name).unwrap_or_default()) {
-            Ok(mut protocols) => {
-                for controller in controller_names {
-                    let named = SecurityProtocol::parse(controller.as_str());
-                    protocols
-                        .entry(controller.clone())
-                        .or_insert_with(|| named.unwrap_or(SecurityProtocol::Plaintext));
-                }
-                Some(protocols)
-            }
-            Err(error) => {
-                self.refuse(name, error);
-                None
-            }
+        let mut protocols = self.parse("listener.security.protocol.map", parse_protocol_map)?;
+        for controller in controller_names {
+            let named = SecurityProtocol::parse(controller.as_str());
+            let protocol = named.unwrap_or(SecurityProtocol::Plaintext);
+            protocols.entry(controller.clone()).or_insert(protocol);
         }
-    }
-
-    fn parse_key(&mut self, name: &str, protocols: &ProtocolMap) -> Option<Vec<Listener>> {
-        match parse_listeners(&self.text(name).unwrap_or_default(), protocols) {
-            Ok(listeners) => Some(listeners),
-            Err(error) => {
-                self.refuse(name, error);
-                None
-            }
-        }
+        Some(protocols)
     }
 
     fn check_open(&mut self, key: &'static str, listener: &Listener, config: &Config) {
@@ -704,10 +691,13 @@ impl Builder<'_> {
         }
     }
 
+    fn refuses_unauthenticated(&self) -> bool {
+        self.text("ottla.unauthenticated.listeners").as_deref() == Some("refuse")
+    }
+
     fn may_open(&self, listener: &Listener, config: &Config) -> bool {
-        let strict = self.text("ottla.unauthenticated.listeners").as_deref() == Some("refuse");
         let is_safe = listener.is_loopback() || listener.authenticates(config);
-        is_safe || self.build_options.insecure || !strict
+        is_safe || self.build_options.insecure || !self.refuses_unauthenticated()
     }
 
     /// Checks an unauthenticated address that other machines can reach. It is rejected unless the
@@ -716,13 +706,9 @@ impl Builder<'_> {
         if self.build_options.insecure {
             return;
         }
-        let strict = self.text("ottla.unauthenticated.listeners").as_deref() == Some("refuse");
-        match self
-            .values
-            .named_by_operator(key)
-            .map(|value| value.origin.clone())
-        {
-            Some(origin) if !strict => {
+        match self.values.named_by_operator(key) {
+            Some(value) if !self.refuses_unauthenticated() => {
+                let origin = value.origin.clone();
                 self.notices.push(Notice::Unauthenticated {
                     key,
                     listener,
@@ -742,7 +728,7 @@ impl Builder<'_> {
         protocols: &ProtocolMap,
     ) -> Vec<Listener> {
         let name = "advertised.listeners";
-        let Some(set) = self.parse_key(name, protocols) else {
+        let Some(set) = self.parse(name, |text| parse_listeners(text, protocols)) else {
             return Vec::new();
         };
         for listener in &set {
@@ -760,11 +746,7 @@ impl Builder<'_> {
                 chosen.host.clone_from(&self.build_options.hostname);
             }
             if chosen.is_wildcard() {
-                let (name, port) = (chosen.name.clone(), chosen.port);
-                self.refuse(
-                    source,
-                    ListenerError::Unreachable(chosen.clone(), name, port),
-                );
+                self.refuse(source, ListenerError::Unreachable(chosen.clone()));
             }
             advertised.push(chosen);
         }
@@ -772,19 +754,12 @@ impl Builder<'_> {
     }
 
     fn http_listeners(&mut self, name: &'static str, config: &Config) -> Vec<super::HttpListener> {
-        match parse_http_listeners(&self.text(name).unwrap_or_default()) {
-            Ok(listeners) => {
-                let is_open = !config.http_needs_login();
-                for listener in listeners.iter().filter(|one| is_open && !one.is_loopback()) {
-                    self.check_open_address(name, listener.to_string());
-                }
-                listeners
-            }
-            Err(error) => {
-                self.refuse(name, error);
-                Vec::new()
-            }
+        let listeners = self.parse(name, parse_http_listeners).unwrap_or_default();
+        let is_open = !config.http_needs_login();
+        for listener in listeners.iter().filter(|one| is_open && !one.is_loopback()) {
+            self.check_open_address(name, listener.to_string());
         }
+        listeners
     }
 
     fn clamped_factors(&mut self, brokers: usize) {
@@ -809,15 +784,12 @@ fn parse_address(entry: &str) -> Option<Address> {
     Some(Address { host, port })
 }
 
-/// `id@host:port`
+/// Parses a voter of the form `id@host:port`.
 fn parse_voter(entry: &str) -> Option<Voter> {
     let (id, address) = entry.split_once('@')?;
-    let (host, port) = split_address(address.trim())?;
-    Some(Voter {
-        id: BrokerId(id.trim().parse().ok().filter(|id| *id >= 0)?),
-        host: host.to_owned(),
-        port: port.parse().ok()?,
-    })
+    let id = BrokerId(id.trim().parse().ok().filter(|id| *id >= 0)?);
+    let Address { host, port } = parse_address(address)?;
+    Some(Voter { id, host, port })
 }
 
 fn notices_of(key: &'static Key, value: &StaticValue) -> Vec<Notice> {
@@ -825,7 +797,7 @@ fn notices_of(key: &'static Key, value: &StaticValue) -> Vec<Notice> {
     let text = value.text.trim();
     let mut notices = Vec::new();
     let names_class = key.key_type == KeyType::Class || key.name.contains(".class");
-    if names_class && why_idle(key).is_some() && !text.is_empty() {
+    if names_class && why_ineffective(key).is_some() && !text.is_empty() {
         let meaning = keys::java_class_meaning(text);
         let class = text.to_owned();
         notices.push(Notice::JavaClass {
@@ -834,7 +806,7 @@ fn notices_of(key: &'static Key, value: &StaticValue) -> Vec<Notice> {
             class,
             meaning,
         });
-    } else if let Some(why) = why_idle(key) {
+    } else if let Some(why) = why_ineffective(key) {
         notices.push(Notice::WithoutEffect {
             key: key.name,
             origin: origin(),

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use super::build::ConfigError;
-use super::document::why_idle;
+use super::document::why_ineffective;
 use super::keys;
 use super::load::{self, LoadError, Sources};
 use super::notice::Notice;
@@ -56,18 +56,23 @@ pub fn report(path: &Path) -> Result<Report, LoadError> {
 /// Checks the contents of a file. `name` is the file's name in messages.
 pub fn report_text(name: &str, text: &[u8]) -> Result<Report, LoadError> {
     let file = Some((name.to_owned(), text.to_owned()));
-    let (examined, values) = Sources {
+    let (validated, values) = Sources {
         file,
         ..Sources::default()
     }
-    .examine()?;
+    .validate()?;
     let mut keys = Vec::new();
     for (key, value) in values.iter() {
         let Origin::File { line, .. } = value.origin else {
             continue;
         };
-        let error = examined.errors.iter().find(|error| error.key == key);
-        let notices = || examined.notices.iter().filter(|notice| notice.key() == key);
+        let error = validated.errors.iter().find(|error| error.key == key);
+        let notices = || {
+            validated
+                .notices
+                .iter()
+                .filter(|notice| notice.key() == key)
+        };
         let verdict = match error {
             Some(error) => KeyStatus::Invalid(error.clone()),
             None => verdict(key, notices()),
@@ -85,12 +90,13 @@ pub fn report_text(name: &str, text: &[u8]) -> Result<Report, LoadError> {
             remarks,
         });
     }
-    for error in examined
+    for error in validated
         .errors
         .iter()
         .filter(|error| values.get(&error.key).is_none())
     {
-        let (key, verdict) = (error.key.clone(), KeyStatus::Invalid(error.clone()));
+        let key = error.key.clone();
+        let verdict = KeyStatus::Invalid(error.clone());
         keys.push(CheckedKey {
             key,
             value: None,
@@ -112,8 +118,10 @@ fn verdict<'a>(key: &str, mut notices: impl Iterator<Item = &'a Notice>) -> KeyS
         _ => None,
     });
     let without_effect = || {
-        let known = keys::broker_key(key).or_else(|| keys::listener_specific(key));
-        known.and_then(why_idle).map(KeyStatus::WithoutEffect)
+        let known = keys::broker_or_listener_key(key);
+        known
+            .and_then(why_ineffective)
+            .map(KeyStatus::WithoutEffect)
     };
     of_notice.or_else(without_effect).unwrap_or(KeyStatus::Used)
 }
@@ -124,7 +132,7 @@ fn may_be_secret(key: &str, verdict: &KeyStatus) -> bool {
     let meant = match verdict {
         KeyStatus::Removed(_) => return key.ends_with("password"),
         KeyStatus::Unknown { suggestion } => suggestion.and_then(keys::broker_key),
-        _ => keys::broker_key(key).or_else(|| keys::listener_specific(key)),
+        _ => keys::broker_or_listener_key(key),
     };
     meant.is_none_or(super::Key::is_sensitive)
 }
@@ -147,7 +155,7 @@ impl fmt::Display for KeyStatus {
                 write!(f, "unknown, ignored; did you mean {name}?")
             }
             KeyStatus::Unknown { suggestion: None } => f.write_str("unknown, ignored"),
-            KeyStatus::Removed(why) => write!(f, "gone since Kafka 4, ignored: {why}"),
+            KeyStatus::Removed(why) => write!(f, "removed in Kafka 4, ignored: {why}"),
             KeyStatus::Invalid(error) => write!(f, "refused: {}", error.problem),
         }
     }

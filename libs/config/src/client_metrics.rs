@@ -79,6 +79,6 @@ fn pattern(pair: &str) -> Result<(Selector, Regex), GrammarError> {
         }
     };
     let built = crate::java_pattern::whole(pattern.trim(), PATTERN_BYTES_MAX);
-    let expected = GrammarError("a regular expression behind the =, as in client_id=billing-.*");
+    let expected = GrammarError("a regular expression after the =, as in client_id=billing-.*");
     Ok((selector, built.map_err(|_| expected)?))
 }

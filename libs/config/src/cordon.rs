@@ -11,7 +11,7 @@ pub const ALL: &str = "*";
 pub enum CordonError {
     #[error("{KEY} names {0}, which is not in log.dirs")]
     NotALogDir(String),
-    #[error("{KEY} may name nothing else beside {ALL}")]
+    #[error("{KEY} must not list directories together with {ALL}")]
     AllAndMore,
 }
 
@@ -31,7 +31,7 @@ pub fn check(cordoned: &[String], log_dirs: &[PathBuf]) -> Result<(), CordonErro
             .any(|known| known.as_os_str() == dir.as_str())
     };
     match cordoned.iter().find(|dir| !known(dir)) {
-        Some(stranger) => Err(CordonError::NotALogDir(stranger.clone())),
+        Some(unknown) => Err(CordonError::NotALogDir(unknown.clone())),
         None => Ok(()),
     }
 }

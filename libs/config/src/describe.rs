@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::key::{Key, KeyType, Value};
 use super::keys::{self, broker_key};
-use super::source::{Layers, Origin, StaticValues};
+use super::source::{Layers, Origin, StaticValue, StaticValues};
 use super::topic::broker_wide_value;
 use super::{CLIENT_METRICS_KEYS, Config, GROUP_KEYS, TOPIC_KEYS};
 
@@ -36,6 +36,22 @@ pub struct Synonym {
     /// `None` for secrets.
     pub value: Option<String>,
     pub source: ConfigSource,
+}
+
+impl Synonym {
+    fn new(name: &str, value: Option<String>, source: ConfigSource) -> Synonym {
+        let name = name.to_owned();
+        Synonym {
+            name,
+            value,
+            source,
+        }
+    }
+
+    /// Returns the synonym for the value `text` that `source` gives to `key`.
+    fn of(key: &Key, text: &str, source: ConfigSource) -> Synonym {
+        Synonym::new(key.name, display_value(key, text), source)
+    }
 }
 
 /// One entry of a DescribeConfigs response.
@@ -64,17 +80,13 @@ impl ConfigEntry {
 
 /// Describes one broker from its own dynamic configs, the cluster-wide defaults, and its static
 /// configuration.
-pub fn describe_broker<K, V>(
-    broker_dynamic: &BTreeMap<K, V>,
-    cluster_dynamic: &BTreeMap<K, V>,
+pub fn describe_broker<S: Borrow<str> + Ord>(
+    broker_dynamic: &BTreeMap<S, S>,
+    cluster_dynamic: &BTreeMap<S, S>,
     config: &Config,
-) -> Vec<ConfigEntry>
-where
-    K: Borrow<str> + Ord,
-    V: AsRef<str>,
-{
+) -> Vec<ConfigEntry> {
     let layers = Layers::new(broker_dynamic, cluster_dynamic, &config.static_values);
-    let is_set = |key: &Key| !layered_synonyms(key, key.name, &layers, false).is_empty();
+    let is_set = |key: &Key| !set_synonyms(key, &layers).is_empty();
     let known = keys::all_broker_keys()
         .filter(|key| !key.listed_when_set || is_set(key))
         .map(|key| broker_entry(key, &layers));
@@ -85,50 +97,38 @@ where
         .chain(dynamic.map(Borrow::borrow))
         .filter(|name| broker_key(name).is_none())
         .collect();
-    let others = others.into_iter().map(|name| rowless_entry(name, &layers));
+    let others = others.into_iter().map(|name| unlisted_entry(name, &layers));
     known.chain(others).collect()
 }
 
 /// Describes the cluster-wide broker defaults. Only keys that are set are listed.
-pub fn describe_broker_defaults<K, V>(cluster_dynamic: &BTreeMap<K, V>) -> Vec<ConfigEntry>
-where
-    K: Borrow<str> + Ord,
-    V: AsRef<str>,
-{
+pub fn describe_broker_defaults<S: Borrow<str> + Ord>(
+    cluster_dynamic: &BTreeMap<S, S>,
+) -> Vec<ConfigEntry> {
     let file = StaticValues::default();
-    let nothing = BTreeMap::<K, V>::new();
+    let nothing = BTreeMap::<S, S>::new();
     let layers = Layers::new(&nothing, cluster_dynamic, &file);
     let set = cluster_dynamic.iter();
     set.map(|(name, text)| {
         let Some(key) = broker_key(name.borrow()) else {
-            let mut entry = rowless_entry(name.borrow(), &layers);
+            let mut entry = unlisted_entry(name.borrow(), &layers);
             entry.synonyms.truncate(1);
             return entry;
         };
-        let value = shown(key, text.as_ref());
-        let source = ConfigSource::DynamicDefaultBroker;
-        let synonyms = vec![Synonym {
-            name: key.name.to_owned(),
-            value: value.clone(),
-            source,
-        }];
-        entry(key, value, source, synonyms)
+        let synonym = Synonym::of(key, text.borrow(), ConfigSource::DynamicDefaultBroker);
+        entry(key, synonym.value.clone(), vec![synonym])
     })
     .collect()
 }
 
-pub fn describe_topic<K, V>(
-    topic_overrides: &BTreeMap<K, V>,
-    broker_dynamic: &BTreeMap<K, V>,
-    cluster_dynamic: &BTreeMap<K, V>,
+pub fn describe_topic<S: Borrow<str> + Ord>(
+    topic_overrides: &BTreeMap<S, S>,
+    broker_dynamic: &BTreeMap<S, S>,
+    cluster_dynamic: &BTreeMap<S, S>,
     config: &Config,
-) -> Vec<ConfigEntry>
-where
-    K: Borrow<str> + Ord,
-    V: AsRef<str>,
-{
+) -> Vec<ConfigEntry> {
     let layers = Layers::new(broker_dynamic, cluster_dynamic, &config.static_values);
-    let set = |name: &str| topic_overrides.get(name).map(AsRef::as_ref);
+    let set = |name: &str| topic_overrides.get(name).map(S::borrow);
     let source = ConfigSource::DynamicTopic;
     TOPIC_KEYS
         .iter()
@@ -136,88 +136,53 @@ where
         .collect()
 }
 
-pub fn describe_group<K, V>(
-    group_overrides: &BTreeMap<K, V>,
-    broker_dynamic: &BTreeMap<K, V>,
-    cluster_dynamic: &BTreeMap<K, V>,
+pub fn describe_group<S: Borrow<str> + Ord>(
+    group_overrides: &BTreeMap<S, S>,
+    broker_dynamic: &BTreeMap<S, S>,
+    cluster_dynamic: &BTreeMap<S, S>,
     config: &Config,
-) -> Vec<ConfigEntry>
-where
-    K: Borrow<str> + Ord,
-    V: AsRef<str>,
-{
+) -> Vec<ConfigEntry> {
     let layers = Layers::new(broker_dynamic, cluster_dynamic, &config.static_values);
-    let set = |name: &str| group_overrides.get(name).map(AsRef::as_ref);
+    let set = |name: &str| group_overrides.get(name).map(S::borrow);
     let source = ConfigSource::DynamicGroup;
     let describe = |key: &'static Key| {
         let mut entry = inheriting_entry(key, set(key.name), source, &layers);
         if key.synonyms.is_empty() {
             // A group key without a corresponding broker key lists its own default as a synonym.
             let value = key.default.map(str::to_owned);
-            let source = ConfigSource::Default;
-            entry.synonyms.push(Synonym {
-                name: key.name.to_owned(),
-                value,
-                source,
-            });
+            let default = Synonym::new(key.name, value, ConfigSource::Default);
+            entry.synonyms.push(default);
         }
         entry
     };
     GROUP_KEYS.iter().map(describe).collect()
 }
 
-pub fn describe_client_metrics<K, V>(overrides: &BTreeMap<K, V>) -> Vec<ConfigEntry>
-where
-    K: Borrow<str> + Ord,
-    V: AsRef<str>,
-{
+pub fn describe_client_metrics<S: Borrow<str> + Ord>(
+    overrides: &BTreeMap<S, S>,
+) -> Vec<ConfigEntry> {
     let describe = |key: &'static Key| {
-        let set = overrides.get(key.name).map(AsRef::as_ref);
-        let synonym = set.map(|text| Synonym {
-            name: key.name.to_owned(),
-            value: shown(key, text),
-            source: ConfigSource::DynamicClientMetrics,
-        });
-        let value = set.or(key.default).and_then(|text| shown(key, text));
-        let source = synonym
-            .as_ref()
-            .map_or(ConfigSource::Default, |synonym| synonym.source);
-        entry(key, value, source, synonym.into_iter().collect())
+        let set = overrides.get(key.name).map(S::borrow);
+        let synonym = set.map(|text| Synonym::of(key, text, ConfigSource::DynamicClientMetrics));
+        let value = set
+            .or(key.default)
+            .and_then(|text| display_value(key, text));
+        entry(key, value, synonym.into_iter().collect())
     };
     CLIENT_METRICS_KEYS.iter().map(describe).collect()
 }
 
-/// Describes the broker-logger resource from the pairs of logger and level that `logging::levels`
-/// returns.
-pub fn describe_broker_loggers(rows: Vec<(String, &'static str)>) -> Vec<ConfigEntry> {
-    let describe = |(name, level): (String, &'static str)| ConfigEntry {
-        name,
-        value: Some(level.to_owned()),
-        source: ConfigSource::DynamicBrokerLogger,
-        read_only: false,
-        sensitive: false,
-        synonyms: Vec::new(),
-        key_type: Some(KeyType::String),
-        doc: "The log level of a module and all its submodules.",
-    };
-    rows.into_iter().map(describe).collect()
-}
-
 fn broker_entry(key: &'static Key, layers: &Layers<'_>) -> ConfigEntry {
-    let mut synonyms = Vec::new();
-    for name in names_sharing_a_meaning(key.name) {
-        let same = broker_key(name).expect("names of one meaning are keys");
-        synonyms.extend(layered_synonyms(same, name, layers, true));
-    }
-    sort_by_precedence(&mut synonyms);
+    // Some settings exist in several units: `log.retention.ms`, `.minutes` and `.hours`.
+    let topic_key = keys::inheriting_topic_key(key.name);
+    let own_name = [key.name];
+    let names = topic_key.map_or(&own_name[..], |topic| topic.synonyms);
+    let mut synonyms = synonyms_of_all(names, layers);
     // A value that is set only through a key with another unit is not this key's value.
     let own = synonyms.iter().position(|synonym| synonym.name == key.name);
     synonyms.drain(..own.unwrap_or(synonyms.len()));
-    let source = synonyms
-        .first()
-        .map_or(ConfigSource::Default, |synonym| synonym.source);
     let value = synonyms.first().and_then(|synonym| synonym.value.clone());
-    let mut entry = entry(key, value, source, synonyms);
+    let mut entry = entry(key, value, synonyms);
     entry.read_only = key.is_read_only();
     entry
 }
@@ -229,93 +194,71 @@ fn inheriting_entry(
     source_when_set: ConfigSource,
     layers: &Layers<'_>,
 ) -> ConfigEntry {
-    let mut synonyms = Vec::new();
-    for (name, _) in key.synonyms {
-        let broker = broker_key(name).expect("a synonym is a broker key");
-        synonyms.extend(layered_synonyms(broker, name, layers, true));
-    }
-    sort_by_precedence(&mut synonyms);
+    let mut synonyms = synonyms_of_all(key.synonyms, layers);
     // Omit the default of a key with another unit, because this key's own default is equivalent.
-    let first = key.synonyms.first().map(|(name, _)| *name);
-    let stray = |synonym: &Synonym| {
-        synonym.source == ConfigSource::Default && Some(synonym.name.as_str()) != first
-    };
-    if !synonyms
-        .iter()
-        .any(|synonym| Some(synonym.name.as_str()) == first)
-    {
-        synonyms.retain(|synonym| !stray(synonym));
+    let has_same_unit = |synonym: &Synonym| key.synonyms.first() == Some(&synonym.name.as_str());
+    if !synonyms.iter().any(has_same_unit) {
+        synonyms.retain(|synonym| synonym.source != ConfigSource::Default);
     }
     if let Some(text) = set {
-        let value = shown(key, text);
-        let name = key.name.to_owned();
-        synonyms.insert(
-            0,
-            Synonym {
-                name,
-                value,
-                source: source_when_set,
-            },
-        );
+        synonyms.insert(0, Synonym::of(key, text, source_when_set));
     }
     let value = match set {
-        Some(text) => shown(key, text),
+        Some(text) => display_value(key, text),
         None => broker_wide_value(key, layers)
             .map(|value| value.to_string())
             .or_else(|| key.default.map(str::to_owned)),
     };
-    let source = synonyms
-        .first()
-        .map_or(ConfigSource::Default, |synonym| synonym.source);
-    entry(key, value, source, synonyms)
+    entry(key, value, synonyms)
 }
 
-/// Returns the sources that give a broker key a value, highest precedence first.
-fn layered_synonyms(
-    key: &Key,
+/// Returns the sources other than defaults that give a broker key a value, highest precedence
+/// first.
+fn set_synonyms(key: &Key, layers: &Layers<'_>) -> Vec<Synonym> {
+    let in_file = static_value(key, layers).filter(|value| value.origin != Origin::Default);
+    let in_file = in_file.map(|value| value.text.as_str());
+    let texts = texts_by_source(key.name, in_file, layers);
+    texts
+        .map(|(text, source)| Synonym::of(key, text, source))
+        .collect()
+}
+
+/// Returns the dynamic values of the key `name`, followed by `in_file`, each with its source.
+fn texts_by_source<'a>(
     name: &str,
-    layers: &Layers<'_>,
-    with_default: bool,
-) -> Vec<Synonym> {
-    let synonym = |text: &str, source| Synonym {
-        name: name.to_owned(),
-        value: shown(key, text),
-        source,
-    };
-    let mut synonyms = Vec::new();
-    if let Some(text) = layers.broker_dynamic(name) {
-        synonyms.push(synonym(text, ConfigSource::DynamicBroker));
-    }
-    if let Some(text) = layers.cluster_dynamic(name) {
-        synonyms.push(synonym(text, ConfigSource::DynamicDefaultBroker));
-    }
-    // An empty value for a key without a default is null, and a null value is not listed as a
-    // source.
-    let set = layers.static_values().get(name);
-    let set = set.filter(|value| key.default.is_some() || !value.text.trim().is_empty());
-    let product_default = set.filter(|value| value.origin == Origin::Default);
-    if let Some(value) = set.filter(|value| value.origin != Origin::Default) {
-        synonyms.push(synonym(&value.text, ConfigSource::StaticBroker));
-    }
-    let default = product_default
-        .map(|value| value.text.as_str())
-        .or(key.default);
-    if let Some(text) = default.filter(|_| with_default) {
-        synonyms.push(synonym(text, ConfigSource::Default));
-    }
-    synonyms
+    in_file: Option<&'a str>,
+    layers: &Layers<'a>,
+) -> impl Iterator<Item = (&'a str, ConfigSource)> {
+    let broker = layers.broker_dynamic(name);
+    let cluster = layers.cluster_dynamic(name);
+    let all = [
+        broker.zip(Some(ConfigSource::DynamicBroker)),
+        cluster.zip(Some(ConfigSource::DynamicDefaultBroker)),
+        in_file.zip(Some(ConfigSource::StaticBroker)),
+    ];
+    all.into_iter().flatten()
 }
 
-/// Returns the keys that express the same setting in different units (`log.retention.ms`,
-/// `.minutes`, `.hours`), highest precedence first. For most keys this is only the key itself.
-fn names_sharing_a_meaning(name: &'static str) -> Vec<&'static str> {
-    let shared = TOPIC_KEYS
-        .iter()
-        .find(|key| key.synonyms.len() > 1 && key.synonyms.iter().any(|(one, _)| *one == name));
-    shared.map_or_else(
-        || vec![name],
-        |key| key.synonyms.iter().map(|(one, _)| *one).collect(),
-    )
+/// Returns a broker key's static value. An empty value for a key without a default is null, and a
+/// null value is not listed as a source.
+fn static_value<'a>(key: &Key, layers: &Layers<'a>) -> Option<&'a StaticValue> {
+    let value = layers.static_values().get(key.name);
+    value.filter(|value| key.default.is_some() || !value.text.trim().is_empty())
+}
+
+/// Returns all sources that give one of the broker keys `names` a value, including the defaults,
+/// highest precedence first.
+fn synonyms_of_all(names: &[&str], layers: &Layers<'_>) -> Vec<Synonym> {
+    let mut synonyms = Vec::new();
+    for name in names {
+        let key = broker_key(name).expect("a synonym is a broker key");
+        synonyms.extend(set_synonyms(key, layers));
+        let of_product = static_value(key, layers).filter(|value| value.origin == Origin::Default);
+        let default = of_product.map(|value| value.text.as_str()).or(key.default);
+        synonyms.extend(default.map(|text| Synonym::of(key, text, ConfigSource::Default)));
+    }
+    sort_by_precedence(&mut synonyms);
+    synonyms
 }
 
 /// Sorts by source. The sort is stable, so the order of units within a source is preserved.
@@ -323,17 +266,18 @@ fn sort_by_precedence(synonyms: &mut [Synonym]) {
     synonyms.sort_by_key(|synonym| synonym.source as i8);
 }
 
+fn effective_source(synonyms: &[Synonym]) -> ConfigSource {
+    synonyms
+        .first()
+        .map_or(ConfigSource::Default, |synonym| synonym.source)
+}
+
 /// Builds a writable entry. Only broker keys can be read-only.
-fn entry(
-    key: &'static Key,
-    value: Option<String>,
-    source: ConfigSource,
-    synonyms: Vec<Synonym>,
-) -> ConfigEntry {
+fn entry(key: &'static Key, value: Option<String>, synonyms: Vec<Synonym>) -> ConfigEntry {
     ConfigEntry {
         name: key.name.to_owned(),
         value,
-        source,
+        source: effective_source(&synonyms),
         read_only: false,
         sensitive: key.is_sensitive(),
         synonyms,
@@ -344,39 +288,21 @@ fn entry(
 
 /// Describes a name that is not in the key tables: a listener-specific key, or an unknown key whose
 /// value may be a secret.
-fn rowless_entry(name: &str, layers: &Layers<'_>) -> ConfigEntry {
+fn unlisted_entry(name: &str, layers: &Layers<'_>) -> ConfigEntry {
     let general = keys::listener_specific(name);
-    let set = [
-        (layers.broker_dynamic(name), ConfigSource::DynamicBroker),
-        (
-            layers.cluster_dynamic(name),
-            ConfigSource::DynamicDefaultBroker,
-        ),
-        (
-            layers.static_values().text(name),
-            ConfigSource::StaticBroker,
-        ),
-    ];
-    let set = set.into_iter().filter_map(|(text, source)| {
-        let text = text?;
-        let value = general.and_then(|key| shown(key, text));
-        let name = name.to_owned();
-        Some(Synonym {
-            name,
-            value,
-            source,
-        })
-    });
-    let mut synonyms: Vec<Synonym> = set.collect();
+    let mut synonyms = Vec::new();
+    for (text, source) in texts_by_source(name, layers.static_values().text(name), layers) {
+        let value = general.and_then(|key| display_value(key, text));
+        synonyms.push(Synonym::new(name, value, source));
+    }
     if let Some(key) = general {
-        synonyms.extend(layered_synonyms(key, key.name, layers, true));
+        synonyms.extend(synonyms_of_all(&[key.name], layers));
         sort_by_precedence(&mut synonyms);
     }
-    let first = synonyms.first();
     ConfigEntry {
         name: name.to_owned(),
-        value: first.and_then(|synonym| synonym.value.clone()),
-        source: first.map_or(ConfigSource::Default, |synonym| synonym.source),
+        value: synonyms.first().and_then(|synonym| synonym.value.clone()),
+        source: effective_source(&synonyms),
         read_only: true,
         sensitive: general.is_none_or(Key::is_sensitive),
         synonyms,
@@ -386,7 +312,7 @@ fn rowless_entry(name: &str, layers: &Layers<'_>) -> ConfigEntry {
 }
 
 /// Formats a value as Kafka does. Returns `None` for a sensitive key.
-fn shown(key: &Key, text: &str) -> Option<String> {
+fn display_value(key: &Key, text: &str) -> Option<String> {
     if key.is_sensitive() {
         return None;
     }

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use super::key::{Effect, Key, Rule};
 use super::keys::{
     BROKER_KEYS, CLIENT_METRICS_KEYS, GROUP_KEYS, REMOVED_KEYS, REMOVED_TOPIC_KEYS, Removed,
-    TOPIC_KEYS, topic_key,
+    TOPIC_KEYS, inheriting_topic_key,
 };
 
 const INTRODUCTION: &str = "\
@@ -26,32 +26,22 @@ This page is generated from the tables in `libs/config/src/keys/`.
 pub fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
     for (title, keys) in BROKER_KEYS {
-        section(
-            &mut page,
-            &format!("Broker: {title}"),
-            "",
-            keys,
-            broker_columns,
-        );
+        let title = format!("Broker: {title}");
+        section(&mut page, &title, "", keys, update_mode);
     }
     let topic = "These keys are set per topic. A topic that does not set a key uses the value of \
          the broker key.";
-    section(&mut page, "Topic", topic, TOPIC_KEYS, inherited_columns);
-    section(
-        &mut page,
-        "Group",
-        "Set per group.",
-        GROUP_KEYS,
-        inherited_columns,
-    );
-    let metrics = "Set per subscription.";
-    section(
-        &mut page,
-        "Client metrics",
-        metrics,
-        CLIENT_METRICS_KEYS,
-        inherited_columns,
-    );
+    for (title, text, keys) in [
+        ("Topic", topic, TOPIC_KEYS),
+        ("Group", "Set per group.", GROUP_KEYS),
+        (
+            "Client metrics",
+            "Set per subscription.",
+            CLIENT_METRICS_KEYS,
+        ),
+    ] {
+        section(&mut page, title, text, keys, broker_synonyms);
+    }
     removed_section(&mut page, "Broker keys that Kafka 4 dropped", REMOVED_KEYS);
     removed_section(
         &mut page,
@@ -66,7 +56,7 @@ fn section(
     title: &str,
     text: &str,
     keys: &[Key],
-    columns: fn(&Key) -> [String; 2],
+    change_column: fn(&Key) -> String,
 ) {
     let _ = write!(page, "\n## {title}\n\n");
     if !text.is_empty() {
@@ -75,8 +65,11 @@ fn section(
     page.push_str("| key | default | values | change or broker key | meaning |\n");
     page.push_str("|---|---|---|---|---|\n");
     for key in keys {
-        let [change, meaning] = columns(key);
-        let (name, default, values) = (key.name, default_of(key), values_of(key));
+        let change = change_column(key);
+        let meaning = meaning_of(key);
+        let name = key.name;
+        let default = default_of(key);
+        let values = values_of(key);
         let _ = writeln!(
             page,
             "| `{name}` | {default} | {values} | {change} | {meaning} |"
@@ -95,51 +88,38 @@ fn removed_section(page: &mut String, title: &str, keys: &[Removed]) {
     }
 }
 
-fn broker_columns(key: &Key) -> [String; 2] {
+fn update_mode(key: &Key) -> String {
     let change = match key.dynamic {
         super::Dynamic::ReadOnly => "-",
         super::Dynamic::PerBroker => "broker",
         super::Dynamic::ClusterWide => "cluster",
     };
-    [change.to_owned(), meaning_of(key)]
+    change.to_owned()
 }
 
-fn inherited_columns(key: &Key) -> [String; 2] {
-    let names: Vec<String> = key
-        .synonyms
-        .iter()
-        .map(|(name, _)| format!("`{name}`"))
-        .collect();
-    let shown = if names.is_empty() {
-        "-".to_owned()
-    } else {
-        names.join(", ")
-    };
-    [shown, meaning_of(key)]
+fn broker_synonyms(key: &Key) -> String {
+    if key.synonyms.is_empty() {
+        return "-".to_owned();
+    }
+    format!("`{}`", key.synonyms.join("`, `"))
 }
 
 /// Returns why a key has no effect. A broker-wide topic default has no effect if its topic key has
 /// none.
-pub(super) fn why_idle(key: &Key) -> Option<&'static str> {
+pub(super) fn why_ineffective(key: &Key) -> Option<&'static str> {
     if !matches!(key.effect, Effect::TopicDefault) {
         return key.why_without_effect();
     }
-    let inherits = |topic: &&Key| topic.synonyms.iter().any(|(name, _)| *name == key.name);
-    TOPIC_KEYS.iter().find(inherits)?.why_without_effect()
+    inheriting_topic_key(key.name)?.why_without_effect()
 }
 
 fn meaning_of(key: &Key) -> String {
-    let is_topic_key = topic_key(key.name).is_some_and(|topic| std::ptr::eq(topic, key));
-    let idle = if is_topic_key {
-        key.why_without_effect()
-    } else {
-        why_idle(key)
+    let meaning = match (why_ineffective(key), key.effect) {
+        (Some(why), _) => format!("{} *No effect: {why}.*", key.doc),
+        (None, Effect::TopicDefault) => format!("{} Can be overridden per topic.", key.doc),
+        (None, _) => key.doc.to_owned(),
     };
-    match idle {
-        Some(why) => format!("{} *No effect: {why}.*", key.doc),
-        None => key.doc.to_owned(),
-    }
-    .replace('|', "\\|")
+    meaning.replace('|', "\\|")
 }
 
 fn default_of(key: &Key) -> String {

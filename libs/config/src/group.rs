@@ -27,91 +27,46 @@ struct Range {
     only_when_set: bool,
 }
 
+/// Defines the range of the group key `{protocol}.{setting}`, whose bounds are the broker keys
+/// `group.{protocol}.min.{setting}` and `group.{protocol}.max.{setting}`.
 macro_rules! range {
-    ($key:literal, $min:expr, $max:literal) => {
-        range!($key, $min, $max, false)
-    };
-    ($key:literal, $min:expr, $max:literal, $only_when_set:literal) => {
+    ($protocol:literal, $setting:literal) => {
         Range {
-            key: $key,
-            default: concat!("group.", $key),
-            min: $min,
-            max: $max,
-            only_when_set: $only_when_set,
+            key: concat!($protocol, ".", $setting),
+            default: concat!("group.", $protocol, ".", $setting),
+            min: Some(concat!("group.", $protocol, ".min.", $setting)),
+            max: concat!("group.", $protocol, ".max.", $setting),
+            only_when_set: false,
         }
     };
 }
 
+impl Range {
+    const fn only_when_set(mut self) -> Range {
+        self.only_when_set = true;
+        self
+    }
+}
+
 /// The bounded keys, in the order in which Kafka validates them.
 const RANGES: &[Range] = &[
-    range!(
-        "consumer.heartbeat.interval.ms",
-        Some("group.consumer.min.heartbeat.interval.ms"),
-        "group.consumer.max.heartbeat.interval.ms"
-    ),
-    range!(
-        "consumer.session.timeout.ms",
-        Some("group.consumer.min.session.timeout.ms"),
-        "group.consumer.max.session.timeout.ms"
-    ),
-    range!(
-        "consumer.assignment.interval.ms",
-        Some("group.consumer.min.assignment.interval.ms"),
-        "group.consumer.max.assignment.interval.ms",
-        true
-    ),
-    range!(
-        "share.heartbeat.interval.ms",
-        Some("group.share.min.heartbeat.interval.ms"),
-        "group.share.max.heartbeat.interval.ms"
-    ),
-    range!(
-        "share.session.timeout.ms",
-        Some("group.share.min.session.timeout.ms"),
-        "group.share.max.session.timeout.ms"
-    ),
-    range!(
-        "share.record.lock.duration.ms",
-        Some("group.share.min.record.lock.duration.ms"),
-        "group.share.max.record.lock.duration.ms"
-    ),
-    range!(
-        "share.delivery.count.limit",
-        Some("group.share.min.delivery.count.limit"),
-        "group.share.max.delivery.count.limit"
-    ),
-    range!(
-        "share.partition.max.record.locks",
-        Some("group.share.min.partition.max.record.locks"),
-        "group.share.max.partition.max.record.locks"
-    ),
-    range!(
-        "share.assignment.interval.ms",
-        Some("group.share.min.assignment.interval.ms"),
-        "group.share.max.assignment.interval.ms",
-        true
-    ),
-    range!(
-        "streams.heartbeat.interval.ms",
-        Some("group.streams.min.heartbeat.interval.ms"),
-        "group.streams.max.heartbeat.interval.ms"
-    ),
-    range!(
-        "streams.session.timeout.ms",
-        Some("group.streams.min.session.timeout.ms"),
-        "group.streams.max.session.timeout.ms"
-    ),
-    range!(
-        "streams.num.standby.replicas",
-        None,
-        "group.streams.max.standby.replicas"
-    ),
-    range!(
-        "streams.assignment.interval.ms",
-        Some("group.streams.min.assignment.interval.ms"),
-        "group.streams.max.assignment.interval.ms",
-        true
-    ),
+    range!("consumer", "heartbeat.interval.ms"),
+    range!("consumer", "session.timeout.ms"),
+    range!("consumer", "assignment.interval.ms").only_when_set(),
+    range!("share", "heartbeat.interval.ms"),
+    range!("share", "session.timeout.ms"),
+    range!("share", "record.lock.duration.ms"),
+    range!("share", "delivery.count.limit"),
+    range!("share", "partition.max.record.locks"),
+    range!("share", "assignment.interval.ms").only_when_set(),
+    range!("streams", "heartbeat.interval.ms"),
+    range!("streams", "session.timeout.ms"),
+    Range {
+        min: None,
+        max: "group.streams.max.standby.replicas",
+        ..range!("streams", "num.standby.replicas")
+    },
+    range!("streams", "assignment.interval.ms").only_when_set(),
 ];
 
 /// Pairs of a session timeout and the heartbeat interval that it must exceed.
@@ -160,18 +115,18 @@ impl<'a> Values<'a> {
     }
 
     fn broker(&self, name: &str) -> i64 {
-        let key = broker_key(name).expect("bounds are broker keys");
+        let key = broker_key(name).expect("a bound is a broker key");
         integer(self.layers.typed(key), key)
     }
 
     fn own(&self, name: &str) -> Option<i64> {
-        let key = group_key(name).expect("ranges are of group keys");
+        let key = group_key(name).expect("a bounded key is a group key");
         let value = key.parse(self.set.get(name)?).ok()?;
         Some(value.integer())
     }
 
     fn in_force(&self, name: &str) -> i64 {
-        let key = group_key(name).expect("ranges are of group keys");
+        let key = group_key(name).expect("a bounded key is a group key");
         let inherited = || integer(broker_wide_value(key, &self.layers), key);
         self.own(name).unwrap_or_else(inherited)
     }
@@ -230,7 +185,8 @@ pub(super) fn check_defaults(
         range.expect("every key in SESSIONS is in RANGES").default
     };
     for (session, heartbeat) in SESSIONS {
-        let (session, heartbeat) = (of(session), of(heartbeat));
+        let session = of(session);
+        let heartbeat = of(heartbeat);
         if values.broker(session) <= values.broker(heartbeat) {
             let error = GroupConfigError::SessionTooShort { session, heartbeat };
             wrong.push((session, error));
@@ -241,17 +197,13 @@ pub(super) fn check_defaults(
 
 /// Returns the coordinator's overrides for a group with the entries `set`, clamped to the broker's
 /// bounds.
-pub fn effective<K, V>(set: &BTreeMap<K, V>, config: &Config) -> GroupConfig
-where
-    K: Borrow<str> + Ord,
-    V: AsRef<str>,
-{
+pub fn effective<S: Borrow<str> + Ord>(set: &BTreeMap<S, S>, config: &Config) -> GroupConfig {
     if set.is_empty() {
         return GroupConfig::default();
     }
     let set = set
         .iter()
-        .map(|(key, value)| (key.borrow(), value.as_ref()));
+        .map(|(key, value)| (key.borrow(), value.borrow()));
     let values = Values::new(set.collect(), &config.static_values);
     let bounded = |name: &str| {
         let range = RANGES.iter().find(|range| range.key == name)?;

@@ -34,9 +34,10 @@ fn escape_literals(pattern: &str) -> String {
         }
         let is_literal = &token[0] == "{" || (&token[0] == "[" && in_class);
         in_class = &token[0] == "[" || (in_class && &token[0] != "]");
-        match is_literal {
-            true => regex::escape(&token[0]),
-            false => token[0].to_owned(),
+        if is_literal {
+            regex::escape(&token[0])
+        } else {
+            token[0].to_owned()
         }
     };
     tokens.replace_all(pattern, rewrite).into_owned()

@@ -39,18 +39,16 @@ impl KeyType {
             KeyType::Password => "password",
         }
     }
-}
 
-impl KeyType {
     /// Describes the type for the error message "… is not …".
     fn expected(self) -> &'static str {
         match self {
             KeyType::Boolean => "true or false",
-            KeyType::Int => "a whole number of 32 bits",
-            KeyType::Short => "a whole number of 16 bits",
-            KeyType::Long => "a whole number of 64 bits",
+            KeyType::Int => "a 32-bit integer",
+            KeyType::Short => "a 16-bit integer",
+            KeyType::Long => "a 64-bit integer",
             KeyType::Double => "a number",
-            KeyType::String | KeyType::List | KeyType::Class | KeyType::Password => "a text",
+            KeyType::String | KeyType::List | KeyType::Class | KeyType::Password => "a string",
         }
     }
 }
@@ -64,16 +62,6 @@ pub enum Dynamic {
     PerBroker,
     /// Can be changed for one broker or as a cluster-wide default.
     ClusterWide,
-}
-
-impl Dynamic {
-    pub fn name(self) -> &'static str {
-        match self {
-            Dynamic::ReadOnly => "read-only",
-            Dynamic::PerBroker => "per-broker",
-            Dynamic::ClusterWide => "cluster-wide",
-        }
-    }
 }
 
 /// The constraint on a key's values, in addition to its type.
@@ -120,10 +108,9 @@ pub struct Key {
     pub doc: &'static str,
     pub effect: Effect,
     /// The broker keys that provide the default for this topic or group key, highest precedence
-    /// first. The factor converts units: `retention.ms` is `log.retention.hours` times 3,600,000.
-    pub synonyms: &'static [(&'static str, i64)],
-    /// Set if the key sets a field that no code reads yet. The text gives the reason.
-    pub idle: Option<&'static str>,
+    /// first. The value of a key whose name ends in `.hours` or `.minutes` is converted to
+    /// milliseconds.
+    pub synonyms: &'static [&'static str],
     /// DescribeConfigs lists the key only if it is set, as Kafka does for keys outside its main
     /// table.
     pub listed_when_set: bool,
@@ -171,11 +158,11 @@ pub enum ValueError {
         value: String,
         expected: GrammarError,
     },
-    #[error("'{value}' is named twice")]
+    #[error("'{value}' is listed twice")]
     Duplicate { value: String },
 }
 
-const fn row(
+pub(super) const fn row(
     name: &'static str,
     key_type: KeyType,
     default: Option<&'static str>,
@@ -190,7 +177,6 @@ const fn row(
         doc,
         effect: Effect::Nothing(""),
         synonyms: &[],
-        idle: None,
         listed_when_set: false,
     }
 }
@@ -219,12 +205,12 @@ constructors! {
     class => Class;
 }
 
-/// A key without a default.
+/// Defines a key without a default.
 pub(super) const fn unset(name: &'static str, key_type: KeyType, doc: &'static str) -> Key {
     row(name, key_type, None, doc)
 }
 
-/// A secret without a default.
+/// Defines a secret key without a default.
 pub(super) const fn password(name: &'static str, doc: &'static str) -> Key {
     row(name, KeyType::Password, None, doc)
 }
@@ -280,7 +266,7 @@ impl Key {
         self
     }
 
-    pub(super) const fn synonyms(mut self, keys: &'static [(&'static str, i64)]) -> Key {
+    pub(super) const fn synonyms(mut self, keys: &'static [&'static str]) -> Key {
         self.synonyms = keys;
         self
     }
@@ -305,18 +291,11 @@ impl Key {
         self
     }
 
-    pub(super) const fn idle(mut self, why: &'static str) -> Key {
-        self.idle = Some(why);
-        self
-    }
-
     pub(super) const fn without_effect(mut self, why: &'static str) -> Key {
         self.effect = Effect::Nothing(why);
         self
     }
-}
 
-impl Key {
     pub fn is_sensitive(&self) -> bool {
         self.key_type == KeyType::Password
     }
@@ -329,7 +308,7 @@ impl Key {
     pub fn why_without_effect(&self) -> Option<&'static str> {
         match self.effect {
             Effect::Nothing(why) => Some(why),
-            _ => self.idle,
+            _ => None,
         }
     }
 
@@ -434,7 +413,7 @@ fn one_of(word: &str, allowed: &'static [&'static str]) -> Result<(), ValueError
 }
 
 /// Typed accessors for the setters in the key tables. They panic on a type mismatch, which is a bug
-/// in the table; the test `every_setter_accepts_its_default` covers all rows.
+/// in the table. Building any configuration runs every setter.
 impl Value {
     pub fn is_null(&self) -> bool {
         *self == Value::Null
@@ -461,7 +440,7 @@ impl Value {
         i32::try_from(self.integer()).expect("the key's type is int or short")
     }
 
-    /// For keys whose rule has a minimum of at least zero.
+    /// Returns the value as `u32`. The key's rule must have a minimum of at least zero.
     pub(super) fn u32(&self) -> u32 {
         u32::try_from(self.integer()).expect("the key's rule keeps it within u32")
     }
@@ -480,7 +459,7 @@ impl Value {
     pub(super) fn text(&self) -> &str {
         match self {
             Value::Text(value) => value,
-            other => panic!("expected a text, found {other:?}"),
+            other => panic!("expected a string, found {other:?}"),
         }
     }
 

@@ -29,13 +29,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::LazyLock;
 
-use super::key::Key;
+use super::key::{Effect, Key, row};
 use super::notice::Notice;
 use super::source::Origin;
 
 /// All broker keys by area. The titles are the section headings of the reference page.
 pub const BROKER_KEYS: &[(&str, &[Key])] = &[
-    ("Our own", own::KEYS),
+    ("Ottla-specific", own::KEYS),
     ("Archive", archive::KEYS),
     ("Listeners, connections and requests", network::KEYS),
     ("Identity and metadata", controller::KEYS),
@@ -57,9 +57,7 @@ mod why {
     pub(super) const JAVA: &str = "it configures a Java class, and Ottla does not run in a JVM";
     pub(super) const PEERS: &str = "communication between brokers uses built-in timeouts and sizes";
     pub(super) const FETCHERS: &str = "a broker uses one replica fetcher connection per leader";
-    pub(super) const LEADERS: &str = "consumers read from leaders only";
-    pub(super) const THROTTLES: &str = "replication is not throttled yet";
-    pub(super) const IN_SYNC: &str = "an out-of-sync replica is never elected leader";
+    pub(super) const WINDOWS: &str = "replication throttles use a token bucket instead of windows";
     pub(super) const SHUTDOWN: &str = "a broker always transfers leadership before it stops";
     pub(super) const VOTERS: &str =
         "the nodes listed in controller.quorum.voters join automatically";
@@ -69,7 +67,7 @@ mod why {
     pub(super) const LINGER: &str =
         "the coordinator appends immediately, and disk syncs are batched";
     pub(super) const BUFFERS: &str = "Ottla has no buffer that this key would size";
-    pub(super) const EXPIRY: &str = "expired offsets are checked for every ten minutes";
+    pub(super) const EXPIRY: &str = "the broker checks for expired offsets every ten minutes";
     pub(super) const OFFSETS_CODEC: &str = "group and offset records are not compressed";
     pub(super) const SHARE: &str = "share groups are not supported yet";
     pub(super) const STREAMS: &str = "streams groups are not supported yet";
@@ -77,10 +75,11 @@ mod why {
         "the partition leader waits for the coordinator's response instead of retrying";
     pub(super) const TRANSACTION_TIMERS: &str = "each transaction has its own timer";
     pub(super) const TRANSACTION_EXPIRY: &str =
-        "expired transactional ids are checked for once an hour";
+        "the broker checks for expired transactional ids once an hour";
     pub(super) const TRANSACTION_LOADING: &str = "the log is always read in chunks of one megabyte";
     pub(super) const TWO_PHASE_COMMIT: &str = "two-phase commit is not supported yet";
-    pub(super) const NEW_NAMES: &str = "a new certificate may always have different names";
+    pub(super) const NEW_NAMES: &str =
+        "a new certificate is always allowed to have different names";
     pub(super) const STORE_TYPE: &str = "the format is detected from the file's content";
     pub(super) const TLS_VERSION: &str = "the newest of ssl.enabled.protocols is preferred";
     pub(super) const LOGIN_CLASSES: &str =
@@ -102,6 +101,37 @@ mod why {
         "there is no limit per record; ottla.decompression.max.bytes limits the whole batch";
 }
 
+/// Defines a topic or group key whose default for all topics or groups is the broker key
+/// `broker_name`. The new key has that key's type, default, rule and description, and has no effect
+/// if that key has none.
+const fn inherited(name: &'static str, broker_name: &str) -> Key {
+    let broker = find_at_compile_time(broker_name);
+    let mut key = row(name, broker.key_type, broker.default, broker.doc);
+    key.rule = broker.rule;
+    key.synonyms = std::slice::from_ref(&broker.name);
+    if let Effect::Nothing(_) = broker.effect {
+        key.effect = broker.effect;
+    }
+    key
+}
+
+/// Like [`broker_key`], for use in the tables. An unknown name is a compile error.
+const fn find_at_compile_time(name: &str) -> &'static Key {
+    let mut tables = BROKER_KEYS;
+    while let [(_, table), other_tables @ ..] = tables {
+        let mut keys = *table;
+        while let [key, other_keys @ ..] = keys {
+            // `==` on strings is not available in a const function.
+            if key.name.eq_ignore_ascii_case(name) {
+                return key;
+            }
+            keys = other_keys;
+        }
+        tables = other_tables;
+    }
+    panic!("a synonym must be a broker key");
+}
+
 pub(super) fn all_broker_keys() -> impl Iterator<Item = &'static Key> {
     BROKER_KEYS.iter().flat_map(|(_, table)| table.iter())
 }
@@ -120,6 +150,16 @@ pub fn broker_key(name: &str) -> Option<&'static Key> {
 pub fn topic_key(name: &str) -> Option<&'static Key> {
     static INDEX: LazyLock<Index> = LazyLock::new(|| index_of(TOPIC_KEYS.iter()));
     INDEX.get(name).copied()
+}
+
+/// Returns the topic key for which the broker key `name` provides the default.
+pub(super) fn inheriting_topic_key(name: &str) -> Option<&'static Key> {
+    TOPIC_KEYS.iter().find(|key| key.synonyms.contains(&name))
+}
+
+/// Returns the definition of a broker key, or of the key that a listener-specific name overrides.
+pub(super) fn broker_or_listener_key(name: &str) -> Option<&'static Key> {
+    broker_key(name).or_else(|| listener_specific(name))
 }
 
 pub fn group_key(name: &str) -> Option<&'static Key> {
@@ -147,25 +187,22 @@ pub(super) fn listener_specific(name: &str) -> Option<&'static Key> {
 /// Prefixes whose keys belong to a plug-in that Kafka would load.
 const PLUGIN_PREFIXES: &[&str] = &["rlmm.config.", "rsm.config.", "config.providers."];
 
-fn is_of_a_plugin(name: &str) -> bool {
+fn is_plugin_key(name: &str) -> bool {
     let mut prefixes = PLUGIN_PREFIXES.iter();
     prefixes.any(|prefix| name.starts_with(prefix))
 }
 
 /// Returns true if `name` is a current or removed broker key, a listener-specific key, or a
 /// plug-in's key.
-pub(super) fn is_of_a_broker(name: &str) -> bool {
-    broker_key(name)
-        .or_else(|| listener_specific(name))
-        .is_some()
-        || why_removed(name).is_some()
-        || is_of_a_plugin(name)
+pub(super) fn is_broker_setting(name: &str) -> bool {
+    broker_or_listener_key(name).is_some() || why_removed(name).is_some() || is_plugin_key(name)
 }
 
 /// Returns the notice for a key that is not in a broker table. Returns `None` for a plug-in's key
 /// or a listener-specific key that has an effect.
 pub(super) fn unknown_key_notice(name: &str, origin: &Origin) -> Option<Notice> {
-    let (key, origin) = (name.to_owned(), origin.clone());
+    let key = name.to_owned();
+    let origin = origin.clone();
     if let Some(why) = why_removed(name) {
         return Some(Notice::RemovedKey { key, origin, why });
     }
@@ -177,7 +214,7 @@ pub(super) fn unknown_key_notice(name: &str, origin: &Origin) -> Option<Notice> 
             why,
         });
     }
-    if is_of_a_plugin(name) {
+    if is_plugin_key(name) {
         return None;
     }
     Some(Notice::UnknownKey {
@@ -190,16 +227,13 @@ pub(super) fn unknown_key_notice(name: &str, origin: &Origin) -> Option<Notice> 
 /// Suggests the broker key that was most likely intended by `name`.
 pub(super) fn suggest_broker_key(name: &str) -> Option<&'static str> {
     if let Some(key) = topic_key(name) {
-        return key.synonyms.first().map(|(broker, _)| *broker);
+        return key.synonyms.first().copied();
     }
     suggest(name, all_broker_keys().map(|key| key.name))
 }
 
 pub(super) fn suggest_topic_key(name: &str) -> Option<&'static str> {
-    let of_broker_key = TOPIC_KEYS
-        .iter()
-        .find(|key| key.synonyms.iter().any(|(broker, _)| *broker == name))
-        .map(|key| key.name);
+    let of_broker_key = inheriting_topic_key(name).map(|key| key.name);
     of_broker_key.or_else(|| suggest(name, TOPIC_KEYS.iter().map(|key| key.name)))
 }
 
@@ -228,14 +262,15 @@ pub(super) fn parse_connection_override(entry: &str) -> Option<(IpAddr, u32)> {
 pub(super) fn java_class_meaning(class: &str) -> &'static str {
     match class.rsplit('.').next().unwrap_or(class) {
         "RackAwareReplicaSelector" => {
-            "it stands for reading from the nearest replica, which needs several brokers"
+            "Ottla does not support fetching from the nearest replica; consumers read from \
+             leaders only"
         }
         "OAuthBearerValidatorCallbackHandler" | "OAuthBearerLoginCallbackHandler" => {
             "its functionality is built in"
         }
-        "JmxReporter" => "it stands for JMX; metrics are served over HTTP at /metrics",
+        "JmxReporter" => "Ottla has no JMX; metrics are served over HTTP at /metrics",
         "DefaultKafkaPrincipalBuilder" => "its behavior is the default",
-        _ => "Java classes cannot be loaded here, so it is ignored",
+        _ => "Ottla cannot load Java classes, so this one is ignored",
     }
 }
 
@@ -248,10 +283,10 @@ pub(super) fn danger_of(name: &str, value: &str) -> Option<&'static str> {
                  are then lost",
         ),
         ("ottla.durability", "memory") => {
-            Some("acknowledged records that are not on disk yet are lost in a power cut")
+            Some("acknowledged records that are not on disk yet are lost in a power failure")
         }
         ("allow.everyone.if.no.acl.found", "true") => {
-            Some("resources without an access rule are open to everybody")
+            Some("any user may access a resource that has no ACL")
         }
         _ => None,
     }

@@ -17,6 +17,7 @@
 
 pub mod alter;
 pub mod archive;
+mod blank;
 mod build;
 pub mod check;
 pub mod client_metrics;
@@ -55,6 +56,7 @@ pub use topic::{
     CleanupPolicy, Compression, Durability, SubjectStrategy, TimestampType, TopicConfig, Validation,
 };
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -66,9 +68,10 @@ use ottla_protocol::types::BrokerId;
 use crate::disk_marks::DiskMarks;
 
 /// The format of log lines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
     /// Text on a terminal, JSON otherwise.
+    #[default]
     Auto,
     Text,
     Json,
@@ -101,8 +104,8 @@ pub struct TransactionConfig {
     pub topic: InternalTopic,
     pub max_timeout_ms: i32,
     pub id_expiration_ms: i64,
-    /// Partition leaders verify with the coordinator that a partition is in the transaction, for
-    /// clients that add partitions themselves.
+    /// Whether partition leaders verify with the coordinator that a partition is in the
+    /// transaction. This applies to clients that add partitions to a transaction themselves.
     pub verifies: bool,
 }
 
@@ -134,7 +137,7 @@ pub struct Replication {
     /// `controller.quorum.bootstrap.servers`, or empty if that lists only this node. The nodes at
     /// these addresses are taken as the voters.
     pub bootstrap: Vec<Address>,
-    /// This node is the only voter, and other nodes may join it.
+    /// Whether this node is the only voter and lets other nodes join it.
     pub is_open: bool,
     /// The inter-broker listener, which replication uses.
     pub listener: Option<ListenerName>,
@@ -149,6 +152,18 @@ pub struct Replication {
     pub fetch_response_max_bytes: u64,
     pub fetch_wait_max_ms: u64,
     pub lag_time_max_ms: u64,
+    /// The address at which other nodes reach this node's controller listener.
+    pub controller_address: Option<Address>,
+    /// Whether consumers are sent to a replica in their rack (KIP-392).
+    pub is_rack_aware: bool,
+    /// Kafka's replication throttles in bytes per second, if they are set.
+    pub leader_rate: Option<u64>,
+    pub follower_rate: Option<u64>,
+    /// `ottla.move.max.bytes.per.second`.
+    pub move_rate: u64,
+    /// Whether `ottla.balance` is `continuous`.
+    pub balances: bool,
+    pub balance_offline_ms: u64,
 }
 
 /// The `log.cleaner.*` keys.
@@ -197,110 +212,114 @@ pub struct DiskWrites {
     pub journal_interval_ms: u64,
 }
 
-/// The broker's typed configuration. Fields are named after their keys. Where Kafka uses -1 for "no
-/// limit", the field is an `Option`.
-#[derive(Clone, Debug)]
-pub struct Config {
-    pub node_id: i32,
-    /// The id for a new cluster. `None` keeps the id on disk, or generates one.
-    pub cluster_id: Option<String>,
-    /// Addresses on which Kafka clients are served. A port of 0 lets the system choose.
-    pub listeners: Vec<Listener>,
-    /// The addresses in Metadata responses, one per name in `listeners`. Port 0 stands for the
-    /// bound port.
-    pub advertised_listeners: Vec<Listener>,
-    /// The listeners named in `controller.listener.names`. Other voters connect to the first one.
-    pub controller_listeners: Vec<Listener>,
-    pub replication: Replication,
-    pub tls: tls::TlsConfig,
-    pub sasl: sasl::Sasl,
-    pub http_listeners: Vec<HttpListener>,
-    pub registry_listeners: Vec<HttpListener>,
-    pub http_hosts: Vec<String>,
-    pub http_anonymous: bool,
-    pub topics_file: Option<PathBuf>,
-    pub log_dirs: Vec<PathBuf>,
-    /// The entries of `log_dirs` that get no new partitions, or `*` for all.
-    pub cordoned_log_dirs: Vec<String>,
-    /// The total rate limit for replica moves between log directories.
-    pub alter_log_dirs_bytes_per_second: u64,
-    /// The free disk space thresholds for warning and for rejecting records.
-    pub disk_marks: DiskMarks,
-    /// `metadata.log.dir`; `None`: the first of `log_dirs`.
-    pub metadata_log_dir: Option<PathBuf>,
-    pub broker_rack: Option<String>,
+blank::with_blank! {
+    /// The broker's typed configuration. Fields are named after their keys. Where Kafka uses -1 for
+    /// "no limit", the field is an `Option`.
+    #[derive(Clone, Debug)]
+    pub struct Config {
+        pub node_id: i32,
+        /// The id for a new cluster. `None` keeps the id on disk, or generates one.
+        pub cluster_id: Option<String>,
+        /// Addresses on which Kafka clients are served. A port of 0 lets the system choose.
+        pub listeners: Vec<Listener>,
+        /// The addresses in Metadata responses, one per name in `listeners`. Port 0 stands for the
+        /// bound port.
+        pub advertised_listeners: Vec<Listener>,
+        /// The listeners named in `controller.listener.names`. Other voters connect to the first
+        /// one.
+        pub controller_listeners: Vec<Listener>,
+        pub replication: Replication,
+        pub tls: tls::TlsConfig,
+        pub sasl: sasl::Sasl,
+        pub http_listeners: Vec<HttpListener>,
+        pub registry_listeners: Vec<HttpListener>,
+        pub http_hosts: Vec<String>,
+        pub http_anonymous: bool,
+        pub topics_file: Option<PathBuf>,
+        pub log_dirs: Vec<PathBuf>,
+        /// The entries of `log_dirs` that get no new partitions, or `*` for all.
+        pub cordoned_log_dirs: Vec<String>,
+        /// The total rate limit for replica moves between log directories.
+        pub alter_log_dirs_bytes_per_second: u64,
+        /// The free disk space thresholds for warning and for rejecting records.
+        pub disk_marks: DiskMarks,
+        /// `metadata.log.dir`; `None`: the first of `log_dirs`.
+        pub metadata_log_dir: Option<PathBuf>,
+        pub broker_rack: Option<String>,
 
-    pub num_partitions: i32,
-    pub group_limits: GroupLimits,
-    /// The consumer group protocol (KIP-848) is enabled.
-    pub consumer_groups: bool,
-    pub offsets_topic: InternalTopic,
-    pub transactions: TransactionConfig,
-    pub quotas: quotas::QuotaConfig,
-    pub tokens: tokens::TokenConfig,
-    pub archive: archive::ArchiveConfig,
-    pub default_replication_factor: i32,
-    pub auto_create_topics: bool,
-    pub delete_topics: bool,
-    /// Reject topic keys that were removed in Kafka 4, as Kafka 4 does, instead of accepting them
-    /// with a warning.
-    pub strict_topic_keys: bool,
-    /// The defaults for the keys that a topic does not override, before dynamic broker configs are
-    /// applied.
-    pub topic_defaults: TopicConfig,
+        pub num_partitions: i32,
+        pub group_limits: GroupLimits,
+        /// Whether the consumer group protocol (KIP-848) is enabled.
+        pub consumer_groups: bool,
+        pub offsets_topic: InternalTopic,
+        pub transactions: TransactionConfig,
+        pub quotas: quotas::QuotaConfig,
+        pub tokens: tokens::TokenConfig,
+        pub archive: archive::ArchiveConfig,
+        pub default_replication_factor: i32,
+        pub auto_create_topics: bool,
+        pub delete_topics: bool,
+        /// `ottla.deleted.topics.retention.ms`.
+        pub deleted_topics_retention_ms: i64,
+        /// Reject topic keys that were removed in Kafka 4, as Kafka 4 does, instead of accepting
+        /// them with a warning.
+        pub strict_topic_keys: bool,
+        /// The defaults for the keys that a topic does not override, before dynamic broker configs
+        /// are applied.
+        pub topic_defaults: TopicConfig,
 
-    pub socket_request_max_bytes: u32,
-    /// `None` keeps the operating system's default.
-    pub socket_send_buffer_bytes: Option<u32>,
-    pub socket_receive_buffer_bytes: Option<u32>,
-    pub socket_listen_backlog_size: u32,
-    /// `None`: idle connections are never closed.
-    pub connections_max_idle_ms: Option<u64>,
-    pub slow_sender_timeout_ms: u64,
-    pub slow_reader_timeout_ms: u64,
-    pub max_connections: ConnectionLimits,
-    /// The limit on the bytes of requests that are still being received, over all connections.
-    pub queued_max_request_bytes: Option<u64>,
-    pub fetch_max_bytes: u32,
-    pub fetch_session_cache_slots: usize,
-    pub max_request_partition_size_limit: u32,
-    pub producer_id_expiration_ms: i64,
+        pub socket_request_max_bytes: u32,
+        /// `None` keeps the operating system's default.
+        pub socket_send_buffer_bytes: Option<u32>,
+        pub socket_receive_buffer_bytes: Option<u32>,
+        pub socket_listen_backlog_size: u32,
+        /// `None`: idle connections are never closed.
+        pub connections_max_idle_ms: Option<u64>,
+        pub slow_sender_timeout_ms: u64,
+        pub slow_reader_timeout_ms: u64,
+        pub max_connections: ConnectionLimits,
+        /// The limit on the bytes of requests that are still being received, over all connections.
+        pub queued_max_request_bytes: Option<u64>,
+        pub fetch_max_bytes: u32,
+        pub fetch_session_cache_slots: usize,
+        pub max_request_partition_size_limit: u32,
+        pub producer_id_expiration_ms: i64,
 
-    pub num_recovery_threads_per_data_dir: usize,
-    pub log_flush_offset_checkpoint_interval_ms: u64,
-    pub log_retention_check_interval_ms: u64,
-    pub log_cleaner: CleanerConfig,
-    pub log_flush_start_offset_checkpoint_interval_ms: u64,
-    pub high_watermark_checkpoint_interval_ms: u64,
+        pub num_recovery_threads_per_data_dir: usize,
+        pub log_flush_offset_checkpoint_interval_ms: u64,
+        pub log_retention_check_interval_ms: u64,
+        pub log_cleaner: CleanerConfig,
+        pub high_watermark_checkpoint_interval_ms: u64,
 
-    /// The number of data-path threads, or 0 for one per core.
-    pub worker_threads: usize,
-    /// Threads for fsync, cold reads and recovery.
-    pub io_threads: usize,
-    /// The memory budget for caching recent batches, over all partitions.
-    pub tail_memory_bytes: u64,
-    /// The maximum number of open segment files. 0 derives it from the process's file descriptor
-    /// limit.
-    pub max_open_files: usize,
-    pub disk_writes: DiskWrites,
-    /// `ottla.decompression.max.bytes` and `.ratio`: how far a batch may expand.
-    pub record_limits: RecordLimits,
-    /// How long a write of durability class `interval` may stay unflushed.
-    pub durability_interval_ms: u64,
-    pub state_memory_bytes: usize,
-    /// The period within which all sealed segments are reread and verified. `None` disables
-    /// scrubbing.
-    pub scrub_interval: Option<std::time::Duration>,
-    pub scrub_max_bytes_per_second: f64,
+        /// The number of data-path threads, or 0 for one per core.
+        pub worker_threads: usize,
+        /// Threads for fsync, cold reads and recovery.
+        pub io_threads: usize,
+        /// The memory budget for caching recent batches, over all partitions.
+        pub tail_memory_bytes: u64,
+        /// The maximum number of open segment files. 0 derives it from the process's file
+        /// descriptor limit.
+        pub max_open_files: usize,
+        pub disk_writes: DiskWrites,
+        /// `ottla.decompression.max.bytes` and `.ratio`: how far a batch may expand.
+        pub record_limits: RecordLimits,
+        /// How long a write of durability class `interval` may stay unflushed.
+        pub durability_interval_ms: u64,
+        pub state_memory_bytes: usize,
+        /// The period within which all sealed segments are reread and verified. `None` disables
+        /// scrubbing.
+        pub scrub_interval: Option<std::time::Duration>,
+        pub scrub_max_bytes_per_second: f64,
 
-    pub log_format: LogFormat,
-    /// A level, or levels per module as in `info,ottla_broker::net=debug`.
-    pub log_level: String,
-    pub monitoring: MonitoringConfig,
-    pub rights: rights::Rights,
+        pub log_format: LogFormat,
+        /// A level, or levels per module as in `info,ottla_broker::net=debug`.
+        pub log_level: String,
+        pub monitoring: MonitoringConfig,
+        pub rights: rights::Rights,
 
-    /// The static values with their origins, which DescribeConfigs reports as the static layer.
-    pub static_values: StaticValues,
+        /// The static values with their origins, which DescribeConfigs reports as the static layer.
+        pub static_values: StaticValues,
+    }
 }
 
 impl Config {
@@ -336,15 +355,11 @@ impl Config {
 
     /// Returns this configuration with the dynamic configs of the metadata log applied. Read-only
     /// keys, and keys whose dynamic value no longer parses, keep their static value.
-    pub fn with_dynamic<K, V>(
+    pub fn with_dynamic<S: Borrow<str> + Ord>(
         &self,
-        broker_dynamic: &BTreeMap<K, V>,
-        cluster_dynamic: &BTreeMap<K, V>,
-    ) -> Config
-    where
-        K: std::borrow::Borrow<str> + Ord,
-        V: AsRef<str>,
-    {
+        broker_dynamic: &BTreeMap<S, S>,
+        cluster_dynamic: &BTreeMap<S, S>,
+    ) -> Config {
         let mut config = self.clone();
         let layers = Layers::new(broker_dynamic, cluster_dynamic, &self.static_values);
         for key in keys::all_broker_keys().filter(|key| !key.is_read_only()) {
@@ -355,93 +370,6 @@ impl Config {
         config.topic_defaults = TopicConfig::from_layers(&layers);
         config.tls = tls::TlsConfig::new(self, &layers);
         config
-    }
-
-    /// Returns a broker key's value from the static layers as text. `None` is Kafka's null.
-    pub fn static_text(&self, key: &Key) -> Option<&str> {
-        self.static_values.text(key.name).or(key.default)
-    }
-
-    /// Returns the replication factor that `key` configures for an internal topic, limited to the
-    /// number of brokers. Without the limit, Kafka's default of 3 would fail on every single-node
-    /// cluster.
-    pub fn internal_replication_factor(&self, key: &Key, brokers: usize) -> i32 {
-        let wanted = Layers::static_only(&self.static_values).typed(key);
-        clamp_to_brokers(wanted.map_or(1, |value| value.i32()), brokers)
-    }
-
-    /// Returns the placeholder configuration from which `build` starts. Each field is then set by
-    /// its key's row; the test `every_field_with_a_key_is_set_by_its_row` checks this for numeric
-    /// fields.
-    fn blank() -> Config {
-        Config {
-            node_id: -1,
-            cluster_id: None,
-            listeners: Vec::new(),
-            advertised_listeners: Vec::new(),
-            controller_listeners: Vec::new(),
-            replication: Replication::default(),
-            tls: tls::TlsConfig::default(),
-            http_listeners: Vec::new(),
-            registry_listeners: Vec::new(),
-            http_hosts: Vec::new(),
-            sasl: sasl::Sasl::default(),
-            http_anonymous: false,
-            topics_file: None,
-            log_dirs: Vec::new(),
-            cordoned_log_dirs: Vec::new(),
-            alter_log_dirs_bytes_per_second: u64::MAX,
-            disk_marks: DiskMarks::default(),
-            metadata_log_dir: None,
-            broker_rack: None,
-            num_partitions: 0,
-            group_limits: GroupLimits::default(),
-            consumer_groups: false,
-            offsets_topic: InternalTopic::default(),
-            transactions: TransactionConfig::default(),
-            quotas: quotas::QuotaConfig::default(),
-            tokens: tokens::TokenConfig::default(),
-            archive: archive::ArchiveConfig::default(),
-            default_replication_factor: 0,
-            auto_create_topics: false,
-            delete_topics: false,
-            strict_topic_keys: false,
-            topic_defaults: TopicConfig::blank(),
-            socket_request_max_bytes: 0,
-            socket_send_buffer_bytes: None,
-            socket_receive_buffer_bytes: None,
-            socket_listen_backlog_size: 0,
-            connections_max_idle_ms: None,
-            slow_sender_timeout_ms: 0,
-            slow_reader_timeout_ms: 0,
-            max_connections: ConnectionLimits::default(),
-            queued_max_request_bytes: None,
-            fetch_max_bytes: 0,
-            fetch_session_cache_slots: 0,
-            max_request_partition_size_limit: 0,
-            producer_id_expiration_ms: 0,
-            num_recovery_threads_per_data_dir: 0,
-            log_flush_offset_checkpoint_interval_ms: 0,
-            log_retention_check_interval_ms: 0,
-            log_cleaner: CleanerConfig::default(),
-            log_flush_start_offset_checkpoint_interval_ms: 0,
-            high_watermark_checkpoint_interval_ms: 0,
-            worker_threads: 0,
-            io_threads: 0,
-            tail_memory_bytes: 0,
-            max_open_files: 0,
-            disk_writes: DiskWrites::default(),
-            record_limits: RecordLimits::default(),
-            durability_interval_ms: 0,
-            state_memory_bytes: 0,
-            scrub_interval: None,
-            scrub_max_bytes_per_second: 0.0,
-            log_format: LogFormat::Auto,
-            log_level: String::new(),
-            monitoring: MonitoringConfig::default(),
-            rights: rights::Rights::default(),
-            static_values: StaticValues::default(),
-        }
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::Config;
@@ -89,11 +89,7 @@ pub struct Listener {
 impl Listener {
     /// Returns the host to bind. An empty host becomes the wildcard address.
     pub fn bind_host(&self) -> &str {
-        if self.host.is_empty() {
-            "0.0.0.0"
-        } else {
-            &self.host
-        }
+        bind_host(&self.host)
     }
 
     pub fn is_loopback(&self) -> bool {
@@ -136,11 +132,7 @@ pub struct HttpListener {
 
 impl HttpListener {
     pub fn bind_host(&self) -> &str {
-        if self.host.is_empty() {
-            "0.0.0.0"
-        } else {
-            &self.host
-        }
+        bind_host(&self.host)
     }
 
     pub fn is_loopback(&self) -> bool {
@@ -176,14 +168,15 @@ pub enum ListenerError {
     MapForm(String),
     #[error("'{0}' is not one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL")]
     UnknownProtocol(String),
-    #[error("{0} is not a name in listeners")]
+    #[error("{0} is not defined in listeners")]
     NotBound(ListenerName),
     #[error(
-        "{0}: clients cannot connect to 0.0.0.0; set advertised.listeners to an address that \
-        they can \
-         reach, for example {1}://localhost:{2}"
+        "{0}: clients cannot connect to 0.0.0.0; set advertised.listeners to an address that they \
+         can reach, for example {name}://localhost:{port}",
+        name = .0.name,
+        port = .0.port
     )]
-    Unreachable(Listener, ListenerName, u16),
+    Unreachable(Listener),
     #[error("'{0}' is not of the form http://host:port")]
     HttpForm(String),
 }
@@ -297,7 +290,7 @@ fn parse_http_listener(entry: &str) -> Result<HttpListener, ListenerError> {
     })
 }
 
-/// `host:port`, `[v6]:port` or `:port`.
+/// Splits `host:port`, `[v6]:port` or `:port` into its host and port.
 pub(super) fn split_address(address: &str) -> Option<(&str, &str)> {
     if let Some(rest) = address.strip_prefix('[') {
         let (host, rest) = rest.split_once(']')?;
@@ -310,13 +303,14 @@ pub(super) fn split_address(address: &str) -> Option<(&str, &str)> {
     plain.then_some((host, port))
 }
 
+fn bind_host(host: &str) -> &str {
+    if host.is_empty() { "0.0.0.0" } else { host }
+}
+
 fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost")
         || host
             .parse::<IpAddr>()
-            .is_ok_and(|address| address.is_loopback())
-        || host
-            .parse::<Ipv4Addr>()
             .is_ok_and(|address| address.is_loopback())
 }
 

@@ -19,7 +19,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::build::{BuildOptions, Examined, examine};
+use super::build::{BuildOptions, Validated, validate};
 use super::notice::Notice;
 use super::source::{Origin, StaticValues};
 use super::{Config, ConfigErrors, LogFormat, keys};
@@ -38,7 +38,7 @@ pub struct Sources {
     /// Name and content of the file.
     pub file: Option<(String, Vec<u8>)>,
     pub environment: Vec<(String, String)>,
-    /// `key=value`, from the command line.
+    /// The `key=value` overrides from the command line.
     pub overrides: Vec<String>,
     /// Allows unauthenticated listeners on any address.
     pub insecure: bool,
@@ -56,12 +56,17 @@ pub struct Loaded {
 pub enum LoadError {
     #[error("cannot read {}: {error}", path.display())]
     Read { path: PathBuf, error: io::Error },
-    #[error("{} is larger than {MAX_FILE_BYTES} bytes and so not a configuration", path.display())]
+    #[error(
+        "{} is larger than {MAX_FILE_BYTES} bytes, which is too large for a configuration file",
+        path.display()
+    )]
     TooLarge { path: PathBuf },
-    #[error("{name} is not properties: save one key=value per line as plain text, as Kafka does")]
+    #[error(
+        "{name} is not a properties file: save one key=value per line as plain text, as for Kafka"
+    )]
     OtherFormat { name: String },
     #[error(
-        "{name} has no key of a broker: {key} is none{}",
+        "{name} contains no broker key: {key} is not one{}",
         suggestion.map_or_else(String::new, |name| format!("; did you mean {name}?"))
     )]
     NoBroker {
@@ -135,33 +140,34 @@ impl Sources {
     }
 
     pub fn load(self) -> Result<Loaded, LoadError> {
-        let (examined, _) = self.examine()?;
-        match examined.config {
+        let (validated, _) = self.validate()?;
+        match validated.config {
             Some(config) => Ok(Loaded {
                 config,
-                notices: examined.notices,
+                notices: validated.notices,
             }),
-            None => Err(LoadError::Values(ConfigErrors(examined.errors))),
+            None => Err(LoadError::Values(ConfigErrors(validated.errors))),
         }
     }
 
     /// Like [`Sources::load`], but returns the notices even if there are errors, and also the
     /// values before placeholders are filled.
-    pub(super) fn examine(self) -> Result<(Examined, StaticValues), LoadError> {
-        let (build_options, environment) = (self.build_options(), self.environment.clone());
+    pub(super) fn validate(self) -> Result<(Validated, StaticValues), LoadError> {
+        let build_options = self.build_options();
+        let environment = self.environment.clone();
         let (written, mut notices) = self.merge()?;
         let mut values = written.clone();
         let mut errors = placeholders::fill(&mut values, &environment, &mut notices);
-        let mut examined = examine(values, &build_options);
-        notices.append(&mut examined.notices);
-        examined.notices = notices;
+        let mut validated = validate(values, &build_options);
+        notices.append(&mut validated.notices);
+        validated.notices = notices;
         if !errors.is_empty() {
-            let is_told = |key: &str| errors.iter().any(|error| error.key == key);
-            examined.errors.retain(|error| !is_told(&error.key));
-            errors.append(&mut examined.errors);
-            (examined.config, examined.errors) = (None, errors);
+            let is_reported = |key: &str| errors.iter().any(|error| error.key == key);
+            validated.errors.retain(|error| !is_reported(&error.key));
+            errors.append(&mut validated.errors);
+            (validated.config, validated.errors) = (None, errors);
         }
-        Ok((examined, written))
+        Ok((validated, written))
     }
 
     fn build_options(&self) -> BuildOptions {
@@ -205,7 +211,7 @@ impl Sources {
     }
 }
 
-fn entries_of_a_broker(name: &str, text: &[u8]) -> Result<Vec<Entry>, LoadError> {
+fn broker_entries(name: &str, text: &[u8]) -> Result<Vec<Entry>, LoadError> {
     let other = || LoadError::OtherFormat {
         name: name.to_owned(),
     };
@@ -214,7 +220,10 @@ fn entries_of_a_broker(name: &str, text: &[u8]) -> Result<Vec<Entry>, LoadError>
         return Err(other());
     }
     let entries = entries(name, text)?;
-    if !entries.iter().any(|entry| keys::is_of_a_broker(&entry.key)) {
+    if !entries
+        .iter()
+        .any(|entry| keys::is_broker_setting(&entry.key))
+    {
         // These characters occur in no key. The file is probably HTML, JSON or a word processor's
         // format.
         if entries
@@ -240,7 +249,7 @@ fn merge_file(
     values: &mut StaticValues,
     notices: &mut Vec<Notice>,
 ) -> Result<(), LoadError> {
-    let entries = entries_of_a_broker(name, text)?;
+    let entries = broker_entries(name, text)?;
     let file: Arc<str> = Arc::from(name);
     for entry in entries {
         let Entry { key, value, .. } = entry;
@@ -254,7 +263,7 @@ fn merge_file(
                 origin: origin.clone(),
             });
         }
-        if has_quotes_or_comment(&value) && keys::is_of_a_broker(&key) {
+        if has_quotes_or_comment(&value) && keys::is_broker_setting(&key) {
             notices.push(Notice::Verbatim {
                 key: key.clone(),
                 origin: origin.clone(),

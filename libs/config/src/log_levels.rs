@@ -32,11 +32,14 @@ pub const LISTED: &[&str] = &[
     "raft",
 ];
 
-/// Former logger names, and the modules that have their log lines now. A level for a former name
-/// also applies to the new one.
+/// Pairs of a former logger name and the module that writes its log lines now. A level that is set
+/// for the former name also applies to that module.
 pub const MOVED: &[(&str, &str)] = &[
     ("ottla_broker", "ottla_replica"),
-    ("ottla_broker", "ottla_server"),
+    ("ottla_broker::net", "ottla_server::net"),
+    ("ottla_broker::peers", "ottla_server::peers"),
+    ("ottla_broker::start", "ottla_server::start"),
+    ("ottla_broker::start", "ottla_server::tasks"),
     ("ottla_cluster_client", "ottla_client"),
     (
         "ottla_broker::transactions",
@@ -149,13 +152,13 @@ pub const OWN_LEVELS_MAX: usize = 256;
 pub enum LevelError {
     #[error("'{level}' is not one of OFF, FATAL, ERROR, WARN, INFO, DEBUG, TRACE")]
     Level { level: String },
-    #[error("'{levels}' is neither a level nor a list as in info,ottla_broker::net=debug")]
+    #[error("'{levels}' is neither a log level nor a list such as info,ottla_broker::net=debug")]
     Levels { levels: String },
     #[error("there is no logger {logger}; loggers are module paths such as ottla_broker::net")]
     Logger { logger: String },
-    #[error("the root logger always has a level")]
+    #[error("the level of the root logger cannot be deleted")]
     RootIsNeeded,
-    #[error("more than {OWN_LEVELS_MAX} loggers have levels of their own")]
+    #[error("at most {OWN_LEVELS_MAX} loggers can have their own level")]
     TooMany,
 }
 

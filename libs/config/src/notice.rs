@@ -105,12 +105,6 @@ impl fmt::Display for Notice {
         if let Some(origin) = self.origin() {
             write!(f, "{origin}: ")?;
         }
-        self.write_what(f)
-    }
-}
-
-impl Notice {
-    fn write_what(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Notice::UnknownKey {
                 key, suggestion, ..
@@ -138,33 +132,27 @@ impl Notice {
             }
             Notice::Latin1 { key, .. } => write!(
                 f,
-                "{key}: the line is not UTF-8 and is read as Latin-1, as in Java; save the file as \
-                 UTF-8 if letters are wrong"
+                "{key}: the line is not UTF-8 and is read as Latin-1, as in Java; save the file \
+                 as UTF-8 if characters are garbled"
             ),
             Notice::Verbatim { key, .. } => write!(
                 f,
-                "{key}: quotes, and a # behind the value, are part of the value, as in Kafka"
+                "{key}: quotes, and a # after the value, are part of the value, as in Kafka"
             ),
             Notice::Clamped {
                 key,
                 wanted,
                 brokers,
-            } => {
-                write!(
-                    f,
-                    "{key} is {wanted}, but only {brokers} broker can hold replicas: "
-                )?;
-                write!(f, "internal topics are created with {brokers}")
-            }
-            Notice::Unauthenticated { key, listener, .. } => {
-                write!(
-                    f,
-                    "{key}: {listener} is reachable from other machines without "
-                )?;
-                f.write_str(
-                    "authentication: anybody who connects may read, write and delete everything",
-                )
-            }
+            } => write!(
+                f,
+                "{key} is {wanted}, but only {brokers} broker can hold replicas: internal topics \
+                 are created with {brokers}"
+            ),
+            Notice::Unauthenticated { key, listener, .. } => write!(
+                f,
+                "{key}: {listener} is reachable from other machines without authentication: any \
+                 client that connects may read, write and delete everything"
+            ),
             Notice::Dangerous { key, why, .. } => write!(f, "{key}: {why}"),
         }
     }

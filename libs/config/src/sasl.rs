@@ -17,8 +17,8 @@ use crate::{Config, ListenerName, StaticValues, Value, broker_key, load, text};
 pub(crate) const JAAS_FILE: &str = "ottla.sasl.jaas.file";
 const JAAS: &str = "sasl.jaas.config";
 const ENABLED: &str = "sasl.enabled.mechanisms";
-const OF_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
-const OF_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
+const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 
 #[derive(Clone, Debug, Default)]
 pub struct Sasl {
@@ -34,7 +34,7 @@ impl Sasl {
     /// Returns true if `key` must not be changed at run time. A change would appear to revoke a
     /// password without doing so.
     pub(crate) fn is_fixed(&self, key: &str) -> bool {
-        !self.offers.is_empty() && [JAAS, ENABLED, OF_BROKERS].contains(&key)
+        !self.offers.is_empty() && [JAAS, ENABLED, INTER_BROKER_MECHANISM].contains(&key)
     }
 
     /// Returns the listener's SASL settings, or `None` if it does not use SASL.
@@ -67,13 +67,14 @@ pub(crate) fn resolve(values: &StaticValues, config: &mut Config) -> Result<(), 
     if let Some(name) = &config.replication.listener
         && let Some(offer) = offers.get_mut(name)
     {
-        config.sasl.between_brokers = Some(of(name).own_login(OF_BROKERS, Some(offer))?);
+        config.sasl.between_brokers =
+            Some(of(name).own_login(INTER_BROKER_MECHANISM, Some(offer))?);
     }
     if let Some((name, protocol)) = &config.replication.controller_listener
         && protocol.has_sasl()
     {
         let offer = offers.get_mut(name);
-        config.sasl.to_controllers = Some(of(name).own_login(OF_CONTROLLERS, offer)?);
+        config.sasl.to_controllers = Some(of(name).own_login(CONTROLLER_MECHANISM, offer)?);
     }
     let offers = offers.into_iter();
     config.sasl.offers = offers
@@ -122,7 +123,7 @@ impl<'a> Keys<'a> {
     }
 
     fn value(self, name: &str) -> Result<Value, SettingError> {
-        let key = broker_key(name).expect("only keys of the table are read");
+        let key = broker_key(name).expect("only keys of the broker tables are read");
         let text = self.text(name);
         let value = key.parse(text.as_deref().or(key.default).unwrap_or_default());
         value.map_err(|error| self.refuse(name, error.to_string()))
@@ -158,7 +159,8 @@ impl<'a> Keys<'a> {
     /// Returns the login module from `sasl.jaas.config`, or else from the JAAS file, or else a
     /// module without options.
     fn module(self, mechanism: Mechanism) -> Result<Module, SettingError> {
-        let (keys, class) = (self.with(mechanism), mechanism.login_module());
+        let keys = self.with(mechanism);
+        let class = mechanism.login_module();
         check_classes(&|key| keys.text(key)).map_err(|error| keys.refuse(&error.key, error.why))?;
         let module = match keys.text(JAAS).map(|line| jaas::line(&line)) {
             Some(module) => module.map_err(|error| keys.refuse(JAAS, error.to_string()))?,
@@ -170,13 +172,16 @@ impl<'a> Keys<'a> {
         if module.class != class {
             return Err(keys.refuse(
                 JAAS,
-                format!("must name Kafka's {class}: no other can be run here"),
+                format!("must name Kafka's {class}: Ottla cannot load other login modules"),
             ));
         }
         // Used literally, the placeholder would be an easily guessed password.
         let is_placeholder = |value: &String| value.starts_with("${") && value.ends_with('}');
         if module.options.values().any(is_placeholder) {
-            return Err(keys.refuse(JAAS, "${...} is not filled in here; write the value itself"));
+            return Err(keys.refuse(
+                JAAS,
+                "${...} placeholders are not resolved here; write the value itself",
+            ));
         }
         Ok(module)
     }
@@ -210,12 +215,13 @@ impl<'a> Keys<'a> {
             ))
         });
         let users: BTreeMap<_, _> = users.collect();
-        match users.is_empty() {
-            true => Err(self.refuse(
+        if users.is_empty() {
+            Err(self.refuse(
                 JAAS,
                 "PLAIN needs users: PlainLoginModule required user_NAME=\"PASSWORD\";",
-            )),
-            false => Ok(users),
+            ))
+        } else {
+            Ok(users)
         }
     }
 
@@ -241,7 +247,8 @@ impl<'a> Keys<'a> {
         ] {
             let waiver = key(&format!("allow.unverified.{claim}"));
             if is_open && !self.value(&waiver)?.boolean() {
-                let why = format!("must be set; to take tokens of any {claim}, set {waiver}=true");
+                let why =
+                    format!("must be set; to accept tokens with any {claim}, set {waiver}=true");
                 return Err(self.refuse(&key(&format!("expected.{claim}")), why));
             }
         }
@@ -259,10 +266,10 @@ impl<'a> Keys<'a> {
         let not_enabled =
             || SettingError::new(key, format!("must be one of {}", self.name(ENABLED)));
         let mechanism = mechanism.ok_or_else(not_enabled)?;
-        if key == OF_CONTROLLERS && mechanism == Mechanism::OauthBearer {
+        if key == CONTROLLER_MECHANISM && mechanism == Mechanism::OauthBearer {
             return Err(SettingError::new(
                 key,
-                "controllers take PLAIN or SCRAM, not OAUTHBEARER",
+                "controllers support PLAIN and SCRAM, but not OAUTHBEARER",
             ));
         }
         let keys = self.with(mechanism);
@@ -270,7 +277,10 @@ impl<'a> Keys<'a> {
         let login = login.map_err(|SettingError { key, why }| {
             keys.refuse(
                 &key,
-                format!("{why}: this node is itself a client of {}", self.listener),
+                format!(
+                    "{why}: this node also logs in as a client on listener {}",
+                    self.listener
+                ),
             )
         })?;
         if let Some(offer) = offer {

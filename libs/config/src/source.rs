@@ -10,7 +10,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::key::{Key, Value};
-use super::listeners::ListenerName;
 
 /// Where a static value was set. Ordered by precedence, lowest first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,13 +59,9 @@ impl StaticValues {
         text: impl Into<String>,
         origin: Origin,
     ) -> Option<StaticValue> {
-        self.values.insert(
-            name.into(),
-            StaticValue {
-                text: text.into(),
-                origin,
-            },
-        )
+        let text = text.into();
+        self.values
+            .insert(name.into(), StaticValue { text, origin })
     }
 
     pub fn get(&self, name: &str) -> Option<&StaticValue> {
@@ -76,17 +71,6 @@ impl StaticValues {
     /// Returns the value of a key that is set in any static layer, including the product defaults.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(|value| value.text.as_str())
-    }
-
-    /// Returns the value of `listener.name.LISTENER.KEY`, or else of the plain key.
-    pub fn of_listener(&self, listener: &ListenerName, key: &str) -> Option<&str> {
-        self.text(&listener.key(key)).or_else(|| self.text(key))
-    }
-
-    /// Returns the value of a key that the operator set, excluding the product defaults.
-    pub fn operator_text(&self, name: &str) -> Option<&str> {
-        self.named_by_operator(name)
-            .map(|value| value.text.as_str())
     }
 
     pub fn named_by_operator(&self, name: &str) -> Option<&StaticValue> {
@@ -113,18 +97,14 @@ pub struct Layers<'a> {
 }
 
 impl<'a> Layers<'a> {
-    pub fn new<K, V>(
-        broker_dynamic: &'a BTreeMap<K, V>,
-        cluster_dynamic: &'a BTreeMap<K, V>,
+    pub fn new<S: Borrow<str> + Ord>(
+        broker_dynamic: &'a BTreeMap<S, S>,
+        cluster_dynamic: &'a BTreeMap<S, S>,
         static_values: &'a StaticValues,
-    ) -> Layers<'a>
-    where
-        K: Borrow<str> + Ord,
-        V: AsRef<str>,
-    {
+    ) -> Layers<'a> {
         Layers {
-            broker_dynamic: Box::new(|name| broker_dynamic.get(name).map(AsRef::as_ref)),
-            cluster_dynamic: Box::new(|name| cluster_dynamic.get(name).map(AsRef::as_ref)),
+            broker_dynamic: Box::new(|name| broker_dynamic.get(name).map(S::borrow)),
+            cluster_dynamic: Box::new(|name| cluster_dynamic.get(name).map(S::borrow)),
             static_values,
         }
     }
@@ -153,14 +133,12 @@ impl<'a> Layers<'a> {
     /// value was validated when it was set. If a later version finds it invalid, the next lower
     /// layer applies.
     pub(super) fn explicit(&self, key: &Key) -> Option<Value> {
-        [
+        let layers = [
             self.broker_dynamic(key.name),
             self.cluster_dynamic(key.name),
-        ]
-        .into_iter()
-        .chain([self.static_values.text(key.name)])
-        .flatten()
-        .find_map(|text| key.parse(text).ok())
+            self.static_values.text(key.name),
+        ];
+        layers.into_iter().find_map(|text| key.parse(text?).ok())
     }
 
     /// Returns the effective typed value, or `None` if it is null.

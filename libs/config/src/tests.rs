@@ -54,12 +54,12 @@ fn every_row_has_a_unique_name_a_sentence_and_a_default_that_satisfies_its_rule(
 #[test]
 fn every_synonym_is_a_broker_key_of_the_same_kind_and_default() {
     for key in TOPIC_KEYS.iter().chain(GROUP_KEYS) {
-        for (name, factor) in key.synonyms {
+        for name in key.synonyms {
             let broker = broker_key(name).unwrap_or_else(|| panic!("{name} is not a key"));
             // A group's assignor defaults to the first one in the broker's list.
             let picks_one = (broker.key_type, key.key_type) == (KeyType::List, KeyType::String);
             let same_kind = broker.key_type == key.key_type || picks_one;
-            assert!(*factor > 1 || same_kind, "{name}");
+            assert!(topic::unit_factor(name) > 1 || same_kind, "{name}");
         }
         let inherited =
             topic::broker_wide_value(key, &Layers::static_only(&StaticValues::default()));
@@ -70,7 +70,7 @@ fn every_synonym_is_a_broker_key_of_the_same_kind_and_default() {
     for key in keys::all_broker_keys().filter(|key| matches!(key.effect, Effect::TopicDefault)) {
         let used = TOPIC_KEYS
             .iter()
-            .any(|topic| topic.synonyms.iter().any(|(n, _)| *n == key.name));
+            .any(|topic| topic.synonyms.contains(&key.name));
         assert!(used, "no topic key inherits {}", key.name);
     }
 }
@@ -258,7 +258,7 @@ fn what_is_not_served_is_refused_with_what_to_do() {
                 ("security.inter.broker.protocol", "SASL_SSL"),
                 ("listeners", "SSL://localhost:1"),
             ],
-            "is SASL_SSL, which no listener for clients speaks",
+            "is SASL_SSL, but no client listener uses that protocol",
         ),
         (
             &[("process.roles", "broker")],
@@ -266,7 +266,7 @@ fn what_is_not_served_is_refused_with_what_to_do() {
         ),
         (
             &[("process.roles", "controller")],
-            "a node that is only a controller serves none",
+            "a controller-only node does not serve clients",
         ),
         (
             &[("controller.quorum.bootstrap.servers", "a,b:1")],
@@ -274,7 +274,7 @@ fn what_is_not_served_is_refused_with_what_to_do() {
         ),
         (
             &[("controller.quorum.voters", "1@a:1,2@b:1,3@c:1")],
-            "names nodes that connect to this one",
+            "need a controller listener on this node",
         ),
         (
             &[("controller.quorum.voters", "1@a:1,2@b:1,2@c:1")],
@@ -296,11 +296,11 @@ fn what_is_not_served_is_refused_with_what_to_do() {
             "OTHER has no entry",
         ),
         (&[("log.dirs", " , ")], "at least one directory"),
-        (&[("log.dirs", "/a,/a")], "named twice"),
+        (&[("log.dirs", "/a,/a")], "listed twice"),
         (&[("num.partitions", "0")], "0 is below the minimum 1"),
         (
             &[("num.partitions", "many")],
-            "'many' is not a whole number of 32 bits",
+            "'many' is not a 32-bit integer",
         ),
         (&[("compression.type", "rar")], "not one of uncompressed"),
         (
@@ -357,9 +357,9 @@ fn connection_limits_of_single_addresses_are_parsed() {
 #[test]
 fn replication_factors_of_internal_topics_are_clamped_to_the_brokers() {
     let (config, notices) = build(&[("offsets.topic.replication.factor", "3")]);
-    let key = broker_key("offsets.topic.replication.factor").unwrap();
-    assert_eq!(config.internal_replication_factor(key, 1), 1);
-    assert_eq!(config.internal_replication_factor(key, 5), 3);
+    let wanted = config.offsets_topic.replication_factor.into();
+    assert_eq!(clamp_to_brokers(wanted, 1), 1);
+    assert_eq!(clamp_to_brokers(wanted, 5), 3);
     assert!(notices.iter().any(|n| matches!(
         n,
         Notice::Clamped {
@@ -395,7 +395,7 @@ fn a_lone_plain_broker_starts_whatever_is_said_of_security_between_nodes_and_let
         assert!(
             notices
                 .iter()
-                .any(|one| one.to_string().contains("no node can join"))
+                .any(|one| one.to_string().contains("no other node can join"))
         );
     }
 }

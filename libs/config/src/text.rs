@@ -16,7 +16,7 @@ pub enum Encoding {
 /// The input is UTF-32, which is not supported, or is invalid in the encoding that its byte-order
 /// mark declares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it cannot be read as {encoding}, which the text begins as")]
+#[error("the text starts with a {encoding} byte-order mark but cannot be decoded")]
 pub struct Unreadable {
     pub encoding: &'static str,
     /// The line number, counted from 1.

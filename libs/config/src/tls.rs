@@ -72,7 +72,7 @@ fn settings(listener: &ListenerName, protocol: SecurityProtocol, layers: &Layers
 pub fn read(settings: &Settings) -> Result<Material, TlsError> {
     settings.with_files(|path| {
         if path.contains("-----BEGIN") {
-            return Err("wants the name of a file, not its content".to_owned());
+            return Err("must be the name of a file, not the file's content".to_owned());
         }
         let content = load::read_file(Path::new(path)).map_err(|error| error.to_string())?;
         text::as_utf8(content).map_err(|error| format!("{path}: {error}"))

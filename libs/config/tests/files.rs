@@ -204,7 +204,8 @@ fn a_report_on_a_file_shows_no_secret_however_it_is_spelt() {
     assert!(!report.to_string().contains("s3cret"), "{report}");
 }
 
-/// Kafka's config directory has such files next to `server.properties`.
+/// Kafka's config directory has client and tool configurations next to `server.properties`, so one
+/// is easily passed by mistake.
 #[test]
 fn a_file_that_configures_something_else_starts_no_broker() {
     for (text, names) in [
@@ -213,7 +214,7 @@ fn a_file_that_configures_something_else_starts_no_broker() {
             "bootstrap.servers",
         ),
         ("log.dirz=/data", "did you mean log.dir?"),
-        ("18:00 INFO the first line of a log", "18 is none"),
+        ("18:00 INFO the first line of a log", "18 is not one"),
     ] {
         let error = check::report_text("it", text.as_bytes()).expect_err(text);
         assert!(error.to_string().contains(names), "{error}");

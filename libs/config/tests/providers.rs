@@ -49,11 +49,15 @@ fn a_placeholder_that_cannot_be_filled_is_refused_with_its_cause() {
     for (declared, value, cause) in [
         ("", "a${env:MY_DATA}", "add env to config.providers"),
         ("", "${aws:key}", "add aws to config.providers"),
-        (DECLARED, "${env:MY_KEY}", "has no variable MY_KEY"),
+        (DECLARED, "${env:MY_KEY}", "MY_KEY is not set"),
         (DECLARED, "${env:OTHER}", "does not match allowlist.pattern"),
         (DECLARED, "${file:/etc/ottla/absent:key}", "cannot read"),
         (DECLARED, "${file:/etc/ottla/../x:key}", "not within"),
-        (DECLARED, "${vault:a:b}", "com.example.Vault cannot be run"),
+        (
+            DECLARED,
+            "${vault:a:b}",
+            "load the Java class com.example.Vault",
+        ),
     ] {
         let text = format!("{declared}{allowed}{key}={value}");
         let error = load(&text, Path::new("/data")).unwrap_err();
@@ -79,7 +83,7 @@ fn data_in_a_folder_with_the_name_of_the_placeholder_stays_in_use() {
     assert!(format!("{:?}", loaded.notices).contains("stays in use"));
     with_data(&meant);
     let error = load(&text, Path::new("real")).unwrap_err();
-    assert!(error.contains("both in"), "{error}");
+    assert!(error.contains("contain broker data"), "{error}");
 }
 
 #[test]

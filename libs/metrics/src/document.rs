@@ -36,7 +36,10 @@ pub fn page() -> String {
             .iter()
             .map(|label| format!("`{label}`"))
             .collect();
-        let (name, kind, unit, help) = (metric.name, metric.kind.name(), metric.unit, metric.help);
+        let name = metric.name;
+        let kind = metric.kind.name();
+        let unit = metric.unit;
+        let help = metric.help;
         let labels = labels.join(", ");
         let _ = writeln!(page, "| `{name}` | {kind} | {unit} | {labels} | {help} |");
     }

@@ -6,22 +6,21 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
+use super::MetricsSnapshot;
 use super::histogram::HistogramSnapshot;
 use super::observation::{Observation, PartitionSample, ProcessSample};
-use super::table::{METRICS, Metric, MetricKind, sum_by_topic};
-use super::{MetricsSnapshot, PartitionCounts};
+use super::table::{METRICS, Metric, MetricKind};
 
 /// The exposition format of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TextFormat {
-    /// Used if the client asks for it.
+    /// The OpenMetrics text format, used if the `Accept` header asks for it.
     OpenMetrics,
     /// The older Prometheus text format. It is the default, because every tool reads it.
     Plain,
@@ -30,9 +29,10 @@ pub enum TextFormat {
 impl TextFormat {
     /// Selects the format for a request's `Accept` header.
     pub fn accepted(accept: &str) -> TextFormat {
-        match accept.contains("application/openmetrics-text") {
-            true => TextFormat::OpenMetrics,
-            false => TextFormat::Plain,
+        if accept.contains("application/openmetrics-text") {
+            TextFormat::OpenMetrics
+        } else {
+            TextFormat::Plain
         }
     }
 
@@ -62,7 +62,6 @@ pub(super) struct Gathered<'a> {
     pub(super) counters: &'a MetricsSnapshot,
     pub(super) observation: &'a Observation,
     pub(super) process: Option<&'a ProcessSample>,
-    by_topic: BTreeMap<Arc<str>, PartitionCounts>,
     in_detail: bool,
     pub(super) is_nameless: bool,
 }
@@ -78,32 +77,23 @@ impl Gathered<'_> {
     }
 
     pub(super) fn partitions_left_out(&self) -> usize {
-        match self.in_detail {
-            true => 0,
-            false => self.observation.partitions.len(),
+        if self.in_detail {
+            0
+        } else {
+            self.observation.partitions.len()
         }
     }
 
-    pub(super) fn counts_by_topic(&self) -> impl Iterator<Item = (&str, &PartitionCounts)> {
-        self.by_topic
-            .iter()
-            .map(|(topic, counts)| (&**topic, counts))
-    }
-
-    pub(super) fn topics_without_detail(&self) -> impl Iterator<Item = (&str, &PartitionCounts)> {
-        self.counts_by_topic().filter(|_| !self.in_detail)
-    }
-
-    pub(super) fn sizes_without_detail(&self) -> impl Iterator<Item = (&str, u64)> {
-        let size = |one: &PartitionSample| one.log.as_ref().map_or(0, |log| log.size_bytes);
-        self.partitions_without_detail()
-            .map(move |(topic, partitions)| (topic, partitions.iter().map(size).sum()))
-    }
-
+    /// Groups the partitions by topic if there are too many to report individually. Otherwise
+    /// returns nothing.
     pub(super) fn partitions_without_detail(
         &self,
     ) -> impl Iterator<Item = (&str, &[PartitionSample])> {
         self.partitions_by_topic().filter(|_| !self.in_detail)
+    }
+
+    pub(super) fn leads(&self, partition: &PartitionSample) -> bool {
+        partition.leader == self.observation.node_id
     }
 
     /// Returns true if this node reports the partition's cluster-wide metrics: if it is the leader,
@@ -112,7 +102,7 @@ impl Gathered<'_> {
     pub(super) fn reports_for(&self, partition: &PartitionSample) -> bool {
         match partition.leader {
             ..0 => self.observation.is_active_controller,
-            leader => leader == self.observation.node_id,
+            _ => self.leads(partition),
         }
     }
 
@@ -124,7 +114,7 @@ impl Gathered<'_> {
     }
 }
 
-/// The samples of one family.
+/// The samples of one metric family, each with its label values.
 #[derive(Debug, Default)]
 pub(super) struct Samples(Vec<(Vec<String>, Sample)>);
 
@@ -155,12 +145,6 @@ impl Samples {
     pub(super) fn add_histogram(&mut self, labels: &[&str], value: &HistogramSnapshot) {
         self.push(labels, Sample::Histogram(value.clone()));
     }
-
-    pub(super) fn add_of<T>(&mut self, source: Option<&T>, value: impl Fn(&T) -> f64) {
-        if let Some(source) = source {
-            self.add(&[], value(source));
-        }
-    }
 }
 
 /// Renders the whole `/metrics` response as OpenMetrics.
@@ -175,12 +159,10 @@ pub fn render(
         Detail::Nameless => false,
         Detail::UpTo(limit) => observation.partitions.len() <= limit,
     };
-    let by_topic = sum_by_topic(&observation.partitions);
     let gathered = Gathered {
         counters,
         observation,
         process,
-        by_topic,
         in_detail,
         is_nameless: detail == Detail::Nameless,
     };
@@ -188,11 +170,7 @@ pub fn render(
     let families = METRICS
         .iter()
         .filter(|metric| detail != Detail::Nameless || !names(metric))
-        .map(|metric| {
-            let mut samples = Samples::default();
-            (metric.read)(&gathered, &mut samples);
-            Family { metric, samples }
-        })
+        .map(|metric| (metric, metric.read(&gathered)))
         .collect();
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Families(families)));
@@ -227,12 +205,7 @@ pub fn plain(open_metrics: &str) -> String {
     text
 }
 
-struct Family {
-    metric: &'static Metric,
-    samples: Samples,
-}
-
-struct Families(Vec<Family>);
+struct Families(Vec<(&'static Metric, Samples)>);
 
 impl fmt::Debug for Families {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -242,7 +215,7 @@ impl fmt::Debug for Families {
 
 impl Collector for Families {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        for Family { metric, samples } in &self.0 {
+        for (metric, samples) in &self.0 {
             let kind = match metric.kind {
                 MetricKind::Counter => MetricType::Counter,
                 MetricKind::Gauge => MetricType::Gauge,
@@ -287,16 +260,9 @@ fn encode_sample(
         (_, Sample::Number(value)) => encoder.encode_gauge(value),
         (_, Sample::Count(value)) => encoder.encode_gauge(&(*value as f64)),
         (_, Sample::Histogram(histogram)) => {
-            let (sum, count) = (histogram.sum_seconds(), histogram.count());
+            let sum = histogram.sum_seconds();
+            let count = histogram.count();
             encoder.encode_histogram::<NoLabelSet>(sum, count, &histogram.buckets(), None)
         }
     }
-}
-
-pub(super) fn api_name(key: i16) -> &'static str {
-    ottla_protocol::api::facts(key).map_or("Unknown", |facts| facts.name)
-}
-
-pub(super) fn error_name(code: i16) -> &'static str {
-    ottla_protocol::error::ErrorCode(code).name()
 }

@@ -18,7 +18,7 @@ use super::histogram::{Histogram, HistogramSnapshot};
 use super::striped::Striped;
 
 /// The maximum number of groups whose last rebalance is recorded.
-const REMEMBERED_MAX: usize = 10_000;
+const TRACKED_GROUPS_MAX: usize = 10_000;
 /// The maximum length of a stored reason. Reasons contain text from clients.
 const REASON_BYTES_MAX: usize = 1_024;
 
@@ -38,24 +38,24 @@ pub struct GroupCounters {
     commits: Striped<AtomicU64>,
     expired: AtomicU64,
     loads: Histogram,
-    remembered: Mutex<Remembered>,
+    last_rebalances: Mutex<LastRebalances>,
     /// The last logged number of unassigned partitions, by group.
     unowned: Mutex<BTreeMap<String, usize>>,
 }
 
 #[derive(Debug, Default)]
-struct Remembered {
+struct LastRebalances {
     by_group: BTreeMap<Arc<str>, LastRebalance>,
     by_time: BTreeSet<(i64, Arc<str>)>,
 }
 
-impl Remembered {
+impl LastRebalances {
     fn put(&mut self, group: &str, last: LastRebalance) {
         self.forget(group);
         let group: Arc<str> = Arc::from(group);
         self.by_time.insert((last.at_ms, Arc::clone(&group)));
         self.by_group.insert(group, last);
-        if self.by_group.len() > REMEMBERED_MAX
+        if self.by_group.len() > TRACKED_GROUPS_MAX
             && let Some((_, oldest)) = self.by_time.pop_first()
         {
             self.by_group.remove(&oldest);
@@ -82,9 +82,9 @@ impl GroupCounters {
                 let last = LastRebalance {
                     at_ms: now_ms,
                     cause: *cause,
-                    reason: shortened(reason),
+                    reason: reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].to_owned(),
                 };
-                self.remembered.lock().put(group, last);
+                self.last_rebalances.lock().put(group, last);
             }
             GroupEvent::MemberExpired { cause, .. } => {
                 self.removals[*cause as usize].fetch_add(1, Ordering::Relaxed);
@@ -109,26 +109,26 @@ impl GroupCounters {
     /// Forgets a deleted group's last rebalance, so that a new group of the same name does not
     /// inherit it.
     pub fn deleted(&self, group: &str) {
-        self.remembered.lock().forget(group);
+        self.last_rebalances.lock().forget(group);
     }
 
     /// Records how many of a group's subscribed partitions are assigned to no member. Returns true
     /// if the number is not zero and has changed, so that the caller should log it.
     pub fn note_unowned(&self, group: &str, partitions: usize) -> bool {
-        let mut told = self.unowned.lock();
+        let mut logged = self.unowned.lock();
         if partitions == 0 {
-            told.remove(group);
+            logged.remove(group);
             return false;
         }
-        if told.get(group) == Some(&partitions) || told.len() >= REMEMBERED_MAX {
+        if logged.get(group) == Some(&partitions) || logged.len() >= TRACKED_GROUPS_MAX {
             return false;
         }
-        told.insert(group.to_owned(), partitions);
+        logged.insert(group.to_owned(), partitions);
         true
     }
 
     pub fn last_rebalance(&self, group: &str) -> Option<LastRebalance> {
-        self.remembered.lock().by_group.get(group).cloned()
+        self.last_rebalances.lock().by_group.get(group).cloned()
     }
 
     pub fn snapshot(&self) -> GroupCounts {
@@ -136,7 +136,7 @@ impl GroupCounters {
         GroupCounts {
             rebalances: RebalanceCause::ALL.map(|cause| read(&self.rebalances[cause as usize])),
             removals: RemovalCause::ALL.map(|cause| read(&self.removals[cause as usize])),
-            commits: self.commits.sum(),
+            commits: self.commits.snapshot(),
             expired: read(&self.expired),
             loads: self.loads.snapshot(),
         }
@@ -151,14 +151,6 @@ pub struct GroupCounts {
     pub commits: u64,
     pub expired: u64,
     pub loads: HistogramSnapshot,
-}
-
-fn shortened(reason: &str) -> String {
-    let mut end = reason.len().min(REASON_BYTES_MAX);
-    while !reason.is_char_boundary(end) {
-        end -= 1;
-    }
-    reason[..end].to_owned()
 }
 
 #[cfg(test)]
@@ -183,20 +175,20 @@ mod tests {
         assert_eq!(counters.snapshot().rebalances.iter().sum::<u64>(), 2);
         counters.deleted("g");
         assert_eq!(counters.last_rebalance("g"), None);
-        assert!(counters.remembered.lock().by_time.is_empty());
+        assert!(counters.last_rebalances.lock().by_time.is_empty());
     }
 
     #[test]
     fn the_oldest_rebalance_is_forgotten_first_and_memory_is_bounded() {
         let counters = GroupCounters::default();
-        for at in 0..=REMEMBERED_MAX {
+        for at in 0..=TRACKED_GROUPS_MAX {
             counters.note(&started(&format!("g{at}"), "r"), at as i64);
         }
         assert_eq!(counters.last_rebalance("g0"), None);
         assert!(counters.last_rebalance("g1").is_some());
-        let remembered = counters.remembered.lock();
-        assert_eq!(remembered.by_group.len(), REMEMBERED_MAX);
-        assert_eq!(remembered.by_time.len(), REMEMBERED_MAX);
+        let last_rebalances = counters.last_rebalances.lock();
+        assert_eq!(last_rebalances.by_group.len(), TRACKED_GROUPS_MAX);
+        assert_eq!(last_rebalances.by_time.len(), TRACKED_GROUPS_MAX);
     }
 
     #[test]

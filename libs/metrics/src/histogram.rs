@@ -7,6 +7,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::striped::Striped;
 
 /// The upper limits of the buckets. Longer durations go into one additional bucket.
@@ -49,7 +51,7 @@ impl Histogram {
 }
 
 /// A snapshot of a histogram.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistogramSnapshot {
     counts: [u64; BUCKETS],
     sum_micros: u64,
@@ -64,7 +66,14 @@ impl HistogramSnapshot {
         self.sum_micros as f64 / 1e6
     }
 
-    pub(crate) fn subtract(&mut self, earlier: &HistogramSnapshot) {
+    pub fn add(&mut self, other: &HistogramSnapshot) {
+        for (count, other) in self.counts.iter_mut().zip(other.counts) {
+            *count = count.saturating_add(other);
+        }
+        self.sum_micros = self.sum_micros.saturating_add(other.sum_micros);
+    }
+
+    pub fn subtract(&mut self, earlier: &HistogramSnapshot) {
         for (count, earlier) in self.counts.iter_mut().zip(earlier.counts) {
             *count = count.saturating_sub(earlier);
         }
@@ -73,10 +82,12 @@ impl HistogramSnapshot {
 
     /// Estimates a quantile by linear interpolation within its bucket. Returns `None` if the
     /// histogram is empty.
-    pub(crate) fn quantile_ms(&self, quantile: f64) -> Option<f64> {
-        let (mut rank, mut lower) = (quantile * self.count() as f64, 0.0);
+    pub fn quantile_ms(&self, quantile: f64) -> Option<f64> {
+        let mut rank = quantile * self.count() as f64;
+        let mut lower = 0.0;
         for (limit, count) in LIMITS_MICROS.into_iter().zip(self.counts) {
-            let (upper, count) = (limit as f64 / 1e3, count as f64);
+            let upper = limit as f64 / 1e3;
+            let count = count as f64;
             if rank < count {
                 return Some(lower + (upper - lower) * rank / count);
             }

@@ -17,10 +17,12 @@
     )
 )]
 
+mod counters;
 pub mod document;
 mod exposition;
 pub mod groups;
 pub mod histogram;
+pub mod last_hour;
 mod observation;
 mod recent;
 mod striped;
@@ -41,6 +43,7 @@ use std::time::{Duration, Instant};
 use ottla_storage::log::Reason;
 use parking_lot::Mutex;
 
+use counters::{Snapshot, counters};
 use groups::{GroupCounters, GroupCounts};
 use histogram::{Histogram, HistogramSnapshot};
 use recent::{Latencies, Recent};
@@ -59,66 +62,66 @@ const QUOTAS: [&str; 5] = [
     "connection_creation_rate",
 ];
 
-/// The broker's counters, shared by all code that serves requests. An increment costs a few
-/// nanoseconds.
-#[derive(Debug)]
-pub struct Metrics {
-    requests: Box<[Histogram]>,
+counters! {
+    /// The broker's counters, shared by all code that serves requests. An increment costs a few
+    /// nanoseconds.
+    pub struct Metrics;
+
+    /// A snapshot of [`Metrics`].
+    #[derive(Clone, Debug, Default)]
+    pub struct MetricsSnapshot;
+
+    /// The latency histograms by API key. A snapshot has only the APIs that have received requests.
+    requests: RequestLatencies => Latencies,
     /// Error counts by API key and error code. Errors are rare, so a lock is cheap enough.
-    request_errors: Mutex<BTreeMap<(i16, i16), u64>>,
-    connections_opened: AtomicU64,
-    connections_closed: Mutex<BTreeMap<&'static str, u64>>,
-    received_bytes: Striped<AtomicU64>,
-    sent_bytes: Striped<AtomicU64>,
-    flushes: Histogram,
-    flush_failures: AtomicU64,
-    cold_reads: Histogram,
-    cold_read_bytes: AtomicU64,
-    zeros_bytes: AtomicU64,
-    journal_bytes: AtomicU64,
-    opened: Histogram,
-    slowed: AtomicU64,
-    throttled: [AtomicU64; QUOTAS.len()],
-    replicated_bytes: Striped<AtomicU64>,
-    isr_shrinks: AtomicU64,
-    isr_expands: AtomicU64,
-    spans_sent: AtomicU64,
-    spans_dropped: AtomicU64,
-    audit_lost: AtomicU64,
-    recent: Mutex<Recent>,
-    pub groups: GroupCounters,
+    request_errors: Mutex<BTreeMap<(i16, i16), u64>> => BTreeMap<(i16, i16), u64>,
+    /// The closed connections by reason. They are read before `connections_opened`, so that a
+    /// concurrent connection counts as open and the difference is never negative.
+    connections_closed: Mutex<BTreeMap<&'static str, u64>> => BTreeMap<&'static str, u64>,
+    connections_opened: AtomicU64 => u64,
+    received_bytes: Striped<AtomicU64> => u64,
+    sent_bytes: Striped<AtomicU64> => u64,
+    flushes: Histogram => HistogramSnapshot,
+    flush_failures: AtomicU64 => u64,
+    cold_reads: Histogram => HistogramSnapshot,
+    cold_read_bytes: AtomicU64 => u64,
+    zeros_bytes: AtomicU64 => u64,
+    journal_bytes: AtomicU64 => u64,
+    opened: Histogram => HistogramSnapshot,
+    slowed: AtomicU64 => u64,
+    throttled: [AtomicU64; QUOTAS.len()] => [u64; QUOTAS.len()],
+    replicated_bytes: Striped<AtomicU64> => u64,
+    isr_shrinks: AtomicU64 => u64,
+    isr_expands: AtomicU64 => u64,
+    spans_sent: AtomicU64 => u64,
+    spans_dropped: AtomicU64 => u64,
+    audit_lost: AtomicU64 => u64,
+    pub groups: GroupCounters => GroupCounts,
     /// The number of segments and bytes that retention deleted, by reason.
-    expired: Mutex<BTreeMap<Reason, (u64, u64)>>,
+    expired: Mutex<BTreeMap<Reason, (u64, u64)>> => BTreeMap<Reason, (u64, u64)>,
 }
 
-impl Default for Metrics {
-    fn default() -> Metrics {
-        Metrics {
-            requests: (0..API_KEYS_MAX).map(|_| Histogram::default()).collect(),
-            request_errors: Mutex::default(),
-            connections_opened: AtomicU64::new(0),
-            connections_closed: Mutex::default(),
-            received_bytes: Striped::default(),
-            sent_bytes: Striped::default(),
-            flushes: Histogram::default(),
-            flush_failures: AtomicU64::new(0),
-            cold_reads: Histogram::default(),
-            cold_read_bytes: AtomicU64::new(0),
-            zeros_bytes: AtomicU64::new(0),
-            journal_bytes: AtomicU64::new(0),
-            opened: Histogram::default(),
-            slowed: AtomicU64::new(0),
-            throttled: Default::default(),
-            replicated_bytes: Striped::default(),
-            isr_shrinks: AtomicU64::new(0),
-            isr_expands: AtomicU64::new(0),
-            spans_sent: AtomicU64::new(0),
-            spans_dropped: AtomicU64::new(0),
-            audit_lost: AtomicU64::new(0),
+/// One latency histogram per API key.
+#[derive(Debug)]
+struct RequestLatencies {
+    by_api_key: Box<[Histogram]>,
+    recent: Mutex<Recent>,
+}
+
+impl Default for RequestLatencies {
+    fn default() -> RequestLatencies {
+        RequestLatencies {
+            by_api_key: (0..API_KEYS_MAX).map(|_| Histogram::default()).collect(),
             recent: Mutex::default(),
-            groups: GroupCounters::default(),
-            expired: Mutex::default(),
         }
+    }
+}
+
+impl RequestLatencies {
+    /// Returns the histograms of the APIs that have received requests.
+    fn snapshot(&self) -> Latencies {
+        let all = (0..).zip(self.by_api_key.iter().map(Histogram::snapshot));
+        all.filter(|(_, histogram)| histogram.count() > 0).collect()
     }
 }
 
@@ -131,22 +134,19 @@ impl Metrics {
     /// reading its last byte to handing the response to the socket.
     pub fn request(&self, api_key: i16, took: Duration) {
         let index = usize::try_from(api_key).unwrap_or(usize::MAX);
-        if let Some(histogram) = self.requests.get(index) {
+        if let Some(histogram) = self.requests.by_api_key.get(index) {
             histogram.record(took);
         }
     }
 
     /// Counts an error code in the response to a request, or to one of its partitions.
     pub fn request_error(&self, api_key: i16, error_code: i16) {
-        *self
-            .request_errors
-            .lock()
-            .entry((api_key, error_code))
-            .or_default() += 1;
+        let mut errors = self.request_errors.lock();
+        *errors.entry((api_key, error_code)).or_default() += 1;
     }
 
     pub fn connection_opened(&self) {
-        self.connections_opened.fetch_add(1, Ordering::Relaxed);
+        add(&self.connections_opened, 1);
     }
 
     /// Counts a closed connection. `reason` is the label of a `CloseReason`. A rejected connection
@@ -167,7 +167,7 @@ impl Metrics {
     pub fn flush(&self, took: Duration, succeeded: bool) {
         self.flushes.record(took);
         if !succeeded {
-            self.flush_failures.fetch_add(1, Ordering::Relaxed);
+            add(&self.flush_failures, 1);
         }
     }
 
@@ -175,18 +175,17 @@ impl Metrics {
     /// records the read returned.
     pub fn cold_read(&self, waited: Duration, found_bytes: u64) {
         self.cold_reads.record(waited);
-        self.cold_read_bytes
-            .fetch_add(found_bytes, Ordering::Relaxed);
+        add(&self.cold_read_bytes, found_bytes);
     }
 
     /// Counts a block that was written to a log directory's journal.
     pub fn wrote_journal(&self, bytes: u64) {
-        self.journal_bytes.fetch_add(bytes, Ordering::Relaxed);
+        add(&self.journal_bytes, bytes);
     }
 
     /// Counts zeros that were written ahead of a log's data to make small syncs cheaper.
     pub fn wrote_zeros(&self, bytes: u64) {
-        self.zeros_bytes.fetch_add(bytes, Ordering::Relaxed);
+        add(&self.zeros_bytes, bytes);
     }
 
     /// Records the time spent validating or recompressing a batch outside the data path.
@@ -194,16 +193,17 @@ impl Metrics {
         self.opened.record(took);
     }
 
-    /// Counts a client exceeding the quota with this key.
+    /// Counts a client that exceeded a quota. `quota` is the quota's key, such as
+    /// `producer_byte_rate`.
     pub fn throttled(&self, quota: &str) {
         if let Some(at) = QUOTAS.iter().position(|key| *key == quota) {
-            self.throttled[at].fetch_add(1, Ordering::Relaxed);
+            add(&self.throttled[at], 1);
         }
     }
 
     /// Counts a batch whose acknowledgement is delayed because its disk has too many dirty bytes.
     pub fn slowed(&self) {
-        self.slowed.fetch_add(1, Ordering::Relaxed);
+        add(&self.slowed, 1);
     }
 
     /// Counts the expired segments of one log, each given with its reason and size.
@@ -239,78 +239,18 @@ impl Metrics {
         add(&self.audit_lost, count as u64);
     }
 
+    /// Returns the latencies of one API's requests since the start.
+    pub fn latencies_of(&self, api_key: i16) -> HistogramSnapshot {
+        let index = usize::try_from(api_key).unwrap_or(usize::MAX);
+        let histogram = self.requests.by_api_key.get(index);
+        histogram.map(Histogram::snapshot).unwrap_or_default()
+    }
+
     /// Returns the request latencies of about the last minute.
     pub fn recent_requests(&self, now: Instant) -> Latencies {
-        self.recent.lock().of(self.requests().collect(), now)
+        let mut recent = self.requests.recent.lock();
+        recent.of(self.requests.snapshot(), now)
     }
-
-    /// Returns the latency histograms by API key, for the APIs that have received requests.
-    fn requests(&self) -> impl Iterator<Item = (i16, HistogramSnapshot)> {
-        let all = (0..).zip(self.requests.iter().map(Histogram::snapshot));
-        all.filter(|(_, histogram)| histogram.count() > 0)
-    }
-
-    /// Takes a snapshot of all counters. A value that is exported under several names is read here
-    /// once.
-    pub fn snapshot(&self) -> MetricsSnapshot {
-        // Read the closed connections before the opened ones, so that a concurrent connection
-        // counts as open and the difference is never negative.
-        let connections_closed = self.connections_closed.lock().clone();
-        MetricsSnapshot {
-            requests: self.requests().collect(),
-            request_errors: self.request_errors.lock().clone(),
-            connections_closed,
-            connections_opened: self.connections_opened.load(Ordering::Relaxed),
-            received_bytes: self.received_bytes.sum(),
-            sent_bytes: self.sent_bytes.sum(),
-            flushes: self.flushes.snapshot(),
-            flush_failures: self.flush_failures.load(Ordering::Relaxed),
-            cold_reads: self.cold_reads.snapshot(),
-            cold_read_bytes: self.cold_read_bytes.load(Ordering::Relaxed),
-            zeros_bytes: self.zeros_bytes.load(Ordering::Relaxed),
-            journal_bytes: self.journal_bytes.load(Ordering::Relaxed),
-            opened: self.opened.snapshot(),
-            slowed: self.slowed.load(Ordering::Relaxed),
-            throttled: self.throttled.each_ref().map(|n| n.load(Ordering::Relaxed)),
-            replicated_bytes: self.replicated_bytes.sum(),
-            isr_shrinks: self.isr_shrinks.load(Ordering::Relaxed),
-            isr_expands: self.isr_expands.load(Ordering::Relaxed),
-            spans_sent: self.spans_sent.load(Ordering::Relaxed),
-            spans_dropped: self.spans_dropped.load(Ordering::Relaxed),
-            audit_lost: self.audit_lost.load(Ordering::Relaxed),
-            groups: self.groups.snapshot(),
-            expired: self.expired.lock().clone(),
-        }
-    }
-}
-
-/// A snapshot of [`Metrics`].
-#[derive(Clone, Debug, Default)]
-pub struct MetricsSnapshot {
-    /// The latency histograms by API key, for the APIs that have received requests.
-    pub requests: Vec<(i16, HistogramSnapshot)>,
-    pub request_errors: BTreeMap<(i16, i16), u64>,
-    pub connections_closed: BTreeMap<&'static str, u64>,
-    pub connections_opened: u64,
-    pub received_bytes: u64,
-    pub sent_bytes: u64,
-    pub flushes: HistogramSnapshot,
-    pub flush_failures: u64,
-    pub cold_reads: HistogramSnapshot,
-    pub cold_read_bytes: u64,
-    pub zeros_bytes: u64,
-    pub journal_bytes: u64,
-    pub opened: HistogramSnapshot,
-    pub slowed: u64,
-    pub throttled: [u64; QUOTAS.len()],
-    pub replicated_bytes: u64,
-    pub isr_shrinks: u64,
-    pub isr_expands: u64,
-    pub spans_sent: u64,
-    pub spans_dropped: u64,
-    pub audit_lost: u64,
-    pub groups: GroupCounts,
-    pub expired: BTreeMap<Reason, (u64, u64)>,
 }
 
 impl MetricsSnapshot {
@@ -320,30 +260,22 @@ impl MetricsSnapshot {
     }
 }
 
-/// The counters of one partition. They are stored in the partition and dropped with it.
-#[derive(Debug, Default)]
-pub struct PartitionCounters {
-    messages_in: AtomicU64,
-    bytes_in: AtomicU64,
-    produce_requests: AtomicU64,
-    produce_failures: AtomicU64,
-    messages_out: AtomicU64,
-    bytes_out: AtomicU64,
-    fetch_requests: AtomicU64,
-    fetch_failures: AtomicU64,
-}
+counters! {
+    /// The counters of one partition. They are stored in the partition and dropped with it.
+    pub struct PartitionCounters;
 
-/// A snapshot of [`PartitionCounters`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PartitionCounts {
-    pub messages_in: u64,
-    pub bytes_in: u64,
-    pub produce_requests: u64,
-    pub produce_failures: u64,
-    pub messages_out: u64,
-    pub bytes_out: u64,
-    pub fetch_requests: u64,
-    pub fetch_failures: u64,
+    /// A snapshot of [`PartitionCounters`].
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct PartitionCounts;
+
+    messages_in: AtomicU64 => u64,
+    bytes_in: AtomicU64 => u64,
+    produce_requests: AtomicU64 => u64,
+    produce_failures: AtomicU64 => u64,
+    messages_out: AtomicU64 => u64,
+    bytes_out: AtomicU64 => u64,
+    fetch_requests: AtomicU64 => u64,
+    fetch_failures: AtomicU64 => u64,
 }
 
 fn add(counter: &AtomicU64, amount: u64) {
@@ -364,8 +296,8 @@ impl PartitionCounters {
         add(&self.produce_failures, 1);
     }
 
-    /// Counts a fetch that returned `records` offsets, starting at the requested one. It is 0 at
-    /// the end of the log.
+    /// Counts a fetch whose response covers `records` offsets, starting at the requested one.
+    /// `records` is 0 for a fetch at the end of the log.
     pub fn fetched(&self, records: u64, bytes: u64) {
         add(&self.fetch_requests, 1);
         add(&self.messages_out, records);
@@ -375,35 +307,6 @@ impl PartitionCounters {
     pub fn fetch_failed(&self) {
         add(&self.fetch_requests, 1);
         add(&self.fetch_failures, 1);
-    }
-
-    pub fn counts(&self) -> PartitionCounts {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        PartitionCounts {
-            messages_in: read(&self.messages_in),
-            bytes_in: read(&self.bytes_in),
-            produce_requests: read(&self.produce_requests),
-            produce_failures: read(&self.produce_failures),
-            messages_out: read(&self.messages_out),
-            bytes_out: read(&self.bytes_out),
-            fetch_requests: read(&self.fetch_requests),
-            fetch_failures: read(&self.fetch_failures),
-        }
-    }
-}
-
-impl std::iter::Sum for PartitionCounts {
-    fn sum<I: Iterator<Item = PartitionCounts>>(counts: I) -> PartitionCounts {
-        counts.fold(PartitionCounts::default(), |sum, one| PartitionCounts {
-            messages_in: sum.messages_in + one.messages_in,
-            bytes_in: sum.bytes_in + one.bytes_in,
-            produce_requests: sum.produce_requests + one.produce_requests,
-            produce_failures: sum.produce_failures + one.produce_failures,
-            messages_out: sum.messages_out + one.messages_out,
-            bytes_out: sum.bytes_out + one.bytes_out,
-            fetch_requests: sum.fetch_requests + one.fetch_requests,
-            fetch_failures: sum.fetch_failures + one.fetch_failures,
-        })
     }
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_protocol::health::Problem;
+use serde::{Deserialize, Serialize};
 
 use super::PartitionCounts;
 use super::recent::Latencies;
@@ -21,6 +22,8 @@ pub struct PartitionSample {
     pub preferred_leader: i32,
     pub replicas: usize,
     pub in_sync_replicas: usize,
+    /// The replicas that a reassignment is adding.
+    pub adding_replicas: usize,
     pub min_insync_replicas: usize,
     /// `None` if this broker has no replica, or its log is offline.
     pub log: Option<LogSample>,
@@ -64,7 +67,7 @@ pub struct GroupsSample {
     pub shown: Vec<GroupSample>,
     /// The number of groups that are only counted.
     pub left_out: usize,
-    /// Offsets are reported individually. Otherwise they are summed by topic.
+    /// Whether group offsets are reported per partition. Otherwise they are summed by topic.
     pub in_detail: bool,
 }
 
@@ -74,7 +77,7 @@ pub struct GroupSample {
     pub members: usize,
     /// The number of subscribed partitions that are assigned to no member.
     pub unowned: usize,
-    /// Sorted by topic and partition.
+    /// The group's offsets, sorted by topic and partition.
     pub offsets: Vec<OffsetSample>,
 }
 
@@ -146,7 +149,8 @@ pub struct CleanerSample {
     pub max_dirty_percent: u64,
 }
 
-/// The scrubber's cumulative statistics.
+/// The cumulative statistics of the scrubber, which rereads sealed segments to verify their
+/// checksums.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ScrubSample {
     pub passes: u64,
@@ -157,7 +161,7 @@ pub struct ScrubSample {
     pub damaged: u64,
 }
 
-/// The partitions of one linked topic that this broker leads.
+/// The lag of one topic that a cluster link copies, over the partitions that this broker leads.
 #[derive(Clone, Debug)]
 pub struct LinkSample {
     pub link: String,
@@ -170,14 +174,14 @@ pub struct LinkSample {
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
     pub node_id: i32,
-    /// This broker accepts requests.
+    /// Whether this broker accepts requests.
     pub ready: bool,
-    /// Sorted by topic and partition.
+    /// All partitions in the metadata, sorted by topic and partition.
     pub partitions: Vec<PartitionSample>,
     pub certificates: Vec<CertificateSample>,
     pub log_dirs: Vec<LogDirSample>,
     pub brokers: Vec<BrokerSample>,
-    /// This node is the active controller.
+    /// Whether this node is the active controller.
     pub is_active_controller: bool,
     pub quorum: QuorumSample,
     /// The number of connections by client software name and version.
@@ -217,12 +221,15 @@ pub struct ProcessSample {
 }
 
 /// The statistics of continuous archiving. All zero without an archive.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ArchiveSample {
     pub copied_bytes: u64,
     pub failures: u64,
     pub overruns: u64,
     pub lag_records: u64,
     pub age_ms: i64,
+    /// The time of the newest backup that this broker knows of.
+    pub newest_backup_ms: Option<i64>,
     pub interval: std::time::Duration,
 }

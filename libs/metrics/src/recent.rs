@@ -11,7 +11,7 @@ const WINDOW: Duration = Duration::from_secs(30);
 /// Latency histograms by API key.
 pub(crate) type Latencies = BTreeMap<i16, HistogramSnapshot>;
 
-/// Two earlier snapshots of the histograms, taken at least one window apart.
+/// Two earlier snapshots of the latency histograms, taken at least [`WINDOW`] apart.
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
     older: Latencies,
@@ -20,8 +20,8 @@ pub(crate) struct Recent {
 }
 
 impl Recent {
-    /// Returns the requests recorded since the older snapshot, and rotates the snapshots if a
-    /// window has passed.
+    /// Returns the latencies recorded since the older snapshot, and rotates the snapshots if
+    /// [`WINDOW`] has passed.
     pub(crate) fn of(&mut self, mut all: Latencies, now: Instant) -> Latencies {
         if self.newer_at.is_none_or(|at| now >= at + WINDOW) {
             self.older = std::mem::replace(&mut self.newer, all.clone());

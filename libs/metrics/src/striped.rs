@@ -20,7 +20,8 @@ thread_local! {
 #[repr(align(128))]
 struct Padded<T>(T);
 
-/// One value per stripe, allocated at the first write because most APIs are never called.
+/// One value per stripe, which is a thread's share of a counter. The stripes are allocated at the
+/// first write, because most APIs are never called.
 #[derive(Debug, Default)]
 pub(crate) struct Striped<T>(OnceLock<Box<[Padded<T>]>>);
 
@@ -41,7 +42,8 @@ impl Striped<AtomicU64> {
         self.own().fetch_add(amount, Ordering::Relaxed);
     }
 
-    pub(crate) fn sum(&self) -> u64 {
+    /// Returns the sum of all stripes.
+    pub(crate) fn snapshot(&self) -> u64 {
         let stripes = self.all().map(|stripe| stripe.load(Ordering::Relaxed));
         stripes.fold(0, u64::wrapping_add)
     }
@@ -54,13 +56,13 @@ mod tests {
     #[test]
     fn more_threads_than_stripes_are_spread_over_them_and_lose_nothing() {
         let counter = Striped::<AtomicU64>::default();
-        assert_eq!((counter.sum(), counter.all().count()), (0, 0));
+        assert_eq!((counter.snapshot(), counter.all().count()), (0, 0));
         std::thread::scope(|scope| {
             for _ in 0..2 * STRIPES {
                 scope.spawn(|| (0..100).for_each(|_| counter.add(3)));
             }
         });
-        assert_eq!(counter.sum(), 600 * STRIPES as u64);
+        assert_eq!(counter.snapshot(), 600 * STRIPES as u64);
         // Threads of other tests are assigned stripes in between.
         let used = counter.all().filter(|one| one.load(Ordering::Relaxed) > 0);
         assert!(used.count() > STRIPES / 2);

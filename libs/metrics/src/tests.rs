@@ -18,6 +18,7 @@ fn partition(topic: &str, index: i32, messages_in: u64) -> PartitionSample {
         preferred_leader: 1,
         replicas: 1,
         in_sync_replicas: 1,
+        adding_replicas: 0,
         min_insync_replicas: 1,
         log: Some(LogSample {
             log_start_offset: 0,
@@ -26,7 +27,7 @@ fn partition(topic: &str, index: i32, messages_in: u64) -> PartitionSample {
             size_bytes: 100,
         }),
         followers: vec![(2, 40)],
-        counts: counters.counts(),
+        counts: counters.snapshot(),
     }
 }
 

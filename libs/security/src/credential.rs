@@ -93,8 +93,8 @@ impl ScramCredential {
         Self::from_salted(mechanism, salted.expose(), salt, iterations)
     }
 
-    /// Builds a credential from the salted password. That password is sufficient to log in, so it
-    /// is not stored.
+    /// Builds a credential from the salted password. The salted password is sufficient to log in,
+    /// so it is not stored.
     pub fn from_salted(
         mechanism: ScramMechanism,
         salted: &[u8],

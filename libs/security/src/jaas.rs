@@ -15,7 +15,7 @@ pub struct Module {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0} is missing; an entry reads: CLASS required name=\"value\" ...;")]
+#[error("{0} is missing; the format of an entry is: CLASS required name=\"value\" ...;")]
 pub struct Missing(&'static str);
 
 #[derive(PartialEq)]
@@ -42,14 +42,14 @@ pub fn file(text: &str) -> Result<BTreeMap<String, Vec<Module>>, Missing> {
     let mut sections = BTreeMap::new();
     while tokens.0.peek().is_some() {
         let name = tokens.word("the name of a section")?;
-        if !tokens.takes('{') {
+        if !tokens.consume('{') {
             return Err(Missing("a { after the name of a section"));
         }
         let mut modules = Vec::new();
-        while !tokens.takes('}') {
+        while !tokens.consume('}') {
             modules.push(tokens.module()?);
         }
-        tokens.takes(';');
+        tokens.consume(';');
         sections.insert(name, modules);
     }
     Ok(sections)
@@ -88,7 +88,7 @@ impl Tokens {
         Ok(Tokens(tokens.into_iter().peekable()))
     }
 
-    fn takes(&mut self, sign: char) -> bool {
+    fn consume(&mut self, sign: char) -> bool {
         self.0.next_if_eq(&Token::Sign(sign)).is_some()
     }
 
@@ -107,9 +107,9 @@ impl Tokens {
             return Err(Missing(FLAG));
         }
         let mut options = BTreeMap::new();
-        while !self.takes(';') {
+        while !self.consume(';') {
             let name = self.word("the semicolon at the end")?;
-            if !self.takes('=') {
+            if !self.consume('=') {
                 return Err(Missing("an = after the name of an option"));
             }
             options.insert(name, self.word("the value of an option")?);

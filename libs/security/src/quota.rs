@@ -18,19 +18,22 @@ const CLIENT_ID_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum QuotaError {
-    #[error("quotas have no entity type '{0}'; there are user, client-id and ip")]
+    #[error("unknown quota entity type '{0}'; the types are user, client-id and ip")]
     EntityType(String),
-    #[error("a quota is for a user, a client id, one of each, or an address alone")]
+    #[error(
+        "a quota entity must be a user, a client id, a user with a client id, or an IP \
+         address alone"
+    )]
     Combination,
-    #[error("the name of a user or a client id is not empty")]
+    #[error("the name of a user or a client id must not be empty")]
     EmptyName,
-    #[error("'{0}' is no IP address")]
+    #[error("'{0}' is not a valid IP address")]
     Address(String),
-    #[error("'{0}' is no quota of this entity; it can have {1}")]
+    #[error("'{0}' is not a quota key of this entity; the valid keys are {1}")]
     Key(String, String),
     #[error("{0} must be a number above 0")]
     NotPositive(&'static str),
-    #[error("{0} must be a whole number up to {1}")]
+    #[error("{0} must be an integer of at most {1}")]
     NotWhole(&'static str, i64),
 }
 
@@ -39,8 +42,8 @@ pub enum QuotaError {
 pub enum Kind {
     Produce = 1,
     Fetch = 2,
-    /// Counted in hundredths of a second, so that a percentage is a rate per second like the other
-    /// quotas.
+    /// The time spent on requests. It is counted in hundredths of a second, so that a percentage is
+    /// a rate per second like the other quotas.
     RequestTime = 3,
     Mutations = 4,
     Connections = 5,
@@ -97,7 +100,8 @@ impl Rate {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Part {
-    /// This part is not distinguished: all names share one quota.
+    /// The entity does not include this part (user, client id or IP address), so all names share
+    /// one quota.
     #[default]
     Absent,
     /// The default: each name without its own quota gets a separate quota of this size.
@@ -185,7 +189,7 @@ fn shortened(name: &str) -> &str {
 pub struct Limit {
     pub kind: Kind,
     pub rate: Rate,
-    pub shared_by: Entity,
+    pub bucket_entity: Entity,
 }
 
 /// All quotas of a cluster.
@@ -224,7 +228,8 @@ impl Quotas {
             Part::Absent => Part::Absent,
             _ => Part::Named(name.into()),
         };
-        let (mut entity, client_ids) = (Entity::default(), choices(client_id));
+        let mut entity = Entity::default();
+        let client_ids = choices(client_id);
         for choice in choices(user) {
             entity.user = choice;
             for choice in &client_ids {
@@ -235,7 +240,7 @@ impl Quotas {
                     return Some(Limit {
                         kind,
                         rate,
-                        shared_by: entity,
+                        bucket_entity: entity,
                     });
                 }
             }
@@ -248,14 +253,15 @@ impl Quotas {
             ip,
             ..Entity::default()
         };
-        let (kind, shared_by) = (Kind::Connections, entity(address(ip)));
+        let kind = Kind::Connections;
+        let bucket_entity = entity(address(ip));
         let rate = self
-            .get(&shared_by, kind)
+            .get(&bucket_entity, kind)
             .or_else(|| self.get(&entity(Part::Default), kind))?;
         Some(Limit {
             kind,
             rate,
-            shared_by,
+            bucket_entity,
         })
     }
 }

@@ -10,7 +10,7 @@ mod login;
 mod scram;
 mod users;
 
-pub use attempt::{Attempt, Unproven};
+pub use attempt::{Attempt, ClientAuthError};
 pub use bearer::{BearerRules, Place};
 pub use exchange::{Exchange, Refusal, Step, User, Why};
 pub use jwks::{KeySet, NoKeys, Unusable};
@@ -51,7 +51,10 @@ impl Mechanism {
     pub fn of_setting(key: &str, name: &str) -> Result<Mechanism, SettingError> {
         Mechanism::named(name.trim()).ok_or_else(|| {
             let served = Mechanism::ALL.map(Mechanism::name).join(", ");
-            SettingError::new(key, format!("'{name}' is not served; choose from {served}"))
+            SettingError::new(
+                key,
+                format!("'{name}' is not a supported mechanism; choose from {served}"),
+            )
         })
     }
 

@@ -25,7 +25,7 @@ use rustls::{ClientConfig, ServerConfig};
 pub use failures::{advice, cause, describe, explain};
 pub use names::{MappingRules, subject};
 pub use settings::{KEYS, Settings};
-use trust::{Clients, Servers};
+use trust::{ClientVerifier, ServerVerifier};
 
 /// A key whose value or file is unusable. The message never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -72,10 +72,11 @@ impl Material {
             Some(required) => {
                 // Do not fall back to the system's CAs: they issue certificates to any domain
                 // owner.
-                let why = "is not set, and ssl.client.auth needs to know whom to trust";
+                let why = "is not set, but ssl.client.auth needs a trust store to verify client \
+                     certificates";
                 let missing = || TlsError::new("ssl.truststore.location", why);
                 let trusted = self.trusted()?.ok_or_else(missing)?;
-                builder.with_client_cert_verifier(Arc::new(Clients::new(trusted, required)))
+                builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(trusted, required)))
             }
         };
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
@@ -109,7 +110,7 @@ impl Material {
             .and_then(|own| own.cert.first().cloned());
         let of_system = || rustls_native_certs::load_native_certs().certs;
         let trusted = self.trusted()?.unwrap_or_else(of_system);
-        let servers = Servers::new(trusted, itself, self.settings.checks_names());
+        let servers = ServerVerifier::new(trusted, itself, self.settings.checks_names());
         let builder = self.settings.offer(ClientConfig::builder_with_provider)?;
         let builder = builder
             .dangerous()

@@ -150,7 +150,7 @@ fn a_key_that_must_not_verify_is_named_and_a_critical_header_is_refused() {
         (json!({"use": "enc"}), "meant for encryption"),
         (json!({"key_ops": ["encrypt"]}), "meant for encryption"),
         (json!({"alg": "RSA-OAEP-256"}), "meant for encryption"),
-        (json!({"alg": "ES256"}), "does not fit"),
+        (json!({"alg": "ES256"}), "does not match"),
         (json!({"kty": "oct", "k": "AQAB"}), "shared secret"),
         (
             json!({"n": BARE.encode(&provider.public[..128])}),

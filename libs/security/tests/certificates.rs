@@ -69,19 +69,19 @@ fn what_protects_is_refused_in_a_sentence() {
         ("make it pinned", "not signed by a trusted authority"),
         (
             "CN=ca root twin $CA; make it twin $CA",
-            "does not fit the key",
+            "does not match the key",
         ),
         (
             "CN=ca root twin $CA; make it twin -sha512",
-            "does not fit the key",
+            "does not match the key",
         ),
         (
             "CURVE=P-521 CN=ca521 root twin $CA; make it twin",
-            "does not fit the key",
+            "does not match the key",
         ),
-        ("make mid ca; make it mid", "no authority"),
-        ("bare mid ca; bare it mid", "no authority"),
-        ("make mid short $CA; make it mid", "more issuers than"),
+        ("make mid ca; make it mid", "not a CA"),
+        ("bare mid ca; bare it mid", "not a CA"),
+        ("make mid short $CA; make it mid", "longer chain than"),
         (
             "USAGE=digitalSignature make mid ca $CA; make it mid",
             "not signed by a trusted authority",
@@ -103,11 +103,11 @@ fn what_protects_is_refused_in_a_sentence() {
         ),
         (
             "make it ca -addext extendedKeyUsage=codeSigning",
-            "not meant for this side",
+            "does not allow this side",
         ),
         (
             "make mid ca $CA -addext extendedKeyUsage=codeSigning; make it mid",
-            "not meant for this side",
+            "does not allow this side",
         ),
     ] {
         for outcome in outcomes(&folder, script) {
@@ -151,7 +151,8 @@ fn the_common_name_is_a_host_name_where_there_is_no_other() {
     }
 }
 
-/// This includes bytes in the parts that are removed before rustls sees the certificate.
+/// Changes every byte, including those in the parts that are removed before rustls sees the
+/// certificate.
 #[test]
 fn no_chain_survives_a_changed_byte() {
     require!(OPENSSL);

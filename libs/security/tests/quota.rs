@@ -48,10 +48,10 @@ fn the_first_of_kafkas_eight_levels_holds_and_says_who_shares_it() {
         );
     }
     assert_eq!(quotas.of_client(Kind::Fetch, "u", "c"), None);
-    for (rate, (level, shared_by)) in (1..).zip(levels) {
+    for (rate, (level, bucket_entity)) in (1..).zip(levels) {
         let found = quotas.of_client(kind, "u", "c").unwrap();
         assert_eq!(Ok(found.rate), kind.rate(f64::from(rate)));
-        assert_eq!(Some(found.shared_by), entity(shared_by));
+        assert_eq!(Some(found.bucket_entity), entity(bucket_entity));
         quotas.set(&entity(level).unwrap(), kind, None);
     }
     assert!(quotas.is_empty());

@@ -38,7 +38,7 @@ fn an_encrypted_key_opens_with_its_password_alone() {
         assert_eq!(with(how, "key.password=sécret"), "", "{how}");
         assert_eq!(
             with(how, "key.password=x"),
-            "own does not open with ssl.key.password"
+            "own cannot be opened with ssl.key.password"
         );
         assert_eq!(with(how, ""), "own needs ssl.key.password");
     }
@@ -74,16 +74,16 @@ fn javas_stores_are_read_and_damaged_ones_refused() {
     for (change, why) in [
         (
             "keystore.password=x",
-            "host.jks does not open with ssl.keystore.password",
+            "host.jks cannot be opened with ssl.keystore.password",
         ),
         (
             "key.password=x",
-            "host.jks does not open with ssl.key.password",
+            "host.jks cannot be opened with ssl.key.password",
         ),
         ("key.password=", "host.jks needs ssl.key.password"),
         (
             "truststore.password=x",
-            "trust.jks does not open with ssl.truststore.password",
+            "trust.jks cannot be opened with ssl.truststore.password",
         ),
         (
             "keystore.location=trust.jks",

@@ -152,7 +152,7 @@ fn a_damaged_store_is_refused_without_showing_its_key() {
     }
 }
 
-/// Up to OpenSSL 3.1 the certificate is of version 1.
+/// With OpenSSL 3.1 or older, the certificate that this test creates is X.509 version 1.
 #[test]
 fn a_certificate_is_of_no_use_without_its_key() {
     require!(OPENSSL);

@@ -83,7 +83,10 @@ impl BatchBuilder {
     /// to it, so this must be called before the first record is appended.
     #[must_use]
     pub fn delete_horizon(mut self, horizon_ms: i64) -> Self {
-        assert!(self.is_empty(), "timestamps would change");
+        assert!(
+            self.is_empty(),
+            "the delete horizon must be set before the first record is appended"
+        );
         self.attributes |= DELETE_HORIZON_BIT;
         self.base_timestamp = Some(horizon_ms);
         self
@@ -214,10 +217,7 @@ impl BatchBuilder {
 
     /// Writes the record fields that precede the key.
     fn begin_record(&mut self, offset_delta: i32, timestamp: i64, fields_bytes: usize) {
-        assert!(
-            offset_delta > self.last_offset_delta,
-            "record offsets must grow"
-        );
+        self.count_record(offset_delta, timestamp);
         let base = *self.base_timestamp.get_or_insert(timestamp);
         let timestamp_delta = timestamp.wrapping_sub(base);
         let size = 1 + varlong_size(timestamp_delta) + varint_size(offset_delta) + fields_bytes;
@@ -226,6 +226,14 @@ impl BatchBuilder {
         self.records.extend_from_slice(&[0]);
         put_varlong(&mut self.records, timestamp_delta);
         put_varint(&mut self.records, offset_delta);
+    }
+
+    /// Updates the header fields for the next record.
+    fn count_record(&mut self, offset_delta: i32, timestamp: i64) {
+        assert!(
+            offset_delta > self.last_offset_delta,
+            "record offsets must increase"
+        );
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.last_offset_delta = offset_delta;
         self.record_count += 1;
@@ -233,16 +241,10 @@ impl BatchBuilder {
 
     /// Adds an already encoded record from a batch with the same base timestamp and base offset.
     pub fn append_encoded(&mut self, offset_delta: i32, timestamp: i64, body: &[u8]) -> &mut Self {
-        assert!(
-            offset_delta > self.last_offset_delta,
-            "record offsets must grow"
-        );
+        self.count_record(offset_delta, timestamp);
         self.records.reserve(body.len() + 5);
         put_varint(&mut self.records, body.len() as i32);
         self.records.put_slice(body);
-        self.max_timestamp = self.max_timestamp.max(timestamp);
-        self.last_offset_delta = offset_delta;
-        self.record_count += 1;
         self
     }
 
@@ -254,7 +256,7 @@ impl BatchBuilder {
         self.record_count == 0
     }
 
-    /// The size before compression.
+    /// Returns the size of the batch before compression.
     pub fn size_bytes(&self) -> usize {
         BATCH_HEADER_BYTES + self.records.len()
     }
@@ -279,7 +281,8 @@ impl BatchBuilder {
     pub(crate) fn describe(
         &mut self,
         record_count: i32,
-        (base_timestamp, max_timestamp): (i64, i64),
+        base_timestamp: i64,
+        max_timestamp: i64,
     ) -> &mut Self {
         self.record_count = record_count;
         self.last_offset_delta = record_count - 1;

@@ -5,9 +5,10 @@ const WIDE_BYTES_MIN: usize = 256;
 
 /// Returns the CRC-32C of `bytes`.
 pub fn checksum(bytes: &[u8]) -> u32 {
-    match bytes.len() >= WIDE_BYTES_MIN && multiplies_wide() {
-        true => crc_fast::crc32_iscsi(bytes),
-        false => crc32c::crc32c(bytes),
+    if bytes.len() >= WIDE_BYTES_MIN && multiplies_wide() {
+        crc_fast::crc32_iscsi(bytes)
+    } else {
+        crc32c::crc32c(bytes)
     }
 }
 

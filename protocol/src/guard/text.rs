@@ -38,9 +38,10 @@ impl Rewrite<'_> {
         let len: usize = parts().map(str::len).sum();
         let len = i16::try_from(len).map_err(|_| DecodeError::InvalidUtf8)?;
         self.copy.put_slice(&self.body[self.copied..field.start]);
-        match flexible {
-            true => put_unsigned_varint(&mut self.copy, u32::from(len.unsigned_abs()) + 1),
-            false => self.copy.put_i16(len),
+        if flexible {
+            put_unsigned_varint(&mut self.copy, u32::from(len.unsigned_abs()) + 1)
+        } else {
+            self.copy.put_i16(len)
         }
         parts().for_each(|part| self.copy.put_slice(part.as_bytes()));
         self.copied = field.end;

@@ -64,7 +64,7 @@ fn check_version<T: Message>(version: i16) -> Result<()> {
     let range = T::VERSIONS;
     ensure!(
         (range.min..=range.max).contains(&version),
-        "the message has versions {range}, not {version}"
+        "the message supports versions {range}, not {version}"
     );
     Ok(())
 }

@@ -10,7 +10,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 
 use bytes::{BufMut, BytesMut};
 
-use super::RecordLimits;
+use super::{RecordError, RecordLimits};
 use crate::batch::Compression;
 
 /// The largest accepted zstd window is 2^27 bytes, which the encoder's highest level uses.
@@ -62,8 +62,8 @@ impl Codec {
     }
 }
 
-/// Returns true if Kafka's consumers can read this compressed block too. They do not support LZ4
-/// frames with dependent blocks.
+/// Returns true if Kafka's consumers can decompress this block. They do not support LZ4 frames with
+/// dependent blocks.
 pub fn is_common(codec: Compression, block: &[u8]) -> bool {
     // The flags follow the magic number.
     let flags = block.get(4).copied().unwrap_or(0);
@@ -244,6 +244,7 @@ impl<W: Write> Write for SnappyWriter<W> {
 
 /// Reads the decompressed bytes of a batch's records, up to a limit.
 pub(crate) struct Decompressor<'a> {
+    codec: Compression,
     limit_bytes: u64,
     reader: Input<'a>,
 }
@@ -291,23 +292,23 @@ impl<'a> Decompressor<'a> {
         let inner: Box<dyn Read + Send + 'a> = match codec {
             Compression::None => {
                 return Ok(Decompressor {
+                    codec,
                     limit_bytes: limit,
                     reader: Input::Plain(input),
                 });
             }
             Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
             Compression::Snappy => Box::new(SnappyReader::new(input)),
-            // Not lz4_flex: it first zeroes a whole block, and Go clients use blocks of 4 MiB. That
-            // takes longer than all other work on a small batch.
+            // Use the `lz4` crate, because `lz4_flex` first zeroes a whole block, and Go clients
+            // use blocks of 4 MiB. That takes longer than all other work on a small batch.
             Compression::Lz4 => Box::new(lz4::Decoder::new(Unended(input))?),
             Compression::Zstd => {
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(input)?;
-                match zstd_window_log(input) > ZSTD_PLAIN_WINDOW_LOG_MAX {
-                    true => {
-                        limit = limits.plain_bytes;
-                        decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
-                    }
-                    false => decoder.window_log_max(ZSTD_PLAIN_WINDOW_LOG_MAX)?,
+                if zstd_window_log(input) > ZSTD_PLAIN_WINDOW_LOG_MAX {
+                    limit = limits.plain_bytes;
+                    decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
+                } else {
+                    decoder.window_log_max(ZSTD_PLAIN_WINDOW_LOG_MAX)?
                 }
                 Box::new(decoder)
             }
@@ -318,14 +319,21 @@ impl<'a> Decompressor<'a> {
             exceeded: false,
         };
         Ok(Decompressor {
+            codec,
             limit_bytes: limit,
             reader: Input::Compressed(BufReader::with_capacity(BUFFER_BYTES, limited)),
         })
     }
 
-    /// Returns the maximum number of bytes that this decompressor yields.
-    pub(crate) fn limit_bytes(&self) -> u64 {
-        self.limit_bytes
+    /// Returns the reason why a read failed: the limit was exceeded, or the data is damaged.
+    pub(crate) fn error(&self) -> RecordError {
+        if self.exceeded() {
+            RecordError::TooLarge {
+                limit_bytes: self.limit_bytes,
+            }
+        } else {
+            RecordError::Decompress { codec: self.codec }
+        }
     }
 
     /// Returns true if a read failed because the limit was exceeded.

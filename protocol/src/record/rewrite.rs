@@ -42,7 +42,7 @@ pub struct RecordHead {
 pub enum RewriteError {
     #[error("record {index}: {error}")]
     Record { index: u32, error: RecordError },
-    #[error("the batch would have more than {max_bytes} bytes")]
+    #[error("the recompressed batch would be larger than {max_bytes} bytes")]
     TooLarge { max_bytes: usize },
     #[error(transparent)]
     Batch(#[from] BatchError),
@@ -84,7 +84,8 @@ pub fn rewrite(
         failed: false,
     };
     let passed = pass.all(&mut each, &mut encoder);
-    let (base, max) = (encoder.base_timestamp, encoder.max_timestamp);
+    let base = encoder.base_timestamp;
+    let max = encoder.max_timestamp;
     let written = encoder.finish();
     if output.exceeded() {
         return Err(RewriteError::TooLarge { max_bytes });
@@ -103,17 +104,17 @@ pub fn rewrite(
             header.base_sequence,
         )
         .transactional(header.is_transactional());
-    builder.describe(header.record_count, (base.unwrap_or(-1), max));
+    builder.describe(header.record_count, base.unwrap_or(-1), max);
     Ok(builder.seal(bytes)?)
 }
 
-/// The destination of the records in a pass.
+/// The destination of the records while a batch is read: it discards or re-encodes them.
 trait Sink {
     /// True if the sink ignores the record data, so that only the heads are needed.
     const DISCARDS: bool = false;
 
-    /// Starts a record, in which `rest` bytes follow the key length. Returns false to stop the
-    /// pass.
+    /// Starts a record, in which `rest` bytes follow the key length. Returns false to stop reading
+    /// the batch.
     fn begin(&mut self, head: &RecordHead, key_len: i32, rest: usize) -> bool;
     fn piece(&mut self, bytes: &[u8]);
 }
@@ -233,7 +234,7 @@ impl<'a> Pass<'a> {
         let end = match self.stream.chunk() {
             Ok([]) => Ok(()),
             Ok(_) => Err(RecordError::BatchTrailing),
-            Err(_) => Err(self.failure()),
+            Err(_) => Err(self.stream.error()),
         };
         end.map_err(|error| RewriteError::Record {
             index: count.saturating_sub(1),
@@ -253,10 +254,11 @@ impl<'a> Pass<'a> {
         let count = header.record_count as u32;
         let Ok(bytes) = self.stream.chunk() else {
             // A codec may report an error only once and then continue, so fail now.
-            return Err(self.failure());
+            return Err(self.stream.error());
         };
         let mut reader = Reader::new(bytes);
-        let (mut index, mut read) = (from, 0);
+        let mut index = from;
+        let mut read = 0;
         while index < count
             && let Some((timestamp_delta, offset_delta, has_key)) = whole_record(&mut reader)
         {
@@ -273,7 +275,7 @@ impl<'a> Pass<'a> {
         Ok(index)
     }
 
-    /// Reads one record. Returns false if the sink stops the pass.
+    /// Reads one record. Returns false if the sink asks to stop reading.
     fn record(
         &mut self,
         index: u32,
@@ -347,7 +349,7 @@ impl<'a> Pass<'a> {
             let byte = match self.stream.byte() {
                 Ok(Some(byte)) => byte,
                 Ok(None) => return Err(self.cut_off()),
-                Err(_) => return Err(self.failure()),
+                Err(_) => return Err(self.stream.error()),
             };
             bytes[len] = byte;
             if byte < 0x80 || len == MAX - 1 {
@@ -370,7 +372,7 @@ impl<'a> Pass<'a> {
         let mut missing = len;
         while missing > 0 {
             let Ok(chunk) = self.stream.chunk() else {
-                return Err(self.failure());
+                return Err(self.stream.error());
             };
             let taken = chunk.len().min(missing);
             if taken == 0 {
@@ -400,15 +402,6 @@ impl<'a> Pass<'a> {
             }
             .into(),
             codec => RecordError::Decompress { codec },
-        }
-    }
-
-    fn failure(&self) -> RecordError {
-        match self.stream.exceeded() {
-            true => RecordError::TooLarge {
-                limit_bytes: self.stream.limit_bytes(),
-            },
-            false => RecordError::Decompress { codec: self.codec },
         }
     }
 }

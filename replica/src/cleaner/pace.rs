@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use crate::clock::Clock;
+use crate::task::Executor;
 
 /// The maximum unused time that the throttle accumulates while idle.
 const SAVED_MAX: Duration = Duration::from_millis(500);
@@ -33,6 +34,13 @@ impl Throttle {
         let takes = Duration::from_secs_f64(takes.min(3_600.0));
         self.allowed_until = from + takes;
         self.allowed_until.saturating_duration_since(now)
+    }
+
+    /// Accounts for `bytes` and sleeps as long as the rate requires. Returns false if the broker is
+    /// shutting down.
+    pub(crate) fn wait(&mut self, bytes: u64, clock: &dyn Clock, executor: &dyn Executor) -> bool {
+        let wait = self.passed(bytes, clock.now());
+        (wait.is_zero() || executor.sleep(wait)) && !executor.is_stopping()
     }
 }
 

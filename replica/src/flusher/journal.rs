@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use ottla_storage::disk::is_out_of_descriptors;
 use ottla_storage::journal::COMMIT_BYTES_MAX;
 
-use super::{FlushQueue, Job, Line};
+use super::{DirQueue, FlushQueue, Job};
 use crate::log_dirs::LogDir;
 use crate::partition::{Flush, Partition};
 
@@ -38,7 +38,7 @@ pub(super) struct Due {
     postponed: Option<Arc<LogDir>>,
 }
 
-impl Line {
+impl DirQueue {
     /// Wakes another thread if a commit is postponed. A thread calls this before it starts a job,
     /// because it may be the only one that knows the commit's timer.
     pub(super) fn pass_on_timer(&self) {
@@ -58,7 +58,7 @@ impl FlushQueue {
 
     /// Queues a directory's postponed commit if it is due. Otherwise returns the time at which it
     /// will be.
-    pub(super) fn ring_commit(&self, line: usize, now: Instant) -> Option<Instant> {
+    pub(super) fn fire_commit_timer(&self, line: usize, now: Instant) -> Option<Instant> {
         let mut due = self.lines[line].due.lock();
         let at = due.not_before.filter(|_| due.postponed.is_some())?;
         if at > now {
@@ -70,9 +70,9 @@ impl FlushQueue {
         None
     }
 
-    /// Takes the partitions for a commit that starts now. If it is too early, sets a timer and
-    /// returns `None`.
-    fn take_due(&self, line: &Line, dir: &Arc<LogDir>) -> Option<VecDeque<Arc<Partition>>> {
+    /// Takes the partitions for a journal commit that starts now. If `ottla.journal.interval.ms`
+    /// has not passed since the last commit, sets a timer and returns `None`.
+    fn take_due(&self, line: &DirQueue, dir: &Arc<LogDir>) -> Option<VecDeque<Arc<Partition>>> {
         let (mut due, now) = (line.due.lock(), self.clock.now());
         if due.not_before.is_some_and(|at| at > now) {
             due.postponed = Some(Arc::clone(dir));
@@ -111,9 +111,10 @@ impl FlushQueue {
             return;
         };
         let busy = partitions.len() + line.own_syncs.load(Ordering::Relaxed);
-        let max_bytes = match busy <= FEW {
-            true => BYTES_MAX_OF_FEW,
-            false => BYTES_MAX_OF_MANY,
+        let max_bytes = if busy <= FEW {
+            BYTES_MAX_OF_FEW
+        } else {
+            BYTES_MAX_OF_MANY
         };
         let (begun, mut large) = begin(&dir, &mut partitions, max_bytes);
         // With nothing to commit, this thread runs one of the large flushes itself.
@@ -153,7 +154,7 @@ impl FlushQueue {
         };
         if let Some(error) = &committed.write_error {
             dir.report("a write to the journal", error);
-            if self.is_time_to_tell() {
+            if self.may_warn() {
                 tracing::warn!(
                     log_dir = %dir.path, %error,
                     "could not write the journal; partitions sync their own segments in the \
@@ -166,12 +167,11 @@ impl FlushQueue {
             self.metrics.wrote_journal(committed.written_bytes);
         }
         for (partition, flush) in begun {
-            match flush.is_journaled() {
-                true => self.arrange(
-                    &partition,
-                    partition.finish_flush(flush, Ok(()), began + took),
-                ),
-                false => self.push(Job::Sync(partition, Box::new(flush))),
+            if flush.is_journaled() {
+                let due = partition.finish_flush(flush, Ok(()), began + took);
+                self.arrange(&partition, due)
+            } else {
+                self.push(Job::Sync(partition, Box::new(flush)))
             }
         }
         if committed.sealed {
@@ -184,13 +184,13 @@ impl FlushQueue {
         let place = Some(Arc::clone(&dir));
         let work = Box::new(move || match dir.journal.recycle() {
             Ok(()) => {}
-            // Log maintenance retries this.
+            // Log maintenance retries the sync when it next seals the journal.
             Err(error) if is_out_of_descriptors(&error) => {}
             Err(error) => {
                 tracing::error!(
                     log_dir = %dir.path, %error,
-                    "the segments that the journal covers could not be synced: it keeps their \
-                     batches, and partitions sync by themselves once it is full"
+                    "could not sync the segments that the journal covers; the journal keeps their \
+                     batches, and once it is full, partitions sync their own segments"
                 );
                 dir.report("a sync", &error);
             }
@@ -206,7 +206,9 @@ fn begin(
     partitions: &mut VecDeque<Arc<Partition>>,
     max_bytes: u32,
 ) -> (Begun, Vec<Arc<Partition>>) {
-    let (mut begun, mut large, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut begun = Vec::new();
+    let mut large = Vec::new();
+    let mut bytes = 0;
     while bytes < COMMIT_BYTES_MAX
         && let Some(partition) = partitions.pop_front()
     {

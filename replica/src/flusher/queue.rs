@@ -10,7 +10,8 @@ use std::time::Instant;
 use super::Job;
 use crate::partition::Partition;
 
-/// The maximum number of partitions in one thread's round. The last one waits for all the others.
+/// The maximum number of partitions that one thread flushes together (a round). The last one waits
+/// for all the others.
 const ROUND_MAX: usize = 32;
 /// The capacity that an empty queue retains.
 const KEPT_JOBS: usize = 256;
@@ -41,9 +42,10 @@ impl Job {
 impl Queue {
     pub(super) fn push(&mut self, job: Job) {
         self.pushed += 1;
-        match job.is_checkpoint() {
-            true => self.checkpoints.push_back((self.pushed, job)),
-            false => self.jobs.push_back((self.pushed, job)),
+        if job.is_checkpoint() {
+            self.checkpoints.push_back((self.pushed, job))
+        } else {
+            self.jobs.push_back((self.pushed, job))
         }
     }
 
@@ -62,9 +64,10 @@ impl Queue {
     /// Removes and returns the oldest job.
     pub(super) fn pop(&mut self) -> Option<Job> {
         let first = |jobs: &VecDeque<(u64, Job)>| jobs.front().map_or(u64::MAX, |(at, _)| *at);
-        let oldest = match first(&self.checkpoints) < first(&self.jobs) {
-            true => self.checkpoints.pop_front(),
-            false => self.jobs.pop_front(),
+        let oldest = if first(&self.checkpoints) < first(&self.jobs) {
+            self.checkpoints.pop_front()
+        } else {
+            self.jobs.pop_front()
         };
         oldest.map(|(_, job)| job)
     }
@@ -72,12 +75,13 @@ impl Queue {
     /// Takes one thread's share of the consecutive flushes at the front, or a single other job. A
     /// returned checkpoint counts as running from now on.
     pub(super) fn take_round(&mut self, threads: usize) -> Vec<Job> {
-        let first = match self.checkpoints_running < threads.div_ceil(4) {
-            true => self.pop(),
-            false => self.jobs.pop_front().map(|(_, job)| job),
+        let first = if self.checkpoints_running < threads.div_ceil(4) {
+            self.pop()
+        } else {
+            self.jobs.pop_front().map(|(_, job)| job)
         };
         let Some(first) = first else {
-            // Release the memory of a large burst, which is rare.
+            // The queue is empty. Release the memory that a large burst of jobs has left allocated.
             self.jobs.shrink_to(KEPT_JOBS);
             if self.checkpoints.is_empty() {
                 self.checkpoints.shrink_to(KEPT_JOBS);
@@ -86,9 +90,10 @@ impl Queue {
         };
         self.checkpoints_running += usize::from(first.is_checkpoint());
         let following = self.jobs.iter().take(ROUND_MAX * threads);
-        let more = match first.is_own_sync() {
-            true => following.take_while(|(_, job)| job.is_own_sync()).count(),
-            false => 0,
+        let more = if first.is_own_sync() {
+            following.take_while(|(_, job)| job.is_own_sync()).count()
+        } else {
+            0
         };
         let share = (more + 1).div_ceil(threads).min(ROUND_MAX);
         let rest = self.jobs.drain(..share - 1).map(|(_, job)| job);

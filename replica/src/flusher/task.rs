@@ -7,7 +7,7 @@ use std::time::Instant;
 use super::FlushQueue;
 use crate::task::{Executor, Notifier, Task};
 
-/// Runs the jobs and the flush timers of one queue. Several of them may share a queue.
+/// Runs the jobs and the flush timers of one queue. Several such tasks may share a queue.
 pub struct FlushTask {
     pub(crate) flush: Arc<FlushQueue>,
     pub(crate) queue: usize,
@@ -49,8 +49,7 @@ impl Task for WriteBackTask {
     }
 
     fn notifier(&self) -> Option<Arc<Notifier>> {
-        Some(Arc::clone(
-            &self.flush.lines[self.queue].write_back_notifier,
-        ))
+        let queue = &self.flush.lines[self.queue];
+        Some(Arc::clone(&queue.write_back_notifier))
     }
 }

@@ -6,8 +6,8 @@ use crate::testing::TestReplicas;
 const NO_JOURNAL: (&str, &str) = ("ottla.journal.bytes", "0");
 
 /// Returns a broker without a journal, with its flushes queued but not yet run.
-fn queued(partitions: i32) -> TestReplicas {
-    let test = TestReplicas::with_config(&[NO_JOURNAL]);
+fn queued(partitions: i32, threads: &str) -> TestReplicas {
+    let test = TestReplicas::with_config(&[NO_JOURNAL, ("ottla.io.threads", threads)]);
     test.create_topic("t", partitions);
     for index in 0..partitions {
         let partition = test.replicas.partitions.get("t", index).unwrap();
@@ -32,7 +32,7 @@ fn flushed(test: &TestReplicas, partitions: i32) -> usize {
 
 #[test]
 fn partitions_that_are_queued_together_share_a_round() {
-    let test = queued(5);
+    let test = queued(5, "1");
     assert!(test.replicas.flush.run_one());
     assert_eq!(flushed(&test, 5), 5);
     assert!(!test.replicas.flush.run_one());
@@ -71,8 +71,7 @@ fn zeros_follow_small_syncs_that_somebody_waits_for_and_no_others() {
 
 #[test]
 fn threads_share_what_is_queued() {
-    let test = queued(5);
-    test.replicas.flush.shared_by(2);
+    let test = queued(5, "2");
     assert!(test.replicas.flush.run_one());
     assert_eq!(flushed(&test, 5), 3);
     assert!(test.replicas.flush.run_one());
@@ -150,7 +149,7 @@ fn work_goes_to_the_line_of_its_directory() {
 #[test]
 fn a_folder_that_goes_during_a_flush_is_a_failure_only_if_the_partition_is_still_hosted() {
     for (is_deleted, failures) in [(true, 0), (false, 1)] {
-        let test = queued(1);
+        let test = queued(1, "1");
         let partition = test.partition("t", 0);
         let flush = partition.begin_flush().unwrap();
         if is_deleted {
@@ -199,10 +198,12 @@ fn the_journal_waits_for_its_level_and_leaves_a_full_disk_alone() {
     let test = TestReplicas::with_config(&[("ottla.disk.reject.free.bytes", "1000")]);
     test.create_topic("t", 3);
     let at_level_0 = ottla_controller::MetadataImage::empty();
-    test.replicas.size_journals(&at_level_0);
+    test.replicas.metadata_applier().size_journals(&at_level_0);
     assert_eq!(cost(&test, 3, 100), (3, 0));
     assert!(!test.disk.exists("ottla.format").unwrap());
-    test.replicas.size_journals(&test.image());
+    test.replicas
+        .metadata_applier()
+        .size_journals(&test.image());
     assert_eq!(cost(&test, 3, 100).0, 1);
     let partition = produce(&test, 0);
     test.settle();
@@ -232,7 +233,7 @@ fn commits_keep_the_configured_interval() {
 
 #[test]
 fn checkpoints_leave_threads_to_the_flushes_that_come_after_them() {
-    let test = queued(3);
+    let test = queued(3, "1");
     let mut queue = Queue::default();
     (0..3).for_each(|index| queue.push(Job::Checkpoint(test.partition("t", index))));
     queue.push(Job::Flush(test.partition("t", 0)));

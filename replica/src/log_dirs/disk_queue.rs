@@ -103,20 +103,22 @@ impl DiskTaskQueue {
     pub(super) fn send<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-        (when_late, late): (Late, impl FnOnce(T) + Send + 'static),
+        when_late: Late,
+        late: impl FnOnce(T) + Send + 'static,
         at_once: bool,
     ) -> Option<T> {
         if !self.is_served() {
             return Some(work());
         }
-        let awaited = Awaited::new(match at_once {
-            true => State::GivenUp,
-            false => State::Waiting,
+        let awaited = Awaited::new(if at_once {
+            State::GivenUp
+        } else {
+            State::Waiting
         });
-        let told = Arc::clone(&awaited);
+        let shared = Arc::clone(&awaited);
         self.push(move || {
-            if when_late == Late::CarryOut || !told.is_given_up() {
-                told.tell(work(), late);
+            if when_late == Late::CarryOut || !shared.is_given_up() {
+                shared.complete(work(), late);
             }
         });
         awaited.wait(self)
@@ -128,8 +130,8 @@ impl DiskTaskQueue {
             return work();
         }
         let awaited = Awaited::new(State::Waiting);
-        let told = Arc::clone(&awaited);
-        self.push(move || told.tell(work(), drop));
+        let shared = Arc::clone(&awaited);
+        self.push(move || shared.complete(work(), drop));
         awaited.wait_until_done()
     }
 }
@@ -146,7 +148,7 @@ impl<T> Awaited<T> {
         matches!(*self.state.lock(), State::GivenUp)
     }
 
-    fn tell(&self, result: T, late: impl FnOnce(T)) {
+    fn complete(&self, result: T, late: impl FnOnce(T)) {
         let mut state = self.state.lock();
         if matches!(*state, State::GivenUp) {
             drop(state);
@@ -158,7 +160,8 @@ impl<T> Awaited<T> {
 
     fn wait(&self, disk_queue: &DiskTaskQueue) -> Option<T> {
         let mut state = self.state.lock();
-        let (mut steps, mut idle) = (disk_queue.steps.load(Ordering::Relaxed), 0);
+        let mut steps = disk_queue.steps.load(Ordering::Relaxed);
+        let mut idle = 0;
         let waits = |state: &mut State<T>| matches!(state, State::Waiting);
         while idle < PIECES {
             let piece = disk_queue.timeout / PIECES;
@@ -196,33 +199,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_errand_that_nobody_serves_is_done_at_once() {
+    fn without_a_worker_a_job_runs_on_the_calling_thread() {
         let disk_queue = DiskTaskQueue::default();
-        let done = disk_queue.send(|| 7, (Late::Drop, |_| {}), false);
+        let done = disk_queue.send(|| 7, Late::Drop, |_| {}, false);
         assert_eq!((done, disk_queue.send_and_wait(|| 8)), (Some(7), 8));
         assert!(!disk_queue.run_one());
     }
 
     #[test]
-    fn a_result_that_comes_too_late_is_somebody_elses_business() {
+    fn a_late_result_goes_to_the_completion_callback() {
         let disk_queue = Arc::new(DiskTaskQueue::default());
         disk_queue.serve();
         let late = Arc::new(AtomicUsize::new(0));
-        let told = Arc::clone(&late);
-        let tell = move |result| told.store(result, Ordering::SeqCst);
-        assert_eq!(disk_queue.send(|| 7, (Late::CarryOut, tell), true), None);
+        let shared = Arc::clone(&late);
+        let complete = move |result| shared.store(result, Ordering::SeqCst);
+        assert_eq!(disk_queue.send(|| 7, Late::CarryOut, complete, true), None);
         assert_eq!(late.load(Ordering::SeqCst), 0);
         assert!(disk_queue.run_one());
         assert_eq!(late.load(Ordering::SeqCst), 7);
         let serving = Arc::clone(&disk_queue);
         std::thread::scope(|scope| {
             scope.spawn(move || while !serving.run_one() {});
-            let done = disk_queue.send(|| 8, (Late::CarryOut, |_| {}), false);
+            let done = disk_queue.send(|| 8, Late::CarryOut, |_| {}, false);
             assert_eq!(done, Some(8));
         });
     }
 
-    fn impatient() -> Arc<DiskTaskQueue> {
+    fn with_short_timeout() -> Arc<DiskTaskQueue> {
         let disk_queue = DiskTaskQueue {
             timeout: Duration::from_millis(400),
             ..DiskTaskQueue::default()
@@ -232,13 +235,13 @@ mod tests {
     }
 
     #[test]
-    fn an_errand_that_nobody_waits_for_any_more_is_not_begun_unless_it_is_needed_anyway() {
-        let disk_queue = impatient();
+    fn a_timed_out_job_is_dropped_unless_it_must_be_carried_out() {
+        let disk_queue = with_short_timeout();
         let begun = Arc::new(AtomicUsize::new(0));
         for when_late in [Late::Drop, Late::CarryOut] {
             let begun = Arc::clone(&begun);
             let work = move || begun.fetch_add(1, Ordering::SeqCst);
-            assert_eq!(disk_queue.send(work, (when_late, drop), false), None);
+            assert_eq!(disk_queue.send(work, when_late, drop, false), None);
         }
         while disk_queue.run_one() {}
         assert_eq!(begun.load(Ordering::SeqCst), 1);
@@ -271,15 +274,15 @@ mod tests {
 
     #[test]
     fn a_disk_that_is_only_slow_is_waited_for_and_one_that_does_nothing_is_not() {
-        let disk_queue = impatient();
+        let disk_queue = with_short_timeout();
         std::thread::scope(|scope| {
             scope.spawn(|| serve(&disk_queue, 4));
-            let done = disk_queue.send(slow(&disk_queue, true), (Late::Drop, drop), false);
+            let done = disk_queue.send(slow(&disk_queue, true), Late::Drop, drop, false);
             assert_eq!(done, Some(()), "one that is carried out");
             disk_queue.push(slow(&disk_queue, true));
-            let done = disk_queue.send(|| 7, (Late::Drop, drop), false);
+            let done = disk_queue.send(|| 7, Late::Drop, drop, false);
             assert_eq!(done, Some(7), "one behind it");
-            let done = disk_queue.send(slow(&disk_queue, false), (Late::Drop, drop), false);
+            let done = disk_queue.send(slow(&disk_queue, false), Late::Drop, drop, false);
             assert_eq!(done, None);
         });
     }

@@ -5,7 +5,7 @@
 //! network threads ([`StallDetector::bound`]). A thread that gets no permit, or finds a partition
 //! locked, waits with a timeout. After a timeout the directory counts as stalled: its requests are
 //! rejected immediately, without accessing the disk, until a probe write completes
-//! ([`StallDetector::is_over`]). With a single directory there is no limit, because there is
+//! ([`StallDetector::clear`]). With a single directory there is no limit, because there is
 //! nothing else to serve.
 //!
 //! This module has no threads. The reaction to a stall is in `crate::failures`.
@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use crate::sync::{AtomicBool, AtomicU32, AtomicUsize, Condvar, Mutex, MutexGuard};
 
-/// The spins take about 50 microseconds in total.
+/// How often a thread spins on a locked mutex before it blocks. The spins take about 50
+/// microseconds in total.
 const SPINS: u32 = 16;
 const PAUSES_OF_A_SPIN: u32 = 128;
 /// Waits are split into slices of this length, so that all waiters give up soon after the first one
@@ -27,12 +28,12 @@ pub struct StallDetector {
     /// The timeout as a number of wait slices; 0 means no timeout.
     timeout: AtomicU32,
     inside: AtomicUsize,
-    inside_max: AtomicUsize,
+    permits_max: AtomicUsize,
     hangs: AtomicBool,
     /// The number of threads that are waiting for a permit.
     waiting: AtomicUsize,
-    door: Mutex<()>,
-    opened: Condvar,
+    wait_lock: Mutex<()>,
+    released: Condvar,
 }
 
 impl Default for StallDetector {
@@ -40,11 +41,11 @@ impl Default for StallDetector {
         StallDetector {
             timeout: AtomicU32::new(0),
             inside: AtomicUsize::new(0),
-            inside_max: AtomicUsize::new(usize::MAX),
+            permits_max: AtomicUsize::new(usize::MAX),
             hangs: AtomicBool::new(false),
             waiting: AtomicUsize::new(0),
-            door: Mutex::default(),
-            opened: Condvar::new(),
+            wait_lock: Mutex::default(),
+            released: Condvar::new(),
         }
     }
 }
@@ -54,9 +55,9 @@ pub struct DiskPermit<'a>(Option<&'a StallDetector>);
 
 impl StallDetector {
     /// Sets how many threads may block on the disk at once, and the timeout for the others.
-    pub fn bound(&self, inside_max: usize, timeout: Duration) {
+    pub fn bound(&self, permits_max: usize, timeout: Duration) {
         let pieces = timeout.as_millis() / PIECE.as_millis();
-        self.inside_max.store(inside_max.max(1), SeqCst);
+        self.permits_max.store(permits_max.max(1), SeqCst);
         self.timeout
             .store(u32::try_from(pieces.max(1)).unwrap_or(u32::MAX), SeqCst);
     }
@@ -72,12 +73,12 @@ impl StallDetector {
     }
 
     /// Clears the stalled state.
-    pub(super) fn is_over(&self) {
+    pub(super) fn clear(&self) {
         self.hangs.store(false, SeqCst);
     }
 
     /// Marks the disk as stalled. Returns true if it was not marked before.
-    pub(super) fn begins(&self) -> bool {
+    pub(super) fn mark(&self) -> bool {
         !self.hangs.swap(true, SeqCst)
     }
 
@@ -94,7 +95,7 @@ impl StallDetector {
 
     fn try_enter(&self) -> Option<DiskPermit<'_>> {
         let before = self.inside.fetch_add(1, SeqCst);
-        if before < self.inside_max.load(SeqCst) {
+        if before < self.permits_max.load(SeqCst) {
             return Some(DiskPermit(Some(self)));
         }
         self.leave();
@@ -106,28 +107,29 @@ impl StallDetector {
         if self.waiting.load(SeqCst) > 0 {
             // Taking the mutex ensures that a waiter either has yet to check the count, or is
             // asleep and gets the notification.
-            drop(self.door.lock());
-            self.opened.notify_one();
+            drop(self.wait_lock.lock());
+            self.released.notify_one();
         }
     }
 
     #[cold]
     fn wait_to_enter(&self) -> Option<DiskPermit<'_>> {
         self.waiting.fetch_add(1, SeqCst);
-        let (mut entered, mut pieces) = (None, 0);
-        let mut door = self.door.lock();
+        let mut entered = None;
+        let mut pieces = 0;
+        let mut wait_lock = self.wait_lock.lock();
         while pieces < self.timeout.load(SeqCst) {
-            entered = self.enter_through(&mut door);
+            entered = self.enter_through(&mut wait_lock);
             if entered.is_some() || self.hangs() {
                 break;
             }
             // A wake-up without a permit means that another thread was faster and the disk
             // responds, so only timeouts count.
-            if self.opened.wait_for(&mut door, PIECE).timed_out() {
+            if self.released.wait_for(&mut wait_lock, PIECE).timed_out() {
                 pieces += 1;
             }
         }
-        drop(door);
+        drop(wait_lock);
         self.waiting.fetch_sub(1, SeqCst);
         entered
     }
@@ -136,9 +138,9 @@ impl StallDetector {
     /// attempt is made with the mutex unlocked. The faster thread may release its permit before the
     /// mutex is locked again, and that notification would be lost, so the count is checked again
     /// before sleeping.
-    fn enter_through(&self, door: &mut MutexGuard<'_, ()>) -> Option<DiskPermit<'_>> {
-        while self.inside.load(SeqCst) < self.inside_max.load(SeqCst) {
-            let entered = MutexGuard::unlocked(door, || self.try_enter());
+    fn enter_through(&self, wait_lock: &mut MutexGuard<'_, ()>) -> Option<DiskPermit<'_>> {
+        while self.inside.load(SeqCst) < self.permits_max.load(SeqCst) {
+            let entered = MutexGuard::unlocked(wait_lock, || self.try_enter());
             if entered.is_some() {
                 return entered;
             }
@@ -183,7 +185,8 @@ impl Drop for DiskPermit<'_> {
 
 impl std::fmt::Debug for StallDetector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (hangs, inside) = (self.hangs(), self.inside.load(SeqCst));
+        let hangs = self.hangs();
+        let inside = self.inside.load(SeqCst);
         write!(f, "Hang(hangs: {hangs}, inside: {inside})")
     }
 }
@@ -216,9 +219,9 @@ mod tests {
         drop(first);
         let third = hang.enter().unwrap();
         drop((second, third));
-        assert!(hang.begins() && !hang.begins());
+        assert!(hang.mark() && !hang.mark());
         assert!(hang.enter().is_none(), "not even with a place free");
-        hang.is_over();
+        hang.clear();
         assert!(hang.enter().is_some());
     }
 
@@ -233,8 +236,8 @@ mod tests {
             scope.spawn(|| {
                 for _ in 0..100 {
                     std::thread::sleep(Duration::from_millis(1));
-                    drop(hang.door.lock());
-                    hang.opened.notify_one();
+                    drop(hang.wait_lock.lock());
+                    hang.released.notify_one();
                 }
                 drop(inside);
             });
@@ -292,7 +295,7 @@ mod tests {
         assert!(hang.lock(&lock).is_none());
         drop(held);
         assert!(hang.lock(&lock).is_some());
-        assert!(hang.begins());
+        assert!(hang.mark());
         assert!(
             hang.lock(&lock).is_some(),
             "a free lock takes no look at the disk"

@@ -45,6 +45,11 @@ impl Room {
         matches!(self, Room::Ample | Room::Low)
     }
 
+    /// Whether free space is below the warning threshold.
+    pub fn is_short(self) -> bool {
+        matches!(self, Room::Low | Room::Full)
+    }
+
     fn from_number(number: u8) -> Room {
         match number {
             0 => Room::Ample,
@@ -84,7 +89,7 @@ pub enum NoRoom {
     },
     #[error("the file system of log directory {path} is read-only")]
     ReadOnly { path: Arc<str> },
-    /// Applies only to new partitions.
+    /// Only new partitions are rejected for this reason, not records.
     #[error("all log directories are cordoned (cordoned.log.dirs)")]
     Cordoned,
 }
@@ -153,8 +158,10 @@ impl Space {
     pub fn look(&self, disk: &dyn Disk, marks: &DiskMarks) -> io::Result<(Room, Room)> {
         let before = self.room();
         self.taken_bytes.store(0, Relaxed);
-        let (free, total) = (disk.free_bytes()?, disk.total_bytes()?);
-        let (warning, reject) = (marks.warning(total), marks.reject(total));
+        let free = disk.free_bytes()?;
+        let total = disk.total_bytes()?;
+        let warning = marks.warning(total);
+        let reject = marks.reject(total);
         self.free_bytes.store(free, Relaxed);
         self.total_bytes.store(total, Relaxed);
         self.reject_bytes.store(reject, Relaxed);

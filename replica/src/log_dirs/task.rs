@@ -26,7 +26,8 @@ impl Task for DiskQueueTask {
     }
 }
 
-/// Finds out whether a directory's disk hangs, while another broker could take over.
+/// Probes a directory's disk periodically to detect a stall. It probes only if the cluster has
+/// another broker that could take over.
 pub struct DiskProbeTask {
     pub(crate) dir: Arc<LogDir>,
     pub(crate) metadata: Arc<MetadataCache>,

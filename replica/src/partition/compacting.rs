@@ -16,7 +16,10 @@ impl LogAccess for Partition {
             let log = inner.log_mut().ok()?;
             let result = f(log);
             if log.poisoned() {
-                tracing::error!(partition = ?self, "the partition is offline: compaction could not replace its segment files");
+                tracing::error!(
+                    partition = ?self,
+                    "the partition is offline: compaction could not replace its segment files"
+                );
                 self.leave(inner, LogSlot::Offline, effects);
             }
             Some(result)
@@ -62,8 +65,7 @@ impl Partition {
             let end = held_from.map_or(end, |from| from.min(end));
             // A follower that is catching up must see every tombstone and transaction marker for
             // the records it has.
-            let now = self.clock.get().map(|clock| clock.now());
-            let copied_to = now.and_then(|now| inner.state.insync.copied_to(now));
+            let copied_to = inner.state.insync.copied_to(self.context.clock.now());
             let log = inner.log_mut()?;
             if copied_to.is_some_and(|copied_to| copied_to < log.compacted_to()) {
                 return Ok(None);

@@ -50,8 +50,8 @@ impl Partition {
             let high_watermark = inner.state.high_watermark();
             let log = inner.log_mut()?;
             let mut end = divergence.end_offset.min(log.log_end_offset());
-            // If that epoch ends earlier in the local log, the records after that end are not the
-            // leader's either.
+            // If the diverging epoch ends earlier in the local log than in the leader's, the local
+            // records after its end are not the leader's either.
             if let Some((_, own)) = log.end_offset_for_epoch(divergence.epoch) {
                 end = end.min(own);
             }
@@ -69,6 +69,11 @@ impl Partition {
             }
             let kept = is_committed.then(|| log.quarantine_from(end, now_ms));
             let kept = kept.transpose()?;
+            assert!(
+                end >= high_watermark || kept.is_some(),
+                "records below the high watermark {high_watermark} must be in the quarantine \
+                 before the log is truncated to {end}"
+            );
             log.truncate_to(end)?;
             let end = log.log_end_offset();
             inner.state.truncated(end);
@@ -86,13 +91,15 @@ impl Partition {
         self.with_lock_timeout(|inner, effects| {
             inner.check_leads()?;
             inner.check_not_held()?;
-            let (state, began) = (&inner.state, inner.state.epoch_start_offset());
+            let state = &inner.state;
+            let began = inner.state.epoch_start_offset();
             let has_acknowledged =
                 began.max(state.high_watermark()) > offset || state.insync.has_acknowledged_alone;
             if state.leader_epoch() != epoch || has_acknowledged {
                 return Ok(false);
             }
-            // Truncate this epoch's records, because they would make this log win the comparison.
+            // Truncate the records of this leader epoch, because they would make this log win the
+            // log comparison in the next election.
             let began = began.max(state.high_watermark());
             let log = inner.log_mut()?;
             log.truncate_to(began)?;
@@ -101,8 +108,7 @@ impl Partition {
             inner.state.insync.distrust();
             inner.state.truncated(end);
             inner.fire_produces(effects);
-            self.changed();
-            self.fire_fetches(effects);
+            self.announce_change(effects);
             Ok(true)
         })
     }

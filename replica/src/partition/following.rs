@@ -48,13 +48,14 @@ impl LeaderOffsets {
             let from = std::mem::replace(&mut end, header.last_offset().next());
             end - from <= i64::from(header.record_count)
         });
-        match is_dense {
-            true => Edge::default(),
-            false => Edge {
+        if is_dense {
+            Edge::default()
+        } else {
+            Edge {
                 below: self.high_watermark,
                 cut: self.high_watermark,
                 time_ms: Some(now_ms),
-            },
+            }
         }
     }
 }
@@ -75,7 +76,8 @@ impl Partition {
     pub fn follow_from(&self) -> Option<FollowFrom> {
         let from = self.with_lock_timeout(|inner, _| {
             let log = inner.log()?;
-            let (offset, epochs) = (log.log_end_offset(), log.leader_epochs());
+            let offset = log.log_end_offset();
+            let epochs = log.leader_epochs();
             let last = Offset(offset.0 - 1);
             let has_records = last >= log.log_start_offset();
             let last_epoch = has_records.then(|| epochs.epoch_of(last)).flatten();
@@ -100,7 +102,10 @@ impl Partition {
     ) -> Result<Replicated, PartitionError> {
         let end = self.marks()?.log_end_offset;
         let compaction = leader.compaction(end, &batches, now_ms);
-        let purged_below = leader.removals.as_ref().map(|told| told.purged_below);
+        let purged_below = leader
+            .removals
+            .as_ref()
+            .map(|removals| removals.purged_below);
         self.inherit_compaction(compaction, purged_below.unwrap_or(compaction.below))?;
         let (done, is_crowded) = self.with_lock_timeout(|inner, effects| {
             inner.check_follows(epoch)?;
@@ -111,10 +116,10 @@ impl Partition {
             {
                 // Apply the leader's log start offset first. It may empty the log, which
                 // `begin_with` must see.
-                self.learn(inner, &leader, effects)?;
+                self.apply_leader_offsets(inner, &leader, effects)?;
             }
             let mut done = Replicated::default();
-            let appended = self.append_copies((inner, effects), batches, (now, now_ms), &mut done);
+            let appended = self.append_copies(inner, effects, batches, (now, now_ms), &mut done);
             // Take over the metadata even if only some batches were written.
             if let Some(append_metadata) = &leader.append_metadata {
                 let log = inner.log_mut()?;
@@ -128,7 +133,7 @@ impl Partition {
                 }
                 done.error = Some(error);
             }
-            self.learn(inner, &leader, effects)?;
+            self.apply_leader_offsets(inner, &leader, effects)?;
             Ok((done, inner.log()?.timeline().is_crowded()))
         })?;
         if is_crowded {
@@ -139,7 +144,8 @@ impl Partition {
 
     pub(super) fn append_copies(
         &self,
-        (inner, effects): (&mut Inner, &mut Effects),
+        inner: &mut Inner,
+        effects: &mut Effects,
         batches: Vec<RecordBatch>,
         (now, now_ms): (Instant, i64),
         done: &mut Replicated,
@@ -188,7 +194,7 @@ impl Partition {
         Ok(())
     }
 
-    fn learn(
+    fn apply_leader_offsets(
         &self,
         inner: &mut Inner,
         leader: &LeaderOffsets,
@@ -203,6 +209,7 @@ impl Partition {
         if high_watermark > before {
             log.high_watermark_advanced(high_watermark);
             self.changed();
+            self.fetches.lock().fire_all(&mut effects.fetches);
         }
         let start = leader.log_start_offset.min(log.log_end_offset());
         if start > log.log_start_offset() {
@@ -277,9 +284,10 @@ impl Inner {
     }
 
     pub(super) fn check_follows(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
-        match !self.state.is_led_here() && self.state.leader_epoch() == epoch {
-            true => Ok(()),
-            false => Err(PartitionError::NotLeader),
+        if !self.state.is_led_here() && self.state.leader_epoch() == epoch {
+            Ok(())
+        } else {
+            Err(PartitionError::NotLeader)
         }
     }
 }

@@ -14,12 +14,10 @@ use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::log::{Edge, History, Kept, Reached, Timeline};
 
-use super::{Inner, Partition, PartitionError};
-use crate::clock::Clock;
-use crate::key_order::KeyOrder;
+use super::{Inner, Partition, PartitionContext, PartitionError};
 
-/// The minimum time for which a state reader's pin lasts. A reader that is idle for longer may lose
-/// expired records.
+/// The minimum time for which retention keeps the records that a state reader has pinned. A reader
+/// that is idle for longer may lose expired records.
 const PIN_MIN_MS: i64 = 10_000;
 
 pub(super) fn is_for_states(config: &ottla_config::TopicConfig) -> bool {
@@ -34,9 +32,10 @@ impl Partition {
         let found = self.find_offset_at(time_ms)?;
         self.with_lock_timeout(|inner, _| {
             let is_last = inner.state.is_led_here() && found.0 >= inner.state.high_watermark();
-            match is_last && self.may_have_been_replaced(inner, time_ms) {
-                true => Err(PartitionError::Unconfirmed),
-                false => Ok(found),
+            if is_last && self.may_have_been_replaced(inner, time_ms) {
+                Err(PartitionError::Unconfirmed)
+            } else {
+                Ok(found)
             }
         })
     }
@@ -44,11 +43,10 @@ impl Partition {
     /// Whether another leader may have been elected by `time_ms`. An isolated leader cannot know
     /// what its successor had appended by then.
     fn may_have_been_replaced(&self, inner: &Inner, time_ms: i64) -> bool {
-        self.clock.get().is_some_and(|clock| {
-            let age_ms = clock.wall_ms().saturating_sub(time_ms);
-            let age = Duration::from_millis(age_ms.unsigned_abs());
-            age_ms > 0 && !inner.state.insync.is_followed_within(age, clock.now())
-        })
+        let clock = &self.context.clock;
+        let age_ms = clock.wall_ms().saturating_sub(time_ms);
+        let age = Duration::from_millis(age_ms.unsigned_abs());
+        age_ms > 0 && !inner.state.insync.is_followed_within(age, clock.now())
     }
 
     pub(super) fn find_offset_at(&self, time_ms: i64) -> Result<(Offset, bool), PartitionError> {
@@ -125,46 +123,30 @@ impl Partition {
         })
     }
 
-    /// Sets the key ordering for appends. Only the first call has an effect.
-    pub(crate) fn order_keys_by(&self, order: Arc<KeyOrder>) {
-        let _ = self.key_order.set(order);
-    }
-
     /// Returns the append time for a client's batch. In a topic that is used for state, the time is
     /// ordered by key.
     pub(super) fn ordered_ms(&self, batch: &RecordBatch, now_ms: i64) -> i64 {
         if !self.orders_keys.load(Ordering::Relaxed) {
             return now_ms;
         }
-        let Some((order, clock)) = self.key_order.get().zip(self.clock.get()) else {
-            return now_ms;
-        };
-        order.time_ms(
-            (self.topic_id, self.index),
-            batch.view(),
-            (&**clock, now_ms),
-        )
+        let PartitionContext {
+            key_order, clock, ..
+        } = &*self.context;
+        key_order.time_ms(self.topic_id, self.index, batch.view(), &**clock, now_ms)
     }
 
     pub(crate) fn timeline(&self) -> Result<Arc<Timeline>, PartitionError> {
         self.with_lock_timeout(|inner, _| Ok(Arc::clone(inner.log()?.timeline())))
     }
 
-    /// Sets the clock that timestamps deletions. Only the first call has an effect.
-    pub(crate) fn date_by(&self, clock: Arc<dyn Clock>) {
-        let _ = self.clock.set(clock);
-        self.with(|inner, _| self.note_deletion(inner));
-    }
-
     /// On the leader, records a deletion in the history. Call it after the log start offset has
     /// moved, and when a leader epoch begins.
     pub(super) fn note_deletion(&self, inner: &mut Inner) {
         if inner.state.is_led_here()
-            && let Some(clock) = self.clock.get()
             && let Ok(stable_end) = inner.stable_end()
             && let Ok(log) = inner.log_mut()
         {
-            log.note_deletion(stable_end, clock.wall_ms());
+            log.note_deletion(stable_end, self.context.clock.wall_ms());
             inner.seat.marks_moved.raise();
         }
     }
@@ -173,11 +155,10 @@ impl Partition {
     pub(super) fn note_expiry(&self, inner: &mut Inner) {
         let has_window = inner.config.state_window_ms > 0;
         if inner.state.is_led_here()
-            && let Some(clock) = self.clock.get()
             && let Ok(stable_end) = inner.stable_end()
             && let Ok(log) = inner.log_mut()
         {
-            log.note_expiry(has_window, stable_end, clock.wall_ms());
+            log.note_expiry(has_window, stable_end, self.context.clock.wall_ms());
             inner.seat.marks_moved.raise();
         }
     }
@@ -196,22 +177,22 @@ impl Partition {
         Ok(self.timeline()?.note_compaction(edge, purged_below)?)
     }
 
-    /// Writes the append times and the window if they have changed. A failed write is retried next
-    /// time and not reported, because record appends detect a faulty disk.
+    /// Writes the append times and the state window if they have changed. A failed write is retried
+    /// next time and not reported, because record appends detect a faulty disk.
     pub(crate) fn write_history(&self) {
         if let Ok(Err(error)) = self.timeline().map(|timeline| timeline.write()) {
-            tracing::debug!(partition = ?self, %error, "append times were not written");
+            tracing::debug!(partition = ?self, %error, "could not write the append times of a log");
             self.place.load().marks_moved.raise();
         }
     }
 
     /// Drops the append times of deleted records. Must not run concurrently with compaction.
-    pub(crate) fn shrink_history(&self, goes_on: &dyn Fn() -> bool) {
+    pub(crate) fn shrink_history(&self, should_continue: &dyn Fn() -> bool) {
         let work = self.with(|inner, _| match inner.moving {
             None => inner.log().ok()?.begin_shrinking(),
             Some(_) => None,
         });
-        if let Some(Err(error)) = work.map(|work| work.run(goes_on)) {
+        if let Some(Err(error)) = work.map(|work| work.run(should_continue)) {
             tracing::info!(partition = ?self, %error, "could not remove old append times yet");
         }
     }

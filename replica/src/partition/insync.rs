@@ -40,20 +40,6 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// Returns the assignment of a partition whose only replica is the leader.
-    pub fn alone(me: BrokerId, leader_epoch: LeaderEpoch) -> Assignment {
-        Assignment {
-            me,
-            leader: me,
-            leader_epoch,
-            partition_epoch: PartitionEpoch(0),
-            replicas: vec![me],
-            isr: vec![me],
-            elr: Vec::new(),
-            trust: Trust::Proven,
-        }
-    }
-
     pub fn is_led_here(&self) -> bool {
         self.leader == self.me && self.trust == Trust::Proven
     }
@@ -81,9 +67,10 @@ impl Assignment {
         let is_followed = ![self.me, BrokerId::NONE].contains(&next.leader);
         let has_caught_up =
             is_followed && !self.isr.contains(&self.me) && next.isr.contains(&self.me);
-        match was_compared || has_caught_up || !next.needs_proof() {
-            true => Trust::Proven,
-            false => self.trust,
+        if was_compared || has_caught_up || !next.needs_proof() {
+            Trust::Proven
+        } else {
+            self.trust
         }
     }
 
@@ -112,7 +99,7 @@ const DOUBT: Duration = Duration::from_millis(200);
 
 /// The state of a follower, as derived from its fetches.
 #[derive(Debug, Clone, Copy)]
-struct Known {
+struct FollowerState {
     /// The broker epoch in its fetches.
     epoch: BrokerEpoch,
     end: Offset,
@@ -127,7 +114,7 @@ struct Known {
     /// The last time at which it was caught up with the leader's log end.
     caught_up_at: Instant,
     /// The leader's log end offset at the follower's last fetch.
-    end_then: Offset,
+    leader_end_at_fetch: Offset,
 }
 
 #[derive(Debug)]
@@ -137,7 +124,9 @@ pub(super) struct InSync {
     proposed: Option<Vec<BrokerId>>,
     /// The pending proposal, if its response was lost and it must be sent again.
     unanswered: Option<IsrChange>,
-    followers: BTreeMap<BrokerId, Known>,
+    followers: BTreeMap<BrokerId, FollowerState>,
+    /// The followers' log start offsets. They are recorded only if followers serve consumers.
+    log_starts: BTreeMap<BrokerId, Offset>,
     min_isr: usize,
     /// The end positions of the batches above the high watermark.
     ends: VecDeque<Position>,
@@ -153,6 +142,7 @@ impl InSync {
             proposed: None,
             unanswered: None,
             followers: BTreeMap::new(),
+            log_starts: BTreeMap::new(),
             min_isr: 1,
             ends: VecDeque::new(),
             led_since: None,
@@ -171,7 +161,7 @@ impl InSync {
 
     /// Returns the lowest fetch offset of the followers outside the ISR that are catching up.
     pub(super) fn copied_to(&self, now: Instant) -> Option<Offset> {
-        let is_copying = |(id, known): &(&BrokerId, &Known)| {
+        let is_copying = |(id, known): &(&BrokerId, &FollowerState)| {
             !self.assignment.isr.contains(id) && now < known.moved_at + COPY_HOLD
         };
         let copying = self.followers.iter().filter(is_copying);
@@ -281,7 +271,9 @@ impl InSync {
         end: Offset,
         log_end: Offset,
     ) {
-        let (id, epoch, now) = (follower.id, follower.epoch, follower.asked_at);
+        let id = follower.id;
+        let epoch = follower.epoch;
+        let now = follower.asked_at;
         if id == self.assignment.me || !self.assignment.replicas.contains(&id) {
             return;
         }
@@ -289,7 +281,9 @@ impl InSync {
         let caught_up_at = match before {
             _ if end >= log_end => now,
             // The follower has reached the leader's log end as of its previous fetch.
-            Some(before) if end >= before.end_then => before.fetched_at.max(before.caught_up_at),
+            Some(before) if end >= before.leader_end_at_fetch => {
+                before.fetched_at.max(before.caught_up_at)
+            }
             Some(before) => before.caught_up_at,
             None => self.led_since.unwrap_or(now),
         };
@@ -300,7 +294,7 @@ impl InSync {
             }
             _ => (now, now),
         };
-        let follower = Known {
+        let follower = FollowerState {
             followed_at,
             doubted_until,
             epoch,
@@ -310,7 +304,7 @@ impl InSync {
                 .filter(|one| one.end == end)
                 .map_or(now, |one| one.moved_at),
             caught_up_at,
-            end_then: log_end,
+            leader_end_at_fetch: log_end,
         };
         self.followers.insert(id, follower);
     }
@@ -335,9 +329,9 @@ impl InSync {
     /// have caught up. Returns `None` if no change is needed or one is already in flight.
     pub(super) fn maybe_shrink_or_expand_isr(
         &mut self,
-        topic_id: TopicId,
-        partition: i32,
-        (high_watermark, began): (Offset, Offset),
+        key: (TopicId, i32),
+        high_watermark: Offset,
+        began: Offset,
         registrations: &BTreeMap<BrokerId, BrokerEpoch>,
         lag_limits: LagLimits,
         now: Instant,
@@ -348,27 +342,33 @@ impl InSync {
         let Assignment {
             me, isr, replicas, ..
         } = &self.assignment;
-        debug_assert!(isr.contains(me), "the leader {me} is in its ISR {isr:?}");
+        debug_assert!(
+            isr.contains(me),
+            "the leader {me} must be in its ISR {isr:?}"
+        );
         debug_assert!(
             isr.iter().all(|id| replicas.contains(id)),
-            "the ISR {isr:?} is a subset of the replicas {replicas:?}"
+            "the ISR {isr:?} must be a subset of the replicas {replicas:?}"
         );
         let is_in = |id: &BrokerId| self.assignment.isr.contains(id);
         let joins = |id: &BrokerId| {
             // On an idle partition a follower that has stopped fetching still looks caught up, so
             // require a recent fetch.
-            let is_there = |known: &Known| {
+            let is_fetching = |known: &FollowerState| {
                 Some(&known.epoch) == registrations.get(id)
                     && now.saturating_duration_since(known.fetched_at) < lag_limits.silent
             };
             self.can_expand_isr(*id, high_watermark, began)
-                && self.followers.get(id).is_some_and(is_there)
+                && self.followers.get(id).is_some_and(is_fetching)
         };
         let replicas = self.assignment.replicas.iter().copied();
         let isr: Vec<BrokerId> = replicas
             .filter(|id| (is_in(id) && self.is_in_sync(*id, lag_limits, now)) || joins(id))
             .collect();
-        debug_assert!(isr.contains(me), "a leader never proposes to remove itself");
+        debug_assert!(
+            isr.contains(me),
+            "a leader must not propose to remove itself from the ISR"
+        );
         if self.is_settled(&isr) {
             return None;
         }
@@ -379,8 +379,8 @@ impl InSync {
         };
         let named: Option<Vec<_>> = isr.iter().map(|id| Some((*id, epoch(id)?))).collect();
         let change = IsrChange {
-            topic_id,
-            partition,
+            topic_id: key.0,
+            partition: key.1,
             leader_epoch: self.assignment.leader_epoch,
             partition_epoch: self.assignment.partition_epoch,
             isr: named?,
@@ -431,7 +431,8 @@ impl InSync {
     /// Whether all in-sync followers have fetched within `span`. A new leader would be one of them,
     /// and would stop fetching before it leads.
     pub(super) fn is_followed_within(&self, span: Duration, now: Instant) -> bool {
-        let has_fetched = |known: &Known| now.saturating_duration_since(known.followed_at) < span;
+        let has_fetched =
+            |known: &FollowerState| now.saturating_duration_since(known.followed_at) < span;
         let mut others = self
             .assignment
             .isr
@@ -448,6 +449,34 @@ impl InSync {
     /// Whether every replica that could replace this leader is still fetching from it.
     pub(super) fn is_followed(&self, now: Instant) -> bool {
         self.assignment.elr.is_empty() && self.is_followed_within(SILENCE, now)
+    }
+
+    pub(super) fn note_log_start(&mut self, follower: BrokerId, start: Offset) {
+        if self.assignment.replicas.contains(&follower) {
+            self.log_starts.insert(follower, start);
+        }
+    }
+
+    /// Returns the in-sync follower among `candidates` that has `offset` and, like Kafka's
+    /// `RackAwareReplicaSelector`, the longest log.
+    pub(super) fn best_for_reading(
+        &self,
+        candidates: &[BrokerId],
+        offset: Offset,
+        now: Instant,
+    ) -> Option<BrokerId> {
+        let in_sync = self
+            .assignment
+            .isr
+            .iter()
+            .filter(|id| candidates.contains(id));
+        let suitable = in_sync.filter_map(|id| {
+            let known = self.followers.get(id)?;
+            let has_offset = (*self.log_starts.get(id)?..=known.end).contains(&offset);
+            let is_fetching = now < known.fetched_at + 4 * SILENCE;
+            (has_offset && is_fetching).then_some((known.end, known.caught_up_at, *id))
+        });
+        suitable.max().map(|(.., id)| id)
     }
 
     /// Returns, for each follower, the time since it was last caught up.

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use ottla_controller::image::TopicImage;
+use ottla_protocol::topic_name::hidden_id;
 use ottla_protocol::types::TopicId;
 use parking_lot::Mutex;
 
@@ -23,6 +25,27 @@ pub struct HostedTopic {
 }
 
 impl HostedTopic {
+    pub(crate) fn new(topic: &TopicImage, partitions: Vec<Option<Arc<Partition>>>) -> HostedTopic {
+        HostedTopic {
+            name: Arc::clone(&topic.name),
+            id: topic.id,
+            partitions,
+        }
+    }
+
+    /// Returns the topic as if `partition` were its only replica on this broker.
+    pub(crate) fn with_only(topic: &TopicImage, partition: &Arc<Partition>) -> HostedTopic {
+        let mut partitions = vec![None; topic.partitions.len()];
+        partitions[partition.index as usize] = Some(Arc::clone(partition));
+        HostedTopic::new(topic, partitions)
+    }
+
+    /// Whether the topic was deleted and can be undeleted. Only other replicas may read it.
+    #[inline]
+    pub fn is_hidden(&self) -> bool {
+        self.name.starts_with('_') && hidden_id(&self.name) == Some(self.id)
+    }
+
     pub fn partition(&self, index: i32) -> Option<&Arc<Partition>> {
         self.partitions.get(usize::try_from(index).ok()?)?.as_ref()
     }
@@ -40,12 +63,8 @@ pub struct PartitionMap {
 impl Default for PartitionMap {
     fn default() -> PartitionMap {
         PartitionMap {
-            by_name: std::iter::repeat_with(Shard::default)
-                .take(SHARDS)
-                .collect(),
-            by_id: std::iter::repeat_with(Shard::default)
-                .take(SHARDS)
-                .collect(),
+            by_name: (0..SHARDS).map(|_| Shard::default()).collect(),
+            by_id: (0..SHARDS).map(|_| Shard::default()).collect(),
             writer: Mutex::new(()),
         }
     }
@@ -72,9 +91,15 @@ impl PartitionMap {
         self.topic_by_id(topic)?.partition(index).cloned()
     }
 
-    /// Adds the topic, or replaces its entry.
+    /// Adds the topic, or replaces its entry, which may have another name.
     pub fn insert(&self, topic: Arc<HostedTopic>) {
         let _writer = self.writer.lock();
+        if let Some(former) = self
+            .topic_by_id(topic.id)
+            .filter(|it| it.name != topic.name)
+        {
+            self.remove_name(&former);
+        }
         replace(&self.by_name[name_shard(&topic.name)], |map| {
             map.insert(Arc::clone(&topic.name), Arc::clone(&topic));
         });
@@ -86,22 +111,29 @@ impl PartitionMap {
     /// Removes a topic and returns it. A newer topic of the same name is kept.
     pub fn remove(&self, id: TopicId) -> Option<Arc<HostedTopic>> {
         let _writer = self.writer.lock();
-        let topic = self.by_id[id_shard(id)].load().get(&id).cloned()?;
+        let topic = self.topic_by_id(id)?;
         replace(&self.by_id[id_shard(id)], |map| {
             map.remove(&id);
         });
+        self.remove_name(&topic);
+        Some(topic)
+    }
+
+    fn remove_name(&self, topic: &HostedTopic) {
         replace(&self.by_name[name_shard(&topic.name)], |map| {
-            if map.get(&topic.name).is_some_and(|hosted| hosted.id == id) {
+            if map
+                .get(&topic.name)
+                .is_some_and(|hosted| hosted.id == topic.id)
+            {
                 map.remove(&topic.name);
             }
         });
-        Some(topic)
     }
 
     /// Every hosted topic, by name.
     pub fn topics(&self) -> Vec<Arc<HostedTopic>> {
         let mut topics: Vec<_> = self
-            .by_name
+            .by_id
             .iter()
             .flat_map(|shard| shard.load().values().cloned().collect::<Vec<_>>())
             .collect();

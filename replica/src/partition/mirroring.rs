@@ -17,12 +17,15 @@ use super::{
     Appended, CommitCondition, Effects, Inner, LeaderOffsets, Partition, PartitionError, Replicated,
 };
 
-/// The lock is released after about this many bytes, to let consumers and followers in.
+/// A batch range is appended in steps of about this many bytes. The partition's lock is released
+/// between them, so that consumers and followers can read.
 const STEP_BYTES: usize = 1 << 20;
 
 impl Partition {
-    /// Blocks on the disk. After an error a part may be appended. True when the log start rose,
-    /// which the caller has to make durable. `arrange` gets the disk work of each step.
+    /// Appends a range of the source's batches to a mirror. Blocks on the disk, and after an error
+    /// some of the batches may have been appended. Also returns true if the log start offset
+    /// advanced, which the caller must make durable. `arrange` is called with the disk work of each
+    /// step.
     pub fn append_batch_range(
         &self,
         BatchRange {
@@ -46,7 +49,8 @@ impl Partition {
         };
         // No local replica has ever had the tombstones that the source has removed.
         self.inherit_compaction(gaps(&at, &source, &batches, times.1), Offset::ZERO)?;
-        let (mut rest, mut end) = (batches.into_iter(), at.from);
+        let mut rest = batches.into_iter();
+        let mut end = at.from;
         while let Some(step) = next_step(&mut rest) {
             let mut done = Replicated::default();
             let stepped = self.with_lock_timeout(|inner, effects| {
@@ -55,7 +59,7 @@ impl Partition {
                 inner
                     .seat
                     .admit(step.iter().map(|batch| batch.size_bytes() as u64).sum())?;
-                let appended = self.lead_with((inner, effects), step, times, &mut done);
+                let appended = self.append_copies_as_leader(inner, effects, step, times, &mut done);
                 match &source.append_metadata {
                     Some(append_metadata) => inner.log_mut()?.inherit_times(append_metadata),
                     None => inner.log_mut()?.note_untimed_copies(),
@@ -82,16 +86,18 @@ impl Partition {
     }
 
     /// Appends, as leader, batches that already carry their offsets and the current leader epoch.
-    fn lead_with(
+    fn append_copies_as_leader(
         &self,
-        (inner, effects): (&mut Inner, &mut Effects),
+        inner: &mut Inner,
+        effects: &mut Effects,
         batches: Vec<RecordBatch>,
         times: (Instant, i64),
         done: &mut Replicated,
     ) -> Result<(), PartitionError> {
         let dir = self.place.load();
         let _inside = dir.enter().ok_or(PartitionError::DiskStalled)?;
-        let (before, start) = (inner.state.log_end(), inner.log()?.log_start_offset());
+        let before = inner.state.log_end();
+        let start = inner.log()?.log_start_offset();
         let records = batches
             .iter()
             .map(|batch| batch.header().record_count as u64)
@@ -105,11 +111,12 @@ impl Partition {
                 .log_mut()?
                 .truncate_fully_and_start_at(first.header().base_offset)?;
         }
-        let appended = self.append_copies((inner, effects), batches, times, done);
+        let appended = self.append_copies(inner, effects, batches, times, done);
         let log = inner.log_mut()?;
-        match log.log_end_offset() < start {
-            true => log.truncate_fully_and_start_at(start)?,
-            false => log.advance_log_start_offset(start)?,
+        if log.log_end_offset() < start {
+            log.truncate_fully_and_start_at(start)?
+        } else {
+            log.advance_log_start_offset(start)?
         }
         let size_bytes = inner.state.log_end().bytes - before.bytes;
         self.note_append(size_bytes, effects);
@@ -142,17 +149,19 @@ impl Partition {
         }
         if rises {
             self.note_deletion(inner);
-            self.changed();
-            self.fire_fetches(effects);
+            self.announce_change(effects);
         }
         Ok(rises)
     }
 
     /// Returns an empty append at the log end offset, whose commit condition covers the whole log.
     pub fn end_with_condition(&self, if_released: bool) -> Result<Appended, PartitionError> {
-        self.with_lock_timeout(|inner, _| match if_released && !inner.takes_producers() {
-            true => Err(PartitionError::Unreleased),
-            false => inner.end_with_condition(),
+        self.with_lock_timeout(|inner, _| {
+            if if_released && !inner.takes_producers() {
+                Err(PartitionError::Unreleased)
+            } else {
+                inner.end_with_condition()
+            }
         })
     }
 
@@ -167,40 +176,47 @@ impl Partition {
                 return Ok(());
             }
             inner.check_not_held()?;
-            let (epoch, from) = (inner.state.leader_epoch(), inner.log()?.log_end_offset());
+            let epoch = inner.state.leader_epoch();
+            let from = inner.log()?.log_end_offset();
             let markers = inner
                 .log()?
                 .foreign_aborts(epoch)
                 .map_err(BadBatchRange::from)?;
-            self.lead_with((inner, effects), markers, times, &mut done)?;
+            self.append_copies_as_leader(inner, effects, markers, times, &mut done)?;
             inner.log_mut()?.note_appended(from, times.1);
             inner.owes_aborts = false;
             Ok(())
         });
         if let Err(error) = aborted {
-            tracing::debug!(partition = ?self, %error, "could not abort the open transactions of the mirror's source yet");
+            tracing::debug!(
+                partition = ?self, %error,
+                "could not abort the open transactions of the mirror's source yet"
+            );
         }
         done
     }
 }
 
-/// Returns the window start that results from offsets without records.
+/// Returns the oldest cut that stays exact, given the offsets of the batch range that have no
+/// records because the source compacted or lost them.
 fn gaps(at: &Placement, source: &LeaderOffsets, batches: &[RecordBatch], now_ms: i64) -> Edge {
     if at.end <= at.from.max(at.log_start_offset) {
         return Edge::default();
     }
-    match at.is_lost {
-        true => Edge {
+    if at.is_lost {
+        Edge {
             below: at.end,
             cut: at.end,
             time_ms: Some(now_ms),
-        },
-        false => source.compaction(at.from.max(at.log_start_offset), batches, now_ms),
+        }
+    } else {
+        source.compaction(at.from.max(at.log_start_offset), batches, now_ms)
     }
 }
 
 fn next_step(rest: &mut impl Iterator<Item = RecordBatch>) -> Option<Vec<RecordBatch>> {
-    let (mut step, mut size_bytes) = (Vec::new(), 0);
+    let mut step = Vec::new();
+    let mut size_bytes = 0;
     while size_bytes < STEP_BYTES
         && let Some(batch) = rest.next()
     {

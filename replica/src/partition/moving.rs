@@ -36,7 +36,6 @@ pub struct FutureSample {
 /// Batches to be copied.
 pub struct Copied {
     pub data: Vec<RecordData>,
-    pub next_offset: Offset,
     /// The log end offset of the original log.
     pub log_end_offset: Offset,
 }
@@ -71,7 +70,7 @@ impl Partition {
         })
     }
 
-    /// Returns the target of that move, unless the move was cancelled.
+    /// Returns the target directory of move `number`, unless that move was cancelled.
     pub fn destination(&self, number: u64) -> Option<Arc<LogDir>> {
         self.with(|inner, _| {
             inner.log().ok()?;
@@ -151,7 +150,6 @@ impl Partition {
             let read = log.read(from, max_bytes, log_end_offset, true)?;
             Ok(Copied {
                 data: read.data,
-                next_offset: read.next_offset,
                 log_end_offset,
             })
         })
@@ -213,8 +211,7 @@ impl Partition {
             self.became_readable(inner, readable, effects);
             inner.dirty = DirtyShare::new(&inner.seat.dirty);
             inner.wake_slowed(effects);
-            self.changed();
-            self.fire_fetches(effects);
+            self.announce_change(effects);
             Ok(std::mem::take(&mut inner.flush_held))
         })
     }
@@ -222,9 +219,10 @@ impl Partition {
 
 impl Inner {
     pub(super) fn check_not_held(&self) -> Result<(), PartitionError> {
-        match self.held {
-            true => Err(PartitionError::Moving),
-            false => Ok(()),
+        if self.held {
+            Err(PartitionError::Moving)
+        } else {
+            Ok(())
         }
     }
 }

@@ -17,12 +17,18 @@ use ottla_storage::log::{
     ReadError, Resident, Stamp, TimeSearch, Timeline, TimestampOffset,
 };
 
-use super::{DiskTrouble, Effects, Inner, Partition, PartitionError, Suspicion, copy_of};
+use super::{DiskTrouble, Effects, Inner, Partition, PartitionError, copy_of};
 use crate::purgatory::{FetchWait, WatchKey};
 
 /// The maximum number of search attempts without the lock, each of which a concurrent change can
 /// invalidate. After that the search holds the lock.
 const SEARCHES_MAX: usize = 8;
+
+/// The values of a partition's `suspicion`. The last one means that the scrubber has been given the
+/// report, after which further reads of corrupt data are not logged.
+pub(super) const NO_CORRUPTION: u8 = 0;
+const CORRUPTION_FOUND: u8 = 1;
+const CORRUPTION_REPORTED: u8 = 2;
 
 /// The kind of reader, which determines how far it may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,8 +45,20 @@ pub enum Isolation {
     State,
     /// Like `Copy`, but up to the last stable offset and with the aborted transactions.
     StableCopy,
-    /// A read for a link or an archive: unchanged batches, with their append times and window.
+    /// A read for a link or an archive: unchanged batches, with their append times and the log's
+    /// state window.
     Verbatim,
+}
+
+impl Isolation {
+    /// Whether the reader is a Kafka consumer. All other readers get the batches unchanged.
+    fn is_consumer(self) -> bool {
+        matches!(self, Isolation::ReadUncommitted | Isolation::ReadCommitted)
+    }
+
+    fn needs_append_times(self) -> bool {
+        matches!(self, Isolation::Follower(_) | Isolation::Verbatim)
+    }
 }
 
 /// The follower that fetches, and the time of its request.
@@ -64,6 +82,8 @@ pub struct ReadFrom {
     pub current_leader_epoch: LeaderEpoch,
     /// The epoch of the reader's last record; `NONE` skips the divergence check.
     pub last_fetched_epoch: LeaderEpoch,
+    /// Whether an in-sync follower may serve this read of a consumer (KIP-392).
+    pub allows_follower: bool,
 }
 
 /// A partition's offsets and watermarks.
@@ -155,7 +175,8 @@ impl Warmed {
 }
 
 impl PartitionRead {
-    fn nothing(
+    #[inline]
+    pub(super) fn nothing(
         marks: Watermarks,
         offset: Offset,
         diverging: Option<(LeaderEpoch, Offset)>,
@@ -177,7 +198,7 @@ impl PartitionRead {
 impl Partition {
     pub fn read(&self, from: &ReadFrom) -> Result<PartitionRead, PartitionError> {
         self.with_lock_timeout(|inner, effects| {
-            let read = self.read_from((inner, effects), from, |log, upper| {
+            let read = self.read_from(inner, effects, from, |log, upper| {
                 found_by_waiting(log, from, upper).map(Ok::<_, Infallible>)
             });
             self.note_failure(&read, inner, effects);
@@ -193,7 +214,7 @@ impl Partition {
         warmed: Option<Warmed>,
     ) -> Result<Reading, PartitionError> {
         self.with_lock_timeout(|inner, effects| {
-            let read = self.read_from((inner, effects), from, |log, upper| {
+            let read = self.read_from(inner, effects, from, |log, upper| {
                 found_in_memory(log, from, upper, warmed)
             });
             self.note_failure(&read, inner, effects);
@@ -218,7 +239,8 @@ impl Partition {
                 };
             }
         };
-        let (read, stamp) = (work.run(), work.stamp().clone());
+        let read = work.run();
+        let stamp = work.stamp().clone();
         // The next attempt detects whether the log has changed. If the lock's holder is blocked on
         // a stalled disk, the loaded data is not cached.
         let _ = self.with_lock_timeout(|inner, _| Ok(inner.log_mut()?.adopt(*work)));
@@ -240,14 +262,17 @@ impl Partition {
             self.suspect(error);
         }
         if let Err(PartitionError::Read(ReadError::Io { source, .. })) = read {
-            tracing::warn!(partition = ?self, error = %source, "records could not be read");
+            tracing::warn!(
+                partition = ?self, error = %source,
+                "could not read records from the log"
+            );
             let dir = Arc::clone(inner.seat.dir());
             effects.trouble = Some((dir, DiskTrouble::Read(copy_of(source))));
         }
     }
 
-    /// Checks that this replica may serve the read. Any replica serves the copying isolations; only
-    /// the leader serves the others.
+    /// Checks that this replica may serve the read. Any replica serves the copying isolations, and
+    /// a follower serves some consumers. Only the leader serves the others.
     fn check_reader(&self, inner: &Inner, from: &ReadFrom) -> Result<(), PartitionError> {
         match from.isolation {
             Isolation::Copy | Isolation::State | Isolation::StableCopy | Isolation::Verbatim => {
@@ -255,21 +280,22 @@ impl Partition {
             }
             Isolation::Follower(_) | Isolation::All => inner.check_epoch(from.current_leader_epoch),
             Isolation::ReadUncommitted | Isolation::ReadCommitted => {
-                inner.check_epoch(from.current_leader_epoch)?;
-                self.check_not_deserted(inner)
+                match inner.check_epoch(from.current_leader_epoch) {
+                    Ok(()) => self.check_followers_fetch(inner),
+                    Err(PartitionError::NotLeader) if self.serves_as_follower(inner, from) => {
+                        Ok(())
+                    }
+                    Err(error) => Err(error),
+                }
             }
         }
     }
 
     #[cold]
     fn out_of_range(&self, inner: &Inner, from: &ReadFrom, marks: &Watermarks) -> PartitionError {
-        let is_consumer = matches!(
-            from.isolation,
-            Isolation::ReadUncommitted | Isolation::ReadCommitted
-        );
-        if is_consumer
+        if from.isolation.is_consumer()
             && from.offset > marks.log_end_offset
-            && let Err(error) = self.check_not_outdated(inner)
+            && let Err(error) = self.check_not_stale_leader(inner)
         {
             return error;
         }
@@ -282,7 +308,8 @@ impl Partition {
 
     fn read_from<C>(
         &self,
-        (inner, effects): (&mut Inner, &mut Effects),
+        inner: &mut Inner,
+        effects: &mut Effects,
         from: &ReadFrom,
         find: impl FnOnce(&Log, Offset) -> Result<Result<Records, C>, ReadError>,
     ) -> Result<Result<PartitionRead, C>, PartitionError> {
@@ -338,28 +365,26 @@ impl Partition {
 
     /// Logs the first read that finds corrupt data, and asks the scrubber to determine its extent.
     fn suspect(&self, error: &ReadError) {
-        let none = (Suspicion::NONE, Suspicion::MET);
-        let first = || {
-            let order = (Ordering::AcqRel, Ordering::Acquire);
-            let swapped = self
-                .suspicion
-                .compare_exchange(none.0, none.1, order.0, order.1);
-            swapped.is_ok()
-        };
-        if matches!(error, ReadError::Corrupt { .. }) && first() {
-            tracing::error!(partition = ?self, %error, "a client's read met damaged bytes");
-            self.place.load().met_damage.raise();
+        if matches!(error, ReadError::Corrupt { .. })
+            && self.advance_suspicion(NO_CORRUPTION, CORRUPTION_FOUND)
+        {
+            tracing::error!(
+                partition = ?self, %error,
+                "a client's read found corrupt data in the log"
+            );
+            self.place.load().found_corruption.raise();
         }
     }
 
     /// Returns true once after a read has found corrupt data.
     pub fn take_suspicion(&self) -> bool {
-        let (met, looked) = (Suspicion::MET, Suspicion::LOOKED_AT);
-        let order = (Ordering::AcqRel, Ordering::Acquire);
-        let swapped = self
-            .suspicion
-            .compare_exchange(met, looked, order.0, order.1);
-        swapped.is_ok()
+        self.advance_suspicion(CORRUPTION_FOUND, CORRUPTION_REPORTED)
+    }
+
+    fn advance_suspicion(&self, from: u8, to: u8) -> bool {
+        self.suspicion
+            .compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire)
+            .is_ok()
     }
 
     pub fn marks(&self) -> Result<Watermarks, PartitionError> {
@@ -369,11 +394,11 @@ impl Partition {
     /// Maps the log's producer state entries, in order of producer id.
     pub fn producers<T>(
         &self,
-        tell: impl Fn(ProducerId, &ProducerEntry) -> T,
+        map: impl Fn(ProducerId, &ProducerEntry) -> T,
     ) -> Result<Vec<T>, PartitionError> {
         self.with_lock_timeout(|inner, _| {
             let producers = inner.log()?.producers().iter();
-            Ok(producers.map(|(id, entry)| tell(id, entry)).collect())
+            Ok(producers.map(|(id, entry)| map(id, entry)).collect())
         })
     }
 
@@ -408,7 +433,7 @@ impl Partition {
             let counts =
                 self.with_lock_timeout(|inner, _| Ok(inner.log()?.adopt_search(search)))?;
             if counts {
-                return self.found_by_time(found, upper);
+                return Ok(found?.filter(|found| found.offset < upper));
             }
         }
         // The log keeps changing, so search once more while holding the lock.
@@ -417,14 +442,6 @@ impl Partition {
             let _inside = inner.seat.enter().ok_or(PartitionError::DiskStalled)?;
             Ok((search.run(), upper))
         })?;
-        self.found_by_time(found, upper)
-    }
-
-    fn found_by_time(
-        &self,
-        found: Result<Option<TimestampOffset>, ReadError>,
-        upper: Offset,
-    ) -> Result<Option<TimestampOffset>, PartitionError> {
         Ok(found?.filter(|found| found.offset < upper))
     }
 
@@ -460,9 +477,7 @@ impl Partition {
     /// Registers a delayed fetch. `seen` is the value of [`Partition::changes`] from before the
     /// read. If it has changed since, the fetch fires immediately.
     pub fn watch(&self, wait: &Arc<FetchWait>, seen: u64) -> WatchKey {
-        let mut fetches = self.fetches.lock();
-        let key = fetches.register(Arc::clone(wait));
-        drop(fetches);
+        let key = self.fetches.lock().register(Arc::clone(wait));
         // A writer bumps the counter before it looks for watchers, so no change can be missed.
         if self.changes() != seen {
             wait.waiter().fire();
@@ -507,19 +522,15 @@ type Records = (LogRead, Vec<AbortedTransaction>, Option<Bytes>);
 /// Returns the encoded append-time metadata for the records up to `end`, if the reader needs it.
 /// Does no disk I/O for an empty range.
 fn append_metadata(log: &Log, from: &ReadFrom, end: Offset) -> Option<Bytes> {
-    matches!(from.isolation, Isolation::Follower(_) | Isolation::Verbatim)
-        .then(|| log.timeline().append_metadata(&(from.offset..end)).encode())
+    let encoded = || log.timeline().append_metadata(&(from.offset..end)).encode();
+    from.isolation.needs_append_times().then(encoded)
 }
 
 #[inline]
 fn removals(log: &Log, from: &ReadFrom) -> Option<Box<Bytes>> {
-    let is_wanted = matches!(from.isolation, Isolation::Follower(_) | Isolation::Verbatim);
-    Some(
-        is_wanted
-            .then(|| log.removals(from.offset))??
-            .encode()
-            .into(),
-    )
+    let is_wanted = from.isolation.needs_append_times();
+    let removals = is_wanted.then(|| log.removals(from.offset))??;
+    Some(removals.encode().into())
 }
 
 fn with_append_times(
@@ -528,7 +539,8 @@ fn with_append_times(
     read: LogRead,
     warmed: Option<Bytes>,
 ) -> Result<Records, ColdPart> {
-    let (timeline, offsets) = (log.timeline(), from..read.next_offset);
+    let timeline = log.timeline();
+    let offsets = from..read.next_offset;
     let resident = || {
         timeline
             .append_times_resident(&offsets)
@@ -545,15 +557,10 @@ fn with_append_times(
 }
 
 fn found_by_waiting(log: &Log, from: &ReadFrom, upper: Offset) -> Result<Records, ReadError> {
-    let (offset, max_bytes, one) = (from.offset, from.max_bytes, from.at_least_one);
-    let read = match from.isolation {
-        Isolation::Follower(..)
-        | Isolation::All
-        | Isolation::Copy
-        | Isolation::State
-        | Isolation::StableCopy
-        | Isolation::Verbatim => log.read(offset, max_bytes, upper, one)?,
-        _ => log.read_records(offset, max_bytes, upper, one)?,
+    let read = if from.isolation.is_consumer() {
+        log.read_records(from.offset, from.max_bytes, upper, from.at_least_one)?
+    } else {
+        log.read(from.offset, from.max_bytes, upper, from.at_least_one)?
     };
     let aborted = match from.isolation {
         Isolation::ReadCommitted | Isolation::StableCopy => {
@@ -571,16 +578,9 @@ fn found_in_memory(
     upper: Offset,
     warmed: Option<Warmed>,
 ) -> Result<Result<Records, ColdPart>, ReadError> {
-    let (offset, max_bytes) = (from.offset, from.max_bytes);
-    let raw = matches!(
-        from.isolation,
-        Isolation::Follower(..)
-            | Isolation::All
-            | Isolation::Copy
-            | Isolation::State
-            | Isolation::Verbatim
-    );
-    let for_client = !raw;
+    let offset = from.offset;
+    let max_bytes = from.max_bytes;
+    let for_client = from.isolation.is_consumer();
     // If the log has changed, discard the loaded result, including an error.
     let warmed = warmed.filter(|warmed| log.is_at(&warmed.stamp));
     let append_metadata = warmed
@@ -602,16 +602,20 @@ fn found_in_memory(
             }
         },
     };
-    if let Isolation::Follower(_) | Isolation::Verbatim = from.isolation {
+    if from.isolation.needs_append_times() {
         return Ok(with_append_times(log, offset, read, append_metadata));
     }
-    if from.isolation != Isolation::ReadCommitted {
+    if !matches!(
+        from.isolation,
+        Isolation::ReadCommitted | Isolation::StableCopy
+    ) {
         return Ok(Ok((read, Vec::new(), None)));
     }
     match log.aborted_transactions_resident(offset, read.next_offset)? {
         Resident::Found(aborted) => Ok(Ok((read, aborted, None))),
         Resident::Cold(work) => {
-            let (work, found) = (ColdWork::Log(work), Some(read));
+            let work = ColdWork::Log(work);
+            let found = Some(read);
             Ok(Err(ColdPart { work, found }))
         }
     }
@@ -640,11 +644,15 @@ impl Inner {
         let log = self.log()?;
         let high_watermark = self.state.high_watermark();
         let last_stable_offset = log.last_stable_offset(high_watermark);
-        // After a crash the high watermark may be below the log start until the ISR has fetched.
+        debug_assert!(
+            log.log_start_offset() <= log.log_end_offset(),
+            "the log start offset must not be above the log end offset"
+        );
+        // A leader of an older release may report a high watermark below its log start offset.
         let lowest = log.log_start_offset().min(high_watermark);
         debug_assert!(
             (lowest..=high_watermark).contains(&last_stable_offset),
-            "the last stable offset is between the log start and the high watermark"
+            "the last stable offset must be between the log start offset and the high watermark"
         );
         Ok(Watermarks {
             log_start_offset: log.log_start_offset(),
@@ -657,7 +665,8 @@ impl Inner {
     }
 
     /// Fails unless this replica is the leader and `asked` is its leader epoch or `NONE`.
-    fn check_epoch(&self, asked: LeaderEpoch) -> Result<(), PartitionError> {
+    #[inline]
+    pub(super) fn check_epoch(&self, asked: LeaderEpoch) -> Result<(), PartitionError> {
         let current = self.state.leader_epoch();
         if asked == LeaderEpoch::NONE || asked == current {
             self.check_leads()
@@ -671,7 +680,8 @@ impl Inner {
 
 /// Returns the diverging epoch and its end offset if the reader's log diverges from this one, which
 /// is the case if its last fetched epoch is unknown here or ends before its fetch offset.
-fn diverging(log: &Log, from: &ReadFrom) -> Option<(LeaderEpoch, Offset)> {
+#[inline]
+pub(super) fn diverging(log: &Log, from: &ReadFrom) -> Option<(LeaderEpoch, Offset)> {
     if from.last_fetched_epoch == LeaderEpoch::NONE {
         return None;
     }

@@ -16,7 +16,7 @@ use ottla_storage::log::{AppendError, Origin, ProducerError};
 use super::{Inner, Partition, PartitionError};
 use crate::sync::{AtomicBool, Mutex};
 
-/// The log itself tracks at most this many producers.
+/// The maximum number of producers whose rejected batch is remembered. The log has the same limit.
 const PRODUCERS_MAX: usize = 10_000;
 
 /// Whether clients retry the same sequence number after this error. They split a batch that is too
@@ -56,11 +56,6 @@ pub(super) fn check_first_sequence(header: &BatchHeader) -> Result<(), Partition
 }
 
 impl Partition {
-    /// Allows producers to continue with the sequence numbers of a deleted topic of the same name.
-    pub(crate) fn expect_earlier_producers(&self) {
-        self.refused.has_predecessor.store(true, Ordering::Release);
-    }
-
     /// Requires sequence 0 in a log that has never had a record, since no producer can have expired
     /// from it.
     pub(super) fn check_first_batch(
@@ -71,28 +66,19 @@ impl Partition {
     ) -> Result<(), PartitionError> {
         let is_first = origin.is_client()
             && inner.log()?.log_end_offset() == Offset::ZERO
-            && !self.refused.has_predecessor.load(Ordering::Acquire);
-        match is_first {
-            true => check_first_sequence(header),
-            false => Ok(()),
+            && !self.has_predecessor;
+        if is_first {
+            check_first_sequence(header)
+        } else {
+            Ok(())
         }
     }
 }
 
+#[derive(Default)]
 pub(super) struct Refused {
     firsts: Mutex<BTreeMap<i64, BatchHeader>>,
     any: AtomicBool,
-    has_predecessor: AtomicBool,
-}
-
-impl Default for Refused {
-    fn default() -> Refused {
-        Refused {
-            firsts: Mutex::default(),
-            any: AtomicBool::new(false),
-            has_predecessor: AtomicBool::new(false),
-        }
-    }
 }
 
 impl Refused {

@@ -10,7 +10,6 @@ use ottla_protocol::types::Offset;
 use ottla_storage::log::{AgeCheck, Expired, Log, LogError, OldFiles, Retention};
 
 use super::{Partition, PartitionError};
-use crate::log_dirs::Room;
 
 /// Returns a topic's retention limits. There are none unless its cleanup policy contains `delete`.
 fn retention_of(config: &TopicConfig) -> Retention {
@@ -31,11 +30,11 @@ pub(super) fn period_ms(config: &TopicConfig) -> Option<i64> {
 }
 
 /// The result of a retention check of one log.
-pub struct Look {
+pub struct RetentionCheck {
     pub expired: Option<Expired>,
     /// Set if the next segment's age must be verified first. Pass the result to
     /// [`Partition::note_age`].
-    pub doubt: Option<AgeCheck>,
+    pub age_check: Option<AgeCheck>,
     /// Whether more records have expired but are waiting for their tombstones to be cleared.
     pub is_guarded: bool,
 }
@@ -45,8 +44,10 @@ pub struct Look {
 /// segment of such a value has expired too, and the wait ends. Size-based retention never waits.
 fn guarded(
     log: &mut Log,
-    (retention, wait_ms): (&Retention, i64),
-    (cleared_to, end): (Offset, Offset),
+    retention: &Retention,
+    wait_ms: i64,
+    cleared_to: Offset,
+    end: Offset,
     now_ms: i64,
 ) -> Result<Option<Expired>, LogError> {
     let overdue = Retention {
@@ -71,17 +72,18 @@ impl Partition {
         held_from: Option<Offset>,
         cleared_to: Option<Offset>,
         now_ms: i64,
-    ) -> Result<Look, PartitionError> {
+    ) -> Result<RetentionCheck, PartitionError> {
         self.with(|inner, _| {
             let retention = retention_of(&inner.config);
             let high_watermark = inner.state.high_watermark();
             let window_ms = inner.config.state_window_ms;
-            // The wait is doubled, because the value may itself be held up by a waiting tombstone.
+            // The wait is doubled, because the deletion of the hidden value may itself be delayed
+            // by a tombstone that is waiting.
             let late_ms = period_ms(&inner.config).unwrap_or(0);
             let wait_ms = late_ms
                 .saturating_add(inner.config.segment_ms)
                 .saturating_mul(2);
-            let is_short = matches!(inner.seat.space.room(), Room::Low | Room::Full);
+            let is_short = inner.seat.space.room().is_short();
             // On a follower, the leader determines when records leave the topic's state.
             let follows = window_ms > 0 && !is_short && !inner.state.is_led_here();
             let log = inner.log_mut()?;
@@ -98,20 +100,20 @@ impl Partition {
             // archive.
             let held_from = held_from.map(|from| from.max(log.log_start_offset()));
             let end = held_from.map_or(high_watermark, |from| from.min(high_watermark));
-            let doubt = log.pending_age_check(&retention, end, now_ms)?;
+            let age_check = log.pending_age_check(&retention, end, now_ms)?;
             let mut expired = log.expired(&retention, end, now_ms)?;
             let wanted = expired.as_ref().map(|expired| expired.log_start_offset);
             let cleared_to = cleared_to.map(|to| to.max(log.log_start_offset()));
             let stop = cleared_to.filter(|to| !is_short && wanted > Some(*to));
             if let Some(stop) = stop {
-                expired = guarded(log, (&retention, wait_ms), (stop, end), now_ms)?;
+                expired = guarded(log, &retention, wait_ms, stop, end, now_ms)?;
             }
             if let Some(expired) = &expired {
                 inner.log_start_wanted = inner.log_start_wanted.max(expired.log_start_offset);
             }
-            Ok(Look {
+            Ok(RetentionCheck {
                 expired,
-                doubt,
+                age_check,
                 is_guarded: stop.is_some(),
             })
         })
@@ -138,12 +140,12 @@ impl Partition {
                 );
                 return;
             }
-            match inner.seat.space.room() {
-                Room::Low | Room::Full => self.note_deletion(inner),
-                _ => self.note_expiry(inner),
+            if inner.seat.space.room().is_short() {
+                self.note_deletion(inner);
+            } else {
+                self.note_expiry(inner);
             }
-            self.changed();
-            self.fire_fetches(effects);
+            self.announce_change(effects);
         });
     }
 

@@ -13,14 +13,13 @@ use std::time::{Duration, Instant};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use ottla_config::Durability;
-use ottla_protocol::types::BrokerId;
 
 use super::insync::{Assignment, InSync};
 
 /// The retry delay for a flush that failed for lack of file descriptors.
 const POSTPONED: Duration = Duration::from_millis(200);
 /// The delay of a flush that no request is waiting for.
-const PUT_OFF: Duration = Duration::from_millis(20);
+const DEFERRED: Duration = Duration::from_millis(20);
 
 /// When appended data must reach the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +37,13 @@ pub struct FlushPolicy {
 pub struct Position {
     pub offset: Offset,
     pub bytes: u64,
+}
+
+impl Position {
+    /// Returns the position at another offset with the same byte count.
+    fn at(self, offset: Offset) -> Position {
+        Position { offset, ..self }
+    }
 }
 
 /// The flush that the caller must schedule after an append.
@@ -74,7 +80,7 @@ pub struct PartitionState {
     flushed: Position,
     high_watermark: Position,
     /// The high watermark that the leader last reported.
-    told: Offset,
+    leader_high_watermark: Offset,
     /// Records below this offset become visible only after their flush. They were appended in the
     /// class `commit`, even if the class has changed since, or when `flush.messages` was reached.
     promised: Offset,
@@ -85,16 +91,9 @@ pub struct PartitionState {
 }
 
 impl PartitionState {
-    /// Creates the state of a sole replica. The log must be flushed up to `end`; recovered data is
-    /// flushed before it is served.
-    pub fn new(policy: FlushPolicy, leader_epoch: LeaderEpoch, end: Offset) -> PartitionState {
-        let alone = Assignment::alone(BrokerId(0), leader_epoch);
-        PartitionState::assigned(policy, alone, end, end)
-    }
-
     /// Creates the state for an assignment. `committed` is the offset up to which all in-sync
     /// replicas are known to have the records.
-    pub fn assigned(
+    pub fn new(
         policy: FlushPolicy,
         assignment: Assignment,
         end: Offset,
@@ -102,16 +101,14 @@ impl PartitionState {
     ) -> PartitionState {
         let leader_epoch = assignment.leader_epoch;
         let insync = InSync::new(assignment);
-        let high_watermark = Position {
-            offset: match insync.is_replicated() {
-                true => committed.min(end),
-                false => end,
-            },
-            bytes: 0,
-        };
         let end = Position {
             offset: end,
             bytes: 0,
+        };
+        let high_watermark = if insync.is_replicated() {
+            end.at(committed.min(end.offset))
+        } else {
+            end
         };
         PartitionState {
             policy,
@@ -121,7 +118,7 @@ impl PartitionState {
             log_end: end,
             flushed: end,
             high_watermark,
-            told: Offset::ZERO,
+            leader_high_watermark: Offset::ZERO,
             promised: end.offset,
             phase: FlushPhase::Idle,
             timer_set: false,
@@ -141,7 +138,7 @@ impl PartitionState {
     pub fn high_watermark(&self) -> Offset {
         debug_assert!(
             self.high_watermark.offset <= self.log_end.offset,
-            "the high watermark is not above the log end: {self:?}"
+            "the high watermark must not be above the log end offset: {self:?}"
         );
         self.high_watermark.offset
     }
@@ -158,9 +155,9 @@ impl PartitionState {
         if order < (known.leader_epoch, known.partition_epoch) {
             return (0, false);
         }
-        debug_assert!(
+        assert!(
             assignment.leader_epoch >= self.leader_epoch,
-            "the leader epoch never goes back"
+            "the leader epoch must not decrease"
         );
         let begins = assignment.leader_epoch > self.leader_epoch;
         if begins {
@@ -173,7 +170,7 @@ impl PartitionState {
 
     /// Updates a follower's high watermark from the leader's.
     pub fn update_follower_high_watermark(&mut self, committed: Offset) {
-        self.told = committed;
+        self.leader_high_watermark = committed;
         let offset = committed.min(self.log_end.offset);
         if !self.is_led_here() && offset > self.high_watermark.offset {
             self.high_watermark.offset = offset;
@@ -182,9 +179,10 @@ impl PartitionState {
 
     /// How many committed records of its leader a follower does not have yet.
     pub fn behind(&self) -> i64 {
-        match self.is_led_here() {
-            true => 0,
-            false => (self.told.0 - self.log_end.offset.0).max(0),
+        if self.is_led_here() {
+            0
+        } else {
+            (self.leader_high_watermark.0 - self.log_end.offset.0).max(0)
         }
     }
 
@@ -197,7 +195,10 @@ impl PartitionState {
     /// Records an append up to `log_end`. Returns the bytes that became readable and the flush to
     /// schedule.
     pub fn appended(&mut self, log_end: Offset, bytes: u64, now: Instant) -> (u64, FlushDue) {
-        assert!(log_end > self.log_end.offset, "an append moves the log end");
+        assert!(
+            log_end > self.log_end.offset,
+            "an append must advance the log end offset"
+        );
         self.log_end = Position {
             offset: log_end,
             bytes: self.log_end.bytes + bytes,
@@ -295,14 +296,14 @@ impl PartitionState {
     /// partition.
     pub fn on_timer(&mut self) -> bool {
         self.timer_set = false;
-        self.flushed != self.log_end && self.want_flush()
+        self.hurry()
     }
 
     /// Starts the flush of a queued partition. Returns the position that it will reach.
     pub fn flush_begins(&mut self) -> Position {
         assert!(
             self.phase == FlushPhase::Queued,
-            "only a queued partition is flushed"
+            "a partition must be queued before it is flushed"
         );
         self.phase = FlushPhase::Running;
         self.log_end
@@ -335,11 +336,12 @@ impl PartitionState {
     }
 
     /// Defers a flush that the caller was supposed to queue. Returns the timer to schedule instead.
-    pub fn flush_put_off(&mut self, now: Instant) -> FlushDue {
+    pub fn flush_deferred(&mut self, now: Instant) -> FlushDue {
         self.phase = FlushPhase::Idle;
-        match std::mem::replace(&mut self.timer_set, true) {
-            true => FlushDue::No,
-            false => FlushDue::At(now + PUT_OFF),
+        if std::mem::replace(&mut self.timer_set, true) {
+            FlushDue::No
+        } else {
+            FlushDue::At(now + DEFERRED)
         }
     }
 
@@ -371,32 +373,20 @@ impl PartitionState {
     pub fn truncated(&mut self, log_end: Offset) {
         debug_assert!(
             !self.is_led_here(),
-            "only a follower truncates: a leader's high watermark never goes back"
+            "only a follower may truncate, because a leader's high watermark must not decrease"
         );
-        let end = Position {
-            offset: log_end,
-            bytes: self.log_end.bytes,
-        };
+        let end = self.log_end.at(log_end);
         self.log_end = end;
-        self.flushed = Position {
-            offset: self.flushed.offset.min(log_end),
-            bytes: end.bytes,
-        };
+        self.flushed = end.at(self.flushed.offset.min(log_end));
         self.promised = self.promised.min(log_end);
         self.insync.truncated(log_end);
-        self.high_watermark = Position {
-            offset: self.high_watermark.offset.min(log_end),
-            bytes: end.bytes,
-        };
+        self.high_watermark = end.at(self.high_watermark.offset.min(log_end));
     }
 
     /// Records that the log was truncated fully and restarts at `offset`.
     pub fn restarted(&mut self, offset: Offset) {
         self.truncated(Offset::ZERO);
-        let at = Position {
-            offset,
-            bytes: self.log_end.bytes,
-        };
+        let at = self.log_end.at(offset);
         (self.log_end, self.flushed, self.high_watermark) = (at, at, at);
     }
 
@@ -434,7 +424,7 @@ impl PartitionState {
         self.high_watermark = target;
         assert!(
             self.high_watermark.offset <= self.log_end.offset,
-            "only records in the log are committed"
+            "the high watermark must not be above the log end offset"
         );
         bytes
     }

@@ -15,6 +15,61 @@ use std::time::Instant;
 use super::state::FlushDue;
 use super::*;
 use crate::purgatory::{ConnectionSignal, FetchWait, LazyWait};
+use crate::trust::Trust;
+
+impl Assignment {
+    /// Returns the assignment of a partition whose only replica is the leader.
+    pub fn alone(me: BrokerId, leader_epoch: LeaderEpoch) -> Assignment {
+        Assignment {
+            me,
+            leader: me,
+            leader_epoch,
+            partition_epoch: PartitionEpoch(0),
+            replicas: vec![me],
+            isr: vec![me],
+            elr: Vec::new(),
+            trust: Trust::Proven,
+        }
+    }
+}
+
+/// A clock whose wall time stays at 0, before all the append times that the tests choose.
+pub(super) struct StoppedWallClock;
+
+impl Clock for StoppedWallClock {
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn wall_ms(&self) -> i64 {
+        0
+    }
+}
+
+/// Creates partition t-0 on `log`, without a replica manager.
+pub(super) fn open(
+    log: Log,
+    disk: &Arc<MemoryDisk>,
+    assignment: Assignment,
+    topic: Arc<TopicConfig>,
+    config: &Config,
+    clock: Arc<dyn Clock>,
+) -> Partition {
+    let id = DirectoryId(TopicId::ZERO.0);
+    Partition::new(NewPartition {
+        topic: Arc::from("t"),
+        topic_id: TopicId::ZERO,
+        index: 0,
+        log: Some(log),
+        seat: Arc::new(LogDir::new(Arc::from("/data"), id, disk.clone())).seat(),
+        assignment,
+        committed: Offset::ZERO,
+        policy: flush_policy(&topic, config),
+        config: topic,
+        has_predecessor: false,
+        context: PartitionContext::new(&Arc::default(), &clock, false),
+    })
+}
 
 struct World {
     disk: Arc<MemoryDisk>,
@@ -36,12 +91,8 @@ fn world_with(durability: Durability, settings: &[(&str, &str)]) -> World {
         ..config.topic_defaults.clone()
     });
     let log = Log::create(dyn_disk, "t-0", TopicId::ZERO, LogConfig::default()).unwrap();
-    let policy = flush_policy(&topic, &config);
-    let id = DirectoryId(TopicId::ZERO.0);
-    let seat = Arc::new(LogDir::new(Arc::from("/data"), id, disk.clone())).seat();
-    let name = (Arc::from("t"), TopicId::ZERO, 0);
     let role = Assignment::alone(BrokerId(1), LeaderEpoch(3));
-    let partition = Partition::open(name, (log, seat), (role, Offset::ZERO), topic, policy);
+    let partition = open(log, &disk, role, topic, &config, Arc::new(StoppedWallClock));
     World {
         disk,
         partition: Arc::new(partition),
@@ -83,6 +134,7 @@ fn from(offset: i64) -> ReadFrom {
         isolation: Isolation::ReadUncommitted,
         current_leader_epoch: LeaderEpoch::NONE,
         last_fetched_epoch: LeaderEpoch::NONE,
+        allows_follower: false,
     }
 }
 

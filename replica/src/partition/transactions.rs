@@ -5,7 +5,6 @@
 //! time. If a marker of that producer arrives in between, the batch belongs to a transaction that
 //! has ended. Appending it anyway would leave a hanging transaction.
 
-use std::borrow::Cow;
 use std::time::Instant;
 
 use ottla_protocol::batch::RecordBatch;
@@ -70,7 +69,7 @@ impl Partition {
     /// Returns the offset of the producer's last transaction marker in this partition, if known.
     pub fn last_marker(&self, producer: ProducerId) -> Result<Option<Offset>, PartitionError> {
         self.with_lock_timeout(|inner, _| {
-            let entry = inner.producer(producer)?;
+            let entry = inner.log()?.producer(producer)?;
             Ok(entry.as_deref().and_then(ProducerEntry::last_marker))
         })
     }
@@ -91,7 +90,9 @@ impl Partition {
                 }
                 // Each transaction has a new epoch, which begins with sequence 0. The log checks
                 // this only for the producers that it knows.
-                _ if guard == Guard::Epoch && inner.producer(header.producer_id)?.is_none() => {
+                _ if guard == Guard::Epoch
+                    && inner.log()?.producer(header.producer_id)?.is_none() =>
+                {
                     inner.check_leads()?;
                     check_first_sequence(&header)
                 }
@@ -112,7 +113,7 @@ impl Partition {
         let mut marker = *marker;
         let known = self.with_lock_timeout(|inner, _| {
             inner.check_leads()?;
-            let entry = inner.producer(marker.producer_id)?;
+            let entry = inner.log()?.producer(marker.producer_id)?;
             // A mirror accepts no markers. A marker for records from before the topic became a
             // mirror is rejected until the source has ended them or the mirror is released.
             let first = entry
@@ -159,13 +160,6 @@ impl Partition {
 }
 
 impl Inner {
-    fn producer(
-        &self,
-        producer: ProducerId,
-    ) -> Result<Option<Cow<'_, ProducerEntry>>, PartitionError> {
-        Ok(self.log()?.producer(producer)?)
-    }
-
     /// An open transaction of an earlier epoch counts as a different one, whose marker is still to
     /// come.
     fn standing(
@@ -173,14 +167,15 @@ impl Inner {
         producer: ProducerId,
         epoch: i16,
     ) -> Result<TransactionStatus, PartitionError> {
-        let entry = self.producer(producer)?;
+        let entry = self.log()?.producer(producer)?;
         let entry = entry.as_deref();
         let open = entry.is_some_and(|entry| {
             entry.current_transaction_first_offset.is_some() && entry.epoch == epoch
         });
-        Ok(match open {
-            true => TransactionStatus::Open,
-            false => TransactionStatus::Begins(entry.and_then(ProducerEntry::last_marker)),
+        Ok(if open {
+            TransactionStatus::Open
+        } else {
+            TransactionStatus::Begins(entry.and_then(ProducerEntry::last_marker))
         })
     }
 }

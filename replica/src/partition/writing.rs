@@ -32,7 +32,7 @@ pub struct Appended {
     /// -1 on topics whose timestamps come from the producer.
     pub log_append_time_ms: i64,
     pub log_start_offset: Offset,
-    /// Whether that condition already holds.
+    /// Whether the commit condition already holds, so that the response need not wait.
     pub kept: bool,
     pub flush: FlushDue,
     pub write_back: Option<PartitionWriteBack>,
@@ -176,9 +176,12 @@ impl Partition {
         batch: RecordBatch,
         times: (Instant, i64),
     ) -> Result<Appended, PartitionError> {
-        let check = |inner: &Inner| match inner.state.leader_epoch() == epoch {
-            true => Ok(()),
-            false => Err(PartitionError::NotLeader),
+        let check = |inner: &Inner| {
+            if inner.state.leader_epoch() == epoch {
+                Ok(())
+            } else {
+                Err(PartitionError::NotLeader)
+            }
         };
         self.append_from(Origin::Coordinator, batch, times, None, check)
     }
@@ -206,9 +209,10 @@ impl Partition {
         check: impl FnOnce(&Inner) -> Result<(), PartitionError>,
     ) -> Result<Appended, PartitionError> {
         let header = *batch.header();
-        let times = match origin.is_client() {
-            true => (times.0, self.ordered_ms(&batch, times.1)),
-            false => times,
+        let times = if origin.is_client() {
+            (times.0, self.ordered_ms(&batch, times.1))
+        } else {
+            times
         };
         let appended = self.with_lock_timeout(|inner, effects| {
             self.note_refused(inner);
@@ -221,7 +225,7 @@ impl Partition {
                 inner.refuse(&header, origin);
                 return Ok(Err(error));
             }
-            Ok(self.append_locked((inner, effects), origin, batch, times, wait))
+            Ok(self.append_locked(inner, effects, origin, batch, times, wait))
         });
         appended.unwrap_or_else(|error| {
             self.refused_without_lock([header], origin);
@@ -277,7 +281,7 @@ impl Partition {
                 .into_iter()
                 .zip(waits)
                 .map(|(batch, wait)| {
-                    self.append_locked((inner, effects), origin, batch, times, Some(wait))
+                    self.append_locked(inner, effects, origin, batch, times, Some(wait))
                 })
                 .collect();
             if let Ok(log) = inner.log_mut() {
@@ -302,8 +306,8 @@ impl Partition {
         by_all: bool,
         now: Instant,
     ) -> Result<(), PartitionError> {
-        self.check_not_deserted(inner)?;
-        let has_lapsed = || self.lease.get().is_some_and(|lease| !lease.holds(now));
+        self.check_followers_fetch(inner)?;
+        let has_lapsed = || !self.context.lease.holds(now);
         let insync = &inner.state.insync;
         if !by_all && insync.is_replicated() && has_lapsed() {
             return Err(PartitionError::NotLeader);
@@ -319,9 +323,11 @@ impl Partition {
     /// response, and its position in the log.
     fn check_and_write(
         &self,
-        (inner, effects): (&mut Inner, &mut Effects),
+        inner: &mut Inner,
+        effects: &mut Effects,
         batch: RecordBatch,
-        (at, now): (&AppendAt, Instant),
+        at: &AppendAt,
+        now: Instant,
         wait: Option<&LazyWait<'_>>,
     ) -> Result<(bool, ottla_storage::log::Appended), PartitionError> {
         let by_all = inner.may_append(at.origin, &batch, wait)?;
@@ -336,21 +342,24 @@ impl Partition {
     fn refusal(
         &self,
         inner: &mut Inner,
-        (header, origin): (&BatchHeader, Origin),
+        header: &BatchHeader,
+        origin: Origin,
         error: PartitionError,
     ) -> PartitionError {
         if is_sent_again(&error) {
             inner.refuse(header, origin);
         }
-        match is_out_of_order(&error) {
-            true => self.check_not_outdated(inner).err().unwrap_or(error),
-            false => error,
+        if is_out_of_order(&error) {
+            self.check_not_stale_leader(inner).err().unwrap_or(error)
+        } else {
+            error
         }
     }
 
     fn append_locked(
         &self,
-        (inner, effects): (&mut Inner, &mut Effects),
+        inner: &mut Inner,
+        effects: &mut Effects,
         origin: Origin,
         batch: RecordBatch,
         (now, now_ms): (Instant, i64),
@@ -358,27 +367,25 @@ impl Partition {
     ) -> Result<Appended, PartitionError> {
         let at = inner.append_at(origin, now_ms);
         let header = *batch.header();
-        let appended = self.check_and_write((inner, effects), batch, (&at, now), wait.as_deref());
+        let appended = self.check_and_write(inner, effects, batch, &at, now, wait.as_deref());
         let (by_all, done) =
-            appended.map_err(|error| self.refusal(inner, (&header, origin), error))?;
+            appended.map_err(|error| self.refusal(inner, &header, origin, error))?;
         inner.seat.space.took(u64::from(done.size_bytes));
         let end_offset = done.last_offset.next();
-        let (mut flush, mut slow) = (FlushDue::No, false);
+        let mut flush = FlushDue::No;
+        let mut slow = false;
         let records = end_offset - done.base_offset;
-        let written = if done.duplicate {
-            (0, 0)
+        if done.duplicate {
+            self.counters.produced(0, 0);
         } else {
-            (records as u64, u64::from(done.size_bytes))
-        };
-        self.counters.produced(written.0, written.1);
-        if !done.duplicate {
             let size_bytes = u64::from(done.size_bytes);
+            self.counters.produced(records as u64, size_bytes);
             inner.dirty.appended(size_bytes);
             let (readable, due) = inner.state.appended(end_offset, size_bytes, now);
             slow = inner.is_to_be_slowed(origin);
             let hurries = slow && inner.state.hurry();
             flush = if hurries { FlushDue::Now } else { due };
-            self.note_append(written.1, effects);
+            self.note_append(size_bytes, effects);
             self.became_readable(inner, readable, effects);
         }
         let promise = CommitCondition {
@@ -418,7 +425,7 @@ impl Partition {
         effects: &mut Effects,
     ) -> PartitionError {
         if let AppendError::Log(LogError::Io { path, source }) = &error {
-            tracing::warn!(partition = ?self, %error, "records could not be written");
+            tracing::warn!(partition = ?self, %error, "could not write records to the log");
             let copy = copy_of(source);
             let dir = Arc::clone(inner.seat.dir());
             effects.trouble = Some((dir, DiskTrouble::Written(path.clone(), copy)));
@@ -452,8 +459,7 @@ impl Partition {
             log.advance_log_start_offset(before)
                 .map_err(ReadError::from)?;
             self.note_deletion(inner);
-            self.changed();
-            self.fire_fetches(effects);
+            self.announce_change(effects);
             Ok(before)
         })
     }
@@ -475,6 +481,9 @@ impl Partition {
             _ => fetches.credit(bytes, &mut effects.fetches),
         }
         drop(fetches);
+        if self.context.is_rack_aware {
+            self.follower_fetches.lock().fire_all(&mut effects.fetches);
+        }
         while let Some((_, wait)) = inner.produces.pop_front_if(|(at, _)| *at <= high_watermark) {
             effects.produces.push(wait);
         }
@@ -549,8 +558,6 @@ impl Partition {
         self.with(|inner, effects| {
             inner.flushing = inner.flushing.saturating_sub(1);
             let failed = result.is_err();
-            let (to, is_checkpoint) = (flush.to, flush.is_checkpoint);
-            let position = flush.position;
             let Ok(log) = inner.log_mut() else {
                 return FlushDue::No;
             };
@@ -560,21 +567,21 @@ impl Partition {
                 self.leave(inner, LogSlot::Offline, effects);
                 return FlushDue::No;
             }
-            if failed && is_checkpoint {
+            if failed && flush.is_checkpoint {
                 inner.state.checkpoint_postponed();
                 return FlushDue::No;
             }
             if failed {
                 return inner.state.flush_postponed(now);
             }
-            inner.dirty.clean_to(position);
+            inner.dirty.clean_to(flush.position);
             // After a truncation, the flushed offsets may belong to different records.
             let to = if was_cut {
                 inner.state.flushed_position()
             } else {
-                to
+                flush.to
             };
-            let (readable, due) = if is_checkpoint {
+            let (readable, due) = if flush.is_checkpoint {
                 (inner.state.synced(to), FlushDue::No)
             } else {
                 inner.state.flushed(to, now)
@@ -589,16 +596,19 @@ impl Partition {
     /// ([`ottla_storage::log::Log::write_zeros_ahead`]). Call it after a flush and its responses.
     pub fn write_zeros_ahead(&self) -> Option<WriteBack> {
         let wanted = |inner: &Inner| !inner.held && inner.state.durability() == Durability::Commit;
-        self.with(|inner, _| match wanted(inner) {
-            false => None,
-            true => inner.log_mut().ok()?.write_zeros_ahead(),
+        self.with(|inner, _| {
+            if wanted(inner) {
+                inner.log_mut().ok()?.write_zeros_ahead()
+            } else {
+                None
+            }
         })
     }
 
     /// Defers the flush that an append requested, instead of queueing it. The next append or a
     /// short timer requests it again.
-    pub fn put_off_flush(&self, now: Instant) -> FlushDue {
-        let due = self.with_lock_timeout(|inner, _| Ok(inner.state.flush_put_off(now)));
+    pub fn defer_flush(&self, now: Instant) -> FlushDue {
+        let due = self.with_lock_timeout(|inner, _| Ok(inner.state.flush_deferred(now)));
         due.unwrap_or(FlushDue::Now)
     }
 
@@ -736,9 +746,10 @@ impl Inner {
         if promise.leader_epoch != self.state.leader_epoch() {
             return Err(PartitionError::NotLeader);
         }
-        let reached = match promise.by_all {
-            true => self.state.high_watermark(),
-            false => self.state.kept_here(),
+        let reached = if promise.by_all {
+            self.state.high_watermark()
+        } else {
+            self.state.kept_here()
         };
         match reached >= promise.end {
             true => Ok(true),
@@ -752,20 +763,22 @@ impl Inner {
     /// Registers `wait` for the high watermark, or for the flush if only the leader must have the
     /// records.
     fn await_commit(&mut self, promise: CommitCondition, wait: Arc<ProduceWait>) {
-        let waits = match promise.by_all {
-            true => &mut self.produces,
-            false => &mut self.slowed,
+        let waits = if promise.by_all {
+            &mut self.produces
+        } else {
+            &mut self.slowed
         };
         insert(waits, promise.end, wait);
     }
 
     pub(super) fn check_enough(&self) -> Result<(), PartitionError> {
         let insync = &self.state.insync;
-        match insync.is_enough() {
-            true => Ok(()),
-            false => Err(PartitionError::TooFewInSync {
+        if insync.is_enough() {
+            Ok(())
+        } else {
+            Err(PartitionError::TooFewInSync {
                 in_sync: insync.assignment().isr.len(),
-            }),
+            })
         }
     }
 

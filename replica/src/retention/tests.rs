@@ -14,7 +14,7 @@ use crate::testing::TestReplicas;
 
 struct World {
     test: TestReplicas,
-    keeper: RetentionRunner,
+    runner: RetentionRunner,
     now: Instant,
 }
 
@@ -26,12 +26,8 @@ fn world() -> World {
         test.append("t", 0, &[b"value"]);
     }
     let now = test.replicas.clock.now();
-    let keeper = RetentionRunner::new(
-        test.replicas.keeper_parts(Scope::All),
-        &test.replicas.config,
-        now,
-    );
-    let world = World { test, keeper, now };
+    let runner = test.replicas.retention_runner(Scope::All, now);
+    let world = World { test, runner, now };
     // Everything is committed and checkpointed.
     let checkpoint = Job::Checkpoint(world.partition());
     world.test.replicas.flush.run(checkpoint);
@@ -58,7 +54,7 @@ impl World {
 
     fn pass(&mut self, ms: u64) {
         self.now += Duration::from_millis(ms);
-        while self.keeper.run(self.now) <= self.now {}
+        while self.runner.run(self.now) <= self.now {}
         self.flush();
     }
 

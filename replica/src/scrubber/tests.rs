@@ -144,6 +144,7 @@ fn damage_that_a_client_meets_is_measured_and_then_read_around() {
         isolation: Isolation::ReadUncommitted,
         current_leader_epoch: LeaderEpoch(-1),
         last_fetched_epoch: LeaderEpoch(-1),
+        allows_follower: false,
     };
     partition.with_log(|log| log.release_caches()).unwrap();
     let path = "t-0/00000000000000000002.log";

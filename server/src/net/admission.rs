@@ -44,9 +44,9 @@ pub struct Admission {
 /// Why a connection is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    #[error("max.connections is reached")]
+    #[error("the max.connections limit is reached")]
     Total,
-    #[error("max.connections.per.ip is reached for its address")]
+    #[error("the max.connections.per.ip limit is reached for the client's address")]
     PerIp,
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::admission::Admission;
-use super::{Certificates, session};
+use super::session;
 use ottla_broker::broker::Broker;
 use ottla_broker::panics;
 use ottla_broker::reply::CloseReason;
@@ -115,7 +115,7 @@ fn listen(address: SocketAddr, config: &Config) -> io::Result<std::net::TcpListe
 /// Accepts connections until `shutdown`, then waits until every connection has drained.
 pub async fn accept(
     broker: Arc<Broker>,
-    (bound, certificates): (Bound, Arc<Certificates>),
+    bound: Bound,
     admission: Arc<Admission>,
     mut shutdown: watch::Receiver<bool>,
 ) -> io::Result<()> {
@@ -147,8 +147,9 @@ pub async fn accept(
                     }
                 };
                 tune(&socket);
-                let (broker, name) = (Arc::clone(&broker), bound.name.clone());
-                let (shutdown, certificates) = (shutdown.clone(), Arc::clone(&certificates));
+                let broker = Arc::clone(&broker);
+                let name = bound.name.clone();
+                let shutdown = shutdown.clone();
                 broker.metrics.connection_opened();
                 sessions.spawn(panics::catch_async(async move {
                     let _permit = permit;
@@ -157,7 +158,7 @@ pub async fn accept(
                         Some(wait) => tokio::time::sleep(wait).await,
                         None => return CloseReason::TooManyConnections,
                     }
-                    session::serve(broker, socket, peer, (name, certificates), shutdown).await
+                    session::serve(broker, socket, peer, name, shutdown).await
                 }));
             }
             Err(error) => pause_after(&error).await,
@@ -189,7 +190,7 @@ async fn pause_after(error: &io::Error) {
             | io::ErrorKind::Interrupted
     );
     if !of_one_connection {
-        tracing::warn!(%error, "cannot accept connections for the moment");
+        tracing::warn!(%error, "could not accept a connection; retrying shortly");
         tokio::time::sleep(EXHAUSTED_PAUSE).await;
     }
 }
@@ -207,6 +208,6 @@ fn tune(socket: &TcpStream) {
         socket.set_tcp_user_timeout(Some(USER_TIMEOUT)),
     ];
     for error in results.into_iter().filter_map(Result::err) {
-        tracing::debug!(%error, "a socket option was refused");
+        tracing::debug!(%error, "could not set a socket option");
     }
 }

@@ -21,7 +21,6 @@ use tokio::net::tcp::ReadHalf;
 use tokio::sync::{Notify, watch};
 use tokio::time::Sleep;
 
-use super::Certificates;
 use super::outbox::{Outbox, Sent};
 use super::tls::{Tls, certified, handshake};
 use ottla_broker::broker::Broker;
@@ -43,9 +42,10 @@ pub(super) async fn serve(
     broker: Arc<Broker>,
     socket: TcpStream,
     peer: SocketAddr,
-    (listener, certificates): (ListenerName, Arc<Certificates>),
+    listener: ListenerName,
     mut shutdown: watch::Receiver<bool>,
 ) -> CloseReason {
+    let certificates = &broker.certificates;
     let secured = match certificates.server(&listener) {
         None => Ok((socket, None, None)),
         // Boxed, because otherwise every connection's future would be as large as the handshake
@@ -212,9 +212,10 @@ impl Session {
         let before = self.outbox.sent_bytes();
         let sent = self.outbox.send(socket, tls)?;
         let progressed = self.outbox.sent_bytes() > before;
-        let (unsent, blocked) = (self.outbox.pending_bytes(), sent == Sent::Blocked);
+        let unsent = self.outbox.pending_bytes();
+        let blocked = sent == Sent::Blocked;
         self.connection.note_sent(now, progressed, unsent, blocked);
-        self.connection.watch_client(now);
+        self.connection.check_timeouts(now);
         Ok(sent)
     }
 

@@ -66,10 +66,11 @@ pub(crate) fn certified(server: &Server, tls: &ServerConnection) -> io::Result<O
         return Ok(None);
     };
     let refused = |why: &str| io::Error::new(io::ErrorKind::PermissionDenied, why);
-    let name = subject(certificate).ok_or_else(|| refused("its subject cannot be read"))?;
+    let name = subject(certificate)
+        .ok_or_else(|| refused("the subject of the client certificate cannot be parsed"))?;
     let unmapped = || {
         refused(&format!(
-            "none of ssl.principal.mapping.rules fits {name:?}"
+            "no rule in ssl.principal.mapping.rules matches {name:?}"
         ))
     };
     server.rules.user(&name).map(Some).ok_or_else(unmapped)
@@ -184,15 +185,16 @@ impl Tls {
     }
 
     fn make_room(&mut self, socket: &TcpStream) -> io::Result<()> {
-        match self.queued_bytes < PIECE_BYTES {
-            true => Ok(()),
-            false => self.flush(socket),
+        if self.queued_bytes < PIECE_BYTES {
+            Ok(())
+        } else {
+            self.flush(socket)
         }
     }
 
     pub(super) fn flush(&mut self, socket: &TcpStream) -> io::Result<()> {
         while self.records.wants_write() {
-            if self.records.write_tls(&mut Unwaiting(socket))? == 0 {
+            if self.records.write_tls(&mut NonBlocking(socket))? == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
         }
@@ -208,9 +210,9 @@ impl Tls {
     }
 }
 
-struct Unwaiting<'a>(&'a TcpStream);
+struct NonBlocking<'a>(&'a TcpStream);
 
-impl Write for Unwaiting<'_> {
+impl Write for NonBlocking<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.try_write(bytes)
     }

@@ -34,6 +34,7 @@ pub(super) type Stream = Box<dyn Socket>;
 pub(crate) struct PeerAuthenticator {
     pub(crate) config: Arc<Config>,
     pub(super) certificates: Arc<Certificates>,
+    /// Empty until this node's broker has registered.
     broker: OnceLock<Weak<Broker>>,
 }
 
@@ -49,8 +50,9 @@ impl PeerAuthenticator {
         })
     }
 
-    /// Provides the broker, so that later connections are authorized against its ACLs.
-    pub(crate) fn serve(&self, broker: &Arc<Broker>) {
+    /// Ends the bootstrap phase. A broker can register only over peer connections, so until then
+    /// they are authorized by `super.users` alone. Later connections are checked against the ACLs.
+    pub(crate) fn on_broker_registered(&self, broker: &Arc<Broker>) {
         let _ = self.broker.set(Arc::downgrade(broker));
     }
 
@@ -112,7 +114,11 @@ impl PeerAuthenticator {
         listener: &ListenerName,
         peer: SocketAddr,
     ) -> io::Result<Principal> {
-        let unknown = || refusal("it does not log in with a mechanism of the controller listener");
+        let unknown = || {
+            refusal(
+                "the peer did not log in with a SASL mechanism that the controller listener offers",
+            )
+        };
         let offer = self.config.sasl.offer(listener).ok_or_else(unknown)?;
         let mechanism = String::from_utf8(read(stream).await?).map_err(|_| unknown())?;
         let mut exchange = offer.begin(&mechanism).ok_or_else(unknown)?;
@@ -127,7 +133,7 @@ impl PeerAuthenticator {
             let step = exchange.step(&message, &Known::configured(offer));
             let step = step.map_err(|refused| {
                 audit(&refused.claimed, false);
-                refusal(format!("its login is refused: {}", refused.why))
+                refusal(format!("the peer's login was refused: {}", refused.why))
             })?;
             write(stream, &step.answer).await?;
             if let Some(user) = step.user {
@@ -138,14 +144,20 @@ impl PeerAuthenticator {
     }
 
     fn authorize(&self, who: &Identity) -> io::Result<()> {
-        let (operation, cluster) = (Operation::ClusterAction, ResourceType::Cluster);
+        let operation = Operation::ClusterAction;
+        let cluster = ResourceType::Cluster;
         let rights = &self.config.rights;
         let is_allowed = match self.broker() {
             Some(broker) => authorize::allows(&broker, who, operation, cluster, CLUSTER),
             None => !rights.has_authorizer || rights.policy.super_users.contains(&who.principal),
         };
         let name = &who.principal.0;
-        let why = || format!("{name:?} is no node: it lacks CLUSTER_ACTION; add it to super.users");
+        let why = || {
+            format!(
+                "{name:?} may not connect as a node because it lacks CLUSTER_ACTION; \
+             add it to super.users"
+            )
+        };
         is_allowed.then_some(()).ok_or_else(|| refusal(why()))
     }
 }
@@ -168,10 +180,15 @@ fn refusal(why: impl ToString) -> io::Error {
 async fn read(stream: &mut Stream) -> io::Result<Vec<u8>> {
     let mut message = match stream.read_u32().await? {
         length @ ..=MESSAGE_BYTES_MAX => vec![0; length as usize],
-        REFUSED => return Err(refusal("it refuses this node's login; see its log")),
+        REFUSED => {
+            return Err(refusal(
+                "the peer rejected this node's login; see the peer's log",
+            ));
+        }
         _ => {
             return Err(refusal(
-                "compare listener.security.protocol.map of both nodes",
+                "the peer sent an invalid login message; compare listener.security.protocol.map \
+                 of both nodes",
             ));
         }
     };

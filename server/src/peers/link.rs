@@ -1,12 +1,14 @@
 //! The sockets between nodes. Each connection has one reader task and one writer task, and for each
 //! voter one task keeps reconnecting to it.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use ottla_config::Address;
 use ottla_protocol::types::BrokerId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -14,8 +16,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use super::Network;
 use super::authentication::{Stream, send};
+use super::{ControllerAddress, Network};
 use ottla_broker::controller_driver::ControllerEvent;
 use ottla_broker::peers::{Frame, FrameError, Greeting, PeerMessage, heartbeats, next_frame};
 
@@ -29,9 +31,11 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(50);
 /// The maximum number of unauthenticated connections. At the limit the oldest is dropped, because
 /// real nodes authenticate quickly.
-const ENTERING_MAX: usize = 128;
+const UNAUTHENTICATED_MAX: usize = 128;
+/// How often a node looks for voters to which it does not connect yet.
+const LEARN_INTERVAL: Duration = Duration::from_millis(250);
 const BRIEF_MAX: u64 = 10;
-const LOOKS_MAX: u32 = 20;
+const PROBES_MAX: u32 = 20;
 /// The capacity of a connection's send queue. Raft messages beyond it are dropped, and Raft
 /// retransmits them.
 const FRAMES_MAX: usize = 4_096;
@@ -54,33 +58,39 @@ enum End {
 }
 
 pub(super) async fn run(network: Arc<Network>, listener: Option<std::net::TcpListener>) {
-    for place in 0..network.places.len() {
-        tokio::spawn(keep(Arc::clone(&network), place));
+    for place in &network.addresses {
+        tokio::spawn(stay_connected(
+            Arc::clone(&network),
+            Arc::clone(place),
+            |_| true,
+        ));
     }
+    tokio::spawn(connect_to_new_voters(Arc::clone(&network)));
     let Some(listener) = listener else {
         return std::future::pending().await;
     };
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => {
-            tracing::error!(%error, "other nodes cannot connect to this one");
+            tracing::error!(%error, "could not use the controller listener, so other nodes cannot \
+                 connect to this node");
             return std::future::pending().await;
         }
     };
-    let mut entering = Vec::<JoinHandle<()>>::new();
+    let mut authenticating = Vec::<JoinHandle<()>>::new();
     loop {
         match listener.accept().await {
             Ok((socket, peer)) => {
-                entering.retain(|task| !task.is_finished());
-                if entering.len() == ENTERING_MAX {
-                    entering.remove(0).abort();
+                authenticating.retain(|task| !task.is_finished());
+                if authenticating.len() == UNAUTHENTICATED_MAX {
+                    authenticating.remove(0).abort();
                 }
-                entering.push(tokio::spawn(admit(Arc::clone(&network), socket, peer)));
+                authenticating.push(tokio::spawn(admit(Arc::clone(&network), socket, peer)));
                 // Yield, so that handshakes do not starve the heartbeats on this thread.
                 tokio::task::yield_now().await;
             }
             Err(error) => {
-                tracing::warn!(%error, "a connection of another node could not be accepted");
+                tracing::warn!(%error, "could not accept a connection from another node");
                 sleep(PAUSE).await;
             }
         }
@@ -88,16 +98,16 @@ pub(super) async fn run(network: Arc<Network>, listener: Option<std::net::TcpLis
 }
 
 async fn admit(network: Arc<Network>, socket: TcpStream, peer: SocketAddr) {
-    let entry = &network.entry;
-    match timeout(SILENCE_MAX, entry.admit(socket, peer)).await {
+    let authenticator = &network.authenticator;
+    match timeout(SILENCE_MAX, authenticator.admit(socket, peer)).await {
         Ok(Ok(stream)) => {
             tokio::spawn(async move {
                 let end = run_connection(&network, stream, None).await;
-                tracing::debug!(%peer, why = %end, "a connection of another node ended");
+                tracing::debug!(%peer, why = %end, "a connection from another node ended");
             });
         }
         Ok(Err(error)) => {
-            entry
+            authenticator
                 .certificates
                 .note_refusal(&peer.to_string(), &error, Instant::now());
         }
@@ -105,27 +115,57 @@ async fn admit(network: Arc<Network>, socket: TcpStream, peer: SocketAddr) {
     }
 }
 
+/// Connects to the voters that the configuration does not list, for as long as they are voters.
+async fn connect_to_new_voters(network: Arc<Network>) {
+    let mut tasks = BTreeMap::<_, JoinHandle<()>>::new();
+    loop {
+        tasks.retain(|_, task| !task.is_finished());
+        for voter in network.learn_addresses() {
+            tasks.entry(voter.clone()).or_insert_with(|| {
+                // The node id stays unset until the node answers here. A refused connection to an
+                // address that never worked does not prove that the node has exited.
+                let place = Arc::new(ControllerAddress {
+                    address: Address {
+                        host: voter.1.clone(),
+                        port: voter.2,
+                    },
+                    node: OnceLock::new(),
+                });
+                let is_wanted = move |network: &Network| network.learned.lock().contains(&voter);
+                tokio::spawn(stay_connected(Arc::clone(&network), place, is_wanted))
+            });
+        }
+        sleep(LEARN_INTERVAL).await;
+    }
+}
+
 /// Maintains a connection to one controller, and reports when connections to its address are
 /// refused.
-async fn keep(network: Arc<Network>, number: usize) {
-    let place = &network.places[number];
+async fn stay_connected(
+    network: Arc<Network>,
+    place: Arc<ControllerAddress>,
+    is_wanted: impl Fn(&Network) -> bool,
+) {
     let address = (place.address.host.as_str(), place.address.port);
-    let (entry, peer) = (&network.entry, format!("{}:{}", address.0, address.1));
+    let authenticator = &network.authenticator;
+    let peer = format!("{}:{}", address.0, address.1);
     let mut brief = 0;
-    while place.node.get() != Some(&network.node) {
+    while place.node.get() != Some(&network.node) && is_wanted(&network) {
         match timeout(CONNECT_MAX, TcpStream::connect(address)).await {
             Ok(Ok(socket)) => {
                 let began = Instant::now();
-                let why = match timeout(SILENCE_MAX, entry.enter(socket, address.0)).await {
-                    Ok(Ok(stream)) => run_connection(&network, stream, Some(number)).await,
+                let why = match timeout(SILENCE_MAX, authenticator.enter(socket, address.0)).await {
+                    Ok(Ok(stream)) => run_connection(&network, stream, Some(&place)).await,
                     Ok(Err(error)) => End::Io(error),
                     Err(_) => End::Silent,
                 };
                 tracing::debug!(?address, %why, "the connection to another node ended");
                 let is_refused = match &why {
-                    End::Io(error) => entry
-                        .certificates
-                        .note_refusal(&peer, error, Instant::now()),
+                    End::Io(error) => {
+                        authenticator
+                            .certificates
+                            .note_refusal(&peer, error, Instant::now())
+                    }
                     why => matches!(why, End::Unwanted(_) | End::Refused),
                 };
                 // Treat a peer that keeps closing the connection immediately as having rejected
@@ -147,21 +187,23 @@ async fn keep(network: Arc<Network>, number: usize) {
                     network.report_exited(*node);
                 }
             }
-            Ok(Err(error)) => tracing::trace!(?address, %error, "cannot connect"),
+            Ok(Err(error)) => {
+                tracing::trace!(?address, %error, "could not connect to a controller")
+            }
             Err(_) => {}
         }
         sleep(PAUSE).await;
     }
 }
 
-/// Probes a node after its connection was lost. A controller needs no probe, because the reconnect
-/// loop either reaches it or is refused. For a broker, only its client port can show whether the
-/// process has exited.
-async fn look_for(network: Arc<Network>, lost: Greeting) {
-    let Some((host, port)) = lost.answers_at.filter(|_| !lost.votes) else {
+/// Probes a node after its connection was lost. A voter needs no probe, because the reconnect loop
+/// either reaches it or is refused. For a broker, only its client port can show whether the process
+/// has exited.
+async fn probe(network: Arc<Network>, lost: Greeting) {
+    let Some((host, port)) = lost.answers_at.filter(|_| !network.connects_to(lost.node)) else {
         return;
     };
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..PROBES_MAX {
         if network.is_connected(lost.node) {
             return;
         }
@@ -177,9 +219,13 @@ async fn look_for(network: Arc<Network>, lost: Greeting) {
     }
 }
 
-/// Runs a connection until it ends. For an outgoing connection, `place` is the index of the
-/// controller's address.
-async fn run_connection(network: &Arc<Network>, stream: Stream, place: Option<usize>) -> End {
+/// Runs a connection until it ends. For an outgoing connection, `place` is the controller's
+/// address.
+async fn run_connection(
+    network: &Arc<Network>,
+    stream: Stream,
+    place: Option<&ControllerAddress>,
+) -> End {
     let link = network.next_number();
     let (mut reader, writer) = tokio::io::split(stream);
     let (frames, queue) = mpsc::channel(FRAMES_MAX);
@@ -187,9 +233,8 @@ async fn run_connection(network: &Arc<Network>, stream: Stream, place: Option<us
     let mut input = BytesMut::new();
     let mut from = None;
     let end = loop {
-        match handle_frames(network, (link, place), &mut input, &mut from, &frames) {
-            Ok(()) => {}
-            Err(end) => break end,
+        if let Err(end) = handle_frames(network, link, place, &mut input, &mut from, &frames) {
+            break end;
         }
         match timeout(SILENCE_MAX, reader.read_buf(&mut input)).await {
             Ok(Ok(0)) => break io::Error::from(io::ErrorKind::UnexpectedEof).into(),
@@ -199,7 +244,7 @@ async fn run_connection(network: &Arc<Network>, stream: Stream, place: Option<us
         }
     };
     for lost in network.closed(link) {
-        tokio::spawn(look_for(Arc::clone(network), lost));
+        tokio::spawn(probe(Arc::clone(network), lost));
     }
     if let End::Unwanted(why) = &end {
         let _ = frames.try_send(PeerMessage::Refused { why: why.clone() }.frame());
@@ -214,7 +259,8 @@ async fn run_connection(network: &Arc<Network>, stream: Stream, place: Option<us
 /// Handles every complete frame in `input`.
 fn handle_frames(
     network: &Arc<Network>,
-    (link, place): (u64, Option<usize>),
+    link: u64,
+    place: Option<&ControllerAddress>,
     input: &mut BytesMut,
     from: &mut Option<BrokerId>,
     frames: &mpsc::Sender<Bytes>,
@@ -223,8 +269,8 @@ fn handle_frames(
         match (frame, *from) {
             (Frame::PeerMessage(PeerMessage::Greeting(greeting)), _) => {
                 *from = Some(greeting.node);
-                if let Some(place) = place {
-                    network.answers_at(place, &greeting);
+                if let Some(place) = place.filter(|_| greeting.votes) {
+                    place.node.get_or_init(|| greeting.node);
                 }
                 if greeting.incarnation == network.incarnation {
                     return Err(End::Itself);
@@ -242,7 +288,9 @@ fn handle_frames(
                     event_queue.notify(ControllerEvent::Raft { from, message });
                 }
             }
-            (Frame::PeerMessage(word), Some(from)) => network.heard(from, link, word, frames),
+            (Frame::PeerMessage(word), Some(from)) => {
+                network.handle_message(from, link, word, frames)
+            }
             (Frame::Unknown(unknown), Some(from)) => network.handle_unknown(from, &unknown, frames),
             (_, None) => return Err(FrameError::WrongProtocol.into()),
         }
@@ -259,13 +307,13 @@ async fn write(
     mut queue: mpsc::Receiver<Bytes>,
 ) -> io::Result<()> {
     let mut greet = interval(heartbeats::interval(network.session));
-    let mut hurry = network.hurry.subscribe();
+    let mut greet_now = network.greet_now.subscribe();
     greet.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
             _ = greet.tick() => send(&mut writer, &network.greeting(link, Instant::now())).await?,
-            _ = hurry.changed() => {
+            _ = greet_now.changed() => {
                 send(&mut writer, &network.greeting(link, Instant::now())).await?;
             }
             frame = queue.recv() => match frame {

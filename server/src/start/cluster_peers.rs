@@ -17,7 +17,7 @@ use rand::rngs::StdRng;
 use super::{StartError, Storage};
 use crate::executor::wait_until;
 use crate::net;
-use crate::peers::{Network, NetworkThread, PeerAuthenticator, Reminder};
+use crate::peers::{Network, NetworkThread, PeerAuthenticator};
 use ottla_broker::boot::{BootError, Joining, NodeDirectories, PeerWaiter};
 use ottla_broker::broker::Broker;
 use ottla_broker::controller_driver::{ClusterPeers, ControllerEvent, ControllerQueue};
@@ -27,7 +27,9 @@ use ottla_broker::peers::{Greeting, MembershipState};
 use ottla_replica::task::Notifier;
 
 /// The polling interval while startup is waiting for other nodes.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// How often a startup that is still waiting logs what it is waiting for.
+const REMIND_EVERY: Duration = Duration::from_secs(5);
 /// A rejection by a peer that lasts this long is treated as permanent.
 const REFUSED_MAX: Duration = Duration::from_secs(10);
 /// How long a controlled shutdown waits for other nodes to take over its leaderships.
@@ -42,8 +44,8 @@ pub(super) struct QuorumDiscovery {
     session: Duration,
     clock: Arc<dyn Clock>,
     network: Arc<Network>,
-    beginning: Option<Formation>,
-    reminder: Mutex<Reminder>,
+    formation: Option<Formation>,
+    remind_at: Mutex<Instant>,
     refused_since: Mutex<Option<Instant>>,
     _thread: NetworkThread,
 }
@@ -51,32 +53,33 @@ pub(super) struct QuorumDiscovery {
 impl QuorumDiscovery {
     /// Connects to the other nodes, if any are configured. A node without data also determines
     /// which cluster it belongs to.
-    pub(super) fn meet(
-        entry: &Arc<PeerAuthenticator>,
+    pub(super) fn connect(
+        authenticator: &Arc<PeerAuthenticator>,
         storage: Storage,
         rng: &mut StdRng,
         clock: &Arc<dyn Clock>,
     ) -> Result<Option<QuorumDiscovery>, StartError> {
-        let config = &entry.config;
+        let config = &authenticator.config;
         if !config.is_clustered() {
             return Ok(None);
         }
         let node = BrokerId(config.node_id);
         let incarnation = uuid::Builder::from_random_bytes(rng.random()).into_uuid();
-        let network = Network::new(entry, incarnation);
+        let network = Network::new(authenticator, incarnation);
         let listener = match config.controller_listeners.first() {
             Some(listener) => match net::bind(listener, config) {
                 Ok(bound) => Some(bound.socket),
                 // A node that is the only voter can run without the controller listener.
                 Err(error) if config.replication.is_open => {
-                    tracing::warn!(%error, "no other node can join this one");
+                    tracing::warn!(%error, "could not bind the controller listener, so no other \
+                         node can join this one");
                     None
                 }
                 Err(error) => return Err(error.into()),
             },
             None => None,
         };
-        let thread = network.start(listener).map_err(StartError::Threads)?;
+        let thread = network.start(listener)?;
         let mut discovery = QuorumDiscovery {
             node,
             voters: config.replication.bootstrap.is_empty().then(|| {
@@ -86,8 +89,8 @@ impl QuorumDiscovery {
             session: Duration::from_millis(config.replication.session_timeout_ms),
             clock: Arc::clone(clock),
             network,
-            beginning: None,
-            reminder: Mutex::new(Reminder::new(clock.now())),
+            formation: None,
+            remind_at: Mutex::new(clock.now() + REMIND_EVERY),
             refused_since: Mutex::default(),
             _thread: thread,
         };
@@ -100,7 +103,7 @@ impl QuorumDiscovery {
 
     /// Returns the cluster id with which to format a new directory.
     pub(super) fn cluster_id(&self) -> Option<String> {
-        match self.beginning.as_ref()? {
+        match self.formation.as_ref()? {
             Formation::Found(cluster_id) => cluster_id.clone(),
             Formation::Join(cluster_id) => Some(cluster_id.clone()),
         }
@@ -109,11 +112,11 @@ impl QuorumDiscovery {
     /// Announces this node's state once the directories are open. If the previous startup ended
     /// before writing metadata, first determines whether to form or join a cluster.
     pub(super) fn agree(&mut self, home: &NodeDirectories) -> Result<(), StartError> {
-        let has_begun = Controller::has_begun(&*home.metadata).map_err(BootError::from)?;
-        if !has_begun && self.beginning.is_none() {
+        let has_metadata = Controller::has_metadata(&*home.metadata).map_err(BootError::from)?;
+        if !has_metadata && self.formation.is_none() {
             self.begin(Some(home.cluster_id.clone()))?;
         }
-        let standing = match self.beginning {
+        let standing = match self.formation {
             Some(Formation::Found(_)) => MembershipState::Founded,
             Some(Formation::Join(_)) => MembershipState::Empty,
             None => MembershipState::Starting,
@@ -124,7 +127,7 @@ impl QuorumDiscovery {
     }
 
     pub(super) fn joining(&self) -> Joining<'_> {
-        let founders = matches!(self.beginning, Some(Formation::Found(_)));
+        let founders = matches!(self.formation, Some(Formation::Found(_)));
         let known = self.voters.clone();
         let found = || self.network.controllers().filter(|_| founders);
         Joining {
@@ -133,8 +136,8 @@ impl QuorumDiscovery {
                 voters: known.or_else(found).unwrap_or_default(),
                 session: self.session,
                 incarnation: self.network.incarnation,
+                joins: matches!(self.formation, Some(Formation::Join(_))),
             },
-            joins: matches!(self.beginning, Some(Formation::Join(_))),
             others: self,
         }
     }
@@ -148,13 +151,13 @@ impl QuorumDiscovery {
                 // No cluster is formed until the ids of all voters are known.
                 let voters = self.voters.clone().or_else(|| self.network.controllers());
                 let voters = voters.unwrap_or_default();
-                self.beginning = formation::begin(self.node, &voters, &greetings);
-                if self.beginning.is_some() {
+                self.formation = formation::begin(self.node, &voters, &greetings);
+                if self.formation.is_some() {
                     return Ok(());
                 }
             }
-            self.remind("the other voters, to begin a cluster with them");
-            self.network.wait(LOOK * 10);
+            self.remind("the other voters, to form a new cluster");
+            self.network.wait(POLL_INTERVAL * 10);
         }
     }
 
@@ -162,7 +165,8 @@ impl QuorumDiscovery {
     /// example when they have not yet noticed that this node's previous process exited. A lasting
     /// rejection is an error.
     fn greetings(&self) -> Result<Option<BTreeMap<BrokerId, Greeting>>, String> {
-        let (now, mut refused_since) = (self.clock.now(), self.refused_since.lock());
+        let now = self.clock.now();
+        let mut refused_since = self.refused_since.lock();
         match self.network.greetings() {
             Ok(greetings) => {
                 *refused_since = None;
@@ -177,22 +181,24 @@ impl QuorumDiscovery {
     }
 
     fn remind(&self, what: &str) {
-        if !self.reminder.lock().is_due(self.clock.now()) {
+        let now = self.clock.now();
+        if now < *self.remind_at.lock() {
             return;
         }
+        *self.remind_at.lock() = now + REMIND_EVERY;
         let missing = self.network.missing().join(", ");
-        tracing::warn!(missing, "the start waits for {what}");
+        tracing::warn!(missing, "startup is waiting for {what}");
     }
 }
 
 impl PeerWaiter for QuorumDiscovery {
     fn notify(&self, event_queue: &Arc<ControllerQueue>) {
-        self.network.serve(event_queue);
+        self.network.on_controller_started(event_queue);
     }
 
     fn wait(&self, what: &str) -> Result<(), String> {
         self.remind(what);
-        self.network.wait(LOOK);
+        self.network.wait(POLL_INTERVAL);
         self.greetings().map(drop)
     }
 }

@@ -68,7 +68,7 @@ impl Descriptors {
 
     /// Adjusts the open-file budget to the number of connections. Files are closed when connections
     /// need their descriptors, and may be reopened when there are fewer connections.
-    pub(super) fn give_way_to(&self, connections: u32) {
+    pub(super) fn adjust_for_connections(&self, connections: u32) {
         let Some(budget) = &self.budget else {
             return;
         };
@@ -129,7 +129,7 @@ mod tests {
         let budget = Budget::new(1, 1);
         let descriptors = Descriptors::new(20_000, 0, Some(&budget));
         let files_max = |connections| {
-            descriptors.give_way_to(connections);
+            descriptors.adjust_for_connections(connections);
             budget.open_files_max()
         };
         assert_eq!(files_max(0), 10_000);
@@ -143,7 +143,7 @@ mod tests {
     fn a_configured_number_of_files_is_kept_whatever_comes() {
         let budget = Budget::new(1, 1);
         let descriptors = Descriptors::new(20_000, 5_000, Some(&budget));
-        descriptors.give_way_to(19_000);
+        descriptors.adjust_for_connections(19_000);
         assert_eq!(budget.open_files_max(), 5_000);
         assert_eq!(descriptors.connections_max(), 20_000 - 512 - 5_000);
     }

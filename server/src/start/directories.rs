@@ -35,7 +35,8 @@ impl Directories {
         config: &Config,
         storage: Storage,
         images: Images,
-        (cluster_id, rng): (Option<String>, &mut StdRng),
+        cluster_id: Option<String>,
+        rng: &mut StdRng,
     ) -> Result<Directories, StartError> {
         let mut wanted = boot::wanted(config);
         wanted.cluster_id = cluster_id.or(wanted.cluster_id);
@@ -102,6 +103,12 @@ fn on_disk(
         }
     }
     opened.remember(&metadata)?;
+    if opened.log_dirs.len() > 1 {
+        for dir in &opened.log_dirs {
+            dir.hang
+                .bound(super::network_threads(config), super::STALL_TIMEOUT);
+        }
+    }
     let is_dropped = |known: &KnownDirectory| opened.log_dirs.iter().all(|dir| dir.id != known.id);
     let home = NodeDirectories {
         has_dropped_dir: opened.known.iter().any(is_dropped),
@@ -164,16 +171,16 @@ impl Opening {
     fn add_broken(&mut self, path: &Path, id: Option<DirectoryId>, error: &OpenError) {
         let why = match (&error.source, id) {
             (LayoutError::Empty, Some(id)) => format!(
-                "it is empty, and at the last start log directory {id} was there: is its file \
-                 system mounted? To begin with an empty one, start once without it: its \
-                 partitions are then copied from their other replicas, and those without any begin \
-                 empty"
+                "the directory is empty, but contained log directory {id} at the last startup: is \
+                 its file system mounted? To replace it with an empty one, start once \
+                 without it: its partitions are then copied from their other replicas, and \
+                 those without other replicas start empty"
             ),
             (other, _) => other.to_string(),
         };
         tracing::error!(
             log_dir = %path.display(), error = why,
-            "a log directory cannot be used: its partitions are offline, the others are served"
+            "a log directory cannot be used: its partitions are offline, and all others are served"
         );
         let id = id.unwrap_or(DirectoryId(Uuid::nil()));
         let dir = LogDir::absent(shown(path), id, why);

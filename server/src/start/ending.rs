@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use ottla_replica::manager::ReplicaManager;
 
-use super::{ALONE_MAX, in_parallel};
+use super::{SEQUENTIAL_LOGS_MAX, in_parallel};
 use crate::executor::within;
 
 /// Closes the state stores and the logs, waiting at most `limit` for each phase. Tries all
@@ -59,12 +59,14 @@ fn close_dir_until(
     dir: &Arc<LogDir>,
     until: Instant,
 ) -> Result<usize, StopError> {
-    let (owned, place) = (Arc::clone(replicas), Arc::clone(dir));
+    let owned = Arc::clone(replicas);
+    let place = Arc::clone(dir);
     let work = move || close_dir(&owned, line, &place);
     within(until, "end-logs", work).unwrap_or_else(|| {
         tracing::error!(
             log_dir = %dir.path,
-            "a log directory was left behind because its disk hangs: the next start checks its logs"
+            "timed out closing a log directory because its disk is stalled; the next startup \
+             recovers its logs"
         );
         Err(StopError::Hung {
             path: Arc::clone(&dir.path),
@@ -93,7 +95,8 @@ fn close_dir(
 fn close_logs(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> usize {
     let mut partitions = replicas.partitions.all();
     partitions.retain(|partition| partition.is_in(dir));
-    let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let next = AtomicUsize::new(0);
+    let failed = AtomicUsize::new(0);
     let closed = |partition: &Arc<Partition>, closed: Result<(), LogError>| {
         if let Err(error) = closed {
             failed.fetch_add(1, Ordering::Relaxed);
@@ -110,7 +113,10 @@ fn close_logs(replicas: &ReplicaManager, dir: &Arc<LogDir>) -> usize {
         }
     };
     in_parallel(
-        replicas.config.io_threads.min(partitions.len() / ALONE_MAX),
+        replicas
+            .config
+            .io_threads
+            .min(partitions.len() / SEQUENTIAL_LOGS_MAX),
         close,
     );
     for partition in late.into_inner() {

@@ -1,5 +1,5 @@
-//! The threads that write [`ottla_broker::audit`]: one to the file and one to the topic, so that a
-//! partition without a leader does not hold up the file.
+//! The tasks that write the audit log ([`ottla_broker::audit`]): one to the file and one to the
+//! topic, so that a partition without a leader does not delay the file.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -37,10 +37,11 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 const STOP_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of lines queued for the topic.
 const BACKLOG_MAX: usize = 50_000;
-/// Chosen so that a batch of the longest lines still fits in 1 MiB.
+/// The maximum number of lines in one batch, chosen so that a batch of the longest lines fits in 1
+/// MiB.
 const BATCH_LINES_MAX: usize = 150;
 
-/// The state that both tasks share.
+/// The state that the file task and the topic task share.
 pub(crate) struct AuditWriter {
     config: Arc<Config>,
     audit: Arc<Audit>,
@@ -87,8 +88,9 @@ impl Task for TopicTask {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         let pause = self.send(executor).unwrap_or_else(|error| {
             let topic = &self.topic;
-            self.writer
-                .warn(format_args!("audit lines wait for topic {topic}: {error}"));
+            self.writer.warn(format_args!(
+                "could not write audit lines to topic {topic}; retrying: {error}"
+            ));
             INTERVAL * 4
         });
         Some(executor.now() + pause)
@@ -103,7 +105,9 @@ impl AuditWriter {
             append(path, "").map_err(|error| (path.clone(), error))?;
         }
         if broker.audit.is_on() && !rights.has_authorizer {
-            tracing::warn!("the audit log has only logins until authorizer.class.name is set");
+            tracing::warn!(
+                "the audit log records only logins, because authorizer.class.name is not set"
+            );
         }
         Ok(Arc::new(AuditWriter {
             config: Arc::clone(&broker.config),
@@ -160,7 +164,7 @@ impl AuditWriter {
         {
             lost += lines.len();
             self.warn(format_args!(
-                "audit lines are lost: {}: {error}",
+                "audit lines are lost: could not write to {}: {error}",
                 path.display()
             ));
         }
@@ -204,9 +208,10 @@ impl TopicTask {
             let command = creation(&topics, vec![name.into()]);
             self.controller.submit(command, Box::new(drop));
             let exists = || self.metadata.image().topics.by_name(name).is_some();
-            return match wait_until(RealClock.now() + ANSWER_MAX, exists) {
-                true => Ok(Duration::ZERO),
-                false => Err("it cannot be created; `ottla topic create` says why".into()),
+            return if wait_until(RealClock.now() + ANSWER_MAX, exists) {
+                Ok(Duration::ZERO)
+            } else {
+                Err("the topic could not be created; run `ottla topic create` to see why".into())
             };
         };
         let index = node_id.0 as usize % topic.partitions.len();
@@ -228,7 +233,12 @@ impl TopicTask {
             .responses
             .iter()
             .flat_map(|one| &one.partition_responses);
-        let error = ErrorCode(partitions.next().ok_or("an empty answer")?.error_code);
+        let error = ErrorCode(
+            partitions
+                .next()
+                .ok_or("the Produce response is empty")?
+                .error_code,
+        );
         if !error.is_ok() {
             return Err(error.to_string().into());
         }

@@ -15,13 +15,12 @@ use std::time::{Duration, Instant};
 use ottla_client::blocking::{CallError, Client, ShutdownHandle};
 use ottla_protocol::messages::FetchRequest;
 use ottla_protocol::types::BrokerId;
-use ottla_replica::fetcher::{FETCH_VERSION, Fetcher, LIST_OFFSETS_VERSION};
+use ottla_replica::fetcher::{FETCH_VERSION, Fetcher, FetcherParts, LIST_OFFSETS_VERSION};
 use ottla_replica::following::Key;
 use ottla_replica::purgatory::{ConnectionSignal, LazyWait};
 use parking_lot::Mutex;
 
 use ottla_broker::tasks::{Kind, one};
-use ottla_replica::manager::ReplicaManager;
 use ottla_replica::task::{Executor, Notifier, Task};
 
 use crate::executor::TaskGroup;
@@ -60,18 +59,17 @@ impl Connection {
     }
 }
 
-/// Starts and interrupts the fetcher threads, as Kafka's `ReplicaFetcherManager` does. A fetcher
-/// appends to, truncates and resets any replica, so it needs the whole replica manager.
+/// Starts and interrupts the fetcher threads, as Kafka's `ReplicaFetcherManager` does.
 pub(super) struct FetcherManager {
-    replicas: Arc<ReplicaManager>,
+    parts: FetcherParts,
     connector: Connector,
     threads: BTreeMap<BrokerId, FetcherThread>,
 }
 
 impl FetcherManager {
-    pub(super) fn new(replicas: Arc<ReplicaManager>, connector: Connector) -> FetcherManager {
+    pub(super) fn new(parts: FetcherParts, connector: Connector) -> FetcherManager {
         FetcherManager {
-            replicas,
+            parts,
             connector,
             threads: BTreeMap::new(),
         }
@@ -82,7 +80,7 @@ impl FetcherManager {
         let connection = Arc::<Connection>::default();
         let on_flush = Arc::clone(&notifier);
         let follower = Follower {
-            replicas: Arc::clone(&self.replicas),
+            parts: self.parts.clone(),
             connector: self.connector.clone(),
             notifier: Arc::clone(&notifier),
             leader,
@@ -103,7 +101,7 @@ impl FetcherManager {
 impl Task for FetcherManager {
     fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
         let mut retry_at = None;
-        for leader in self.replicas.following.take_changed() {
+        for leader in self.parts.following.take_changed() {
             if let Some(thread) = self.threads.get(&leader) {
                 thread.connection.hang_up();
                 thread.notifier.notify();
@@ -113,7 +111,7 @@ impl Task for FetcherManager {
                 Ok(thread) => drop(self.threads.insert(leader, thread)),
                 Err(error) => {
                     tracing::error!(%leader, %error, "could not start a replica fetcher thread");
-                    self.replicas.following.changed_again(leader);
+                    self.parts.following.changed_again(leader);
                     retry_at = Some(executor.now() + RETRY_BACKOFF);
                 }
             }
@@ -122,7 +120,7 @@ impl Task for FetcherManager {
     }
 
     fn notifier(&self) -> Option<Arc<Notifier>> {
-        Some(self.replicas.following.notifier())
+        Some(self.parts.following.notifier())
     }
 }
 
@@ -132,7 +130,7 @@ impl Drop for FetcherManager {
             thread.group.signal_stop();
             thread.connection.hang_up();
         }
-        let deadline = self.replicas.clock.now() + STOP_TIMEOUT;
+        let deadline = self.parts.clock.now() + STOP_TIMEOUT;
         for thread in std::mem::take(&mut self.threads).into_values() {
             thread.group.stop(deadline);
         }
@@ -150,7 +148,7 @@ impl Task for Follower {
 }
 
 struct Follower {
-    replicas: Arc<ReplicaManager>,
+    parts: FetcherParts,
     connector: Connector,
     notifier: Arc<Notifier>,
     leader: BrokerId,
@@ -164,12 +162,12 @@ struct Follower {
 impl Follower {
     /// Performs one fetch and returns the time at which to run again.
     fn turn(&mut self) -> Option<Instant> {
-        let now = self.replicas.clock.now();
+        let now = self.parts.clock.now();
         if self.waits_for_disk() {
             return Some(now + FLUSH_LOOK);
         }
-        let Some(request) = self.fetcher.request(&self.replicas, now) else {
-            let follows = !self.replicas.following.of(self.leader).is_empty();
+        let Some(request) = self.fetcher.request(&self.parts, now) else {
+            let follows = !self.parts.following.of(self.leader).is_empty();
             return follows.then(|| now + PAUSE);
         };
         match self.ask(&request) {
@@ -180,10 +178,10 @@ impl Follower {
                 self.client = None;
                 self.fetcher.reconnected();
                 if self.note_refusal(error) {
-                    return Some(self.replicas.clock.now() + REFUSED_PAUSE);
+                    return Some(self.parts.clock.now() + REFUSED_PAUSE);
                 }
                 // Retry soon: if the connection was closed on purpose, there is new work.
-                Some(self.replicas.clock.now() + PAUSE / 10)
+                Some(self.parts.clock.now() + PAUSE / 10)
             }
         }
     }
@@ -195,14 +193,15 @@ impl Follower {
             CallError::Login(error) => io::Error::new(io::ErrorKind::PermissionDenied, error),
             _ => return false,
         };
-        let (peer, now) = (format!("broker {}", self.leader), self.replicas.clock.now());
+        let peer = format!("broker {}", self.leader);
+        let now = self.parts.clock.now();
         self.connector.certificates.note_refusal(&peer, &error, now)
     }
 
     fn waits_for_disk(&mut self) -> bool {
         self.flushed.take();
         let mut wait = LazyWait::new(&self.flushed);
-        for (partition, end) in self.fetcher.unkept() {
+        for (partition, end) in self.fetcher.unflushed() {
             let counted = wait.add_one();
             if !partition.watch_flush(*end, &counted) {
                 counted.complete_one();
@@ -214,8 +213,8 @@ impl Follower {
     fn ask(&mut self, request: &FetchRequest) -> Result<(), CallError> {
         let client = self.client()?;
         let response = client.call(FETCH_VERSION, request)?;
-        let times = (self.replicas.clock.now(), self.replicas.clock.wall_ms());
-        let lost = self.fetcher.received(&self.replicas, response, times);
+        let times = (self.parts.clock.now(), self.parts.clock.wall_ms());
+        let lost = self.fetcher.received(&self.parts, response, times);
         lost.into_iter()
             .try_for_each(|key| self.restart_at_leader_start(key))
     }
@@ -223,7 +222,7 @@ impl Follower {
     /// Restarts a replica at the leader's log start offset, because the leader has none of the
     /// replica's records any more.
     fn restart_at_leader_start(&mut self, key: Key) -> Result<(), CallError> {
-        let me = self.replicas.node_id;
+        let me = self.parts.node_id;
         let Some(request) = self.fetcher.log_start_request(&key, me) else {
             return Ok(());
         };
@@ -241,9 +240,9 @@ impl Follower {
     }
 
     fn connect(&self) -> Result<Client, CallError> {
-        let wait_max = self.replicas.live_config().replication.fetch_wait_max_ms;
+        let wait_max = self.parts.live_config.get().replication.fetch_wait_max_ms;
         let timeout = Duration::from_millis(wait_max) + ANSWER_MAX;
-        let client_id = format!("broker-{}-follower", self.replicas.node_id);
+        let client_id = format!("broker-{}-follower", self.parts.node_id);
         let client = self.connector.connect(self.leader, &client_id)?;
         client.set_response_timeout(timeout)?;
         *self.connection.0.lock() = Some(client.hang_up()?);

@@ -82,9 +82,10 @@ impl JwksRefresher {
             .filter(is_new)
         {
             let line = format!("{KEY}: in {place}, {key}; tokens signed with it are refused");
-            match key.is_ordinary() {
-                true => tracing::info!("{line}"),
-                false => tracing::warn!("{line}"),
+            if key.is_ordinary() {
+                tracing::info!("{line}")
+            } else {
+                tracing::warn!("{line}")
             }
         }
         if keys.is_empty() && before.is_none_or(|set| !set.is_empty()) {
@@ -95,8 +96,8 @@ impl JwksRefresher {
     fn note(&mut self, fetched: &io::Result<()>) {
         if let (Err(error), false) = (fetched, self.is_failing) {
             tracing::warn!(
-                "{KEY}: no keys from {}: {error}; until it has some, only tokens signed with keys \
-                 read before are accepted",
+                "{KEY}: could not read signing keys from {}: {error}; until that succeeds, only \
+                 tokens signed with previously read keys are accepted",
                 self.keys.rules.keys
             );
         }

@@ -67,7 +67,7 @@ impl Task for TraceExporter {
             }
             if let (Err(error), false) = (&posted, self.is_failing) {
                 tracing::warn!(
-                    "spans are dropped until {url} takes them ({error}); \
+                    "could not send spans to {url}, so they are dropped ({error}); \
                      ottla.traces.endpoint must name a collector's port for OTLP over HTTP, \
                      usually 4318"
                 );

@@ -1,5 +1,5 @@
-//! Starts a thread for each piece of work of the views, so that a broker without readers of views
-//! has no such thread.
+//! Starts a thread for each blocking operation on views, so that a broker whose clients read no
+//! views has no such threads.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,7 +35,10 @@ impl Task for ViewTask {
                 .name("view".to_owned())
                 .spawn(run)
             {
-                tracing::warn!(%error, "a view has to wait: no thread can be started for it");
+                tracing::warn!(
+                    %error,
+                    "could not start a thread for a view; its readers have to wait"
+                );
             }
         }
         None

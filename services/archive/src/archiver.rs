@@ -126,12 +126,12 @@ impl Archiver {
             store,
             stopping: AtomicBool::new(false),
         }));
-        let (orders, taken) = mpsc::sync_channel(0);
+        let (requests, taken) = mpsc::sync_channel(0);
         let named = |name: &str| thread::Builder::new().name(name.to_owned());
         let shared = Arc::clone(&archiver.0);
         named("archive-copy").spawn(move || Share::run(&shared, &taken))?;
         let shared = Arc::clone(&archiver.0);
-        named("archive").spawn(move || watch(&shared, &orders))?;
+        named("archive").spawn(move || watch(&shared, &requests))?;
         let shared = Arc::clone(&archiver.0);
         named("archive-prune").spawn(move || pruner::run(&shared))?;
         Ok(archiver)
@@ -145,8 +145,9 @@ impl Drop for Archiver {
     }
 }
 
-fn watch(shared: &Shared, orders: &mpsc::SyncSender<CopyRequest>) {
-    let (mut known, mut manifest_writer) = (ArchiveState::default(), None);
+fn watch(shared: &Shared, requests: &mpsc::SyncSender<CopyRequest>) {
+    let mut known = ArchiveState::default();
+    let mut manifest_writer = None;
     let mut reaching = FailureLog::new("reaching the archive");
     let mut writing = FailureLog::new("writing backups");
     while shared.is_running() {
@@ -162,11 +163,11 @@ fn watch(shared: &Shared, orders: &mpsc::SyncSender<CopyRequest>) {
         if view.manifest_writer != view.node_id {
             manifest_writer = None;
         }
-        if let Some(order) = reaching.note(shared, known.poll(shared, &view)) {
-            let location = Arc::clone(&order.location);
-            // If the copier is still busy, drop the request: the copier gets a newer one when it is
-            // done.
-            let _ = orders.try_send(order);
+        if let Some(request) = reaching.note(shared, known.poll(shared, &view)) {
+            let location = Arc::clone(&request.location);
+            // If the copy thread is still busy, drop the request. It gets a newer one after a later
+            // poll.
+            let _ = requests.try_send(request);
             if view.manifest_writer == view.node_id {
                 let manifest_writer: &mut ManifestWriter = manifest_writer.get_or_insert_default();
                 let step = manifest_writer.step(&*shared.host, &view, &location, &known.backup);
@@ -177,7 +178,7 @@ fn watch(shared: &Shared, orders: &mpsc::SyncSender<CopyRequest>) {
     }
 }
 
-/// This broker's knowledge of one archive.
+/// What this broker has read from the archive that the cluster metadata names.
 #[derive(Default)]
 struct ArchiveState {
     archive_id: Option<String>,

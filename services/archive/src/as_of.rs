@@ -19,9 +19,10 @@ mod times;
 mod window;
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::values::epoch_ms;
 use ottla_protocol::types::TopicId;
 use ottla_state::query::Basis;
 use ottla_state::topic::{ResolvedCut, Window};
@@ -44,7 +45,8 @@ pub struct Archived {
     pruned: Pruned,
 }
 
-/// The cut of a topic at a given time, whether or not the archive has all of its records.
+/// The cut of a topic (an end offset for each partition) at a given time, whether or not the
+/// archive has all records below it.
 #[derive(Clone, Debug)]
 pub struct TopicCut {
     /// The topic as recorded by the first backup that covers the time. The cut lies within that
@@ -79,7 +81,7 @@ impl Archived {
     /// Returns the last topic of that name that had been created by `time_ms`.
     pub fn topic_at(&self, name: &str, time_ms: i64) -> Option<&Topic> {
         let mut all = self.topics.iter();
-        all.rfind(|topic| topic.name == name && created_ms(topic) <= time_ms)
+        all.rfind(|topic| topic.name == name && topic.created_ms() <= time_ms)
     }
 
     /// Resolves a cut. `latest` means the topic's last backup, and an age is measured on this
@@ -90,7 +92,8 @@ impl Archived {
         Ok(ResolvedCut::archived(reading::layout(topic), cut))
     }
 
-    /// Returns the oldest and the newest exact cut of the most recent topic of that name.
+    /// Returns the earliest and the latest point (cut) at which the archive can rebuild the topic's
+    /// state with no records missing. If several topics had this name, it uses the newest.
     pub fn window(&self, name: &str) -> Result<Window, StateError> {
         let topic = self
             .named(name, &At::Latest)
@@ -98,11 +101,11 @@ impl Archived {
         let finder = CutFinder::new(self, topic, &|_| true);
         finder
             .window()?
-            .ok_or_else(|| finder.refuse("every backup lacks records".to_owned()))
+            .ok_or_else(|| finder.refuse("every backup of the topic is missing records".to_owned()))
     }
 
-    /// Finds a cut even if it has flaws. Fails only if the time is pruned or outside the topic's
-    /// lifetime in the archive.
+    /// Finds the cut at `time_ms`, even if the archive lacks some of its records. Fails only if the
+    /// time is pruned or outside the topic's lifetime in the archive.
     pub fn cut(&self, topic_id: TopicId, time_ms: i64) -> Result<TopicCut, StateError> {
         let topic = self.topics.iter().find(|topic| topic.id == topic_id);
         let topic = topic.ok_or_else(|| self.no_topic(&topic_id.0.to_string()))?;
@@ -148,24 +151,14 @@ impl Archived {
     }
 }
 
-fn created_ms(topic: &Topic) -> i64 {
-    // The controller's clock may have been ahead of the clock that timed the backup.
-    topic.id.created_ms().unwrap_or(0).min(topic.since_ms)
-}
-
 fn time_of(at: &At) -> Option<i64> {
     match at {
         At::Time(time_ms) => Some(*time_ms),
-        At::Age(age_ms) => {
-            let now = SystemTime::now()
-                .duration_since(UNIX_EPOCH)
-                .unwrap_or_default();
-            Some((now.as_millis() as i64).saturating_sub(*age_ms))
-        }
+        At::Age(age_ms) => Some(epoch_ms(SystemTime::now()).saturating_sub(*age_ms)),
         At::Latest | At::Offsets(_) => None,
     }
 }
 
-fn failed(fault: Error) -> StateError {
-    StateError::Client(Box::new(fault))
+fn failed(error: Error) -> StateError {
+    StateError::Client(Box::new(error))
 }

@@ -55,7 +55,7 @@ pub struct Copied {
     pub objects: u64,
     /// Offset ranges that had to be copied but were no longer in the log.
     pub holes: Vec<Hole>,
-    pub fault: Option<Error>,
+    pub error: Option<Error>,
     /// States before this time are inexact, because compaction had removed records that they need.
     exact_from_ms: Option<i64>,
     generation: u32,
@@ -83,14 +83,15 @@ pub struct Created {
     pub objects: u64,
     /// The holes, keyed by topic, partition and first offset.
     pub holes: BTreeMap<(String, i32, i64), Hole>,
-    pub faults: Vec<Error>,
+    pub errors: Vec<Error>,
 }
 
 /// Creates one complete backup. With `whole`, the backup includes the cluster-wide settings.
 pub fn create(
     cluster: &mut Cluster,
     catalog: &Catalog,
-    (wanted, whole): (&dyn Fn(&str) -> bool, bool),
+    wanted: &dyn Fn(&str) -> bool,
+    whole: bool,
     rate_bytes_per_s: Option<u64>,
     watcher: &mut dyn FnMut(&Progress) -> bool,
 ) -> Outcome<Created> {
@@ -98,8 +99,9 @@ pub fn create(
     let mut created = Created::default();
     for _ in 0..PASSES_MAX {
         let mut goal = Goal::now(cluster, wanted, whole)?;
-        let (tasks, mut is_overtaken) = (goal.tasks.clone(), false);
-        let marks = BTreeMap::from_iter(goal.manifest.marks());
+        let tasks = goal.tasks.clone();
+        let mut is_overtaken = false;
+        let marks = goal.manifest.partition_offsets();
         for (task, copied) in tasks.iter().zip(copier.copy(cluster, &tasks, watcher)?) {
             created.size_bytes += copied.size_bytes;
             created.objects += copied.objects;
@@ -113,17 +115,20 @@ pub fn create(
                     hole,
                 );
             }
-            if let Some(fault) = copied.fault {
-                goal.fail(task.topic_id, fault);
+            if let Some(error) = copied.error {
+                goal.fail(task.topic_id, error);
             } else if lacks_records {
                 is_overtaken = true;
                 goal.fail(task.topic_id, overtaken(task));
             } else if copied.exact_from_ms > Some(goal.manifest.time_ms) {
                 is_overtaken = true;
-                let fault = unfinished(task, "compaction keeps overtaking the copy");
+                let error = unfinished(
+                    task,
+                    "compaction repeatedly removed records before they were copied",
+                );
                 goal.fail(
                     task.topic_id,
-                    fault.hint("give the topic an ottla.state.window.ms"),
+                    error.hint("set ottla.state.window.ms on the topic"),
                 );
             } else if copied.generation > 0 || copied.end > task.end {
                 // The previous backup does not show how far the partition is stored if a new
@@ -141,7 +146,7 @@ pub fn create(
                 ),
             );
         }
-        (created.manifest, created.faults) = (goal.manifest, goal.faults);
+        (created.manifest, created.errors) = (goal.manifest, goal.errors);
         if !is_overtaken {
             break;
         }
@@ -152,33 +157,40 @@ pub fn create(
 fn publish(catalog: &Catalog, created: Created) -> Outcome<Created> {
     if !created.manifest.topics.is_empty() {
         catalog.publish(created.manifest.clone())?;
-    } else if created.faults.is_empty() {
+    } else if created.errors.is_empty() {
         return Err(Error::new(
             Reason::NothingToBackUp,
             ErrorKind::NotFound,
             "there is no topic to back up",
         )
-        .why("the cluster has none, or this user may not see any"));
+        .why("the cluster has no topics, or this user is not authorized to describe any"));
     }
     Ok(created)
 }
 
 fn unfinished(task: &Task, why: &str) -> Error {
     let what = format!("{}-{} was not copied", task.topic, task.partition);
-    Error::new(Reason::BackupIncomplete, ErrorKind::Other, what).why(why)
+    incomplete(what).why(why)
+}
+
+fn incomplete(what: impl Into<String>) -> Error {
+    Error::new(Reason::BackupIncomplete, ErrorKind::Other, what)
 }
 
 fn overtaken(task: &Task) -> Error {
-    unfinished(task, "its records were deleted before they were copied")
-        .hint("raise --rate or the topic's retention, or let the brokers archive continuously")
+    unfinished(
+        task,
+        "the partition's records were deleted before they were copied",
+    )
+    .hint("raise --rate or the topic's retention, or let the brokers archive continuously")
 }
 
 fn diverged(task: &Task, why: &str) -> Error {
     let what = format!(
-        "{}-{} is not the log that was archived",
+        "{}-{} has diverged from the log that was archived",
         task.topic, task.partition
     );
     Error::new(Reason::LogTruncatedBelowArchive, ErrorKind::Conflict, what).why(format!(
-        "{why}: it was truncated, as happens after an unclean leader election or a lost disk"
+        "{why}: the log was truncated, as happens after an unclean leader election or a lost disk"
     ))
 }

@@ -26,6 +26,19 @@ pub struct Catalog {
     cluster_id: Arc<str>,
 }
 
+/// Returns `None` if the result failed because the file that was read is damaged or missing.
+pub(crate) fn unless_damaged<T>(read: Outcome<T>) -> Outcome<Option<T>> {
+    match read {
+        Err(error) if error.reason == Reason::ArchiveDamaged => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+fn damaged(path: &str, flaw: &str) -> Error {
+    let what = format!("{path} {flaw}");
+    Error::new(Reason::ArchiveDamaged, ErrorKind::Corrupt, what)
+}
+
 impl Catalog {
     /// Opens an existing archive without writing to it.
     pub fn open(store: Store) -> Outcome<Catalog> {
@@ -43,7 +56,7 @@ impl Catalog {
         };
         let Some(bytes) = store.get(IDENTITY, 1 << 16)? else {
             return Err(match other {
-                Some(name) => foreign(format!("it holds {name:?} and no {IDENTITY}")),
+                Some(name) => foreign(format!("the location contains {name:?}, but no {IDENTITY}")),
                 None => Error::new(
                     Reason::NoArchive,
                     ErrorKind::NotFound,
@@ -59,7 +72,7 @@ impl Catalog {
                 format!("{url} was written by a newer version of Ottla"),
             )
             .why(format!(
-                "it has format {format}; this version reads formats up to {VERSION}"
+                "the archive has format {format}; this version reads formats up to {VERSION}"
             ))),
             (Some(1..), Some(id)) => Ok(Catalog {
                 store,
@@ -75,7 +88,7 @@ impl Catalog {
     /// Opens the archive for writing. An empty location is initialized as this cluster's archive.
     pub fn open_for(store: Store, cluster_id: &str) -> Outcome<Catalog> {
         let catalog = match Catalog::open(store.clone()) {
-            Err(fault) if fault.reason == Reason::NoArchive => {
+            Err(error) if error.reason == Reason::NoArchive => {
                 let identity = json!({"format": VERSION, "cluster_id": cluster_id});
                 store.prepare()?;
                 store.put(IDENTITY, vec![format!("{identity}\n").into()])?;
@@ -95,7 +108,7 @@ impl Catalog {
         }
         let what = format!("{} is the archive of another cluster", self.url());
         let why = format!(
-            "it belongs to {:?}, and this is {cluster_id:?}",
+            "the archive belongs to cluster {:?}, and this cluster is {cluster_id:?}",
             self.cluster_id
         );
         Err(Error::new(Reason::ForeignArchive, ErrorKind::Conflict, what).why(why))
@@ -126,12 +139,6 @@ impl Catalog {
         let decoded = bytes
             .as_ref()
             .map_or_else(|| Err("is missing".to_owned()), decode);
-        decoded.map_err(|flaw| {
-            Error::new(
-                Reason::ArchiveDamaged,
-                ErrorKind::Corrupt,
-                format!("{path} {flaw}"),
-            )
-        })
+        decoded.map_err(|flaw| damaged(path, &flaw))
     }
 }

@@ -1,7 +1,8 @@
 //! The names and bytes of an archive, without I/O: `docs/internals/formats.md`.
 //!
-//! What is read may be anything. It is checked, takes memory in proportion to its length, and no
-//! text in it becomes part of a path. Errors say what is wrong, to follow the name of the object.
+//! Data that is read is untrusted. It is validated, takes memory in proportion to its length, and
+//! no string in it becomes part of a path. Each error is a sentence fragment that the caller
+//! appends to the object's name.
 
 mod manifest;
 mod name;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use ottla_client::error::{Outcome, Reason};
+use ottla_client::error::Outcome;
 use ottla_protocol::types::TopicId;
 
 use crate::catalog::{Catalog, Pruned, folder};
@@ -47,7 +47,7 @@ pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> 
         return Ok(Report::default());
     }
     let (pruned, earlier) = choose(catalog, &oldest)?;
-    let needs = Vec::from_iter(needs(catalog, (&before, &pruned), &oldest, &earlier)?);
+    let needs = Vec::from_iter(needs(catalog, &before, &pruned, &oldest, &earlier)?);
     if !dry_run && pruned != before {
         catalog.put_pruned(&pruned)?;
     }
@@ -73,19 +73,25 @@ pub fn prune(catalog: &Catalog, from_ms: i64, dry_run: bool) -> Outcome<Report> 
 fn choose(catalog: &Catalog, oldest: &Manifest) -> Outcome<(Pruned, Vec<Manifest>)> {
     let mut whole = None;
     for time_ms in catalog.times(0..=oldest.time_ms)?.rev().take(BACKUPS_MAX) {
-        whole = if_intact(catalog, time_ms?)?.filter(|one| one.settings.is_whole);
+        whole = catalog
+            .intact_manifest(time_ms?)?
+            .filter(|one| one.settings.is_whole);
         if whole.is_some() {
             break;
         }
     }
-    let is_gone = |topic: &Topic| whole.as_ref().is_some_and(|whole| shows_gone(whole, topic));
+    let is_gone = |topic: &Topic| {
+        whole
+            .as_ref()
+            .is_some_and(|whole| shows_deleted(whole, topic))
+    };
     let lasts = oldest.topics.iter().filter(|topic| !is_gone(topic));
     let mut except_ms = BTreeSet::from_iter(lasts.map(|topic| topic.until_ms));
     except_ms.extend(whole.map(|whole| whole.time_ms));
     except_ms.remove(&oldest.time_ms);
     let mut earlier = Vec::new();
     for time_ms in &except_ms {
-        earlier.extend(if_intact(catalog, *time_ms)?);
+        earlier.extend(catalog.intact_manifest(*time_ms)?);
     }
     let pruned = Pruned {
         before_ms: oldest.time_ms,
@@ -94,7 +100,7 @@ fn choose(catalog: &Catalog, oldest: &Manifest) -> Outcome<(Pruned, Vec<Manifest
     Ok((pruned, earlier))
 }
 
-fn shows_gone(whole: &Manifest, topic: &Topic) -> bool {
+fn shows_deleted(whole: &Manifest, topic: &Topic) -> bool {
     let is_left_out = |lack: &String| lack.split(' ').next() == Some(&topic.name);
     // A backup made by a user with limited permissions may not have seen the topic.
     let may_be_hidden = |lack: &String| Settings::is_lack_of_cluster(lack);
@@ -103,32 +109,26 @@ fn shows_gone(whole: &Manifest, topic: &Topic) -> bool {
         && !whole.settings.lacks.iter().any(may_be_hidden)
 }
 
-fn if_intact(catalog: &Catalog, time_ms: i64) -> Outcome<Option<Manifest>> {
-    match catalog.manifest(time_ms) {
-        Err(fault) if fault.reason == Reason::ArchiveDamaged => Ok(None),
-        read => read.map(Some),
-    }
-}
-
 fn needs(
     catalog: &Catalog,
-    (before, pruned): (&Pruned, &Pruned),
+    before: &Pruned,
+    pruned: &Pruned,
     oldest: &Manifest,
     earlier: &[Manifest],
 ) -> Outcome<BTreeMap<(TopicId, i32), Needs>> {
     // This manifest lists the topics that the previous prune dropped, and may not have finished
     // deleting.
-    let mut known = if_intact(catalog, before.before_ms)?.unwrap_or_default();
+    let mut known = catalog
+        .intact_manifest(before.before_ms)?
+        .unwrap_or_default();
     known.carry(oldest);
     let newest = catalog.newest()?;
     let later = newest
         .topics
         .iter()
         .filter(|topic| topic.until_ms > oldest.time_ms);
-    let (later, mut all) = (
-        BTreeSet::from_iter(later.map(|topic| topic.id)),
-        BTreeMap::new(),
-    );
+    let later = BTreeSet::from_iter(later.map(|topic| topic.id));
+    let mut all = BTreeMap::new();
     for topic in &known.topics {
         // The topic was excluded for a while and pruned, and is being archived again.
         if later.contains(&topic.id) && !before.keeps(topic.until_ms) {
@@ -209,9 +209,5 @@ fn prune_partition(
             catalog.store.delete(&path(name))?;
         }
     }
-    let size = |name: Name| match name.kind {
-        Kind::Records(seal) => Some(seal.size_bytes),
-        _ => None,
-    };
-    Ok(names.into_iter().filter_map(size).collect())
+    Ok(names.iter().filter_map(Name::size_bytes).collect())
 }

@@ -76,14 +76,15 @@ impl Settings {
     /// Reads the settings of these topics and the offsets of their groups. With `whole`, also reads
     /// the cluster-wide settings.
     pub fn of(cluster: &mut Cluster, topics: &[String], whole: bool) -> Outcome<Settings> {
-        let mut settings = match whole {
-            true => Settings::of_cluster(cluster)?,
-            false => Settings::default(),
+        let mut settings = if whole {
+            Settings::of_cluster(cluster)?
+        } else {
+            Settings::default()
         };
         settings.read_topics(cluster, topics)?;
         // An unavailable group coordinator must not prevent the backup of the records.
-        if let Err(fault) = settings.read_groups(cluster) {
-            settings.lack("positions of some groups", &fault.what);
+        if let Err(error) = settings.read_groups(cluster) {
+            settings.lack("positions of some groups", &error.what);
         }
         Ok(settings)
     }
@@ -155,12 +156,11 @@ impl Settings {
     fn configs(&mut self, cluster: &mut Cluster, of: &Resource<'_>) -> Outcome<(Configs, Configs)> {
         let what = format!("settings of {}", of.shown());
         let readable = self.readable(&what, configuration::describe(of, cluster))?;
-        let (mut own, mut inherited) = (Configs::new(), Configs::new());
+        let mut own = Configs::new();
+        let mut inherited = Configs::new();
         for config in readable.into_iter().flat_map(|result| result.configs) {
-            let (key, is_own) = (
-                config.name.to_string(),
-                config.config_source == of.own_source(),
-            );
+            let key = config.name.to_string();
+            let is_own = config.config_source == of.own_source();
             match config.value.map(|value| value.to_string()) {
                 Some(value) if is_own => own.extend([(key, value)]),
                 Some(value) if DELETING.contains(&&*key) => inherited.extend([(key, value)]),
@@ -172,8 +172,8 @@ impl Settings {
     }
 
     fn readable<T: Default>(&mut self, what: &str, answer: Outcome<T>) -> Outcome<T> {
-        let Err(fault) = answer else { return answer };
-        match fault.code {
+        let Err(error) = answer else { return answer };
+        match error.code {
             // A cluster without an authorizer has no ACLs.
             Some(ErrorCode::SECURITY_DISABLED) => {}
             Some(
@@ -181,8 +181,8 @@ impl Settings {
                 | ErrorCode::TOPIC_AUTHORIZATION_FAILED
                 | ErrorCode::GROUP_AUTHORIZATION_FAILED
                 | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-            ) => self.lack(what, fault.why.as_deref().unwrap_or_else(|| code.name())),
-            _ => return Err(fault),
+            ) => self.lack(what, error.why.as_deref().unwrap_or_else(|| code.name())),
+            _ => return Err(error),
         }
         Ok(T::default())
     }

@@ -75,7 +75,8 @@ impl Store {
     pub fn get(&self, path: &str, max_bytes: u64) -> Outcome<Option<Bytes>> {
         let buffers = self.buffers.clone().unwrap_or_default();
         self.either(
-            ("read", path),
+            "read",
+            path,
             |directory| directory.get(path, max_bytes, &buffers),
             |bucket| bucket.get(path, max_bytes, &buffers),
         )
@@ -84,7 +85,8 @@ impl Store {
     /// Writes an object, replacing any existing object of that name.
     pub fn put(&self, path: &str, chunks: Vec<Bytes>) -> Outcome {
         self.either(
-            ("write", path),
+            "write",
+            path,
             |directory| directory.put(path, &chunks),
             |bucket| bucket.put(path, &chunks),
         )
@@ -92,7 +94,8 @@ impl Store {
 
     pub(crate) fn delete(&self, path: &str) -> Outcome {
         self.either(
-            ("delete", path),
+            "delete",
+            path,
             |directory| directory.delete(path),
             |bucket| bucket.delete(path),
         )
@@ -102,7 +105,8 @@ impl Store {
     /// sort after it.
     pub(crate) fn list(&self, folder: &str, after: Option<&str>) -> Outcome<Vec<String>> {
         let mut names = self.either(
-            ("list", folder),
+            "list",
+            folder,
             |directory| directory.list(folder),
             |bucket| bucket.list(folder, after),
         )?;
@@ -114,12 +118,13 @@ impl Store {
 
     /// Creates the directory, and removes the partial files of crashed writers.
     pub(crate) fn prepare(&self) -> Outcome {
-        self.either(("make", ""), Directory::prepare, |_| Ok(()))
+        self.either("make", "", Directory::prepare, |_| Ok(()))
     }
 
     fn either<T>(
         &self,
-        (verb, path): (&str, &str),
+        verb: &str,
+        path: &str,
         in_directory: impl FnOnce(&Directory) -> std::io::Result<T>,
         in_bucket: impl FnOnce(&Bucket) -> Outcome<T>,
     ) -> Outcome<T> {
@@ -129,9 +134,9 @@ impl Store {
             }),
             Backend::Bucket(bucket) => in_bucket(bucket),
         };
-        outcome.map_err(|fault| Error {
+        outcome.map_err(|error| Error {
             what: format!("cannot {verb} {}/{path}", self.url.trim_end_matches('/')),
-            ..fault
+            ..error
         })
     }
 }
@@ -142,7 +147,7 @@ fn unusable(why: impl Into<String>) -> Error {
     Error::new(
         Reason::InvalidArchiveUrl,
         ErrorKind::InvalidInput,
-        "the archive's address cannot be used",
+        "the archive URL is invalid",
     )
     .why(why)
 }

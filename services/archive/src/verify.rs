@@ -77,11 +77,8 @@ pub fn verify(
     let listings = in_parallel(&required, |((_, id, at), _)| {
         catalog.names((*id, *at), None)
     })?;
-    let sizes = listings.iter().flatten().map(|name| match name.kind {
-        Kind::Records(seal) => seal.size_bytes,
-        _ => 0,
-    });
-    let (total, done) = (sizes.sum(), AtomicU64::new(0));
+    let total = listings.iter().flatten().filter_map(Name::size_bytes).sum();
+    let done = AtomicU64::new(0);
     report.size_bytes = total;
     let count = |bytes| watcher(done.fetch_add(bytes, Ordering::Relaxed) + bytes, total);
     for (((topic, id, partition), ends), mut names) in required.into_iter().zip(listings) {
@@ -124,7 +121,7 @@ fn read_manifests(
     let required = Mutex::new(RequiredOffsets::new());
     let flaws = in_parallel(&times, |time_ms| {
         let manifest = match catalog.manifest(*time_ms) {
-            Err(fault) if fault.reason == Reason::ArchiveDamaged => return Ok(Some(fault.what)),
+            Err(error) if error.reason == Reason::ArchiveDamaged => return Ok(Some(error.what)),
             other => other?,
         };
         let mut required = required.lock();
@@ -180,8 +177,8 @@ fn read_objects(
             (None, true) => catalog.store.delete(&object.note_path()),
             _ => Ok(()),
         };
-        if let Err(fault) = noted {
-            report.unnoted = Some(fault);
+        if let Err(error) = noted {
+            report.unnoted = Some(error);
         }
         if let Some(flaw) = flaw {
             names.push(object.note());
@@ -193,7 +190,7 @@ fn read_objects(
 
 fn flaw_of(catalog: &Catalog, object: &Object) -> Outcome<Option<String>> {
     let pieces = match catalog.read(object) {
-        Err(fault) if fault.reason == Reason::ArchiveDamaged => return Ok(Some(fault.what)),
+        Err(error) if error.reason == Reason::ArchiveDamaged => return Ok(Some(error.what)),
         other => other?,
     };
     // Also check the producers' batch CRCs, which cover the path from the broker into the object.

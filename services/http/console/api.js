@@ -3,10 +3,11 @@
 
 /** An error, with a hint about what to do next. */
 export class Problem extends Error {
-  /** @param {{detail: string, hint: string}} problem */
-  constructor({ detail, hint }) {
+  /** @param {{detail: string, hint: string, status?: number}} problem */
+  constructor({ detail, hint, status }) {
     super(detail);
     this.hint = hint;
+    this.status = status;
   }
 }
 
@@ -31,39 +32,56 @@ export function query(values) {
  * @param {string} method
  * @param {string} url
  * @param {unknown} [body]
+ * @param {AbortSignal} [signal]
  * @returns {Promise<any>} the JSON of the response, as described in /openapi.json
  */
-export async function ask(method, url, body) {
-  return json(await fetchOk(url, { method, body: JSON.stringify(body) }));
+export async function ask(method, url, body, signal) {
+  return json(await fetchOk(url, { method, body: JSON.stringify(body), signal }));
 }
 
 /**
- * Returns the last `most` lines of an NDJSON response of any length, or undefined if `over` aborts.
+ * Returns the first or the last `most` lines of an NDJSON response of any length.
  * @param {string} url
  * @param {AbortSignal} over
  * @param {number} most
- * @returns {Promise<{headers: Headers, last: any[], total: number} | undefined>}
+ * @param {"first" | "last"} which
+ * @returns {Promise<{headers: Headers, rows: any[], total: number}>}
  */
-export async function lines(url, over, most) {
+export async function lines(url, over, most, which) {
+  const { headers, body } = await fetchOk(url, { signal: over });
+  const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
   /** @type {string[]} */
-  let last = [];
+  let kept = [];
   let [rest, total] = ["", 0];
-  /** @param {string} text */
-  const write = (text) => {
-    const whole = (rest + text).split("\n");
+  while (reader && (which === "last" || total < most)) {
+    const { value, done } = await reader.read().catch(() => {
+      over.throwIfAborted();
+      throw new Problem({ detail: "the response was interrupted", hint: "try again" });
+    });
+    if (done) break;
+    const whole = (rest + value).split("\n");
     rest = whole.pop() ?? "";
+    if (whole.at(-1)?.startsWith('{"error":'))
+      throw new Problem(JSON.parse(String(whole.pop())).error);
     total += whole.length;
-    last = last.concat(whole).slice(-most);
-  };
-  try {
-    const { headers, body } = await fetchOk(url, { signal: over });
-    await body?.pipeThrough(new TextDecoderStream()).pipeTo(new WritableStream({ write }));
-    return { headers, last: last.map((line) => JSON.parse(line)), total };
-  } catch (error) {
-    if (over.aborted) return undefined;
-    if (error instanceof Problem) throw error;
-    throw new Problem({ detail: "the response was interrupted", hint: "try again" });
+    kept = which === "last" ? kept.concat(whole).slice(-most) : kept.concat(whole).slice(0, most);
   }
+  await reader?.cancel().catch(() => {});
+  over.throwIfAborted();
+  return { headers, rows: kept.map((line) => JSON.parse(line)), total };
+}
+
+/**
+ * Returns a function that cancels the previous request and gives the signal for the next one.
+ * @param {AbortSignal} left
+ */
+export function oneAtATime(left) {
+  let running = new AbortController();
+  return () => {
+    running.abort();
+    running = new AbortController();
+    return AbortSignal.any([left, running.signal]);
+  };
 }
 
 /** @param {Response} response */
@@ -72,12 +90,19 @@ const json = (response) =>
 
 /** @type {(url: string, request: RequestInit) => Promise<Response>} */
 async function fetchOk(url, request) {
-  const response = await fetch(url, request).catch(() => {
-    throw new Problem({ detail: "the broker does not respond", hint: "is it running?" });
+  // With this header the browser does not show its own password prompt.
+  const headers = { "X-Requested-With": "console" };
+  const response = await fetch(url, { ...request, headers }).catch(() => {
+    request.signal?.throwIfAborted();
+    throw new Problem({ detail: "the broker does not respond", hint: "check that it is running" });
   });
   if (response.ok) return response;
+  if (response.status === 401 && !url.startsWith("api/v1/session"))
+    dispatchEvent(new Event("loggedout"));
   const detail = `the response status is ${response.status} ${response.statusText}`;
   const body = await json(response);
-  if (body?.error_code) throw new Problem({ detail: body.message, hint: "" });
+  if (response.status === 410 && body) body.hint = "pick a time on the timeline";
+  if (body?.error_code)
+    throw new Problem({ detail: body.message, hint: "", status: response.status });
   throw new Problem(body ?? { detail, hint: "check the proxy in front of the broker" });
 }

@@ -2,8 +2,10 @@
 
 import { ask, path } from "./api.js";
 import { configuration } from "./config.js";
-import { fill, h, keepFresh, table, title } from "./dom.js";
+import { h, keepFresh, table, title, update } from "./dom.js";
 import { count, size } from "./format.js";
+import { balance, brokerActions, movesView } from "./moves.js";
+import { action, ifAllowed } from "./rights.js";
 
 /**
  * @typedef {{id: number, address: string, alive: boolean, voter: boolean, leaders: number,
@@ -12,8 +14,9 @@ import { count, size } from "./format.js";
  *   free_bytes: number | null, total_bytes: number | null}} LogDir
  */
 
-/** @param {import("./overview.js").Cluster} cluster */
-export function brokerTable({ brokers, controller }) {
+/** @param {import("./overview.js").Cluster} cluster
+ * @param {import("./dom.js").Column<Broker>[]} more */
+export function brokerTable({ brokers, controller }, ...more) {
   /** @param {Broker} one */
   const role = (one) => (one.id === controller ? "leader" : one.voter ? "voter" : "learner");
   return table(brokers, [
@@ -23,15 +26,24 @@ export function brokerTable({ brokers, controller }) {
     ["Quorum role", role],
     ["Partitions led", (one) => count(one.leaders), "number"],
     ["In-sync replicas", (one) => `${count(one.in_sync)} of ${count(one.replicas)}`, "number"],
+    ...more,
   ]);
 }
 
 /** @param {AbortSignal} left */
 export function brokersPage(left) {
-  const [brokers, disks] = [h("div"), h("div")];
+  const [brokers, moves, disks] = [h("div"), h("div"), h("div")];
+  const drawMoves = movesView(moves);
   const problem = keepFresh(left, async () => {
-    const cluster = await ask("GET", "api/v1/cluster");
-    fill(brokers, brokerTable(cluster));
+    const [cluster, progress] = await Promise.all([
+      ask("GET", "api/v1/cluster"),
+      ask("GET", "admin/moves"),
+    ]);
+    update(
+      brokers,
+      brokerTable(cluster, ["Maintenance", (one) => brokerActions(one.id, progress)]),
+    );
+    drawMoves(progress);
     /** @type {LogDir[]} */
     const dirs = (await ask("GET", "ready")).log_dirs;
     const list = table(dirs, [
@@ -43,13 +55,21 @@ export function brokersPage(left) {
       ["Partitions", (dir) => count(dir.partitions), "number"],
       ["Free", (dir) => `${size(dir.free_bytes)} of ${size(dir.total_bytes)}`, "number"],
     ]);
-    fill(disks, h("h2", {}, `Log directories of broker ${cluster.node_id}`), list);
+    update(disks, h("h2", {}, `Log directories of broker ${cluster.node_id}`), list);
   });
-  return [title("Brokers"), problem, brokers, disks];
+  return [
+    title("Brokers", action("Balance", ["ALTER", "cluster"], balance)),
+    problem,
+    brokers,
+    moves,
+    disks,
+  ];
 }
 
 /** @type {import("./main.js").Page} */
 export const brokerPage = (_left, id) => [
   title(`Configuration of broker ${id}`),
-  ...configuration(path`api/v1/brokers/${id}/config`, false),
+  ...ifAllowed(["DESCRIBE_CONFIGS", "cluster"], () =>
+    configuration(path`api/v1/brokers/${id}/config`, false),
+  ),
 ];

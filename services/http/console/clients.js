@@ -13,6 +13,7 @@ import {
   matches,
   table,
   title,
+  update,
 } from "./dom.js";
 import { count, size, time } from "./format.js";
 
@@ -61,7 +62,7 @@ export function clientsPage(left) {
       ["Out/s", (one) => size(rate(one, "sent_bytes")), "number"],
       ["", (one) => one.metrics.length > 0 && button("Metrics", () => showMetrics(one))],
     ]);
-    fill(list, rows, leftOut(shown.length - ROWS_MAX));
+    update(list, rows, leftOut(shown.length - ROWS_MAX));
   }
 
   const problem = keepFresh(left, async () => {

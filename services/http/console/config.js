@@ -1,7 +1,8 @@
 // Configuration keys with their values and documentation. Keys that are set explicitly come first.
 
 import { ask } from "./api.js";
-import { attempt, button, dialogue, field, filter, h, matches, problemBox, table } from "./dom.js";
+import { attempt, dialogue, field, filter, h, matches, problemBox, table, update } from "./dom.js";
+import { action } from "./rights.js";
 
 /**
  * @typedef {{key: string, value: string | null, source: string, read_only: boolean,
@@ -27,9 +28,15 @@ export function configuration(url, isEditable) {
       ["Key", named, "text"],
       ["Value", (one) => h("code", {}, one.value ?? "–"), "text"],
       ["Source", (one) => h("span", one.source === "default" ? "faint" : "", one.source)],
-      ["", (one) => isEditable && !one.read_only && button("Edit", () => edit(one))],
+      [
+        "",
+        (one) =>
+          isEditable &&
+          !one.read_only &&
+          action("Edit", ["ALTER_CONFIGS", "topic"], () => edit(one)),
+      ],
     ]);
-    list.replaceChildren(rows);
+    update(list, rows);
   }
 
   /** @param {{config: Key[]}} answer */

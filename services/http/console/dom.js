@@ -1,12 +1,13 @@
 // The building blocks of pages. Strings always become text nodes, never markup.
 
+import { parameter, remember } from "./address.js";
 import { Problem } from "./api.js";
-import { count } from "./format.js";
+import { count, localInput } from "./format.js";
 
 /** @typedef {Node | string | number | false | null | undefined} Child */
 /**
  * @template Row
- * @typedef {[head: string, cell: (row: Row) => Child, kind?: "number" | "text"]} Column
+ * @typedef {[head: string, cell: (row: Row) => Child, kind?: "number" | "text" | "field"]} Column
  */
 
 const REFRESH_MS = 2000;
@@ -44,6 +45,64 @@ export function fill(parent, ...children) {
   if (!next.isEqualNode(parent)) parent.replaceChildren(...next.childNodes);
 }
 
+/**
+ * Changes the children of `parent` in place to look like `children`, so that a periodic refresh
+ * keeps the keyboard's focus. The caller must keep no reference to `children`.
+ * @param {Node} parent
+ * @param {Child[]} children
+ */
+export function update(parent, ...children) {
+  const wanted = nodes(children).map((child) => (child instanceof Node ? child : new Text(child)));
+  const present = [...parent.childNodes];
+  present.slice(wanted.length).forEach((old) => old.remove());
+  wanted.forEach((next, at) => {
+    const old = present[at];
+    if (!old) parent.appendChild(next);
+    else if (
+      old instanceof HTMLElement &&
+      next instanceof HTMLElement &&
+      old.tagName === next.tagName
+    ) {
+      for (const { name } of [...old.attributes])
+        if (!next.hasAttribute(name)) old.removeAttribute(name);
+      for (const { name, value } of next.attributes)
+        if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+      old.onclick = next.onclick;
+      update(old, ...next.childNodes);
+    } else if (!old.isEqualNode(next)) old.replaceWith(next);
+  });
+}
+
+/** @type {(tag: string, attributes: Record<string, string | number>, ...children: Node[]) => SVGElement} */
+export function svg(tag, attributes, ...children) {
+  const element = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, String(value));
+  element.append(...children);
+  return element;
+}
+
+/** @type {(...children: Child[]) => HTMLElement} */
+export const p = (...children) => h("p", {}, ...children);
+
+/** @type {(...children: Child[]) => HTMLElement} */
+export const actions = (...children) => h("span", "actions", ...children);
+
+export const statusLine = () => h("p", { className: "faint", role: "status" });
+
+/** @type {(name: string, box: HTMLInputElement) => HTMLLabelElement} */
+export const checkField = (name, box) =>
+  h("label", "check", Object.assign(box, { type: "checkbox", ariaLabel: name }), name);
+
+/** @type {(onsubmit: () => unknown, ...children: Child[]) => HTMLFormElement} */
+export function barForm(onsubmit, ...children) {
+  const form = h("form", "bar", ...children);
+  form.onsubmit = (event) => {
+    event.preventDefault();
+    onsubmit();
+  };
+  return form;
+}
+
 /** @type {(text: string, onclick: () => unknown, className?: string) => HTMLButtonElement} */
 export const button = (text, onclick, className = "") =>
   h("button", { type: "button", onclick, className }, text);
@@ -69,9 +128,36 @@ export const tabs = (links, current) =>
     h("a", { href, ariaCurrent: href === current ? "page" : null }, text),
   );
 
-/** @type {(name: string, oninput: () => unknown) => HTMLInputElement} */
-export const filter = (name, oninput) =>
-  h("input", { type: "search", placeholder: name, ariaLabel: name, oninput });
+/**
+ * Returns the tabs of a page, and the content of the current one. The first is the default.
+ * @type {(base: string, tab: string | undefined, pages: [tab: string, name: string, content: () => Node[]][]) => Node[]}
+ */
+export function tabbed(base, tab, pages) {
+  const [current, , content] = pages.find(([known]) => known === tab) ?? pages[0];
+  const links = tabs(
+    pages.map(([to, name]) => [base + to, name]),
+    base + current,
+  );
+  return [h("nav", { ariaLabel: "Tabs" }, ...links), ...content()];
+}
+
+/**
+ * Returns the input that filters a list. Its text is kept in the URL.
+ * @type {(name: string, oninput: () => unknown) => HTMLInputElement}
+ */
+export function filter(name, oninput) {
+  const input = h("input", {
+    type: "search",
+    placeholder: name,
+    ariaLabel: name,
+    value: parameter("match"),
+  });
+  input.oninput = () => {
+    remember({ match: input.value });
+    oninput();
+  };
+  return input;
+}
 
 /** @type {(input: HTMLInputElement, ...texts: string[]) => boolean} */
 export const matches = (input, ...texts) =>
@@ -113,7 +199,9 @@ export async function attempt(box, work) {
     await work();
     fill(box);
   } catch (error) {
+    if (error instanceof DOMException && error.name === "AbortError") return;
     if (!(error instanceof Problem)) throw error;
+    box.classList.toggle("denied", error.status === 403);
     fill(box, h("strong", {}, error.message), h("div", {}, error.hint));
   }
 }
@@ -123,13 +211,13 @@ export async function attempt(box, work) {
  * @param {AbortSignal} left
  * @param {() => Promise<void>} refresh
  */
-export function keepFresh(left, refresh) {
+export function keepFresh(left, refresh, pauseMs = REFRESH_MS) {
   const box = problemBox();
   const turn = async (isFirst = false) => {
     if (left.aborted) return;
     const isBeingCopied = String(getSelection()) !== "";
     if (isFirst || !(document.hidden || isBeingCopied)) await attempt(box, refresh);
-    setTimeout(turn, REFRESH_MS);
+    setTimeout(turn, pauseMs);
   };
   turn(true);
   return box;
@@ -139,11 +227,15 @@ export function keepFresh(left, refresh) {
  * Opens a dialog, which closes when its action succeeds.
  * @param {string} name
  * @param {Child[]} content
- * @param {[verb: string, act: () => Promise<unknown>]} [action]
+ * @param {[verb: string, act: () => Promise<unknown>, className?: string]} [action]
  */
 export function dialogue(name, content, action) {
   const box = problemBox();
-  const submit = h("button", { type: "submit", hidden: !action }, action?.[0]);
+  const submit = h(
+    "button",
+    { type: "submit", hidden: !action, className: action?.[2] ?? "" },
+    action?.[0],
+  );
   const close = button(action ? "Cancel" : "Close", () => dialog.close());
   const form = h("form", {}, h("h2", {}, name), ...content, box, h("div", "bar", close, submit));
   const dialog = h("dialog", { ariaLabel: name }, form);
@@ -160,19 +252,57 @@ export function dialogue(name, content, action) {
 }
 
 /**
+ * Opens a dialog that shows what an action will do. The action can be confirmed only after that.
+ * @template Plan
+ * @param {string} name
+ * @param {() => Promise<Plan>} look
+ * @param {(plan: Plan) => {content: Child[], isEmpty?: boolean}} show
+ * @param {[verb: string, act: (plan: Plan) => Promise<unknown>]} action
+ * @param {Child[]} [fields] inputs on which the plan depends
+ */
+export function previewed(name, look, show, [verb, act], fields = []) {
+  const preview = h("div", { role: "status" });
+  /** @type {Plan} */
+  let plan;
+  let looks = 0;
+  const { submit, box } = dialogue(
+    name,
+    [h("div", { oninput: refresh }, ...fields), preview],
+    [verb, () => act(plan), "danger"],
+  );
+  async function refresh() {
+    const own = ++looks;
+    submit.disabled = true;
+    fill(preview, h("p", "faint", "Checking…"));
+    await attempt(box, async () => {
+      const found = await look().finally(() => own === looks && fill(preview));
+      if (own !== looks) return;
+      const { content, isEmpty = false } = show((plan = found));
+      fill(preview, ...content);
+      submit.disabled = isEmpty;
+    });
+  }
+  refresh();
+}
+
+/**
  * Form fields for a position in a topic: one of `words`, an offset or a time.
  * @param {string} name
  * @param {[value: string, text: string][]} words
  */
-export function placeFields(name, words) {
+export function placeFields(name, words, initial = "") {
   const kind = choice([...words, ["offset", "An offset"], ["time", "A time"]]);
   const offset = h("input", { type: "number", min: "0", required: true });
-  const time = h("input", { type: "datetime-local", step: "1", required: true });
+  const time = h("input", { type: "datetime-local", step: "0.001", required: true });
   const fields = [field(name, kind), field("Offset", offset), field("Local time", time)];
   const show = () => {
     fields[1].hidden = offset.disabled = kind.value !== "offset";
     fields[2].hidden = time.disabled = kind.value !== "time";
   };
+  if (initial.startsWith("@") && !Number.isNaN(Date.parse(initial.slice(1)))) {
+    [kind.value, time.value] = ["time", localInput(Date.parse(initial.slice(1)))];
+  } else if (/^\d+$/.test(initial)) [kind.value, offset.value] = ["offset", initial];
+  else if (words.some(([word]) => word === initial)) kind.value = initial;
   kind.oninput = show;
   show();
   /** Returns the position in the notation of the HTTP API. */

@@ -1,12 +1,12 @@
-// Consumer groups: the lag of each, and resetting its offsets after a preview.
+// Consumer groups: the lag of each, and resetting or deleting its offsets after a preview.
 
+import { reload } from "./address.js";
 import { ask, path, query } from "./api.js";
+import { charts } from "./charts.js";
 import {
   attempt,
   choice,
-  dialogue,
   field,
-  fill,
   filter,
   h,
   keepFresh,
@@ -15,8 +15,12 @@ import {
   table,
   tile,
   title,
+  p,
+  previewed,
+  update,
 } from "./dom.js";
 import { count, duration, time } from "./format.js";
+import { action } from "./rights.js";
 import { topicLink } from "./topics.js";
 
 /**
@@ -34,18 +38,21 @@ import { topicLink } from "./topics.js";
 /** @type {import("./dom.js").Column<Lag>[]} */
 const LAG = [
   ["Lag", (one) => count(one.lag), "number"],
-  ["Behind by", (one) => duration(one.lag_seconds), "number"],
+  ["Time lag", (one) => duration(one.lag_seconds), "number"],
 ];
 
-/** @param {AbortSignal} left */
-export function groupsPage(left) {
+/** @type {import("./main.js").Page} */
+export const groupsPage = (left) => groupList(left, "");
+
+/** @type {(left: AbortSignal, topic: string) => Node[]} */
+export function groupList(left, topic) {
   const list = h("div");
   const wanted = filter("Filter groups", () => attempt(problem, refresh));
 
   async function refresh() {
     const match = wanted.value;
     /** @type {{groups: Listed[], more: number}} */
-    const { groups, more } = await ask("GET", `admin/consumer-groups${query({ match })}`);
+    const { groups, more } = await ask("GET", `admin/consumer-groups${query({ match, topic })}`);
     if (match !== wanted.value) return;
     const rows = table(groups, [
       ["Group", (one) => h("a", { href: path`#/groups/${one.group}` }, one.group), "text"],
@@ -54,28 +61,84 @@ export function groupsPage(left) {
       ["Topics", (one) => one.topics.join(", "), "text"],
       ...LAG,
     ]);
-    fill(list, rows, leftOut(more));
+    update(list, rows, leftOut(more));
   }
 
   const problem = keepFresh(left, refresh);
-  return [title("Groups", wanted), problem, list];
+  return [topic ? h("div", "bar", wanted) : title("Groups", wanted), problem, list];
 }
 
 /** @type {import("./main.js").Page} */
 export function groupPage(left, name) {
-  const content = h("div");
-  const opener = h("button", { disabled: true }, "Reset offsets");
+  const [summary, content] = [h("div"), h("div")];
+  /** @type {() => Promise<Group>} */
+  const describe = () => ask("GET", path`admin/consumer-groups/${name}`);
+  const problem = keepFresh(left, async () => {
+    const [tiles, ...rest] = described(await describe());
+    update(summary, tiles);
+    update(content, ...rest);
+  });
+  const head = title(
+    name,
+    action("Reset offsets", ["READ", "group"], () =>
+      attempt(problem, async () => reset(await describe(), reload)),
+    ),
+    action(
+      "Delete offsets",
+      ["DELETE", "group"],
+      () => attempt(problem, async () => deleteOffsets(await describe())),
+      "bad",
+    ),
+    action("Delete group", ["DELETE", "group"], () => deleteGroup(name, describe), "bad"),
+  );
+  return [head, problem, summary, charts(left, "group", name), content];
+}
 
-  async function refresh() {
-    /** @type {Group} */
-    const group = await ask("GET", path`admin/consumer-groups/${name}`);
-    opener.disabled = false;
-    opener.onclick = () => reset(group, () => attempt(problem, refresh));
-    fill(content, ...described(group));
-  }
+/** @param {Offset[]} offsets */
+const committedTable = (offsets) =>
+  table(
+    offsets.filter((one) => one.committed !== null),
+    [
+      ["Topic", (one) => one.topic, "text"],
+      ["Partition", (one) => one.partition, "number"],
+      ["Committed", (one) => count(one.committed), "number"],
+    ],
+  );
 
-  const problem = keepFresh(left, refresh);
-  return [title(name, opener), problem, content];
+const AFTERWARDS = "Without them, consumers begin where their auto.offset.reset says.";
+
+/** @type {(name: string, describe: () => Promise<Group>) => void} */
+function deleteGroup(name, describe) {
+  /** @param {Group} group */
+  const show = ({ members, offsets }) => ({
+    content: [
+      members.length > 0 && h("p", "warning", "Stop the group's consumers first."),
+      p("The group will be deleted with these offsets. ", AFTERWARDS),
+      committedTable(offsets),
+    ],
+  });
+  const act = () =>
+    ask("DELETE", path`admin/consumer-groups/${name}`).then(() => (location.hash = "#/groups"));
+  previewed(`Delete ${name}`, describe, show, ["Delete", act]);
+}
+
+/** @param {Group} group */
+function deleteOffsets({ group, offsets }) {
+  const topics = new Set(offsets.filter((one) => one.committed !== null).map((one) => one.topic));
+  const topic = choice([...topics].map((name) => [name, name]));
+  previewed(
+    `Delete offsets of ${group}`,
+    async () => offsets.filter((one) => one.topic === topic.value),
+    (own) => ({
+      isEmpty: own.length === 0,
+      content: [p("These offsets will be deleted. ", AFTERWARDS), committedTable(own)],
+    }),
+    [
+      "Delete",
+      () => ask("DELETE", path`admin/consumer-groups/${group}/offsets/${topic.value}`).then(reload),
+    ],
+    [field("Topic", topic)],
+  );
 }
 
 /** @param {Group} group */
@@ -90,7 +153,7 @@ function described({ state, members, offsets, lag, lag_seconds, last_rebalance: 
       tile("State", state),
       tile("Members", members.length),
       tile("Lag in records", count(lag)),
-      tile("Behind by", duration(lag_seconds)),
+      tile("Time lag", duration(lag_seconds)),
     ),
     last && h("p", "faint", `Last rebalance at ${time(last.at_ms)}: ${last.reason}`),
     h("h2", {}, "Partitions"),
@@ -100,7 +163,7 @@ function described({ state, members, offsets, lag, lag_seconds, last_rebalance: 
       ["Committed", (one) => count(one.committed), "number"],
       ["End", (one) => count(one.end), "number"],
       ...LAG,
-      ["Read by", (one) => clients.get(one.member_id ?? "") ?? "–"],
+      ["Consumer", (one) => clients.get(one.member_id ?? "") ?? "–"],
     ]),
     h("h2", {}, "Members"),
     table(members, [
@@ -114,7 +177,7 @@ function described({ state, members, offsets, lag, lag_seconds, last_rebalance: 
 
 /** @param {Move} move */
 function effect({ from, to }) {
-  if (from === null) return "first offset";
+  if (from === null) return "first commit";
   if (to === from) return "unchanged";
   if (to < from) return `${count(from - to)} read again`;
   return h("span", "warning", `${count(to - from)} skipped`);
@@ -131,35 +194,34 @@ function reset({ group, members, offsets }, moved) {
   ]);
   const topic = choice([["", "All topics with committed offsets"]]);
   for (const name of new Set(offsets.map((one) => one.topic))) topic.append(h("option", {}, name));
-  const preview = h("div");
   const url = path`admin/consumer-groups/${group}/reset`;
-  const wanted = () => ({ to: place(), topic: topic.value || null });
-  const busy = members.length > 0 && h("p", "warning", "Stop the group's consumers first.");
-  const { form, submit, box } = dialogue(
-    `Reset the offsets of ${group}`,
-    [busy, ...fields, field("Topic", topic), preview],
-    ["Move offsets", () => ask("POST", url, wanted()).then(moved)],
-  );
-  let changes = 0;
-  // A reset can be submitted only after its preview has been shown.
+  /** @returns {Promise<Move[]>} */
   const look = async () => {
-    const change = ++changes;
-    submit.disabled = true;
-    fill(preview);
-    if (!form.checkValidity()) return;
-    /** @type {Move[]} */
-    const moves = (await ask("POST", url, { ...wanted(), dry_run: true })).offsets;
-    if (change !== changes) return;
-    const rows = table(moves, [
-      ["Topic", (one) => one.topic, "text"],
-      ["Partition", (one) => one.partition, "number"],
-      ["Current offset", (one) => count(one.from), "number"],
-      ["New offset", (one) => count(one.to), "number"],
-      ["Records", effect],
-    ]);
-    fill(preview, rows);
-    submit.disabled = false;
+    if (!fields.every((one) => one.querySelector("input")?.checkValidity() ?? true)) return [];
+    return (await ask("POST", url, { to: place(), topic: topic.value || null, dry_run: true }))
+      .offsets;
   };
-  form.oninput = () => attempt(box, look);
-  attempt(box, look);
+  /** @param {Move[]} moves */
+  const show = (moves) => ({
+    isEmpty: moves.length === 0,
+    content: [
+      members.length > 0 && h("p", "warning", "Stop the group's consumers first."),
+      table(moves, [
+        ["Topic", (one) => one.topic, "text"],
+        ["Partition", (one) => one.partition, "number"],
+        ["Current offset", (one) => count(one.from), "number"],
+        ["New offset", (one) => count(one.to), "number"],
+        ["Records", effect],
+      ]),
+    ],
+  });
+  /** @param {Move[]} moves the offsets of the preview, because the end may have moved on since */
+  const act = (moves) => ask("POST", url, { offsets: moves }).then(moved);
+  previewed(
+    `Reset the offsets of ${group}`,
+    look,
+    show,
+    ["Move offsets", act],
+    [...fields, field("Topic", topic)],
+  );
 }

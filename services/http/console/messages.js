@@ -1,123 +1,173 @@
-// The records of a topic: browse from a position, search, follow live, and produce.
+// The records of a topic: browse from a position, filter, and follow live.
 
-import { Problem, ask, path, query } from "./api.js";
+import { parameter, remember } from "./address.js";
+import { ask, oneAtATime, path, query } from "./api.js";
 import {
   attempt,
+  barForm,
   button,
+  checkField,
   choice,
-  dialogue,
   field,
   fill,
   h,
   placeFields,
   problemBox,
+  statusLine,
   table,
+  update,
 } from "./dom.js";
-import { count, indented, time } from "./format.js";
+import { downloads } from "./download.js";
+import { count, counted, time } from "./format.js";
+import { hasSchema, produce } from "./produce.js";
+import { inspect } from "./record.js";
+import { action } from "./rights.js";
+import { DECODED, brief, valueCell } from "./values.js";
 
 /**
- * @typedef {string | {base64: string} | null} Bytes
- * @typedef {{partition: number, offset: number, timestamp: number, key: Bytes, value: Bytes,
- *   headers: {key: Bytes, value: Bytes}[], key_bytes?: Bytes,
- *   key_schema_id?: number | string, value_schema_id?: number | string}} Message
- * @typedef {{records: Message[], cursor: string, done: boolean, scanned: number}} Page
+ * @typedef {import("./values.js").Message} Message
+ * @typedef {{records: Message[], cursor: string, done: boolean, scanned: number,
+ *   remaining: number}} Page
  */
 
-/** Decoded records are requested as text, because numbers may exceed JavaScript's precision. */
-export const DECODED = { decode: "text" };
 const PAGE_RECORDS = 100;
 /** The newest records are found by reading about this many from the ends of all partitions. */
 const ENDS_RECORDS = 2000;
-const LETTERS_IN_A_ROW = 200;
 const LIVE_DRAW_MS = 200;
-
-/** @type {import("./dom.js").Column<Message>[]} */
-export const COLUMNS = [
-  ["Partition", (one) => one.partition, "number"],
-  ["Offset", (one) => button(String(one.offset), () => inspect(one)), "number"],
-  ["Local time", (one) => time(one.timestamp)],
-  ["Key", (one) => brief(one.key, "none"), "text"],
-  ["Value", (one) => brief(one.value, "tombstone"), "text"],
-];
+const FILTER_HELP = 'Terms such as: status=paid amount>100 key~ab header.source=web "any text"';
 
 /** @type {(a: Message, b: Message) => number} */
 const newestFirst = (a, b) => b.timestamp - a.timestamp || b.offset - a.offset;
 
 /** @type {import("./main.js").Page} */
 export function messages(left, topic) {
-  const { fields, place } = placeFields("From", [
-    ["newest", "The newest"],
-    ["start", "The start"],
-  ]);
+  const { fields, place } = placeFields(
+    "From",
+    [
+      ["newest", "The newest"],
+      ["start", "The start"],
+    ],
+    parameter("from"),
+  );
   const partition = choice([["", "All"]]);
-  const [key, text] = [h("input", { type: "search" }), h("input", { type: "search" })];
-  const live = button("Live", () => (live.ariaPressed === "true" ? pause() : follow()));
-  const [problem, list] = [problemBox(), h("div")];
-  const status = h("p", { className: "faint", role: "status" });
-  const more = h("button", { hidden: true }, "Next page");
-  const wanted = () => ({
-    partition: partition.value,
-    key: key.value,
-    match: text.value,
-    ...DECODED,
+  const terms = h("input", {
+    type: "search",
+    value: parameter("filter"),
+    placeholder: "status=paid amount>100 key~ab",
+    title: FILTER_HELP,
   });
-  /** @param {Message[]} records */
-  const draw = (records) => fill(list, table(records, COLUMNS, "No records."));
-  let reading = new AbortController();
-  left.addEventListener("abort", () => reading.abort());
+  const matchCase = h("input", { checked: parameter("match_case") === "true" });
+  const live = button("Live", () => (live.ariaPressed === "true" ? stop("Paused.") : follow()));
+  const [problem, status, list, below] = [problemBox(), statusLine(), h("div"), h("div", "bar")];
+  const progress = h("progress", { ariaLabel: "Progress of the scan" });
+  const cancel = button("Cancel", () => stop(`Cancelled: ${status.textContent}`));
+  const scanning = h("div", { className: "bar", hidden: true }, progress, cancel);
+  const more = h("button", { hidden: true }, "Next page");
+  const next = oneAtATime(left);
+  let [isTyped, isUntouched] = [false, true];
 
-  /** Cancels the running search or stream. Returns the abort signal for the next one. */
-  function begin() {
-    reading.abort();
-    reading = new AbortController();
-    live.ariaPressed = "false";
-    more.hidden = true;
-    return reading.signal;
+  /** Returns the filters, and keeps them in the URL. */
+  function wanted() {
+    const values = {
+      partition: partition.value,
+      filter: terms.value.trim(),
+      match_case: matchCase.checked ? "true" : "",
+    };
+    remember(values);
+    return values;
   }
 
-  function pause() {
+  /** @param {Message[]} records */
+  function draw(records) {
+    /** @type {import("./dom.js").Column<Message>[]} */
+    const columns = [
+      ["Partition", (one) => one.partition, "number"],
+      ["Offset", (one) => button(String(one.offset), () => inspect(topic, one, written)), "number"],
+      ["Local time", (one) => time(one.timestamp)],
+      ["Key", (one) => brief(one.key, "none"), "text"],
+      ["Value", (one) => valueCell(one, isTyped), "text"],
+    ];
+    update(list, table(records, columns, "No records."));
+  }
+
+  /** Cancels the running scan or stream. Returns the abort signal for the next one. */
+  function begin() {
+    live.ariaPressed = "false";
+    isUntouched = false;
+    more.hidden = scanning.hidden = true;
+    return next();
+  }
+
+  /** @param {string} text */
+  function stop(text) {
+    const canContinue = !scanning.hidden && more.onclick !== null;
     begin();
-    fill(status, "Paused.");
+    more.hidden = !canContinue;
+    fill(status, text);
   }
 
   /** @param {Record<string, string>} asked */
   async function read(asked) {
     const over = begin();
     const isNewest = asked.from.startsWith("-");
+    const from = isNewest ? "start" : asked.from;
+    const all =
+      path`api/v1/topics/${topic}/stream` +
+      query({ ...asked, from, cursor: "", until: "end", decode: "json" });
     /** @type {Message[]} */
     let records = [];
     let [cursor, scanned, done] = [asked.cursor ?? "", 0, false];
-    while (!done && (isNewest ? scanned < 2 * ENDS_RECORDS : records.length < PAGE_RECORDS)) {
-      const limit = String(isNewest ? 2 * ENDS_RECORDS : PAGE_RECORDS - records.length);
-      const url = path`api/v1/topics/${topic}/records` + query({ ...asked, cursor, limit });
-      /** @type {Page} */
-      const page = await ask("GET", url);
-      if (over.aborted) return;
-      ({ cursor, done } = page);
-      scanned += page.scanned;
-      records.push(...page.records);
-      if (isNewest) records = records.sort(newestFirst).slice(0, PAGE_RECORDS);
-      draw(records);
-      const end = done ? ", up to the end" : " so far";
-      const found = `${count(records.length)} of ${count(scanned)} records read${end}.`;
-      fill(status, isNewest ? `The newest ${count(records.length)}.` : found);
+    [more.onclick, scanning.hidden] = [null, isNewest];
+    progress.removeAttribute("value");
+    fill(status, "Reading…");
+    try {
+      while (!done && (isNewest ? scanned < 2 * ENDS_RECORDS : records.length < PAGE_RECORDS)) {
+        const limit = String(isNewest ? 2 * ENDS_RECORDS : PAGE_RECORDS - records.length);
+        const url =
+          path`api/v1/topics/${topic}/records` + query({ ...asked, ...DECODED, cursor, limit });
+        /** @type {Page} */
+        const page = await ask("GET", url, undefined, over);
+        ({ cursor, done } = page);
+        scanned += page.scanned;
+        records.push(...page.records);
+        if (isNewest) records = records.sort(newestFirst).slice(0, PAGE_RECORDS);
+        draw(records);
+        update(below, ...(records.length > 0 ? downloads(topic, records, all) : []));
+        progress.value = scanned / Math.max(1, scanned + page.remaining);
+        const end = done ? ", up to the end" : `, ${count(page.remaining)} left`;
+        const found = `${count(records.length)} of ${count(scanned)} records match${end}.`;
+        fill(status, isNewest ? `The newest ${counted(records.length, "record")}.` : found);
+        more.onclick = () => attempt(problem, () => read({ ...asked, cursor }));
+      }
+      more.hidden = done || isNewest;
+    } catch (error) {
+      if (!over.aborted && records.length === 0)
+        [list, below, status].forEach((part) => fill(part));
+      throw error;
+    } finally {
+      if (!over.aborted) scanning.hidden = true;
     }
-    more.hidden = done || isNewest;
-    more.onclick = () => attempt(problem, () => read({ ...asked, cursor }));
   }
 
   function show() {
     const partitions = partition.value ? 1 : partition.length - 1;
     const each = Math.min(PAGE_RECORDS, Math.ceil(ENDS_RECORDS / partitions));
-    // A search covers the whole topic, not only its newest records.
-    const unplaced = key.value || text.value ? "start" : `-${each}`;
+    // A filter covers the whole topic, not only its newest records.
+    const unplaced = terms.value.trim() ? "start" : `-${each}`;
+    remember({ from: place() === "newest" ? "" : place() });
     return read({ ...wanted(), from: place() === "newest" ? unplaced : place() });
   }
 
   function follow() {
     const over = begin();
     live.ariaPressed = "true";
-    tail(path`api/v1/topics/${topic}/stream` + query(wanted()), over, status, draw);
+    fill(below);
+    tail(
+      path`api/v1/topics/${topic}/stream` + query({ ...wanted(), ...DECODED }),
+      over,
+      status,
+      draw,
+    );
   }
 
   /** @param {Message} stored */
@@ -127,22 +177,29 @@ export function messages(left, topic) {
     fill(status, `Stored in partition ${stored.partition} at offset ${stored.offset}.`);
   }
 
-  const form = h("form", "bar", ...fields, field("Partition", partition));
-  form.append(field("Key is", key), field("Contains", text));
-  form.append(h("button", { type: "submit" }, "Show"), live);
-  form.append(button("Produce", () => produce(topic, written)));
-  form.onsubmit = (event) => {
-    event.preventDefault();
-    attempt(problem, show);
-  };
-  const untouched = reading.signal;
+  const form = barForm(
+    () => attempt(problem, show),
+    ...fields,
+    field("Partition", partition),
+    Object.assign(field("Filter", terms), { className: "grow" }),
+    checkField("Match case", matchCase),
+    h("button", { type: "submit" }, "Show"),
+    live,
+    action("Produce", ["WRITE", "topic"], () => produce(topic, written)),
+  );
   attempt(problem, async () => {
-    /** @type {import("./topics.js").Partition[]} */
-    const all = (await ask("GET", path`admin/topics/${topic}`)).partitions;
-    partition.append(...all.map((one) => h("option", {}, one.partition)));
-    if (!untouched.aborted && form.checkValidity()) await show();
+    /** @type {[{partitions: import("./topics.js").Partition[]}, boolean]} */
+    const [described, typed] = await Promise.all([
+      ask("GET", path`admin/topics/${topic}`, undefined, left),
+      hasSchema(topic),
+    ]);
+    left.throwIfAborted();
+    isTyped = typed;
+    partition.append(...described.partitions.map((one) => h("option", {}, one.partition)));
+    if (isUntouched) partition.value = parameter("partition");
+    if (isUntouched && form.checkValidity()) await show();
   });
-  return [form, problem, status, list, h("div", "bar", more)];
+  return [form, problem, status, scanning, list, h("div", "bar", more), below];
 }
 
 /**
@@ -172,62 +229,4 @@ function tail(url, over, status, draw) {
     source.close();
     clearInterval(timer);
   });
-}
-
-/** @type {(bytes: Bytes, none: string) => HTMLElement} */
-export function brief(bytes, none) {
-  if (bytes === null) return h("em", "faint", none);
-  const text = typeof bytes === "string" ? bytes : bytes.base64;
-  const cut = text.length > LETTERS_IN_A_ROW ? `${text.slice(0, LETTERS_IN_A_ROW)}…` : text;
-  return h("code", {}, typeof bytes !== "string" && h("em", "faint", "base64 "), cut);
-}
-
-/** @param {Bytes} bytes */
-function whole(bytes) {
-  if (bytes === null) return h("pre", {}, h("em", "faint", "null"));
-  if (typeof bytes === "string") return h("pre", {}, indented(bytes));
-  return h("pre", {}, h("em", "faint", "base64 "), bytes.base64);
-}
-
-/** @param {Message} one */
-function inspect({ partition, offset, timestamp, key, value, headers, ...ids }) {
-  /** @param {number | string} [id] */
-  const by = (id) => id && h("span", "faint", `, decoded with schema ${id}`);
-  dialogue(`Partition ${partition}, offset ${offset}`, [
-    h("p", "faint", time(timestamp)),
-    h("div", {}, "Key", by(ids.key_schema_id), whole(key)),
-    h("div", {}, "Value", by(ids.value_schema_id), whole(value)),
-    ...headers.map((one) => h("div", {}, "Header ", brief(one.key, ""), whole(one.value))),
-  ]);
-}
-
-/**
- * @param {string} topic
- * @param {(stored: Message) => void} written
- */
-function produce(topic, written) {
-  const [key, value] = [h("input", { placeholder: "none" }), h("textarea", { rows: 6 })];
-  const headers = h("textarea", { rows: 2, placeholder: "name=value, one per line" });
-  const partition = h("input", { type: "number", min: "0", placeholder: "chosen by key" });
-  /** @param {string} line */
-  const header = (line) => {
-    const at = line.indexOf("=");
-    if (at < 1)
-      throw new Problem({ detail: `"${line}" is not a valid header`, hint: "write name=value" });
-    return { key: line.slice(0, at), value: line.slice(at + 1) };
-  };
-  const send = async () => {
-    const stored = await ask("POST", path`produce/${topic}`, {
-      key: key.value || null,
-      value: value.value,
-      headers: headers.value
-        .split("\n")
-        .filter((line) => line.trim())
-        .map(header),
-      partition: partition.value ? partition.valueAsNumber : null,
-    });
-    written(stored);
-  };
-  const fields = [field("Key", key), field("Value", value), field("Headers", headers)];
-  dialogue(`Produce to ${topic}`, [...fields, field("Partition", partition)], ["Send", send]);
 }

@@ -1,9 +1,11 @@
 // The schema registry: subjects, their versions, and the text of each.
 
-import { ask, path } from "./api.js";
+import { parameter } from "./address.js";
+import { ask, path, query } from "./api.js";
 import {
   ROWS_MAX,
   attempt,
+  button,
   choice,
   field,
   fill,
@@ -16,8 +18,11 @@ import {
   table,
   tile,
   title,
+  update,
 } from "./dom.js";
 import { indented } from "./format.js";
+import { action } from "./rights.js";
+import { compared, register, setLevel } from "./schema_changes.js";
 
 /**
  * @typedef {{name: string, subject: string, version: number}} Reference
@@ -40,16 +45,24 @@ export function schemasPage(left) {
     const rows = table(
       found.slice(0, ROWS_MAX),
       [["Subject", (name) => h("a", { href: place(name) }, name), "text"]],
-      subjects.length > 0 ? "None." : "No subjects yet: ottla schema create TOPIC-value FILE",
+      subjects.length > 0 ? "None." : "No subjects yet.",
     );
-    fill(list, rows, leftOut(found.length - ROWS_MAX));
+    update(list, rows, leftOut(found.length - ROWS_MAX));
   }
 
   const problem = keepFresh(left, async () => {
     subjects = await ask("GET", "schema-registry/subjects");
     draw();
   });
-  return [title("Schemas", wanted), problem, list];
+  return [
+    title(
+      "Schemas",
+      wanted,
+      button("New schema", () => register(), "primary"),
+    ),
+    problem,
+    list,
+  ];
 }
 
 /** @type {import("./main.js").Page} */
@@ -66,7 +79,28 @@ export function subjectPage(_left, subject, version) {
     const chosen = choice(versions.reverse().map((number) => [String(number), String(number)]));
     chosen.value = String(one.version);
     chosen.onchange = () => (location.hash = place(subject, Number(chosen.value)));
-    head.append(field("Version", chosen));
+    const other = choice([
+      ["", "None"],
+      ...versions
+        .filter((number) => number !== one.version)
+        .map((number) => /** @type {[string, string]} */ ([String(number), String(number)])),
+    ]);
+    other.value = parameter("with");
+    other.onchange = () =>
+      (location.hash = place(subject, one.version) + query({ with: other.value }));
+    head.append(
+      field("Version", chosen),
+      field("Compare with", other),
+      action("New version", ["WRITE", "topic"], () => register(subject, one)),
+      action("Set compatibility", ["ALTER_CONFIGS", "topic"], () =>
+        setLevel(subject, config.compatibilityLevel),
+      ),
+    );
+    /** @type {Version | ""} */
+    const second =
+      other.value &&
+      (await ask("GET", path`schema-registry/subjects/${subject}/versions/${other.value}`));
+    const [older, newer] = second ? [one, second].sort((a, b) => a.version - b.version) : [];
     const facts = [
       tile("Id", one.id),
       tile("Format", one.schemaType ?? "AVRO"),
@@ -83,13 +117,17 @@ export function subjectPage(_left, subject, version) {
         ],
         ["Version", (used) => used.version, "number"],
       ]);
-    const text = h("div", "card", h("pre", {}, indented(one.schema)));
+    const text = h(
+      "div",
+      "card",
+      second ? compared(older, newer) : h("pre", {}, indented(one.schema)),
+    );
     fill(
       content,
       h("div", "tiles", ...facts),
       references && h("h2", {}, "References"),
       references,
-      h("h2", {}, "Schema"),
+      h("h2", {}, second ? `From version ${older.version} to ${newer.version}` : "Schema"),
       text,
     );
   });

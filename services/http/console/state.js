@@ -1,78 +1,105 @@
-// The state of a topic at a cut, page by page, and the history of a key.
+// The state of a topic (the last record of each key) at a cut, page by page, with the fields of its
+// values as columns.
 
-import { lines, path, query } from "./api.js";
-import { attempt, button, dialogue, field, fill, h, problemBox, table } from "./dom.js";
-import { count } from "./format.js";
-import { COLUMNS, DECODED, brief } from "./messages.js";
+import { parameter, remember, reload } from "./address.js";
+import { lines, oneAtATime, path, query } from "./api.js";
+import { attempt, barForm, button, field, fill, h, problemBox, statusLine, table } from "./dom.js";
+import { downloads } from "./download.js";
+import { count, time } from "./format.js";
+import { hasSchema } from "./produce.js";
+import { historyLink, inspect } from "./record.js";
+import { revertButtons, selection } from "./revert.js";
+import { caveats, timeline } from "./timeline.js";
+import { DECODED, PREFIX_NOTE, brief, fieldColumns } from "./values.js";
 
-/** @typedef {import("./messages.js").Message} Message */
+/** @typedef {import("./values.js").Message} Message */
 
 const PAGE_RECORDS = 100;
 
 /** @type {import("./main.js").Page} */
 export function stateTab(left, topic) {
-  const at = h("input", { placeholder: "latest, 15m or 0:120,1:98" });
-  const local = h("input", { type: "datetime-local", step: "1" });
-  local.oninput = () => (at.value = local.value && new Date(local.value).toISOString());
-  at.oninput = () => (local.value = "");
-  const prefix = h("input", { type: "search" });
-  const [problem, list] = [problemBox(), h("div")];
-  const status = h("p", { className: "faint", role: "status" });
-  const more = h("button", { hidden: true }, "Next page");
-  let reading = new AbortController();
-  left.addEventListener("abort", () => reading.abort());
+  const line = timeline(left, topic, [["at", "At"]], () => show(""));
+  const prefix = h("input", { type: "search", value: parameter("prefix") });
+  const [problem, status, list] = [problemBox(), statusLine(), h("div")];
+  const [next, chosen, isTyped] = [oneAtATime(left), selection(), hasSchema(topic)];
 
-  /** @param {Message} one */
-  const historyButton = (one) =>
-    button("History", () => attempt(problem, () => history(topic, one, reading.signal)));
-
-  /** @param {Record<string, string>} asked */
-  async function read(asked) {
-    reading.abort();
-    const over = (reading = new AbortController()).signal;
-    more.hidden = true;
+  /** @param {string} after the end of the previous page */
+  async function read(after) {
+    const over = next();
+    const asked = { at: line.values().at, prefix: prefix.value };
+    remember({ prefix: asked.prefix, after });
     fill(list);
     fill(status, "Reading the log…");
-    const url = path`state/${topic}` + query({ ...asked, ...DECODED, limit: String(PAGE_RECORDS) });
-    const page = await lines(url, over, PAGE_RECORDS).finally(() => over.aborted || fill(status));
-    if (!page) return;
-    fill(list, table(page.last, [...COLUMNS, ["", historyButton]], "No keys."));
-    const keyless = Number(page.headers.get("ottla-keyless"));
+    const url = path`state/${topic}`;
+    const { headers, rows } = await lines(
+      url + query({ ...asked, ...DECODED, after, limit: String(PAGE_RECORDS) }),
+      over,
+      PAGE_RECORDS,
+      "first",
+    ).finally(() => over.aborted || fill(status));
+    /** @type {import("./dom.js").Column<Message>[]} */
+    const columns = [
+      ["Key", (one) => h("a", { href: historyLink(topic, one) }, brief(one.key, "")), "field"],
+      ...fieldColumns(rows, await isTyped),
+      [
+        "Record",
+        (one) =>
+          Object.assign(
+            button(`${one.partition}:${one.offset}`, () => inspect(topic, one, reload)),
+            { title: time(one.timestamp) },
+          ),
+        "number",
+      ],
+    ];
+    over.throwIfAborted();
+    line.resolved(headers.get("ottla-time"));
+    const cut = headers.get("ottla-at") ?? "";
+    const isPast = !["", "latest", "now"].includes(asked.at);
+    const changes = h(
+      "a",
+      { href: path`#/topics/${topic}/diff` + query({ from: cut, prefix: asked.prefix }) },
+      "Changes since",
+    );
+    const following = headers.get("ottla-next");
+    list.replaceChildren(
+      h(
+        "div",
+        "bar",
+        ...(isPast
+          ? [chosen.chooseAll(rows), ...revertButtons(topic, cut, asked.prefix, chosen), changes]
+          : []),
+      ),
+      table(
+        rows,
+        isPast ? [chosen.column, ...columns] : columns,
+        asked.prefix ? `No keys. ${PREFIX_NOTE}` : "No keys.",
+      ),
+      h(
+        "div",
+        "bar",
+        following && button("Next page", () => show(following)),
+        ...downloads(`${topic}-state`, rows, url + query({ ...asked, at: cut, decode: "json" })),
+      ),
+    );
+    const keys = `Keys: ${count(Number(headers.get("ottla-keys")))}.`;
     fill(
       status,
-      `Keys: ${count(Number(page.headers.get("ottla-keys")))}.`,
-      ` Cut: ${page.headers.get("ottla-cut")?.replaceAll(",", ", ")}`,
-      page.headers.has("ottla-cut-by") ? ", by the records' timestamps." : ".",
-      page.headers.has("ottla-source") && " Read from the archive.",
-      keyless > 0 && ` Records without a key: ${count(keyless)}.`,
+      keys,
+      ` Cut: ${headers.get("ottla-cut")?.replaceAll(",", ", ")}.`,
+      ...caveats(headers),
     );
-    const after = page.headers.get("ottla-next") ?? "";
-    more.hidden = !after;
-    more.onclick = () => attempt(problem, () => read({ ...asked, after }));
   }
 
-  const show = () => attempt(problem, () => read({ at: at.value.trim(), prefix: prefix.value }));
-  const form = h("form", "bar", field("At", at), field("Local time", local));
-  form.append(field("Key begins with", prefix), h("button", { type: "submit" }, "Show"));
-  form.onsubmit = (event) => {
-    event.preventDefault();
-    show();
-  };
-  show();
-  return [form, problem, status, list, h("div", "bar", more)];
-}
-
-/** @type {(topic: string, one: Message, over: AbortSignal) => Promise<void>} */
-async function history(topic, one, over) {
-  const key = one.key_bytes ?? one.key;
-  // Send the key in base64, because a browser resolves ".." in a path and "" would be no segment.
-  const bytes = new TextEncoder().encode(typeof key === "string" ? key : "");
-  const encoded = btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
-  const base64 = key instanceof Object ? key.base64 : encoded || "=";
-  const url = path`state/${topic}/keys/${base64}/history` + query({ base64: "true", ...DECODED });
-  const all = await lines(url, over, PAGE_RECORDS);
-  if (!all) return;
-  const some = all.total > PAGE_RECORDS && `The newest ${PAGE_RECORDS} of ${count(all.total)}.`;
-  const columns = COLUMNS.filter(([head]) => head !== "Key");
-  dialogue("History", [h("p", {}, brief(one.key, "")), some, table(all.last.reverse(), columns)]);
+  /** @param {string} after */
+  const show = (after) => attempt(problem, () => read(after));
+  const submit = () => Promise.all([show(""), line.load()]);
+  const form = barForm(
+    submit,
+    ...line.fields,
+    field("Key begins with", prefix),
+    h("button", { type: "submit" }, "Show"),
+  );
+  show(parameter("after"));
+  line.load();
+  return [line.element, form, problem, status, list];
 }

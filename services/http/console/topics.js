@@ -1,26 +1,34 @@
 // The list of topics, and the tabs of one topic.
 
-import { Problem, ask, path } from "./api.js";
+import { reload } from "./address.js";
+import { ask, path } from "./api.js";
+import { charts } from "./charts.js";
 import { configuration } from "./config.js";
+import { diffTab } from "./diff.js";
 import {
   ROWS_MAX,
   button,
   choice,
   dialogue,
   field,
-  fill,
   filter,
   h,
   keepFresh,
   leftOut,
   matches,
+  p,
+  tabbed,
   table,
-  tabs,
   title,
+  update,
 } from "./dom.js";
-import { count, size } from "./format.js";
+import { count, size, time } from "./format.js";
+import { groupList } from "./groups.js";
+import { historyTab } from "./history.js";
 import { messages } from "./messages.js";
+import { action, ifAllowed, may } from "./rights.js";
 import { stateTab } from "./state.js";
+import { addPartitions, empty, remove } from "./topic_changes.js";
 
 /**
  * @typedef {{name: string, partitions: number, replication_factor: number, internal: boolean,
@@ -52,14 +60,45 @@ export function topicsPage(left) {
       ["Size", (one) => size(one.size_bytes), "number"],
       ["State", state],
     ]);
-    fill(list, rows, leftOut(shown.length - ROWS_MAX));
+    update(list, rows, leftOut(shown.length - ROWS_MAX));
   }
 
   const problem = keepFresh(left, async () => {
     topics = (await ask("GET", "admin/topics")).topics;
     draw();
   });
-  return [title("Topics", wanted, button("New topic", create, "primary")), problem, list];
+  return [
+    title("Topics", wanted, button("New topic", create, "primary")),
+    problem,
+    list,
+    ...(may(["DESCRIBE", "cluster"]) ? deletedTopics(left) : []),
+  ];
+}
+
+/** @param {AbortSignal} left */
+function deletedTopics(left) {
+  const list = h("div");
+  /** @typedef {{name: string, id: string, partitions: number, deleted_ms: number, kept_until_ms: number}} Deleted */
+  /** @param {Deleted} one */
+  const undelete = ({ name, id }) =>
+    dialogue(
+      `Undelete ${name}`,
+      [p("The topic comes back with its records, its settings and the offsets of its groups.")],
+      ["Undelete", () => ask("POST", path`admin/topics/${name}/undelete`, { id }).then(reload)],
+    );
+  const problem = keepFresh(left, async () => {
+    /** @type {Deleted[]} */
+    const topics = (await ask("GET", "admin/deleted-topics")).topics;
+    const rows = table(topics.slice(0, ROWS_MAX), [
+      ["Topic", (one) => one.name, "text"],
+      ["Partitions", (one) => count(one.partitions), "number"],
+      ["Deleted", (one) => time(one.deleted_ms).slice(0, -4)],
+      ["Kept until", (one) => time(one.kept_until_ms).slice(0, -4)],
+      ["", (one) => button("Undelete", () => undelete(one))],
+    ]);
+    update(list, ...(topics.length > 0 ? [h("h2", {}, "Deleted topics"), rows] : []));
+  });
+  return [problem, list];
 }
 
 function create() {
@@ -91,48 +130,39 @@ function create() {
   dialogue("New topic", fields, ["Create", act]);
 }
 
-/** @param {string} topic */
-function remove(topic) {
-  const typed = h("input", { required: true });
-  const act = async () => {
-    if (typed.value !== topic) {
-      throw new Problem({ detail: "the name does not match", hint: `type ${topic}` });
-    }
-    await ask("DELETE", path`admin/topics/${topic}`);
-    location.hash = "#/topics";
-  };
-  const content = [
-    h("p", {}, "All of its records will be permanently deleted."),
-    field("Type its name", typed),
-  ];
-  dialogue(`Delete ${topic}`, content, ["Delete", act]);
-}
-
 /** @type {import("./main.js").Page} */
-export function topicPage(left, topic, tab = "messages") {
-  /** @type {[tab: string, name: string, content: () => Node[]][]} */
-  const pages = [
-    ["messages", "Messages", () => messages(left, topic)],
-    ["state", "State", () => stateTab(left, topic)],
-    ["partitions", "Partitions", () => partitions(left, topic)],
-    ["config", "Configuration", () => configuration(path`admin/topics/${topic}/config`, true)],
-  ];
-  const [current, , content] = pages.find(([known]) => known === tab) ?? pages[0];
-  const base = path`#/topics/${topic}/`;
+export function topicPage(left, topic, tab) {
+  /** @param {import("./main.js").Page} page */
+  const reading = (page) => () => ifAllowed(["READ", "topic"], () => page(left, topic));
+  const head = title(
+    topic,
+    action("Add partitions", ["ALTER", "topic"], () => addPartitions(topic)),
+    action("Empty topic", ["DELETE", "topic"], () => empty(topic), "bad"),
+    action("Delete topic", ["DELETE", "topic"], () => remove(topic), "bad"),
+  );
   return [
-    title(
-      topic,
-      button("Delete topic", () => remove(topic), "bad"),
+    head,
+    ...tabbed(
+      path`#/topics/${topic}/`,
+      tab ?? (may(["READ", "topic"]) ? "messages" : "partitions"),
+      [
+        ["messages", "Messages", reading(messages)],
+        ["state", "State", reading(stateTab)],
+        ["diff", "Changes", reading(diffTab)],
+        ["history", "Key history", reading(historyTab)],
+        ["consumers", "Consumers", () => groupList(left, topic)],
+        ["charts", "Charts", () => [charts(left, "topic", topic)]],
+        ["partitions", "Partitions", () => partitions(left, topic)],
+        [
+          "config",
+          "Configuration",
+          () =>
+            ifAllowed(["DESCRIBE_CONFIGS", "topic"], () =>
+              configuration(path`admin/topics/${topic}/config`, true),
+            ),
+        ],
+      ],
     ),
-    h(
-      "nav",
-      {},
-      ...tabs(
-        pages.map(([to, name]) => [base + to, name]),
-        base + current,
-      ),
-    ),
-    ...content(),
   ];
 }
 
@@ -154,7 +184,7 @@ function partitions(left, topic) {
   ];
   const problem = keepFresh(left, async () => {
     const described = await ask("GET", path`admin/topics/${topic}`);
-    fill(list, table(described.partitions, columns));
+    update(list, table(described.partitions, columns));
   });
   return [problem, list];
 }

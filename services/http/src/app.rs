@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use axum::extract::FromRef;
 use ottla_replica::readiness::Phase;
 
+use crate::cookies::Cookies;
 use crate::idempotency::Keys;
 use crate::login::Logins;
 use crate::members::Members;
@@ -35,6 +36,7 @@ macro_rules! app {
 app! {
     node: Node,
     logins: Logins,
+    cookies: Cookies,
     producers: Producers,
     keys: Keys,
     members: Members,
@@ -44,7 +46,9 @@ app! {
 
 impl App {
     pub(crate) fn new(node: Arc<Node>) -> App {
+        let port = node.config.http_listeners.first().map_or(0, |one| one.port);
         App {
+            cookies: Arc::new(Cookies::new(format!("ottla-session-{port}"))),
             node,
             logins: Arc::default(),
             producers: Arc::default(),

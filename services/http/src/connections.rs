@@ -84,7 +84,7 @@ impl Listener for Bounded {
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
     /// While a handler holds this, the client is waiting for the server and the connection does not
-    /// count as idle. The first pass over a large log may take minutes.
+    /// count as idle. The first scan of a large log may take minutes.
     pub(crate) unanswered: Weak<()>,
 }
 

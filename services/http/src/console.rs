@@ -30,8 +30,11 @@ const PAGE: &str = include_str!("../console/index.html");
 const FILES: &[(&str, &str, &str)] = files! {
     STYLE: "style.css";
     PICTURE: "icon.svg";
-    SCRIPT: "main.js" "api.js" "dom.js" "format.js" "overview.js" "topics.js" "messages.js"
-        "state.js" "schemas.js" "groups.js" "brokers.js" "clients.js" "config.js" "docs.js";
+    SCRIPT: "address.js" "api.js" "brokers.js" "charts.js" "clients.js" "config.js" "copies.js"
+        "diff.js" "docs.js" "dom.js" "download.js" "format.js" "groups.js" "history.js" "json.js"
+        "login.js" "main.js" "messages.js" "moves.js" "overview.js" "produce.js" "record.js"
+        "revert.js" "rights.js" "schema_changes.js" "schemas.js" "security.js" "state.js"
+        "timeline.js" "topic_changes.js" "topics.js" "transactions.js" "values.js";
 };
 
 fn served(kind: &'static str, text: &'static str) -> Response {

@@ -12,23 +12,24 @@ use crate::{openapi, registry};
 const INTRODUCTION: &str = "\
 # HTTP routes
 
-Every route with an example; [http.md](../http.md) has the rules and limits. The examples build on
-each other and run as they stand against a new `ottla dev`; `...` marks what is left out. A broker
-tells the form of each answer at `/docs` and `/openapi.json`. This page is generated from the table
-in `services/http/src/table.rs`.
+This page lists every route with an example. [http.md](../http.md) describes the rules and limits.
+The examples build on each other and run unchanged against a new `ottla dev`; `...` marks omitted
+text. A broker serves the schema of each response at `/docs` and `/openapi.json`. The page is
+generated from the table in `services/http/src/table.rs`.
 
-Beside its own answers a route may give these:
+Any route may also return these responses:
 
 ";
 
 const OF_REGISTRY: &str = "\
 # Routes of the schema registry
 
-Every route with an example. [The REST API](../schemas/rest.md) has addresses, rights and error
-codes. The examples build on each other and run as they stand against a new `ottla dev`; `...` marks
-what is left out. This page is generated from the table in `services/http/src/registry/table.rs`.
+This page lists every route with an example. [The REST API](../schemas/rest.md) describes the
+addresses, permissions and error codes. The examples build on each other and run unchanged against
+a new `ottla dev`; `...` marks omitted text. The page is generated from the table in
+`services/http/src/registry/table.rs`.
 
-Beside its own answers a route may give these:
+Any route may also return these responses:
 
 ";
 
@@ -69,7 +70,7 @@ fn table(head: &str, rows: impl Iterator<Item = String>) -> String {
 
 fn answers(answers: &[(u16, &str)]) -> String {
     table(
-        "answer | when",
+        "status | when",
         answers
             .iter()
             .map(|(status, when)| format!("{status} | {when}")),

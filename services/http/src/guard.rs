@@ -37,8 +37,9 @@ pub(crate) fn admit_address(access: Access, peer: IpAddr, config: &Config) -> An
     {
         return Ok(());
     }
-    let detail = "this broker's listeners serve only its own machine, and so does this route";
-    let hint = "to open it, put the name or address by which it is reached into ottla.http.hosts";
+    let detail = "this broker's Kafka listeners are on loopback only, so this route rejects \
+         remote clients too";
+    let hint = "to allow remote clients, add the broker's host name or address to ottla.http.hosts";
     Err(Problem::new(StatusCode::FORBIDDEN, "E1601", detail, hint))
 }
 
@@ -54,14 +55,15 @@ pub(crate) fn admit(
             .get(name)
             .map(|value| value.to_str().unwrap_or("?."))
     };
-    let (host, origin) = (text("host").unwrap_or_default(), text("origin"));
+    let host = text("host").unwrap_or_default();
+    let origin = text("origin");
     if access == Access::AnyName && (method.is_safe() || origin.is_none()) {
         return Ok(());
     }
     let refused =
         |detail: String, hint| Err(Problem::new(StatusCode::FORBIDDEN, "E1601", detail, hint));
     if !is_known(name_in(host), config) {
-        let hint = "use its address, or add the name to ottla.http.hosts";
+        let hint = "use the broker's IP address, or add the name to ottla.http.hosts";
         return refused(format!("this broker does not know the name {host}"), hint);
     }
     let is_this_site = |url: &str| {
@@ -80,12 +82,13 @@ pub(crate) fn admit(
                 || text("referer").is_some_and(is_this_site)
         }
     };
-    match is_admitted {
-        true => Ok(()),
-        false => refused(
+    if is_admitted {
+        Ok(())
+    } else {
+        refused(
             "the request comes from a page of another site".to_owned(),
             "use the console at /, or a client other than a browser",
-        ),
+        )
     }
 }
 

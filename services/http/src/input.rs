@@ -1,6 +1,7 @@
 //! Extractors for the path, query and body of a request, with size limits. Invalid input becomes a
 //! [`Problem`].
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use ottla_client::error::Error;
 use ottla_config::text::as_utf8;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::topic_name;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::OwnedSemaphorePermit;
@@ -48,16 +50,16 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T>
 pub(crate) fn check_topic(name: &str) -> Answer<()> {
     topic_name::validate(name).map_err(|why| {
         let code = ErrorCode::INVALID_TOPIC_EXCEPTION.0;
-        let fault = Error::broker("the topic's name", code, Some(&why.to_string()));
-        fault
+        let error = Error::broker("the topic's name", code, Some(&why.to_string()));
+        error
             .hint("use up to 249 letters, digits, dots, dashes and underscores")
             .into()
     })
 }
 
 pub(crate) fn check_name(what: &str, name: &str) -> Answer<()> {
-    // Kafka clients also create groups, with any id that the protocol can carry.
-    let most = if what == "group" {
+    // Kafka clients also create groups and transactions, with any id that the protocol can carry.
+    let most = if matches!(what, "group" | "transaction") {
         i16::MAX as usize
     } else {
         NAME_BYTES_MAX
@@ -65,25 +67,19 @@ pub(crate) fn check_name(what: &str, name: &str) -> Answer<()> {
     match name.len() {
         bytes if (1..=most).contains(&bytes) => Ok(()),
         bytes => Err(Problem::usage(format!(
-            "{what} has {bytes} bytes, and may have 1 to {most}"
+            "{what} has {bytes} bytes, but must have 1 to {most}"
         ))),
     }
 }
 
-/// Returns `value`, or `default` if it is absent. Fails unless the result is between `least` and
-/// `most`.
-pub(crate) fn within(
-    what: &str,
-    value: Option<u32>,
-    default: u32,
-    (least, most): (u32, u32),
-) -> Answer<u32> {
-    match value.unwrap_or(default) {
-        value if (least..=most).contains(&value) => Ok(value),
-        value => Err(Problem::usage(format!(
-            "{what} is {value}, and may be {least} to {most}"
-        ))),
+/// Returns the value of the parameter `what`, or an error if it is outside `range`.
+pub(crate) fn within(what: &str, value: u32, range: RangeInclusive<u32>) -> Answer<u32> {
+    if range.contains(&value) {
+        return Ok(value);
     }
+    let (least, most) = range.into_inner();
+    let detail = format!("{what} is {value}, but must be between {least} and {most}");
+    Err(Problem::usage(detail))
 }
 
 pub(crate) struct Query<T>(pub(crate) T);
@@ -122,10 +118,19 @@ where
     }
 }
 
+/// The body of an action that has no other parameter.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DryRun {
+    /// Only shows what would change.
+    #[serde(default)]
+    pub(crate) dry_run: bool,
+}
+
 /// A body converted to UTF-8. It may have been sent with a byte order mark or as UTF-16.
 pub(crate) struct Text {
     pub(crate) utf8: Vec<u8>,
-    /// Its part of [`crate::limits::LARGE_BODIES_BYTES`].
+    /// This body's share of the memory budget [`crate::limits::LARGE_BODIES_BYTES`].
     pub(crate) room: Option<OwnedSemaphorePermit>,
 }
 
@@ -150,7 +155,8 @@ impl Text {
             .await
             .map_err(|_| {
                 let detail = format!("the body was not read within {BODY_TIMEOUT:?}");
-                Problem::usage(detail).with_status(StatusCode::REQUEST_TIMEOUT, "send it again")
+                Problem::usage(detail)
+                    .with_status(StatusCode::REQUEST_TIMEOUT, "send the request again")
             })?;
         // The only other possible cause is a broken connection, and then the response is never
         // read.
@@ -168,7 +174,7 @@ pub(crate) fn too_large(bytes_max: usize) -> Problem {
         StatusCode::PAYLOAD_TOO_LARGE,
         "E1603",
         detail,
-        "send it in several requests",
+        "split the body into several requests",
     )
 }
 

@@ -9,9 +9,12 @@
 mod app;
 mod connections;
 mod console;
+mod cookies;
 mod decode;
 #[cfg(test)]
 mod document;
+mod encode;
+mod filter;
 mod guard;
 mod idempotency;
 mod input;
@@ -21,6 +24,7 @@ mod members;
 mod message;
 mod middleware;
 mod openapi;
+mod permits;
 mod problem;
 mod process;
 mod producers;
@@ -29,6 +33,7 @@ mod registry;
 mod route;
 mod router;
 mod routes;
+mod sampler;
 mod scan;
 mod scrape;
 mod server;

@@ -1,5 +1,5 @@
 //! Authenticates requests by password (`Basic`) or token (`Bearer`), accepting the same credentials
-//! as the Kafka listeners. There are no cookies and no server-side sessions.
+//! as the Kafka listeners. The console gets a cookie that stands for them (`cookies.rs`).
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -14,8 +14,8 @@ use ottla_broker::broker::Broker;
 use ottla_broker::login::{by_bearer, by_password};
 use ottla_security::{Identity, Principal, Secret};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
+use crate::permits::Permits;
 use crate::problem::{Answer, Problem};
 use crate::state::{Node, run_blocking};
 
@@ -26,23 +26,14 @@ const CACHE_ENTRIES_MAX: usize = 1024;
 const HEADER_BYTES_MAX: usize = 16 << 10;
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
 
+#[derive(Default)]
 pub(crate) struct Logins {
     /// Recent logins, keyed by a hash of the header and the host. Each has the header itself and
     /// the time of the check.
     cache: Mutex<BTreeMap<u64, (Secret, Identity, Instant)>>,
     hasher: RandomState,
     /// Allows one check at a time, so that wrong passwords use at most one core.
-    checks: Arc<Semaphore>,
-}
-
-impl Default for Logins {
-    fn default() -> Logins {
-        Logins {
-            cache: Mutex::default(),
-            hasher: RandomState::new(),
-            checks: Arc::new(Semaphore::new(1)),
-        }
-    }
+    checks: Permits<1>,
 }
 
 impl Logins {
@@ -76,14 +67,18 @@ pub(crate) async fn identify(
     let header = match header {
         Some(header) if header.len() <= HEADER_BYTES_MAX => Secret::new(header.as_bytes()),
         Some(_) => return Err(refused("the Authorization header is too long")),
-        None if node.config.http_needs_login() => return Err(refused("this broker needs a login")),
+        None if node.config.http_needs_login() => {
+            return Err(refused("this broker requires authentication"));
+        }
         None => return Ok(Some(Identity::new(Principal::anonymous(), host))),
     };
     let key = logins.hasher.hash_one((header.expose(), host));
     if let Some(user) = logins.recall(key, &header) {
         return Ok(Some(user));
     }
-    let (broker, shared, began) = (node.broker()?, Arc::clone(logins), Instant::now());
+    let broker = node.broker()?;
+    let shared = Arc::clone(logins);
+    let began = Instant::now();
     // All connections of a busy user get here at the same time. Look in the cache again, so that
     // one check serves them all.
     let checked = run_blocking(&logins.checks, move || {
@@ -124,7 +119,7 @@ fn check(broker: &Broker, header: &Secret, host: IpAddr) -> Option<Identity> {
 }
 
 fn refused(detail: &str) -> Problem {
-    let hint = "send a user of PLAIN or SCRAM (curl -u USER), or `Authorization: Bearer TOKEN`; \
-                a Kafka listener must offer that mechanism";
+    let hint = "send a PLAIN or SCRAM user name and password (curl -u USER), or `Authorization: \
+         Bearer TOKEN`; a Kafka listener must offer that mechanism";
     Problem::new(StatusCode::UNAUTHORIZED, "E1610", detail, hint)
 }

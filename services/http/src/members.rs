@@ -13,8 +13,9 @@ use ottla_client::consumer::place::ReadPosition;
 use ottla_client::consumer::reader::{Reader, ReaderOptions};
 use ottla_security::Identity;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
+use crate::permits::Permits;
 use crate::problem::{Answer, Problem};
 use crate::session::UserSession;
 use crate::state::TIMEOUT;
@@ -58,24 +59,16 @@ pub(crate) struct Consumer {
 /// that created it.
 type Name = (String, String, Option<Identity>);
 
+#[derive(Default)]
 pub(crate) struct Members {
     /// A consumer that is removed from this map leaves its group.
     consumers: Mutex<BTreeMap<Name, Arc<Consumer>>>,
-    permits: Arc<Semaphore>,
-}
-
-impl Default for Members {
-    fn default() -> Members {
-        Members {
-            consumers: Mutex::default(),
-            permits: Arc::new(Semaphore::new(MEMBERS_MAX)),
-        }
-    }
+    permits: Permits<MEMBERS_MAX>,
 }
 
 impl Members {
     pub(crate) fn are_gone(&self) -> bool {
-        self.permits.available_permits() == MEMBERS_MAX
+        self.permits.are_all_free()
     }
 
     pub(crate) fn of_group(&self, session: &UserSession, group: &str) -> Vec<Arc<Consumer>> {
@@ -122,9 +115,8 @@ pub(crate) fn start_consumer(
     id: &str,
     subscription: Subscription,
 ) -> Answer<Arc<Consumer>> {
-    let permit = Arc::clone(&members.permits).try_acquire_owned();
-    let permit = permit
-        .map_err(|_| Problem::busy(format!("this broker has {MEMBERS_MAX} HTTP consumers")))?;
+    let busy = || format!("this broker has reached its limit of {MEMBERS_MAX} HTTP consumers");
+    let permit = members.permits.try_take(busy)?;
     let (jobs, waiting) = mpsc::sync_channel(WAITING_MAX);
     let consumer = Arc::new(Consumer {
         group: group.to_owned(),
@@ -171,7 +163,7 @@ impl Consumer {
         };
         if let Err(TrySendError::Full(_)) = self.jobs.try_send(Box::new(job)) {
             return Err(Problem::busy(format!(
-                "{WAITING_MAX} requests wait for this consumer"
+                "{WAITING_MAX} requests are already waiting for this consumer"
             )));
         }
         if tokio::time::timeout(timeout, &mut begun).await.is_err() {

@@ -25,7 +25,7 @@ pub(crate) struct Message<'a> {
     #[schemars(with = "Option<serde_json::Value>")]
     key: Option<&'a RawValue>,
     /// The value. `null` is a tombstone.
-    #[serde(borrow, default, deserialize_with = "also_null")]
+    #[serde(borrow, default, deserialize_with = "keep_null")]
     #[schemars(with = "Option<serde_json::Value>")]
     value: Option<&'a RawValue>,
     /// The partition to write to, overriding the key's partition.
@@ -55,7 +55,7 @@ pub(crate) struct Message<'a> {
 
 /// Distinguishes `null` from an omitted value. An omitted value is a mistake, and must not delete a
 /// key as `null` does.
-fn also_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
+fn keep_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
     Deserialize::deserialize(from).map(Some)
 }
 
@@ -68,20 +68,20 @@ pub(crate) struct ProduceBody {
 
 impl ProduceBody {
     pub(crate) fn parse(body: &[u8]) -> Answer<ProduceBody> {
-        let mut order = ProduceBody::default();
+        let mut parsed = ProduceBody::default();
         for json in serde_json::Deserializer::from_slice(body).into_iter::<&RawValue>() {
             let json =
                 json.map_err(|why| Problem::usage(format!("the body is not valid JSON: {why}")))?;
             let mut message: Message<'_> = object(json.get().as_bytes(), "the body")?;
             if let Some(id) = message.transaction_id.take()
-                && *order.transaction_id.get_or_insert_with(|| id.clone()) != id
+                && *parsed.transaction_id.get_or_insert_with(|| id.clone()) != id
             {
                 return Err(Problem::usage(
                     "all messages of a request must have the same transaction_id",
                 ));
             }
             let Some(messages) = message.messages.take() else {
-                order.add(&message)?;
+                parsed.add(&message)?;
                 continue;
             };
             let raw = message.key.or(message.value).or(message.headers);
@@ -91,22 +91,22 @@ impl ProduceBody {
                 ));
             }
             for one in messages {
-                order.add(&object(one.get().as_bytes(), "one of the messages")?)?;
+                parsed.add(&object(one.get().as_bytes(), "one of the messages")?)?;
             }
         }
-        if order.records.is_empty() {
+        if parsed.records.is_empty() {
             return Err(Problem::usage(
                 r#"the body has no message such as {"value": "hello"}"#,
             ));
         }
-        Ok(order)
+        Ok(parsed)
     }
 
     fn add(&mut self, message: &Message<'_>) -> Answer<()> {
         let number = self.records.len() + 1;
         if number > MESSAGES_MAX {
             return Err(Problem::usage(format!(
-                "a request has {MESSAGES_MAX} messages at most"
+                "a request must not have more than {MESSAGES_MAX} messages"
             )));
         }
         let record = message.record();
@@ -119,7 +119,7 @@ impl ProduceBody {
 impl Message<'_> {
     fn record(&self) -> Result<Record, String> {
         if self.messages.is_some() || self.transaction_id.is_some() {
-            return Err("messages and transaction_id belong to the whole request".to_owned());
+            return Err("messages and transaction_id are not allowed inside a message".to_owned());
         }
         if self.partition.unwrap_or(0) < 0 || self.timestamp.unwrap_or(0) < 0 {
             return Err("partition and timestamp must not be negative".to_owned());

@@ -1,7 +1,8 @@
-//! What every request passes before its handler: origin checks, the size limit, authentication
-//! and authorization. The common response headers are also set here.
+//! The checks that every request passes before its handler: origin, size limit, authentication and
+//! authorization. The common response headers are also set here.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::body::HttpBody as _;
 use axum::extract::{ConnectInfo, Request, State};
@@ -14,13 +15,14 @@ use ottla_security::acl::{CLUSTER, ResourceType};
 
 use crate::app::App;
 use crate::connections::Peer;
+use crate::cookies::Cookies;
 use crate::guard::{self, Access};
 use crate::input::too_large;
 use crate::limits::RESERVED_CONNECTIONS;
 use crate::login::{Logins, identify};
 use crate::problem::{Answer, Problem};
 use crate::route::{Api, Right, Route};
-use crate::session::{Unauthenticated, UserSession};
+use crate::session::{ByCookie, Unauthenticated, UserSession};
 use crate::state::Node;
 
 /// Request headers that are copied to the response, so that clients can correlate the two.
@@ -29,10 +31,14 @@ const ECHOED: [HeaderName; 2] = [
     HeaderName::from_static("traceparent"),
 ];
 
-/// What the middleware needs to know about one route.
+/// A page sends this header to keep the browser from showing its own password prompt.
+const REQUESTED_WITH: HeaderName = HeaderName::from_static("x-requested-with");
+
+/// The route that the middleware wraps, and the state that it needs to check a request.
 struct Context {
     node: Arc<Node>,
     logins: Arc<Logins>,
+    cookies: Arc<Cookies>,
     api: &'static Api,
     route: &'static Route,
 }
@@ -42,6 +48,7 @@ pub(crate) fn wrap(app: &App, api: &'static Api, route: &'static Route) -> Metho
     let context = Context {
         node: Arc::clone(&app.node),
         logins: Arc::clone(&app.logins),
+        cookies: Arc::clone(&app.cookies),
         api,
         route,
     };
@@ -54,23 +61,23 @@ async fn handle(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let Context {
-        node,
-        logins,
-        api,
-        route,
-    } = &*context;
+    let Context { node, route, .. } = &*context;
     let echoed = ECHOED.map(|name| Some((name.clone(), request.headers().get(name)?.clone())));
+    let has_login_page = request.headers().contains_key(REQUESTED_WITH)
+        || context.cookies.is_sent(request.headers());
     let answered = panics::catch_async(async {
         admit(node, route, &peer, &request)?;
-        authenticate(node, logins, route, &peer, &mut request).await?;
+        authenticate(&context, &peer, &mut request).await?;
         let _held_until_answered = peer.unanswered.upgrade();
         Ok(next.run(request).await)
     });
     let answer = answered.await.unwrap_or_else(|| Err(Problem::internal()));
-    let mut response = answer.unwrap_or_else(api.refuse);
+    let mut response = answer.unwrap_or_else(context.api.refuse);
     let headers = response.headers_mut();
     headers.extend(echoed.into_iter().flatten());
+    if has_login_page {
+        headers.remove(header::WWW_AUTHENTICATE);
+    }
     // A browser must neither interpret a record as a page or a script, nor serve it from a cache.
     headers.insert(
         header::X_CONTENT_TYPE_OPTIONS,
@@ -104,14 +111,18 @@ fn admit(node: &Node, route: &Route, peer: &Peer, request: &Request) -> Answer<(
 }
 
 /// Authenticates and authorizes the request, and attaches the [`UserSession`] for the handler.
-async fn authenticate(
-    node: &Arc<Node>,
-    logins: &Arc<Logins>,
-    route: &Route,
-    peer: &Peer,
-    request: &mut Request,
-) -> Answer<()> {
+async fn authenticate(context: &Context, peer: &Peer, request: &mut Request) -> Answer<()> {
+    let Context { node, route, .. } = context;
     let given = request.headers_mut().remove(header::AUTHORIZATION);
+    let has_header = given.is_some();
+    let given = given.or_else(|| {
+        context
+            .cookies
+            .credentials(request.headers(), Instant::now())
+    });
+    if given.is_some() && !has_header {
+        request.extensions_mut().insert(ByCookie);
+    }
     match route.right {
         Right::Open => return Ok(()),
         Right::InPart(_) if !node.config.http_needs_login() => return Ok(()),
@@ -121,8 +132,12 @@ async fn authenticate(
         }
         _ => {}
     }
+    let user = identify(node, &context.logins, given, peer.address.ip()).await;
+    if !has_header && user.as_ref().is_err_and(|problem| problem.status == 401) {
+        context.cookies.end(request.headers());
+    }
     let session = UserSession {
-        user: identify(node, logins, given, peer.address.ip()).await?,
+        user: user?,
         node: Arc::clone(node),
     };
     if let Right::OnCluster(operation) | Right::InPart(operation) = route.right {

@@ -57,45 +57,30 @@ fn operation(api: &Api, route: &Route, schemas: &mut SchemaGenerator) -> Value {
 
 fn parameters(route: &Route, schemas: &mut SchemaGenerator) -> Vec<Value> {
     let mut all = Vec::new();
-    let mut add = |name: &str, place: &str, meaning: Value, required: bool, schema: Value| {
-        all.push(json!({
-            "name": name, "in": place, "description": meaning,
-            "required": required, "schema": schema,
-        }));
-    };
+
     for (name, meaning, example) in NAMES {
         if route.path.contains(&format!("{{{name}}}")) {
-            add(
-                name,
-                "path",
-                meaning.into(),
-                true,
-                json!({"type": "string", "examples": [example]}),
-            );
+            all.push(json!({
+                "name": name, "in": "path", "description": meaning, "required": true,
+                "schema": {"type": "string", "examples": [example]},
+            }));
         }
     }
     if let Some((name, meaning)) = route.header {
-        add(
-            name,
-            "header",
-            meaning.into(),
-            false,
-            json!({"type": "string"}),
-        );
+        all.push(json!({
+            "name": name, "in": "header", "description": meaning, "required": false,
+            "schema": {"type": "string"},
+        }));
     }
     let query = route
         .query
         .map_or(Value::Null, |query| query(schemas).to_value());
     for (name, schema) in query["properties"].as_object().into_iter().flatten() {
         let mut required = query["required"].as_array().into_iter().flatten();
-        let meaning = schema["description"].clone();
-        add(
-            name,
-            "query",
-            meaning,
-            required.any(|one| one == name),
-            without_null(schema.clone()),
-        );
+        all.push(json!({
+            "name": name, "in": "query", "description": schema["description"],
+            "required": required.any(|one| one == name), "schema": without_null(schema.clone()),
+        }));
     }
     all
 }

@@ -4,7 +4,7 @@
 use axum::Json;
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use ottla_client::error::{Error, ErrorKind};
+use ottla_client::error::{Error, ErrorKind, Reason};
 use ottla_protocol::error::ErrorCode;
 use ottla_state::{StateError, time_text};
 use schemars::JsonSchema;
@@ -77,7 +77,7 @@ impl Problem {
     /// No route has this path.
     pub(crate) fn not_found(path: &str) -> Problem {
         let hint = if path.starts_with("/state/") && path.contains("/keys/") {
-            "a slash in a key is written %2F"
+            "a slash in a key must be written as %2F"
         } else {
             SEE_ROUTES
         };
@@ -123,19 +123,18 @@ const SEE_ROUTES: &str =
     "GET /docs shows the routes; probes and scrapers should use /ready and /metrics";
 
 impl From<Error> for Problem {
-    fn from(fault: Error) -> Problem {
-        let (status, hint) = status_and_hint(&fault);
+    fn from(error: Error) -> Problem {
+        let (status, hint) = status_and_hint(&error);
         // Hints that mention commands or their options apply only to the command line.
-        let own = fault.hint.as_deref();
-        let own = own.filter(|own| !own.contains(" --") && !own.contains("`ottla"));
-        let detail = match &fault.why {
-            Some(why) => format!("{}: {why}", fault.what),
-            None => fault.what.clone(),
-        };
+        let own = error.hint.as_deref();
+        let own = own.filter(|own| {
+            !own.contains(" --") && !own.contains("`ottla") && error.reason != Reason::UserExists
+        });
+        let detail = error.summary();
         Problem {
-            kafka_error: fault.code.map(ErrorCode::name),
-            kafka_code: fault.code.map(ErrorCode::code),
-            ..Problem::new(status, fault.reason.id(), detail, own.unwrap_or(hint))
+            kafka_error: error.code.map(ErrorCode::name),
+            kafka_code: error.code.map(ErrorCode::code),
+            ..Problem::new(status, error.reason.id(), detail, own.unwrap_or(hint))
         }
     }
 }
@@ -161,11 +160,11 @@ impl From<StateError> for Problem {
     }
 }
 
-fn status_and_hint(fault: &Error) -> (StatusCode, &'static str) {
+fn status_and_hint(error: &Error) -> (StatusCode, &'static str) {
     use ErrorCode as E;
     use StatusCode as S;
-    let code = fault.code.unwrap_or(E::NONE);
-    match (code, fault.kind) {
+    let code = error.code.unwrap_or(E::NONE);
+    match (code, error.kind) {
         (E::MESSAGE_TOO_LARGE | E::RECORD_LIST_TOO_LARGE, _) => (
             S::PAYLOAD_TOO_LARGE,
             "send a smaller record, or raise the topic's max.message.bytes",
@@ -177,10 +176,32 @@ fn status_and_hint(fault: &Error) -> (StatusCode, &'static str) {
         (E::TOPIC_ALREADY_EXISTS, _) => (S::CONFLICT, "use that topic, or choose another name"),
         (E::PRODUCER_FENCED | E::INVALID_PRODUCER_EPOCH | E::INVALID_TXN_STATE, _) => (
             S::CONFLICT,
-            "send it again; concurrent requests need different transaction ids",
+            "send the request again; concurrent requests need different transaction ids",
         ),
         (E::GROUP_ID_NOT_FOUND, _) => (S::NOT_FOUND, "GET /admin/consumer-groups lists the groups"),
-        (_, ErrorKind::NotFound) => (S::NOT_FOUND, "GET /admin/topics shows what exists"),
+        _ if error.reason == Reason::UnknownNode => {
+            (S::NOT_FOUND, "GET /api/v1/cluster lists the brokers")
+        }
+        _ if error.reason == Reason::NodeChangeRefused => {
+            (S::CONFLICT, "remove the cause, and try again")
+        }
+        _ if error.reason == Reason::UnknownTransaction => (
+            S::NOT_FOUND,
+            "GET /admin/transactions lists the open transactions",
+        ),
+        _ if error.reason == Reason::UserExists => (
+            S::CONFLICT,
+            "choose another name, or replace the user's password",
+        ),
+        _ if error.reason == Reason::UnknownSecurityEntry => {
+            (S::NOT_FOUND, "GET /admin/users lists the users")
+        }
+        _ if error.reason == Reason::TooFewPartitions => (S::CONFLICT, "add partitions first"),
+        (E::POLICY_VIOLATION, _) => (
+            S::CONFLICT,
+            "only the records of a topic whose cleanup.policy has \"delete\" can be deleted",
+        ),
+        (_, ErrorKind::NotFound) => (S::NOT_FOUND, "GET /admin/topics lists the topics"),
         (_, ErrorKind::Conflict) => (S::CONFLICT, "stop the group's consumers first"),
         (E::REBALANCE_IN_PROGRESS | E::ILLEGAL_GENERATION | E::UNKNOWN_MEMBER_ID, _) => (
             S::CONFLICT,

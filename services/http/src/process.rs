@@ -21,7 +21,8 @@ fn open_fds() -> u64 {
     std::fs::read_dir("/proc/self/fd").map_or(0, |entries| entries.count() as u64)
 }
 
-/// Fields are counted after the command's name, which may contain blanks and parentheses.
+/// Parses `/proc/self/stat`. Fields are counted from the end of the command name, which may contain
+/// spaces and parentheses.
 fn parse_stat(stat: &str, ticks_per_second: u64, page_bytes: usize) -> Option<ProcessSample> {
     let (_, rest) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_whitespace().collect();

@@ -10,9 +10,10 @@ use ottla_client::producer::{DeliveryResult, Producer};
 use ottla_client::record::Record;
 use ottla_security::Identity;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::limits::LARGE_BODY_BYTES_MAX;
+use crate::permits::Permits;
 use crate::problem::{Answer, Problem};
 use crate::session::UserSession;
 use crate::state::{CLIENT_ID, run_blocking};
@@ -34,31 +35,21 @@ struct Waiting {
 /// The key of a queue: a topic and a user. Users do not share batches.
 type QueueKey = (String, Option<Identity>);
 
+#[derive(Default)]
 pub(crate) struct Producers {
     /// A queue is in this map for as long as a task serves it.
     queues: Mutex<BTreeMap<QueueKey, VecDeque<Waiting>>>,
     /// The idle producers, most recently used first, each with the user on whose behalf its
     /// connections act.
     idle: Mutex<VecDeque<(Option<Identity>, Producer)>>,
-    permits: Arc<Semaphore>,
-    requests: Arc<Semaphore>,
-}
-
-impl Default for Producers {
-    fn default() -> Producers {
-        Producers {
-            queues: Mutex::default(),
-            idle: Mutex::default(),
-            permits: Arc::new(Semaphore::new(PRODUCERS_MAX)),
-            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
-        }
-    }
+    permits: Permits<PRODUCERS_MAX>,
+    requests: Permits<REQUESTS_MAX>,
 }
 
 impl Producers {
     pub(crate) fn admit(&self) -> Answer<OwnedSemaphorePermit> {
-        let permit = Arc::clone(&self.requests).try_acquire_owned();
-        permit.map_err(|_| Problem::busy(format!("{REQUESTS_MAX} requests wait to be stored")))
+        let busy = || format!("{REQUESTS_MAX} produce requests are already in progress");
+        self.requests.try_take(busy)
     }
 
     pub(crate) fn are_idle(&self) -> bool {
@@ -71,7 +62,8 @@ impl Producers {
         let queue = queues
             .get_mut(key)
             .expect("a queue is removed only by its own task");
-        let (mut taken, mut size_bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut size_bytes = 0;
         while let Some(next) = queue.pop_front_if(|_| size_bytes < LARGE_BODY_BYTES_MAX) {
             size_bytes += next.records.iter().map(Record::size_bytes).sum::<usize>();
             taken.push(next);

@@ -6,6 +6,8 @@ use std::io;
 use std::sync::Arc;
 
 use axum::body::Body;
+use axum::extract::{FromRef, FromRequestParts};
+use axum::http::request::Parts;
 use futures_util::{StreamExt as _, stream};
 use ottla_client::cluster::Cluster;
 use ottla_client::state::Remote;
@@ -16,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::limits::CONNECTIONS_MAX;
+use crate::permits::Permits;
 use crate::problem::{Answer, Problem};
 use crate::session::UserSession;
 use crate::state::{CLIENT_ID, TIMEOUT, run_blocking};
@@ -26,8 +29,8 @@ const REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
 const KEPT_STATES: usize = 16;
 const KEPT_BYTES: usize = 64 << 20;
 
-/// Each kind of step has its own queue, so that reading a page does not wait behind a pass over a
-/// log.
+/// Each kind of step has its own queue, so that reading a page does not wait behind a scan of a
+/// whole log.
 #[derive(Clone, Copy)]
 pub(crate) enum Step {
     Short,
@@ -38,71 +41,54 @@ pub(crate) enum Step {
 /// Identifies a paged listing by its user and key prefix.
 type Listing = (Option<Principal>, Vec<u8>);
 
+#[derive(Default)]
 pub(crate) struct Rebuilds {
-    requests: Arc<Semaphore>,
-    /// One semaphore per kind of [`Step`].
-    step_permits: [Arc<Semaphore>; 3],
+    requests: Permits<REQUESTS_MAX>,
+    short_steps: Permits<4>,
+    key_steps: Permits<8>,
+    pass_steps: Permits<2>,
     /// Limits concurrent diffs. A diff holds the positions of all changed keys until the client has
     /// read it.
-    pub(crate) differences: Arc<Semaphore>,
+    pub(crate) differences: Permits<4>,
     /// A cache of the states that are being paged through, most recently used first.
     kept: Mutex<VecDeque<(Listing, State)>>,
 }
 
-impl Default for Rebuilds {
-    fn default() -> Rebuilds {
-        let permits = |count| Arc::new(Semaphore::new(count));
-        Rebuilds {
-            requests: permits(REQUESTS_MAX),
-            step_permits: [4, 8, 2].map(permits),
-            differences: permits(4),
-            kept: Mutex::default(),
-        }
-    }
-}
-
-impl Rebuilds {
-    pub(crate) fn keep(&self, listing: Listing, state: State) {
-        let mut kept = self.kept.lock();
-        kept.retain(|(of, known)| (of, &known.moment) != (&listing, &state.moment));
-        kept.truncate(KEPT_STATES - 1);
-        let mut size_bytes = state.size_bytes();
-        kept.retain(|(_, known)| {
-            size_bytes += known.size_bytes();
-            size_bytes <= KEPT_BYTES
-        });
-        kept.push_front((listing, state));
-    }
-
-    fn kept(&self, moment: &ResolvedCut, listing: &Listing) -> Option<State> {
-        let kept = self.kept.lock();
-        let found = kept
-            .iter()
-            .find(|(of, state)| of == listing && state.moment == *moment);
-        found.map(|(_, state)| state.clone())
-    }
-}
-
 /// The execution of one `/state` request.
 pub(crate) struct Rebuild {
-    rebuilds: Arc<Rebuilds>,
-    node: UserSession,
+    pub(crate) rebuilds: Arc<Rebuilds>,
+    pub(crate) node: UserSession,
     cluster: Option<Cluster>,
-    /// A running step holds a weak reference to this permit, to detect that the request has been
-    /// dropped.
-    permit: Arc<OwnedSemaphorePermit>,
+    /// The first step takes this permit, so that an invalid request needs none. A running step
+    /// holds a weak reference to it, to detect that the request has been dropped.
+    permit: Option<Arc<OwnedSemaphorePermit>>,
+}
+
+impl<S: Sync> FromRequestParts<S> for Rebuild
+where
+    Arc<Rebuilds>: FromRef<S>,
+{
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Answer<Rebuild> {
+        Ok(Rebuild {
+            node: UserSession::from_request_parts(parts, state).await?,
+            cluster: None,
+            permit: None,
+            rebuilds: Arc::from_ref(state),
+        })
+    }
 }
 
 impl Rebuild {
-    pub(crate) fn begin(rebuilds: &Arc<Rebuilds>, node: &UserSession) -> Answer<Rebuild> {
-        let permit = Arc::clone(&rebuilds.requests).try_acquire_owned();
-        let busy = |_| Problem::busy(format!("{REQUESTS_MAX} state requests are in progress"));
-        Ok(Rebuild {
-            rebuilds: Arc::clone(rebuilds),
-            node: node.clone(),
-            cluster: None,
-            permit: Arc::new(permit.map_err(busy)?),
-        })
+    /// Admits the request, or fails with status 429 if too many are in progress.
+    fn admit(&mut self) -> Answer<&Arc<OwnedSemaphorePermit>> {
+        let busy = || format!("{REQUESTS_MAX} state requests are in progress");
+        let permit = match self.permit.take() {
+            Some(permit) => permit,
+            None => Arc::new(self.rebuilds.requests.try_take(busy)?),
+        };
+        Ok(self.permit.insert(permit))
     }
 
     pub(crate) async fn step<T: Send + 'static>(
@@ -110,9 +96,15 @@ impl Rebuild {
         step: Step,
         work: impl FnOnce(&mut dyn Brokers) -> Result<T, StateError> + Send + 'static,
     ) -> Answer<T> {
-        let (node, cluster) = (self.node.clone(), self.cluster.take());
-        let request = Arc::downgrade(&self.permit);
-        let done = run_blocking(&self.rebuilds.step_permits[step as usize], move || {
+        let node = self.node.clone();
+        let cluster = self.cluster.take();
+        let request = Arc::downgrade(self.admit()?);
+        let permits: &Arc<Semaphore> = match step {
+            Step::Short => &self.rebuilds.short_steps,
+            Step::Key => &self.rebuilds.key_steps,
+            Step::Pass => &self.rebuilds.pass_steps,
+        };
+        let done = run_blocking(permits, move || {
             let mut cluster = cluster.map_or_else(|| node.connect(CLIENT_ID, TIMEOUT), Ok)?;
             let is_wanted = |_, _| request.strong_count() > 0 && node.readiness.is_ready();
             let outcome = work(&mut Remote::new(&mut cluster).watched_by(is_wanted));
@@ -124,7 +116,7 @@ impl Rebuild {
         Ok(result)
     }
 
-    pub(crate) async fn moment(
+    pub(crate) async fn resolve_cut(
         &mut self,
         topic: &str,
         at: At,
@@ -140,14 +132,35 @@ impl Rebuild {
             .await
     }
 
+    /// Caches the state of a paged listing for the request of the next page.
+    pub(crate) fn keep(&self, prefix: Vec<u8>, state: State) {
+        let listing = (self.node.principal(), prefix);
+        let mut kept = self.rebuilds.kept.lock();
+        kept.retain(|(of, known)| (of, &known.moment) != (&listing, &state.moment));
+        kept.truncate(KEPT_STATES - 1);
+        let mut size_bytes = state.size_bytes();
+        kept.retain(|(_, known)| {
+            size_bytes += known.size_bytes();
+            size_bytes <= KEPT_BYTES
+        });
+        kept.push_front((listing, state));
+    }
+
+    fn kept(&self, moment: &ResolvedCut, prefix: &[u8]) -> Option<State> {
+        let listing = (self.node.principal(), prefix.to_vec());
+        let kept = self.rebuilds.kept.lock();
+        let found = kept
+            .iter()
+            .find(|(of, state)| *of == listing && state.moment == *moment);
+        found.map(|(_, state)| state.clone())
+    }
+
     pub(crate) async fn state(&mut self, moment: &ResolvedCut, prefix: &[u8]) -> Answer<State> {
-        if let Some(state) = self
-            .rebuilds
-            .kept(moment, &(self.node.principal(), prefix.to_vec()))
-        {
+        if let Some(state) = self.kept(moment, prefix) {
             return Ok(state);
         }
-        let (moment, prefix) = (moment.clone(), prefix.to_vec());
+        let moment = moment.clone();
+        let prefix = prefix.to_vec();
         self.step(Step::Pass, move |brokers| moment.state(brokers, &prefix))
             .await
     }

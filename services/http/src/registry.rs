@@ -1,6 +1,6 @@
-//! The REST surface of Confluent's schema registry, at the root of its own listeners and below
-//! [`table::PREFIX`] of the others. What a schema is and may become is decided in `ottla_registry`;
-//! here are the routes, the rights, and on which thread the work is done.
+//! The REST API of Confluent's schema registry, served at the root of the registry's own listeners
+//! and under [`table::PREFIX`] on the others. `ottla_registry` implements the rules for schemas.
+//! This module has the routes, the authorization, and the choice of thread for each request.
 
 mod caller;
 mod ids;
@@ -27,10 +27,8 @@ pub(crate) fn router(app: &App) -> Router {
 pub(crate) fn routes(app: &App, prefix: &str) -> Router<App> {
     let mut router = Router::new();
     for route in API.routes {
-        let (path, served) = (
-            route.path.trim_end_matches('/'),
-            middleware::wrap(app, &API, route),
-        );
+        let path = route.path.trim_end_matches('/');
+        let served = middleware::wrap(app, &API, route);
         // A client's base URL can select a context. `DELETE /contexts/{context}` already has one in
         // its path.
         let in_context =
@@ -53,7 +51,8 @@ pub(crate) fn routes(app: &App, prefix: &str) -> Router<App> {
 }
 
 pub(crate) async fn not_found(uri: Uri) -> Refusal {
-    let hint = "its /openapi.json has the routes, and a slash in a subject is written %2F";
+    let hint =
+        "GET /openapi.json lists the routes, and a slash in a subject must be written as %2F";
     Refusal::new(
         404,
         format!(

@@ -1,4 +1,5 @@
-//! The description of a route: its handler, who may call it, and its documentation.
+//! The description of a route: its handler, the authorization that it requires, and its
+//! documentation.
 
 use axum::response::Response;
 use axum::routing::MethodRouter;
@@ -54,7 +55,7 @@ pub(crate) struct Route {
     /// The schema of a successful response.
     pub(crate) result: Option<Shape>,
     pub(crate) media: &'static [&'static str],
-    /// Status and what it means, beside [`Api::answers_of_all`].
+    /// The route's status codes with their meanings, in addition to [`Api::answers_of_all`].
     pub(crate) answers: &'static [(u16, &'static str)],
     pub(crate) example: Example,
     pub(crate) served_by: fn() -> MethodRouter<App>,
@@ -68,12 +69,14 @@ pub(crate) struct Example {
 }
 
 /// The path parameters, each with its description and its value in the examples.
-pub(crate) const NAMES: [(&str, &str, &str); 11] = [
+pub(crate) const NAMES: [(&str, &str, &str); 13] = [
     ("topic", "The topic's name.", "events"),
     ("key", "The key, percent-encoded.", "order123"),
     ("group", "The group's id.", "billing"),
     ("consumer", "The consumer's name.", "consumer1"),
     ("broker", "The broker's id.", "1"),
+    ("user", "The user's name.", "ann"),
+    ("transaction", "The transactional id.", "payments-1"),
     ("file", "The file's name.", "icon.svg"),
     (
         "subject",

@@ -17,6 +17,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::decode::Decode;
+use crate::filter::Filter;
 use crate::problem::{Answer, Problem};
 
 /// The limits of one read. They also determine how quickly a disconnected client is noticed.
@@ -55,6 +56,11 @@ pub(crate) struct Selection {
     /// Only records with this text in their key, their value or a header's value.
     #[serde(rename = "match")]
     text: Option<String>,
+    /// Only records that satisfy all terms, such as `status=paid amount>100 header.source~web`. A
+    /// term without an operator is a text to search for. Fields with a schema need `decode`.
+    filter: Option<String>,
+    /// Makes `filter` distinguish upper and lower case.
+    match_case: Option<bool>,
     /// The maximum number of records.
     #[schemars(range(min = 1))]
     pub(crate) limit: Option<u32>,
@@ -69,7 +75,7 @@ pub(crate) struct Selection {
 pub(crate) struct Cursor(pub(crate) BTreeMap<i32, i64>);
 
 impl Cursor {
-    fn parse(text: &str) -> Answer<Cursor> {
+    pub(crate) fn parse(text: &str) -> Answer<Cursor> {
         let pair = |pair: &str| {
             let (partition, offset) = pair.trim().split_once(':')?;
             let pair = (partition.parse().ok()?, offset.parse().ok()?);
@@ -92,11 +98,19 @@ impl std::fmt::Display for Cursor {
     }
 }
 
+pub(crate) enum ScanKind {
+    Page,
+    Stream,
+}
+
 pub(crate) struct Scan {
     reader: Reader,
     decoder: Decoder,
     topic: String,
     selection: Selection,
+    filter: Filter,
+    /// The offset at which each partition ends.
+    stops: BTreeMap<At, i64>,
     until: Option<ReadPosition>,
     refreshed_at: Instant,
     /// The number of records examined, whether they matched or not.
@@ -104,14 +118,18 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    /// Starts a scan. `from` and `until` are the defaults if the selection does not specify them.
+    /// Starts a scan. `kind` determines the defaults for `from` and `until`.
     pub(crate) fn begin(
         mut cluster: Cluster,
         decoder: Decoder,
         topic: String,
         selection: Selection,
-        (from, until): (ReadPosition, Option<ReadPosition>),
+        kind: ScanKind,
     ) -> Answer<Scan> {
+        let (from, until) = match kind {
+            ScanKind::Page => (ReadPosition::Start, Some(ReadPosition::End)),
+            ScanKind::Stream => (ReadPosition::End, None),
+        };
         let now = SystemTime::now();
         let named = selection
             .from
@@ -139,6 +157,11 @@ impl Scan {
             reader: Reader::new(cluster, reading),
             decoder,
             topic,
+            filter: Filter::parse(
+                selection.filter.as_deref().unwrap_or_default(),
+                selection.match_case == Some(true),
+            )?,
+            stops: BTreeMap::new(),
             selection,
             until,
             refreshed_at: Instant::now(),
@@ -151,7 +174,8 @@ impl Scan {
     /// Assigns the topic's partitions to the reader. Those that `cursor` does not list start at
     /// `from`.
     fn assign(&mut self, from: ReadPosition, cursor: &Cursor) -> Answer<()> {
-        let (cluster, topic) = (&mut self.reader.cluster, &self.topic);
+        let cluster = &mut self.reader.cluster;
+        let topic = &self.topic;
         let metadata = cluster.existing_topics(std::slice::from_ref(topic))?;
         let count = metadata
             .first()
@@ -183,16 +207,17 @@ impl Scan {
         let spans = spans(&partitions, &leaders, &next, &stop);
         if let Some((_, index)) = partitions.iter().find(|at| !spans.contains_key(*at)) {
             let doing = format!("reading \"{topic}\" partition {index}");
-            let fault = Error::broker(
+            let error = Error::broker(
                 &doing,
                 ErrorCode::LEADER_NOT_AVAILABLE.0,
-                Some("it has no leader"),
+                Some("the partition has no leader"),
             );
-            return Err(fault
-                .hint("try again, or read another one with ?partition=")
+            return Err(error
+                .hint("try again, or read another partition with ?partition=")
                 .into());
         }
         self.reader.assign(spans, leaders);
+        self.stops = stop;
         Ok(())
     }
 
@@ -200,31 +225,33 @@ impl Scan {
         self.reader.reached_end()
     }
 
+    /// Returns the number of offsets between the cursor and the end.
+    pub(crate) fn remaining(&self) -> i64 {
+        let next = self.reader.next_offsets().into_iter();
+        let left =
+            next.filter_map(|(at, next)| Some(self.stops.get(&at)?.saturating_sub(next).max(0)));
+        left.fold(0, i64::saturating_add)
+    }
+
     pub(crate) fn cursor(&self) -> Cursor {
         let next = self.reader.next_offsets().into_iter();
         Cursor(next.map(|(at, offset)| (at.1, offset)).collect())
     }
 
-    /// Reads the next portion and returns up to `at_most` matching records.
+    /// Polls once, within the limits of [`PORTION`], and returns up to `at_most` matching records.
     pub(crate) fn next(&mut self, at_most: usize) -> Answer<Vec<Record>> {
         if self.until.is_none() && self.refreshed_at.elapsed() > REFRESH_INTERVAL {
             self.refreshed_at = Instant::now();
             // Only a deleted topic ends the scan. The reader itself waits for an unavailable
             // leader.
-            let assigned = self.assign(ReadPosition::Start, &self.cursor());
-            assigned.or_else(|problem| {
-                if problem.status == 404 {
-                    Err(problem)
-                } else {
-                    Ok(())
-                }
-            })?;
+            match self.assign(ReadPosition::Start, &self.cursor()) {
+                Err(problem) if problem.status == 404 => return Err(problem),
+                _ => {}
+            }
         }
-        let (key, text) = (
-            self.selection.key.as_deref(),
-            self.selection.text.as_deref(),
-        );
-        let is_search = key.or(text).is_some();
+        let key = self.selection.key.as_deref();
+        let text = self.selection.text.as_deref();
+        let is_search = key.or(text).is_some() || !self.filter.is_empty();
         let records = if is_search {
             PORTION.records
         } else {
@@ -239,7 +266,7 @@ impl Scan {
             .portion(&mut read)
             .inspect(|_| self.scanned += 1);
         let found = looked_at
-            .filter(|record| record.matches(key, text))
+            .filter(|record| record.matches(key, text) && self.filter.passes(record))
             .take(at_most)
             .collect();
         self.reader.put_back(read.as_slice());

@@ -7,8 +7,8 @@ use axum::body::Bytes;
 use ottla_broker::observe::groups;
 use ottla_metrics::{self as metrics, Detail, GroupBounds, TextFormat};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
+use crate::permits::Permits;
 use crate::problem::Answer;
 use crate::process;
 use crate::state::{Node, run_blocking};
@@ -23,19 +23,11 @@ struct LastScrape {
     text: Bytes,
 }
 
+#[derive(Default)]
 pub(crate) struct Scraper {
     /// Allows one scrape at a time, so that scrapes use at most one core.
-    permit: Arc<Semaphore>,
+    permit: Permits<1>,
     last: Arc<Mutex<Option<LastScrape>>>,
-}
-
-impl Default for Scraper {
-    fn default() -> Scraper {
-        Scraper {
-            permit: Arc::new(Semaphore::new(1)),
-            last: Arc::default(),
-        }
-    }
 }
 
 impl Scraper {
@@ -62,7 +54,8 @@ fn render(node: &Node, last: &mut Option<LastScrape>, detail: Detail, format: Te
     {
         return last.text.clone();
     }
-    let (counters, process) = (node.metrics.snapshot(), process::sample());
+    let counters = node.metrics.snapshot();
+    let process = process::sample();
     let mut observation = node.observation();
     let (groups, offsets) = match detail {
         Detail::Partition => (usize::MAX, usize::MAX),

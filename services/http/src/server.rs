@@ -18,7 +18,7 @@ use crate::app::App;
 use crate::connections::{Bounded, Peer};
 use crate::state::{LOGGER, Node, NodeParts};
 use crate::transport::Tls;
-use crate::{registry, router};
+use crate::{registry, router, sampler};
 
 /// How long shutdown waits for responses in flight. In tests it is long enough to distinguish a
 /// shutdown that waited from a slow machine.
@@ -52,7 +52,8 @@ pub struct Http {
 
 impl Http {
     pub fn start(parts: &NodeParts) -> Result<Http, HttpError> {
-        let (config, node) = (&parts.config, Node::new(parts));
+        let config = &parts.config;
+        let node = Node::new(parts);
         let app = App::new(Arc::clone(&node));
         let mut http = Http {
             app: app.clone(),
@@ -65,9 +66,9 @@ impl Http {
         }
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.thread_name("http-work").enable_all().build()?;
-        let without = "there is no HTTP, so no /metrics and no /ready";
+        let without = "HTTP is disabled, including /metrics and /ready";
         let general = runtime.block_on(bind(config, HTTP_KEY, &config.http_listeners, without))?;
-        let without = "the schema registry has no port of its own";
+        let without = "the schema registry is not served on its own port";
         let own = runtime.block_on(bind(
             config,
             REGISTRY_KEY,
@@ -75,12 +76,13 @@ impl Http {
             without,
         ))?;
         http.addresses = general.iter().map(|one| one.address).collect();
-        http.registry_urls = match own.is_empty() {
-            true => general
+        http.registry_urls = if own.is_empty() {
+            general
                 .iter()
                 .map(|one| one.url() + registry::table::PREFIX)
-                .collect(),
-            false => own.iter().map(Bound::url).collect(),
+                .collect()
+        } else {
+            own.iter().map(Bound::url).collect()
         };
         let has_tls = general.iter().chain(&own).any(|one| one.tls);
         let tls = has_tls.then(|| current_tls(parts)).transpose()?;
@@ -91,8 +93,9 @@ impl Http {
             (Bounded::new(one.socket, tls, Arc::clone(&node)), routes)
         };
         let sockets = general.chain(own).map(bounded).collect();
-        warn_of_open_passwords(config);
+        warn_of_unencrypted_passwords(config);
         let (stop, stopped) = watch::channel(());
+        runtime.spawn(sampler::run(node));
         let run = move || {
             runtime.block_on(serve(sockets, stopped));
             runtime.shutdown_background();
@@ -107,7 +110,7 @@ impl Http {
         self.app.node.schema_catalog()
     }
 
-    /// Connects the routes to this broker for as long as it exists.
+    /// Gives the routes access to this broker, for as long as the broker exists.
     pub fn show(&self, broker: &Arc<Broker>) {
         self.app.node.show(broker);
     }
@@ -154,12 +157,13 @@ fn current_tls(parts: &NodeParts) -> Result<Tls, HttpError> {
     }))
 }
 
-fn warn_of_open_passwords(config: &Config) {
+fn warn_of_unencrypted_passwords(config: &Config) {
     let mut all = config.all_http_listeners();
     if config.http_needs_login()
         && let Some(open) = all.find(|one| !one.tls && !one.is_loopback())
     {
-        tracing::warn!(target: LOGGER, "passwords reach {open} unencrypted: write https:// instead");
+        tracing::warn!(target: LOGGER, "passwords are sent to {open} unencrypted: configure the \
+             listener with https:// instead");
     }
 }
 
@@ -195,7 +199,8 @@ async fn bind(
             Err(error) if config.static_values.named_by_operator(key).is_none() => {
                 tracing::warn!(
                     target: LOGGER,
-                    "{without}: {listener} cannot be used ({error}); {key} chooses another address"
+                    "{without}: {listener} cannot be used ({error}); set {key} to choose another \
+                     address"
                 );
                 return Ok(Vec::new());
             }

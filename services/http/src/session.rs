@@ -27,6 +27,10 @@ pub(crate) struct UserSession {
 #[derive(Clone)]
 pub(crate) struct Unauthenticated;
 
+/// Marks a request whose user has logged in with `POST /api/v1/session`.
+#[derive(Clone)]
+pub(crate) struct ByCookie;
+
 impl Deref for UserSession {
     type Target = Node;
 
@@ -60,7 +64,8 @@ impl UserSession {
     ) -> Answer<()> {
         match &self.user {
             Some(user) if !allows(&*self.broker()?, user, operation, kind, name) => {
-                let (operation, kind) = (operation.name(), kind.name());
+                let operation = operation.name();
+                let kind = kind.name();
                 let detail = format!("{} lacks {operation} on {kind} {name}", user.principal);
                 Err(Problem::new(
                     StatusCode::FORBIDDEN,

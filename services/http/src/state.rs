@@ -24,6 +24,7 @@ use tokio::sync::Semaphore;
 
 use self::registry::{ForBroker, registry_of};
 use crate::limits::{CONNECTIONS_MAX, LARGE_BODIES_BYTES};
+use crate::permits::Permits;
 use crate::problem::{Answer, Problem};
 
 /// The logger name of this crate's log lines. It is kept stable because operators set log levels by
@@ -60,13 +61,13 @@ pub(crate) struct Node {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) protocol_mismatch: MismatchLog,
-    pub(crate) connections: Arc<Semaphore>,
-    pub(crate) streams: Arc<Semaphore>,
-    pub(crate) large_bodies: Arc<Semaphore>,
-    pub(crate) requests: Arc<Semaphore>,
+    pub(crate) connections: Permits<CONNECTIONS_MAX>,
+    pub(crate) streams: Permits<STREAMS_MAX>,
+    pub(crate) large_bodies: Permits<LARGE_BODIES_BYTES>,
+    pub(crate) requests: Permits<REQUESTS_MAX>,
     pub(crate) registry: Arc<Registry>,
-    pub(crate) schema_reads: Arc<Semaphore>,
-    pub(crate) schema_writes: Arc<Semaphore>,
+    pub(crate) schema_reads: Permits<SCHEMA_REQUESTS_MAX>,
+    pub(crate) schema_writes: Permits<SCHEMA_REQUESTS_MAX>,
     broker: OnceLock<Weak<Broker>>,
     /// The address of the inter-broker listener. A controller-only node has none.
     pub(crate) kafka: Option<SocketAddr>,
@@ -79,13 +80,13 @@ impl Node {
             readiness: Arc::clone(&parts.readiness),
             metrics: Arc::clone(&parts.metrics),
             protocol_mismatch: MismatchLog::default(),
-            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
-            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
-            large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_BYTES)),
-            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            connections: Permits::default(),
+            streams: Permits::default(),
+            large_bodies: Permits::default(),
+            requests: Permits::default(),
             registry: Arc::new(registry_of(node)),
-            schema_reads: Arc::new(Semaphore::new(SCHEMA_REQUESTS_MAX)),
-            schema_writes: Arc::new(Semaphore::new(SCHEMA_REQUESTS_MAX)),
+            schema_reads: Permits::default(),
+            schema_writes: Permits::default(),
             broker: OnceLock::new(),
             kafka: parts.kafka,
         })
@@ -105,12 +106,7 @@ impl Node {
         self.must_be_ready()?;
         self.kafka.ok_or_else(|| {
             let what = "this node is only a controller";
-            Problem::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "E1604",
-                what,
-                "ask a broker",
-            )
+            unavailable(what, "send the request to a broker")
         })
     }
 
@@ -138,8 +134,7 @@ impl Node {
 
     /// Whether no request to the cluster and no write to the registry is in progress.
     pub(crate) fn is_idle(&self) -> bool {
-        self.requests.available_permits() == REQUESTS_MAX
-            && self.schema_writes.available_permits() == SCHEMA_REQUESTS_MAX
+        self.requests.are_all_free() && self.schema_writes.are_all_free()
     }
 
     /// Connects a client to this broker that acts as `user`, or with the broker's own rights if
@@ -183,10 +178,10 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
 }
 
 fn not_ready() -> Problem {
-    Problem::new(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "E1604",
-        "the broker is starting or stopping",
-        "try again, or ask another broker; GET /ready shows the progress",
-    )
+    let hint = "try again, or ask another broker; GET /ready shows the progress";
+    unavailable("the broker is starting or stopping", hint)
+}
+
+fn unavailable(detail: &str, hint: &str) -> Problem {
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "E1604", detail, hint)
 }

@@ -10,11 +10,13 @@ use schemars::SchemaGenerator;
 use serde_json::Value;
 
 use crate::guard::Access;
+use crate::input::DryRun;
 use crate::message::Message;
 use crate::problem::{PROBLEM_JSON, Problem};
 use crate::route::{Api, JSON, Route, route};
 use crate::routes::{
-    cluster, configs, consume, groups, health, logs, metrics, produce, records, state, topics,
+    acls, brokers, charts, cluster, configs, consume, copies, groups, health, logs, metrics, moves,
+    produce, quotas, records, session, state, topics, transactions, users,
 };
 use crate::scan::Selection;
 use crate::{console, openapi};
@@ -54,7 +56,8 @@ const ANSWERS_AT_A_CUT: &[(u16, &str)] = &[
     ),
     (
         410,
-        "the cut lies before the window; `oldest` is the first that can be rebuilt",
+        "the cut is older than the topic's state window; `oldest` is the oldest cut that can be \
+         rebuilt",
     ),
 ];
 
@@ -69,6 +72,11 @@ async fn openapi() -> Json<Value> {
 const RECORD_OF_STATE: &str =
     r#"{"partition":0,"offset":0,"timestamp":...,"key":"order123","value":"paid","headers":[]}"#;
 const SNAPSHOTS: &str = r#"{"topic":"events","snapshots":[{"partition":0,"offset":1,...}]}"#;
+
+const RULE: &str = "principal=ann&operation=READ&resource=TOPIC&name=events";
+const NO_AUTHORIZER: (u16, &str) = (409, "the broker has no authorizer");
+const WITHOUT_AUTHORIZER: &str = r#"{..."detail":"the broker has no authorizer, ...}"#;
+const NODE_REFUSED: (u16, &str) = (409, "the change is not possible or not safe now");
 
 pub(crate) const ROUTES: &[Route] = &[
     route("POST", "/admin/topics", || post(topics::create))
@@ -89,7 +97,7 @@ pub(crate) const ROUTES: &[Route] = &[
             "A request that is repeated with the same key gets the first response, and writes \
              nothing.",
         )
-        .query::<produce::Manner>("")
+        .query::<produce::ProduceOptions>("")
         .body::<Message<'_>>(r#"{"key": "order123", "value": "paid", "partition": 0}"#)
         .large()
         .answers(&[
@@ -167,6 +175,26 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET", "/state/{topic}/snapshots", || get(state::snapshots))
         .help("The snapshots of the in-sync replicas.")
         .result::<state::Snapshots>(SNAPSHOTS),
+    route("GET", "/state/{topic}/activity", || get(state::activity::activity))
+        .help("The number of records that were appended in each interval of the topic's window.")
+        .query::<state::activity::Period>("intervals=1")
+        .result::<state::activity::Activity>(r#"{"from_ms":...,"appended":[1]}"#),
+    route("POST", "/state/{topic}/revert", || post(state::revert::revert))
+        .help(
+            "Appends, in one transaction, the records that give keys their values of an earlier \
+             cut. Other producers are not blocked. It needs `READ` and `WRITE` on the topic, \
+             and `WRITE` on the transactional id `ottla-state-revert-TOPIC`.",
+        )
+        .body::<state::revert::Wanted>(r#"{"at": "0:0,1:0,2:0", "dry_run": true}"#)
+        .answers(&[
+            (200, "the changes that were made, or would be in a dry run"),
+            (409, "another revert has begun, or the topic has fewer partitions than it had"),
+            (410, "the cut is older than the topic's state window"),
+            (504, "the commit was not confirmed"),
+        ])
+        .result::<state::revert::Reverted>(
+            r#"{..."removed":1,..."changes":[{"key":"order123","change":"removed",...}"#,
+        ),
     route("POST", "/consumers/{group}", || post(consume::join))
         .help(
             "Joins a group. Partitions are shared among all its members, whether they use HTTP or \
@@ -217,10 +245,22 @@ pub(crate) const ROUTES: &[Route] = &[
     route("POST", "/admin/consumer-groups/{group}/reset", || post(groups::reset))
         .help("Resets the offsets of a group that has no members.")
         .body::<groups::Reset>(r#"{"to": "start"}"#)
+        .large()
         .answers(&[(200, "the offsets that were changed, or would be in a dry run"), (409, "the group has members")])
         .result::<groups::Moves>(
             r#"{"moved":true,"offsets":[{"topic":"events","partition":0,"from":1,"to":0}]}"#,
         ),
+    route("DELETE", "/admin/consumer-groups/{group}/offsets/{topic}", || {
+        delete(groups::delete_offsets)
+    })
+        .help("Deletes the offsets that a group has committed for a topic.")
+        .answers(&[
+            (204, "the offsets are deleted"),
+            (409, "the group is subscribed to the topic"),
+        ]),
+    route("DELETE", "/admin/consumer-groups/{group}", || delete(groups::delete))
+        .help("Deletes a group with its committed offsets.")
+        .answers(&[(204, "the group is deleted"), (409, "the group has members")]),
     route("GET", "/admin/topics", || get(topics::list))
         .help("All topics, with their sizes.")
         .result::<topics::Topics>(
@@ -228,9 +268,17 @@ pub(crate) const ROUTES: &[Route] = &[
         ),
     route("GET", "/admin/topics/{topic}", || get(topics::describe))
         .help("Leader, replicas, offsets and size of each partition.")
-        .result::<topics::Topic>(
+        .result::<topics::Described>(
             r#"{"name":"events",..."leader":1,..."start_offset":0,"end_offset":1,...}"#,
         ),
+    route("POST", "/admin/topics/{topic}/trim", || post(topics::change::trim))
+        .help("Deletes the records of a topic, and keeps the topic. This cannot be undone.")
+        .body::<topics::change::Trim>(r#"{"dry_run": true}"#)
+        .answers(&[
+            (200, "the records are deleted, or would be in a dry run"),
+            (409, "the topic's `cleanup.policy` lacks `delete`, or it has another id"),
+        ])
+        .result::<topics::change::Trimmed>(r#"{"records":1,"before":"0:1,1:0,2:0",...}"#),
     route("GET", "/admin/topics/{topic}/config", || get(configs::of_topic))
         .help("Every configuration key of a topic, with its value, source and documentation.")
         .result::<configs::Configuration>(
@@ -253,6 +301,151 @@ pub(crate) const ROUTES: &[Route] = &[
             (409, "the topic has no `cleanup.policy=compact`, or the cleaner is off"),
         ])
         .prints(r#"{"partitions":3,"status":"accepted","topic":"events"}"#),
+    route("POST", "/admin/topics/{topic}/partitions", || post(topics::change::add_partitions))
+        .help("Adds partitions to a topic. This cannot be undone.")
+        .body::<topics::change::Partitions>(r#"{"total": 4}"#)
+        .answers(&[(204, "the partitions are added")]),
+    route("GET", "/admin/transactions", || get(transactions::list))
+        .help("The open transactions whose ids the user may describe.")
+        .result::<transactions::Transactions>(r#"{"transactions":[],"more":0}"#),
+    route("DELETE", "/admin/transactions/{transaction}", || delete(transactions::abort))
+        .help("Aborts the open transaction of a transactional id, and fences its producer.")
+        .query::<transactions::Seen>("")
+        .answers(&[
+            (204, "the transaction is aborted"),
+            (409, "the id has no open transaction, or another one than `started_ms` names"),
+        ])
+        .prints(r#"{..."detail":"there is no transactional id \"payments-1\"",...}"#),
+    route("POST", "/admin/users", || post(users::create))
+        .needs(Operation::Alter)
+        .help("Creates a SCRAM user, or replaces its password.")
+        .body::<users::NewUser>(r#"{"name": "ann", "password": "correct horse"}"#)
+        .answers(&[(204, "the user is stored"), (409, "the user exists")]),
+    route("GET", "/admin/users", || get(users::list))
+        .needs(Operation::Describe)
+        .help("The SCRAM users.")
+        .result::<users::Users>(r#"{"users":[{"name":"ann","mechanisms":["SCRAM-SHA-256",...]}]}"#),
+    route("DELETE", "/admin/users/{user}", || delete(users::delete))
+        .needs(Operation::Alter)
+        .help("Deletes a SCRAM user. Its ACLs, quotas, tokens and open Kafka connections remain.")
+        .answers(&[(204, "the user is deleted")]),
+    route("POST", "/admin/acls", || post(acls::create))
+        .needs(Operation::Alter)
+        .help("Creates an ACL.")
+        .body::<acls::Rule>(
+            r#"{"principal": "ann", "operation": "READ", "resource": "TOPIC", "name": "events"}"#,
+        )
+        .answers(&[(204, "the ACL exists"), NO_AUTHORIZER])
+        .prints(WITHOUT_AUTHORIZER),
+    route("GET", "/admin/acls", || get(acls::list))
+        .needs(Operation::Describe)
+        .help("All ACLs.")
+        .answers(&[(200, "the ACLs"), NO_AUTHORIZER])
+        .result::<acls::Rules>(WITHOUT_AUTHORIZER),
+    route("GET", "/admin/acls/check", || get(acls::check))
+        .needs(Operation::Describe)
+        .help("Whether this broker lets a principal perform an operation, and by which rule.")
+        .query::<acls::Check>(RULE)
+        .result::<acls::Decision>(r#"{"allowed":true,"rule":"the broker has no authorizer"}"#),
+    route("DELETE", "/admin/acls", || delete(acls::delete))
+        .needs(Operation::Alter)
+        .help("Deletes exactly one ACL.")
+        .query::<acls::Rule>(RULE)
+        .answers(&[(204, "the ACL is deleted"), NO_AUTHORIZER])
+        .prints(WITHOUT_AUTHORIZER),
+    route("PATCH", "/admin/quotas", || patch(quotas::set))
+        .needs(Operation::AlterConfigs)
+        .help("Sets or deletes one quota.")
+        .body::<quotas::Limit>(r#"{"user": "ann", "key": "producer_byte_rate", "value": 1048576}"#)
+        .answers(&[(204, "the quota is set or deleted")]),
+    route("GET", "/admin/quotas", || get(quotas::list))
+        .needs(Operation::DescribeConfigs)
+        .help("All client quotas.")
+        .result::<quotas::Limits>(r#"{"quotas":[{"user":"ann",..."value":1048576.0}]}"#),
+    route("GET", "/admin/balance", || get(moves::plan))
+        .needs(Operation::Describe)
+        .help("A plan that evens out replicas, leaders and bytes. `POST /admin/moves` starts it.")
+        .result::<moves::Planned>(r#"{"brokers":[{"broker":1,...}],"moves":[],"bytes_to_copy":0}"#),
+    route("POST", "/admin/moves", || post(moves::start))
+        .needs(Operation::Alter)
+        .help("Starts moves of replicas, at the rate of `ottla.move.max.bytes.per.second`.")
+        .body::<moves::Wanted>(
+            r#"{"moves": [{"topic": "events", "partition": 0, "from": [1], "to": [1]}]}"#,
+        )
+        .large()
+        .answers(&[
+            (200, "the moves have started, except those in `refused`"),
+            (409, "a partition's replicas differ from its `from`, and nothing was moved"),
+        ])
+        .result::<moves::Changed>(r#"{"partitions":1,"refused":[]}"#),
+    route("GET", "/admin/moves", || get(moves::progress))
+        .needs(Operation::Describe)
+        .help("The moves in progress, the brokers that are drained or leaving, and any stalls.")
+        .result::<moves::Progress>(r#"{"moves":[],"nodes":[],"stalls":[]}"#),
+    route("DELETE", "/admin/moves", || delete(moves::cancel))
+        .needs(Operation::Alter)
+        .help("Cancels all moves in progress. A decommission starts its moves again.")
+        .result::<moves::Changed>(r#"{"partitions":0,"refused":[]}"#),
+    route("POST", "/admin/brokers/{broker}/drain", || post(brokers::drain))
+        .needs(Operation::Alter)
+        .help("Hands over the partitions that a broker leads, until it is undrained.")
+        .body::<DryRun>(r#"{"dry_run": true}"#)
+        .answers(&[(200, "the broker is drained, or would be in a dry run"), NODE_REFUSED])
+        .result::<brokers::Drained>(r#"{"led":...,"kept":[..."events-0",...]}"#),
+    route("DELETE", "/admin/brokers/{broker}/drain", || delete(brokers::undrain))
+        .needs(Operation::Alter)
+        .help("Lets a drained broker lead partitions again.")
+        .answers(&[(204, "the broker is not drained"), NODE_REFUSED]),
+    route("POST", "/admin/brokers/{broker}/decommission", || post(brokers::decommission))
+        .needs(Operation::Alter)
+        .help(
+            "Moves a node's replicas away, removes its vote and unregisters it. The cluster does \
+             the work, and `GET /admin/moves` shows the progress.",
+        )
+        .body::<brokers::Decommission>(r#"{"dry_run": true}"#)
+        .answers(&[
+            (200, "the plan of the decommission, which has started unless this is a dry run"),
+            NODE_REFUSED,
+        ])
+        .result::<brokers::Leaving>(r#"{..."detail":"node 1 cannot be decommissioned: ...}"#),
+    route("DELETE", "/admin/brokers/{broker}/decommission", || delete(brokers::cancel_decommission))
+        .needs(Operation::Alter)
+        .help("Ends a decommission. Moves in progress are cancelled; finished ones are not undone.")
+        .answers(&[(204, "the decommission has ended"), NODE_REFUSED])
+        .prints(r#"{..."detail":"...node 1 is not being decommissioned",...}"#),
+    route("GET", "/admin/backups", || get(copies::backups))
+        .needs(Operation::Describe)
+        .help("The age and the lag of continuous archiving.")
+        .result::<copies::Backups>(r#"{"enabled":false,...}"#),
+    route("GET", "/admin/links", || get(copies::links))
+        .needs(Operation::DescribeConfigs)
+        .help("The cluster links, with the lag of each topic that they copy.")
+        .result::<copies::Links>(r#"{"links":[]}"#),
+    route("GET", "/api/v1/charts", || get(charts::chart))
+        .help(
+            "Rates, latency and lag of the last hour, in steps of 10 s, added over all brokers. It \
+             needs `DESCRIBE` on the topic, on the group, or else on the cluster.",
+        )
+        .query::<charts::Of>("topic=events")
+        .result::<charts::Chart>(r#"{"interval_ms":10000,"missing_brokers":[],"samples":[...]}"#),
+    route("POST", "/api/v1/session", || post(session::log_in))
+        .open()
+        .access(Access::Guarded)
+        .help(
+            "Logs in. The response sets a cookie, which this broker accepts instead of an \
+             `Authorization` header for 12 hours. A broker without users sets none.",
+        )
+        .body::<session::Credentials>(r#"{"user": "ann", "password": "correct horse"}"#)
+        .answers(&[(204, "the user is logged in")]),
+    route("GET", "/api/v1/session", || get(session::describe))
+        .help("The user of this request, with the operations that they may perform.")
+        .query::<session::Resources>("")
+        .result::<session::Session>(r#"{"user":null,..."cluster":["ALL",...}"#),
+    route("DELETE", "/api/v1/session", || delete(session::log_out))
+        .open()
+        .access(Access::Guarded)
+        .help("Logs out: the request's cookie is no longer accepted.")
+        .answers(&[(204, "the session has ended")]),
     route("GET", "/api/v1/cluster", || get(cluster::overview))
         .needs(Operation::Describe)
         .help("The health of the whole cluster with its reasons, and the brokers.")
@@ -316,6 +509,16 @@ pub(crate) const ROUTES: &[Route] = &[
     route("DELETE", "/admin/topics/{topic}", || delete(topics::delete))
         .help("Deletes a topic with all its records.")
         .answers(&[(204, "the topic is deleted")]),
+    route("GET", "/admin/deleted-topics", || get(topics::deleted::list))
+        .needs(Operation::Describe)
+        .help("The deleted topics that `ottla.deleted.topics.retention.ms` still keeps.")
+        .result::<topics::deleted::DeletedTopics>(r#"{"topics":[]}"#),
+    route("POST", "/admin/topics/{topic}/undelete", || post(topics::deleted::undelete))
+        .needs(Operation::Describe)
+        .help("Brings back a deleted topic with its records, settings and committed offsets.")
+        .body::<topics::deleted::Undelete>("{}")
+        .answers(&[(204, "the topic is back"), (409, "another topic has the name")])
+        .prints(r#"{..."detail":"no deleted topic \"events\" is kept",...}"#),
     route("GET", "/api/v1/logs", || get(logs::lines))
         .needs(Operation::DescribeConfigs)
         .help("The last lines of this broker's log.")

@@ -32,10 +32,11 @@ pub fn resume(here: &mut Cluster, name: &str) -> Outcome {
 
 /// Deletes a link. Returns the topics that remain read-only.
 pub fn delete(here: &mut Cluster, name: &str) -> Outcome<Vec<String>> {
-    let (link, copies) = (stored::existing(here, name)?, stored::copies(here, name)?);
+    let link = stored::existing(here, name)?;
+    let copies = stored::copies(here, name)?;
     for (topic, id) in &copies {
-        // The reason for the stop is deleted with the link, and a later link may not detect it at
-        // the end of the copy. Mark the topic as unverified.
+        // The reason why the topic was stopped is deleted with the link, and a later link may not
+        // detect it again. Mark the topic as unverified.
         if link.stopped.contains_key(id) {
             stored::set_mark(here, topic, unproven_mark(name))?;
         }

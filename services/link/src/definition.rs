@@ -145,7 +145,7 @@ impl Link {
             let what = format!("\"{}\" is not a regular expression", self.topics);
             return Err(Error::invalid_input(what)
                 .why(error.to_string())
-                .hint("'.*' is all topics"));
+                .hint("use '.*' to match all topics"));
         }
         Ok(|name: &str| self.matches(name))
     }
@@ -157,8 +157,8 @@ pub fn mark(link: &str, source_topic: TopicId) -> String {
     format!("link:{link}:{source_topic}")
 }
 
-/// Returns a mark that blocks producers, and blocks every link until the topic has been compared
-/// with its source.
+/// Returns a value of `ottla.mirror.of` that blocks producers, and blocks every link until the
+/// topic has been compared with its source.
 pub(crate) fn unproven_mark(link: &str) -> String {
     format!("link:{link}:")
 }

@@ -22,7 +22,7 @@ const EFFECTIVE: [&str; 10] = [
 ];
 
 /// Prefixes of the settings that are specific to one cluster's brokers and storage.
-const OF_EACH_CLUSTER: [&str; 7] = [
+const CLUSTER_SPECIFIC: [&str; 7] = [
     MIRROR_OF,
     "follower.replication.",
     "leader.replication.",
@@ -33,7 +33,7 @@ const OF_EACH_CLUSTER: [&str; 7] = [
 ];
 
 fn is_shared(key: &str) -> bool {
-    !OF_EACH_CLUSTER.iter().any(|start| key.starts_with(start))
+    !CLUSTER_SPECIFIC.iter().any(|start| key.starts_with(start))
 }
 
 pub fn is_followed(key: &str, is_set_on_topic: bool) -> bool {
@@ -42,14 +42,14 @@ pub fn is_followed(key: &str, is_set_on_topic: bool) -> bool {
 
 /// Returns whether a copy may override this setting. These settings control how much history a
 /// topic keeps.
-fn may_be_own(key: &str) -> bool {
+fn may_be_overridden(key: &str) -> bool {
     key.starts_with("ottla.state.") || key.starts_with("retention.")
 }
 
 /// Serializes the source's values of the settings that a copy may override. A local value that
 /// differs from the recorded one was set locally.
 pub fn record(wanted: &Keys) -> String {
-    let pairs = wanted.iter().filter(|(key, _)| may_be_own(key));
+    let pairs = wanted.iter().filter(|(key, _)| may_be_overridden(key));
     Vec::from_iter(pairs.map(|(key, value)| format!("{key}={value}"))).join(",")
 }
 
@@ -61,7 +61,7 @@ pub fn own<'a>(here: &'a Keys, record: &'a str) -> impl Iterator<Item = (&'a Str
             .any(|pair| pair.split_once('=') == Some((key, value)))
     };
     here.iter()
-        .filter(move |(key, value)| may_be_own(key) && !is_followed(key, value))
+        .filter(move |(key, value)| may_be_overridden(key) && !is_followed(key, value))
 }
 
 /// Returns the changes that turn the settings of a copy into `wanted`.
@@ -78,6 +78,6 @@ pub fn changes(here: &Keys, wanted: &Keys) -> Changed {
 
 /// Returns whether a group's local offset `here` is replaced. An offset moves backwards only if the
 /// link itself committed it. Any other offset was committed by a consumer of the copy.
-pub fn moves_position(here: Option<i64>, wanted: i64, last_put: Option<i64>) -> bool {
+pub fn should_replace_offset(here: Option<i64>, wanted: i64, last_put: Option<i64>) -> bool {
     here.is_none_or(|here| here <= wanted || Some(here) == last_put)
 }

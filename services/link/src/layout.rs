@@ -71,10 +71,12 @@ impl From<MetadataResponse> for Layout {
             .filter(|topic| exists.contains(&topic.error_code));
         let topics = topics.map(|topic| {
             let partitions = topic.partitions.iter().map(|one| {
-                let (broker, epoch) = (one.leader_id.0, one.leader_epoch);
+                let broker = one.leader_id.0;
+                let epoch = one.leader_epoch;
                 (one.partition_index, Leader { broker, epoch })
             });
-            let (id, partitions) = (TopicId(topic.topic_id), partitions.collect());
+            let id = TopicId(topic.topic_id);
+            let partitions = partitions.collect();
             (name_of(topic).to_owned(), Topic { id, partitions })
         });
         let brokers = response.brokers.iter();
@@ -110,7 +112,9 @@ impl Layout {
 
     /// Returns an error message if this cluster is not the link's source.
     pub(crate) fn wrong_cluster(&self, link: &Link) -> Option<String> {
-        let (from, is, was) = (&link.from, &self.cluster_id, &link.source_cluster_id);
+        let from = &link.from;
+        let is = &self.cluster_id;
+        let was = &link.source_cluster_id;
         (is != was).then(|| format!("another cluster answers at {from}: {is}, not {was}"))
     }
 
@@ -118,8 +122,8 @@ impl Layout {
     pub fn stops(&self, link: &Link, copy: &LocalTopic) -> Option<String> {
         let known = link.stopped.get(&copy.id.to_string()).cloned();
         known.or_else(|| self.wrong_cluster(link)).or_else(|| {
-            // A user who can set the mark must not be able to read other topics with the link's
-            // credentials.
+            // A user who can set `ottla.mirror.of` must not be able to read other topics with the
+            // link's credentials.
             if !link.matches(&copy.name) {
                 return Some("the topic does not match the link's --topics".to_owned());
             }
@@ -131,7 +135,10 @@ impl Layout {
                     "the copy has not been compared with the source's topic: create the link again"
                 }
                 Some(_) => "the topic was recreated at the source",
-                None => "the topic was deleted at the source, or the link's user may not see it",
+                None => {
+                    "the topic was deleted at the source, or the link's user is not \
+                     authorized to describe it"
+                }
             };
             Some(cause.to_owned())
         })

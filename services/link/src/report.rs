@@ -13,7 +13,8 @@ const SENTENCE_CHARS_MAX: usize = 500;
 pub(crate) enum Line {
     /// The first line of every report. A broker that is still starting returns no lines.
     Ready,
-    /// A topic with the link's mark, even one that the requesting user may not describe.
+    /// A topic whose `ottla.mirror.of` names the link, even one that the requesting user may not
+    /// describe.
     Copy {
         id: String,
         name: String,
@@ -42,7 +43,7 @@ pub struct Progress {
     pub at: At,
     /// The end offset of the copy.
     pub end: Option<i64>,
-    /// The source's high watermark. The next two fields say when and in which round it was
+    /// The source's high watermark. The next two fields say when and in which sync round it was
     /// received.
     pub source_end: Option<i64>,
     pub heard_ms: Option<i64>,
@@ -135,15 +136,6 @@ impl Progress {
     }
 }
 
-pub(crate) fn sentence(fault: &Error) -> String {
-    let why = fault
-        .why
-        .iter()
-        .flat_map(|why| ": ".chars().chain(why.chars()));
-    fault
-        .what
-        .chars()
-        .chain(why)
-        .take(SENTENCE_CHARS_MAX)
-        .collect()
+pub(crate) fn sentence(error: &Error) -> String {
+    error.summary().chars().take(SENTENCE_CHARS_MAX).collect()
 }

@@ -35,7 +35,7 @@ pub trait Node: Send + Sync {
     fn runs_metadata_sync(&self) -> bool;
     fn link_names(&self) -> Vec<String>;
     fn link(&self, name: &str) -> Option<Link>;
-    /// Returns the topics that carry the mark of this link.
+    /// Returns the topics whose `ottla.mirror.of` names this link.
     fn copies(&self, link: &str) -> Vec<LocalTopic>;
     fn has_topic(&self, name: &str) -> bool;
     /// Returns whether this is a valid topic setting in this cluster.
@@ -232,13 +232,14 @@ impl Run {
     fn fail(&self, at: &At, health: Health, cause: &str) {
         let is_new = self.note(at, |progress| progress.fail(health, cause, now_ms()));
         if is_new == Some(true) && health == Health::Stopped {
-            let (link, (topic, partition)) = (&self.name, at);
+            let link = &self.name;
+            let (topic, partition) = at;
             tracing::warn!(
                 link,
                 topic,
                 partition,
                 cause,
-                "a linked partition is stopped"
+                "a link has stopped copying a partition"
             );
         }
     }
@@ -269,7 +270,8 @@ impl Run {
         addresses.extend(options.bootstrap.iter().cloned());
         let (sender, answers) = std::sync::mpsc::channel();
         for address in addresses {
-            let (sender, bootstrap) = (sender.clone(), vec![address]);
+            let sender = sender.clone();
+            let bootstrap = vec![address];
             let options = ClientOptions {
                 bootstrap,
                 ..options.clone()
@@ -289,8 +291,8 @@ impl Run {
         // Prefer a rejection to a timeout because it is more informative, and choose
         // deterministically so that the same cause is not logged again.
         let most_informative = others.into_iter().min_by_key(|answer| {
-            let fault = answer.as_ref().err()?;
-            Some((fault.is_unavailable(), fault.what.clone()))
+            let error = answer.as_ref().err()?;
+            Some((error.is_unavailable(), error.what.clone()))
         });
         most_informative.unwrap_or_else(|| {
             Err(Error::new(

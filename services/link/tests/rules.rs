@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_link::compare::{batches, divergence};
 use ottla_link::definition::{Keys, Link, mark};
-use ottla_link::follow::{changes, is_followed, moves_position};
+use ottla_link::follow::{changes, is_followed, should_replace_offset};
 use ottla_link::layout::{Layout, LocalTopic, Topic};
 use ottla_link::report::{Health, Progress};
 use ottla_protocol::batch::BatchBuilder;
@@ -98,9 +98,11 @@ fn settings_about_brokers_stay_each_clusters_own() {
 
 #[test]
 fn a_position_goes_back_only_from_where_the_link_has_put_it() {
-    assert!(moves_position(None, 5, None) && moves_position(Some(3), 5, None));
-    assert!(moves_position(Some(9), 5, Some(9)));
-    assert!(!moves_position(Some(9), 5, Some(5)) && !moves_position(Some(9), 5, None));
+    assert!(should_replace_offset(None, 5, None) && should_replace_offset(Some(3), 5, None));
+    assert!(should_replace_offset(Some(9), 5, Some(9)));
+    assert!(
+        !should_replace_offset(Some(9), 5, Some(5)) && !should_replace_offset(Some(9), 5, None)
+    );
 }
 
 #[test]

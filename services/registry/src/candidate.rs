@@ -53,7 +53,7 @@ impl View<'_> {
     }
 
     /// Returns the cached result of an earlier [`View::lookup`], without parsing or searching.
-    pub fn looked_up(
+    pub fn cached_lookup(
         &self,
         subject: &str,
         schema: &NewSchema,
@@ -156,7 +156,8 @@ impl<'a> Candidate<'a> {
         mut all: Vec<VersionRef<'b>>,
     ) -> Result<Option<VersionRef<'b>>> {
         all.retain(|one| {
-            let (new, old) = (&self.completed, &one.entry.stored.content);
+            let new = &self.completed;
+            let old = &one.entry.stored.content;
             new.has_contract_of(old)
                 && new.property(VERSION_PROPERTY) == old.property(VERSION_PROPERTY)
         });
@@ -178,9 +179,10 @@ impl<'a> Candidate<'a> {
         {
             return Ok(Some(*exact));
         }
-        let (wide, narrow) = match self.normalize {
-            true => (Form::ComparableNormalized, Form::Normalized),
-            false => (Form::Comparable, Form::Canonical),
+        let (wide, narrow) = if self.normalize {
+            (Form::ComparableNormalized, Form::Normalized)
+        } else {
+            (Form::Comparable, Form::Canonical)
         };
         // Schemas that are equal only as printed by Confluent's libraries may have separate ids, so
         // prefer the stricter match.
@@ -224,7 +226,8 @@ impl<'a> Candidate<'a> {
             .filter(|name| reserved.contains(name.as_str()))
             .map(|name| {
                 format!(
-                    "FIELD_CONFLICTS_WITH_RESERVED_FIELD at /{name}: confluent:reserved names it"
+                    "FIELD_CONFLICTS_WITH_RESERVED_FIELD at /{name}: the name is listed in \
+                     confluent:reserved"
                 )
             });
         Ok(dropped.chain(taken).take(MAX_RESERVATIONS_NAMED).collect())
@@ -262,11 +265,10 @@ impl<'a> Candidate<'a> {
     }
 
     fn compare(&self, new: &Source<'_>, old: VersionRef<'_>) -> Result<Vec<String>> {
-        let (source, name) = (
-            Source::of(self.view.index, old)?,
-            format!("version {}", old.version),
-        );
-        let (new, old) = ((new, "the new schema"), (&source, name.as_str()));
+        let source = Source::of(self.view.index, old)?;
+        let name = format!("version {}", old.version);
+        let new = (new, "the new schema");
+        let old = (&source, name.as_str());
         let pairs = match self.level {
             Level::Backward | Level::BackwardTransitive => vec![(new, old)],
             Level::Forward | Level::ForwardTransitive => vec![(old, new)],
@@ -296,10 +298,12 @@ fn sorted(references: &[Reference]) -> Vec<&Reference> {
 }
 
 fn content_of(new: &NewSchema, latest: Option<&Content>) -> Result<Content> {
-    let (metadata, mut rule_set) = (new.metadata.clone(), new.rule_set.clone());
+    let metadata = new.metadata.clone();
+    let mut rule_set = new.rule_set.clone();
     rule_set.iter_mut().try_for_each(|rules| rules.check())?;
     let Some(text) = new.schema.as_deref().filter(|text| !text.trim().is_empty()) else {
-        // An empty file must not pass for the latest version.
+        // An empty schema text must not be mistaken for a request to register the latest version
+        // again.
         let latest =
             latest.filter(|_| metadata.is_some() || rule_set.is_some() || new.changes_tags());
         let latest = latest.ok_or_else(|| Error::invalid_schema("it is empty"))?;

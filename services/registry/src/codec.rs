@@ -17,7 +17,8 @@ const SCHEMAS_MAX: usize = 2_000;
 /// After this many unknown ids, no further ids are looked up until the failures expire.
 const UNKNOWN_MAX: usize = 32;
 const FORGET_AFTER: Duration = Duration::from_secs(30);
-/// The limit on decoded JSON per portion. A few encoded bytes can expand to a large amount of JSON.
+/// The limit on decoded JSON per portion (the records that a caller holds at once). A few encoded
+/// bytes can expand to a large amount of JSON.
 const PORTION_BYTES: usize = 64 << 20;
 const PORTION_TIME: Duration = Duration::from_secs(10);
 
@@ -122,9 +123,10 @@ impl Decoder {
     }
 
     fn of_row<'a>(&mut self, topic: &str, row: Row<'a, impl Headers<'a>>) -> Decoded {
-        match self.is_spent() {
-            true => Decoded::default(),
-            false => self.decode(topic, [Some(row.key), row.value], row.headers),
+        if self.is_spent() {
+            Decoded::default()
+        } else {
+            self.decode(topic, [Some(row.key), row.value], row.headers)
         }
     }
 
@@ -146,7 +148,8 @@ impl Decoder {
         if self.source.is_none() {
             return Decoded::default();
         }
-        let (mut of_key, mut of_value) = (None, None);
+        let mut of_key = None;
+        let mut of_value = None;
         for (name, id) in headers {
             if name == Part::Key.header().as_bytes() {
                 of_key = id;
@@ -242,10 +245,9 @@ impl Decoder {
     /// parses as id 1 followed by three bytes, which a small schema may accept. A schema is
     /// therefore ignored if its subjects show that it is for values or for another topic.
     fn is_for_keys_of(&mut self, topic: &str, number: i32) -> Option<bool> {
-        let (source, known) = (
-            self.source.as_mut()?,
-            self.known.get_mut(topic)?[Part::Key as usize].get_mut(&SchemaId::Number(number))?,
-        );
+        let source = self.source.as_mut()?;
+        let known =
+            self.known.get_mut(topic)?[Part::Key as usize].get_mut(&SchemaId::Number(number))?;
         let subjects = known
             .subjects
             .get_or_insert_with(|| source.subjects(number, &subject_of(topic, Part::Key)));

@@ -43,9 +43,10 @@ impl View<'_> {
     fn writable(&self, subject: &Subject) -> Result<Mode> {
         match self.mode_in_force(subject) {
             mode @ (Mode::ReadOnly | Mode::ReadOnlyOverride) => {
-                let what = match subject.is_top() {
-                    true => "The registry".to_owned(),
-                    false => format!("Subject '{subject}'"),
+                let what = if subject.is_top() {
+                    "The registry".to_owned()
+                } else {
+                    format!("Subject '{subject}'")
                 };
                 Err(not_permitted(format!(
                     "{what} is in mode {mode}; set READWRITE to change it"

@@ -69,7 +69,8 @@ impl Content {
         if self.property(VERSION_PROPERTY).is_none() {
             metadata.properties.remove(VERSION_PROPERTY);
         }
-        let (no_metadata, no_rules) = (Metadata::default(), RuleSet::default());
+        let no_metadata = Metadata::default();
+        let no_rules = RuleSet::default();
         *self.metadata.as_ref().unwrap_or(&no_metadata) == metadata
             && self.rule_set.as_ref().unwrap_or(&no_rules)
                 == stored.rule_set.as_ref().unwrap_or(&no_rules)

@@ -19,7 +19,6 @@ use uuid::Uuid;
 use crate::error::{Code, Error, Result};
 use crate::index::Index;
 use crate::records::Record;
-use crate::topic::error_text;
 use crate::{Options, TOPIC};
 
 /// The index of all records before `end`. While a snapshot is held, new records are applied to a
@@ -74,23 +73,23 @@ impl Follower {
 
     /// Starts a thread that runs `work`, and restarts it with a new connection after each failure.
     fn spawn(self: &Arc<Self>, name: &str, work: fn(&Follower, Cluster) -> Outcome) -> Result<()> {
-        let this = self.clone();
+        let follower = self.clone();
         let spawned = std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || {
                 let mut backoff = Backoff::endless();
-                while this.follows((this.options.topic_id)()) {
-                    if let Err(fault) =
-                        (this.options.connect)().and_then(|cluster| work(&this, cluster))
+                while follower.follows((follower.options.topic_id)()) {
+                    if let Err(error) =
+                        (follower.options.connect)().and_then(|cluster| work(&follower, cluster))
                     {
-                        let earlier = this.state.lock().last_error.replace(error_text(&fault));
+                        let earlier = follower.state.lock().last_error.replace(error.summary());
                         if earlier.is_none() {
                             backoff = Backoff::endless();
                         }
                         backoff.wait();
                     }
                 }
-                this.retire();
+                follower.retire();
             });
         spawned.map(drop).map_err(|error| {
             self.retire();
@@ -119,7 +118,8 @@ impl Follower {
     /// was retired in the meantime.
     pub(crate) fn catch_up(&self, deadline: Instant) -> Result<Option<Snapshot>> {
         let mut state = self.state.lock();
-        let (request, mut end) = (state.sent + 1, None);
+        let request = state.sent + 1;
+        let mut end = None;
         state.wanted = request;
         self.changed.notify_all();
         while !state.is_retired {
@@ -130,9 +130,9 @@ impl Follower {
             }
             if Instant::now() >= deadline {
                 let slow = if end.is_some() {
-                    "it is still being read"
+                    "the topic is still being read"
                 } else {
-                    "its leader does not answer"
+                    "the leader does not respond"
                 };
                 let why = state.last_error.as_deref().unwrap_or(slow);
                 let message =
@@ -158,8 +158,8 @@ impl Follower {
         };
         reader.assign_topic(TOPIC, [span].into_iter())?;
         loop {
-            let fetched = reader.poll().inspect_err(|fault| {
-                if fault.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) {
+            let fetched = reader.poll().inspect_err(|error| {
+                if error.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) {
                     self.retire();
                 }
             })?;
@@ -185,10 +185,8 @@ impl Follower {
 
     fn ask_for_ends(&self, mut cluster: Cluster) -> Outcome {
         cluster.end_at_open_transactions(true);
-        let (topics, partitions) = (
-            BTreeSet::from([TOPIC.to_owned()]),
-            BTreeSet::from([(TOPIC.to_owned(), 0)]),
-        );
+        let topics = BTreeSet::from([TOPIC.to_owned()]);
+        let partitions = BTreeSet::from([(TOPIC.to_owned(), 0)]);
         let mut backoff = Backoff::endless();
         loop {
             let mut state = self.state.lock();
@@ -207,7 +205,7 @@ impl Follower {
                 .into_values()
                 .next();
             let Some(end) = end else {
-                self.state.lock().last_error = Some("it has no leader".to_owned());
+                self.state.lock().last_error = Some("the partition has no leader".to_owned());
                 backoff.wait();
                 continue;
             };

@@ -9,6 +9,7 @@ mod candidate;
 pub mod codec;
 pub mod commands;
 mod contract;
+pub mod encoder;
 mod error;
 mod follower;
 mod index;

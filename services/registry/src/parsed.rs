@@ -75,7 +75,8 @@ impl<'a> Source<'a> {
         stored: &'a Stored,
     ) -> Result<Source<'a>> {
         let mut key = [&[stored.content.schema_type as u8][..], &stored.digest].concat();
-        let (mut referenced, mut size_bytes) = (Vec::new(), stored.content.schema.len());
+        let mut referenced = Vec::new();
+        let mut size_bytes = stored.content.schema.len();
         for (name, one) in needed(index, subject, &stored.content.references)? {
             key.extend(digest(name).iter().chain(&one.digest));
             size_bytes += one.content.schema.len();
@@ -126,7 +127,8 @@ fn needed<'a>(
     subject: &Subject,
     references: &'a [Reference],
 ) -> Result<Vec<(&'a str, &'a Stored)>> {
-    let (mut done, mut names) = (Vec::new(), HashSet::new());
+    let mut done = Vec::new();
+    let mut names = HashSet::new();
     let mut top = references.iter();
     let mut path: Vec<(&str, VersionRef<'_>, std::slice::Iter<'_, Reference>)> = Vec::new();
     let mut on_path = std::collections::BTreeSet::new();

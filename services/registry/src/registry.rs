@@ -11,7 +11,6 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::Outcome;
 use ottla_client::retry::Backoff;
 use ottla_protocol::schema_id::SchemaId;
-use ottla_schema::Schema;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -25,7 +24,7 @@ use crate::records::Encoded;
 use crate::topic::{self, Failure};
 use crate::view::View;
 
-/// A write is not tried again when less than this is left of its time.
+/// A write is not retried when less than this remains of its timeout.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 
 /// How long the registration of an existing schema waits for the leader, which may know that the
@@ -104,10 +103,6 @@ impl Registry {
             .belongs_by_record(id, prefix, may_parse)
     }
 
-    pub fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
-        self.read(|view| view.schema(id))
-    }
-
     /// Waits until the index contains every write that was acknowledged before this call.
     pub fn catch_up(&self) -> Result<()> {
         self.caught_up(self.deadline()).map(drop)
@@ -153,7 +148,7 @@ impl Registry {
         let mut cluster = self
             .writer
             .try_lock_until(deadline)
-            .ok_or_else(|| late("other writes came first"))?;
+            .ok_or_else(|| late("timed out waiting for other writes"))?;
         let mut last_log = None;
         let left = deadline.saturating_duration_since(Instant::now());
         let mut backoff = Backoff::within(left.saturating_sub(ATTEMPT_MIN));
@@ -168,9 +163,9 @@ impl Registry {
             if decision.records.is_empty() {
                 return Ok(decision.reply);
             }
-            let log = (snapshot.topic_id, snapshot.end);
+            let log @ (topic_id, end) = (snapshot.topic_id, snapshot.end);
             drop(snapshot);
-            let why = match self.append(&mut cluster, log, &decision.records) {
+            let why = match self.append(&mut cluster, topic_id, end, &decision.records) {
                 Ok(true) => {
                     drop(cluster);
                     // Catch up so that the next read on this node sees the write. The write is
@@ -178,7 +173,8 @@ impl Registry {
                     let _ = self.catch_up();
                     return Ok(decision.reply);
                 }
-                Ok(false) => "other writes or an open transaction came first".to_owned(),
+                Ok(false) => "other writes or an open transaction kept changing the log end offset"
+                    .to_owned(),
                 Err(Failure::Refused(error)) => return Err(error),
                 Err(Failure::Retriable(why)) => why,
                 Err(Failure::Unknown(why)) => {
@@ -200,7 +196,8 @@ impl Registry {
     fn append(
         &self,
         cluster: &mut Option<Cluster>,
-        (topic_id, end): (Option<Uuid>, i64),
+        topic_id: Option<Uuid>,
+        end: i64,
         batch: &[Encoded],
     ) -> Result<bool, Failure> {
         let cluster = match cluster {
@@ -232,7 +229,7 @@ impl Registry {
         if self.is_stopped.load(Ordering::SeqCst) {
             return Err(Error::new(
                 Code::STORE,
-                "This node is stopping; ask another",
+                "This node is stopping; send the request to another node",
             ));
         }
         let topic_id = (self.options.topic_id)();

@@ -41,21 +41,23 @@ impl Subject {
 
     /// Qualifies a name or prefix with this subject's context, unless it already has a context.
     pub fn qualify(&self, text: &str) -> String {
-        match text.starts_with(":.") || text.starts_with(":*:") {
-            true => text.to_owned(),
-            false => format!(":{}:{text}", self.context),
+        if text.starts_with(":.") || text.starts_with(":*:") {
+            text.to_owned()
+        } else {
+            format!(":{}:{text}", self.context)
         }
     }
 
     /// Resolves `text` as it would be in a reference or alias of this subject: in the same context,
     /// unless it has its own.
     pub fn in_same_context(&self, text: &str) -> Subject {
-        match text.starts_with(":.") {
-            true => Subject::parse(text),
-            false => Subject {
+        if text.starts_with(":.") {
+            Subject::parse(text)
+        } else {
+            Subject {
                 context: self.context.clone(),
                 name: text.into(),
-            },
+            }
         }
     }
 

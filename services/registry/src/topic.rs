@@ -23,28 +23,23 @@ pub(crate) enum Failure {
     Unknown(String),
 }
 
-pub(crate) fn error_text(fault: &ClientError) -> String {
-    match &fault.why {
-        Some(why) => format!("{}: {why}", fault.what),
-        None => fault.what.clone(),
-    }
-}
-
 impl From<ClientError> for Failure {
-    fn from(fault: ClientError) -> Failure {
-        match fault.code {
+    fn from(error: ClientError) -> Failure {
+        match error.code {
             Some(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE) => {
-                let message =
-                    format!("This is too large for topic {TOPIC}; raise its max.message.bytes");
+                let message = format!(
+                    "The record is too large for topic {TOPIC}; raise the topic's \
+                         max.message.bytes"
+                );
                 Failure::Refused(Error::new(Code::TOO_LARGE, message))
             }
             // The topic is a read-only mirror. Do not use status 500, which clients would retry.
             Some(ErrorCode::POLICY_VIOLATION) => {
-                let message = format!("The registry is in read-only mode: {}", error_text(&fault));
+                let message = format!("The registry is in read-only mode: {}", error.summary());
                 Failure::Refused(Error::new(Code::NOT_PERMITTED, message))
             }
-            Some(code) if !code.retriable() => refused(&error_text(&fault)),
-            _ => Failure::Retriable(error_text(&fault)),
+            Some(code) if !code.retriable() => refused(&error.summary()),
+            _ => Failure::Retriable(error.summary()),
         }
     }
 }
@@ -70,7 +65,7 @@ pub(crate) fn create(cluster: &mut Cluster, replication_factor: i16) -> Result<(
         topics::new_topic(TOPIC, 1, replication_factor, &configs),
         false,
     ) {
-        Err(fault) if fault.code != Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Err(fault.into()),
+        Err(error) if error.code != Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Err(error.into()),
         _ => Ok(()),
     }
 }
@@ -93,7 +88,7 @@ pub(crate) fn append(cluster: &mut Cluster, end: i64, batch: &[Encoded]) -> Resu
     }
     cluster
         .append_at(TOPIC, 0, end, batch)
-        .map_err(|fault| match fault.into() {
+        .map_err(|error| match error.into() {
             Failure::Retriable(why) => Failure::Unknown(why),
             failure => failure,
         })

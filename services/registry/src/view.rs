@@ -76,22 +76,16 @@ impl<'a> View<'a> {
     /// Returns a version that has this id: one of `subject` if there is any, otherwise another in
     /// the same context.
     fn holder(&self, id: SchemaId, subject: &Subject) -> Result<VersionRef<'a>> {
-        let own = self.index.history(subject, Deleted::With);
+        let mut own = self.index.history(subject, Deleted::With);
         let found = match id {
-            SchemaId::Number(id) => {
-                let own = own.filter(|one| one.entry.id == id);
-                own.chain(self.index.with_id(&subject.context, id))
-                    .next()
-                    .ok_or_else(|| id.to_string())
-            }
-            SchemaId::Guid(guid) => {
-                let own = own.filter(|one| one.entry.stored.guid == guid);
-                own.chain(self.index.with_guid(guid))
-                    .next()
-                    .ok_or_else(|| guid.to_string())
-            }
+            SchemaId::Number(id) => own
+                .find(|one| one.entry.id == id)
+                .or_else(|| self.index.with_id(&subject.context, id).next()),
+            SchemaId::Guid(guid) => own
+                .find(|one| one.entry.stored.guid == guid)
+                .or_else(|| self.index.with_guid(guid).next()),
         };
-        found.map_err(Error::no_schema)
+        found.ok_or_else(|| Error::no_schema(id))
     }
 
     /// Returns whether the id belongs to the subject, or `None` if the id is unknown. Soft-deleted
@@ -263,10 +257,8 @@ impl<'a> View<'a> {
 
     /// Returns the aliases that start with `prefix`, grouped by their target subject.
     pub fn aliases(&self, prefix: Option<&str>) -> BTreeMap<Subject, Vec<Subject>> {
-        let (mut all, fits) = (
-            BTreeMap::<_, Vec<_>>::new(),
-            begins_with(prefix.unwrap_or_default()),
-        );
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        let fits = begins_with(prefix.unwrap_or_default());
         for alias in self.index.configs.keys().filter(|one| fits(one)) {
             let meant = self.named(&alias.to_string());
             if meant != *alias {
@@ -418,7 +410,8 @@ impl<'a> View<'a> {
     }
 
     pub(crate) fn config_in_force(&self, subject: &Subject) -> (Level, Settings) {
-        let (mut level, mut settings) = (self.default_level, Settings::default());
+        let mut level = self.default_level;
+        let mut settings = Settings::default();
         for scope in subject.scopes().iter().rev() {
             settings.alias = None;
             if let Some(config) = self.index.configs.get(scope) {
@@ -450,13 +443,14 @@ impl<'a> View<'a> {
         let modes = subject
             .scopes()
             .map(|scope| self.index.modes.get(&scope).copied());
-        match modes.contains(&Some(Mode::ReadOnlyOverride)) {
-            true => Mode::ReadOnlyOverride,
-            false => modes
+        if modes.contains(&Some(Mode::ReadOnlyOverride)) {
+            Mode::ReadOnlyOverride
+        } else {
+            modes
                 .into_iter()
                 .flatten()
                 .next()
-                .unwrap_or(Mode::ReadWrite),
+                .unwrap_or(Mode::ReadWrite)
         }
     }
 }
@@ -464,7 +458,8 @@ impl<'a> View<'a> {
 /// Returns a filter for subjects with this prefix. A prefix that starts with `:*:` matches in all
 /// contexts.
 fn begins_with(prefix: &str) -> impl Fn(&Subject) -> bool {
-    let (anywhere, prefix) = (prefix.strip_prefix(":*:"), Subject::parse(prefix));
+    let anywhere = prefix.strip_prefix(":*:");
+    let prefix = Subject::parse(prefix);
     move |subject| match anywhere {
         Some(start) => subject.name.starts_with(start),
         None => subject.context == prefix.context && subject.name.starts_with(&*prefix.name),

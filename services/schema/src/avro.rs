@@ -65,7 +65,7 @@ impl Avro {
             };
             for field in record.fields.iter().filter(|field| field.default.is_some()) {
                 let checked = encoder.default_of(field, 0);
-                checked.map_err(|fault| fault.within(&field.name).within(&one.name.simple))?;
+                checked.map_err(|error| error.within(&field.name).within(&one.name.simple))?;
             }
         }
         Ok(())
@@ -234,33 +234,34 @@ impl fmt::Display for Name {
 }
 
 /// An error whose path is built while it propagates, so that the success path has no overhead.
-struct Fault {
+struct PathError {
     reason: String,
     /// The path elements, innermost first.
     steps: Vec<String>,
 }
 
-impl<T: Into<String>> From<T> for Fault {
-    fn from(reason: T) -> Fault {
-        Fault {
+impl<T: Into<String>> From<T> for PathError {
+    fn from(reason: T) -> PathError {
+        PathError {
             reason: reason.into(),
             steps: Vec::new(),
         }
     }
 }
 
-impl Fault {
-    fn within(mut self, step: &str) -> Fault {
+impl PathError {
+    fn within(mut self, step: &str) -> PathError {
         self.steps.push(brief(step));
         self
     }
 }
 
-impl From<Fault> for crate::Invalid {
-    fn from(Fault { reason, steps }: Fault) -> crate::Invalid {
-        crate::Invalid(match steps.is_empty() {
-            true => reason,
-            false => format!("at {}: {reason}", path(steps.iter().map(String::as_str))),
+impl From<PathError> for crate::Invalid {
+    fn from(PathError { reason, steps }: PathError) -> crate::Invalid {
+        crate::Invalid(if steps.is_empty() {
+            reason
+        } else {
+            format!("at {}: {reason}", path(steps.iter().map(String::as_str)))
         })
     }
 }
@@ -275,10 +276,7 @@ fn path<'a>(mut innermost_first: impl Iterator<Item = &'a str>) -> String {
 
 /// Truncates user input for an error message.
 fn brief(text: &str) -> String {
-    match text.char_indices().nth(100) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
-    }
+    crate::truncated(text, 100)
 }
 
 /// Formats the first few items for an error message.
@@ -292,6 +290,6 @@ fn some_of(mut all: impl Iterator<Item = impl fmt::Display>) -> String {
     shown.join(", ")
 }
 
-fn too_deep() -> Fault {
+fn too_deep() -> PathError {
     format!("values are nested more than {MAX_DEPTH} levels deep").into()
 }

@@ -234,3 +234,11 @@ impl Schema {
         }
     }
 }
+
+/// Returns at most the first `max_chars` characters of `text`, with `...` if there were more.
+fn truncated(text: &str, max_chars: usize) -> String {
+    match text.char_indices().nth(max_chars) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}

@@ -41,7 +41,7 @@ impl Protobuf {
             let canonical = print::file(&file, Order::Declared)?;
             if canonical != text {
                 file = imports.compile(&canonical).map_err(|why| {
-                    Invalid(format!("the schema cannot be kept as .proto text: {why}"))
+                    Invalid(format!("the schema cannot be stored as .proto text: {why}"))
                 })?;
             }
             let normalized = print::file(&file, Order::Sorted)?;
@@ -121,7 +121,7 @@ fn catching_panics<T>(work: impl FnOnce() -> Result<T, Invalid>) -> Result<T, In
     let was_catching = IS_CATCHING.replace(true);
     let result = catch_unwind(AssertUnwindSafe(work));
     IS_CATCHING.set(was_catching);
-    result.unwrap_or_else(|_| refuse("the schema contradicts itself: check it with protoc"))
+    result.unwrap_or_else(|_| refuse("the schema is inconsistent: check it with protoc"))
 }
 
 thread_local! {

@@ -74,14 +74,16 @@ impl Schema {
     }
 
     fn entities(&self) -> Result<Vec<Entity>, Invalid> {
-        let (mut all, mut size_bytes) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut size_bytes = 0;
         self.retag(&mut |entity| {
             size_bytes += entity.tagged.path.len();
             size_bytes += entity.other_paths.iter().map(String::len).sum::<usize>();
             all.push(entity);
-            match size_bytes > MAX_PATHS_BYTES {
-                true => Err(paths_too_long()),
-                false => Ok(None),
+            if size_bytes > MAX_PATHS_BYTES {
+                Err(paths_too_long())
+            } else {
+                Ok(None)
             }
         })?;
         Ok(all)
@@ -101,19 +103,13 @@ struct Finder<'a> {
 impl<'a> Finder<'a> {
     fn new(format: Format, entities: &'a [Entity]) -> Finder<'a> {
         let mut places: [HashMap<_, Vec<usize>>; 2] = Default::default();
-        for (
-            place,
-            Entity {
-                tagged,
-                other_paths,
-            },
-        ) in entities.iter().enumerate()
-        {
+        for (place, entity) in entities.iter().enumerate() {
+            let tagged = &entity.tagged;
             places[0]
                 .entry((tagged.kind, tagged.path.as_str()))
                 .or_default()
                 .push(place);
-            for path in other_paths {
+            for path in &entity.other_paths {
                 places[1]
                     .entry((tagged.kind, path.as_str()))
                     .or_default()

@@ -221,7 +221,8 @@ impl<'a> Walk<'a> {
         let mut entries: Vec<(String, Tree)> = Vec::new();
         let mut places = HashMap::new();
         while !self.passes('}') {
-            let (key, value) = (self.string()?, self.value(depth + 1)?);
+            let key = self.string()?;
+            let value = self.value(depth + 1)?;
             let next = entries.len();
             match entries.get_mut(*places.entry(key.clone()).or_insert(next)) {
                 Some(entry) => entry.1 = value,

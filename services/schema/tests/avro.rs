@@ -98,7 +98,7 @@ fn an_alias_takes_a_written_field_away_from_the_field_of_that_name() {
     let mut reader = record("R", &[("a", json!("int")), ("b", json!("int"))]);
     reader["fields"][1]["aliases"] = json!(["a"]);
     let reasons = schema(&reader).cannot_read(&schema(&record("R", &[("a", json!("int"))])));
-    assert!(reasons[0].to_string().contains("at /a: an alias takes"));
+    assert!(reasons[0].to_string().contains("at /a: an alias renames"));
 }
 
 /// Builds a chain in which each type contains the previous one twice, so 2^length paths lead to

@@ -51,7 +51,7 @@ fn a_schema_keeps_its_order_unless_it_is_normalized() {
 fn what_is_no_schema_is_refused_with_its_place() {
     for (text, expected) in [
         ("", "not JSON"),
-        (r#""string""#, "at #: a schema is an object"),
+        (r#""string""#, "at #: a schema must be an object"),
         (r#"{"type":"record"}"#, "type: value must be one of"),
         (
             r#"{"properties":{"a":{"minLength":-1}}}"#,

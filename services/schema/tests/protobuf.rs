@@ -238,7 +238,7 @@ proptest! {
             *place.get_mut(&mut bytes) ^= 1u8 << bit;
             match read(&BASE64_STANDARD.encode(bytes)).map(|schema| schema.canonical()) {
                 Ok(stored) => prop_assert_eq!(read(&stored).unwrap().canonical(), stored),
-                Err(why) => prop_assert!(!why.0.contains("contradicts"), "the library panicked"),
+                Err(why) => prop_assert!(!why.0.contains("inconsistent"), "the library panicked"),
             }
         }
     }
@@ -410,7 +410,7 @@ fn a_descriptor_is_held_to_the_rules_of_text() {
     file.message_type[0].name = Some("A {} message B".to_owned());
     refused(
         parse(&BASE64_STANDARD.encode(file.encode_to_vec()), &[]),
-        "is no name",
+        "is not a valid name",
     );
     file.syntax = Some("editions".to_owned());
     refused(

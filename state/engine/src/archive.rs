@@ -7,8 +7,9 @@ use crate::partition::Limits;
 
 /// The archive of a broker's own cluster.
 pub trait Archive: Send + Sync {
-    /// Of a question that [`ottla_state::question::Ask::is_for_archive`]. Waits for the store.
-    /// `watch` hears which offset the work has reached; false ends it.
+    /// Answers a query for which [`ottla_state::query::Query::is_for_archive`] is true. Blocks on
+    /// the object store. `watch` is called with the offset that the work has reached, and cancels
+    /// the work by returning false.
     fn answer(
         &self,
         topic: &str,

@@ -41,7 +41,8 @@ pub trait Replica: Source {
     /// Returns the end offset of the records appended up to `time_ms`, and true if record
     /// timestamps had to be used instead of append times.
     fn offset_at(&self, time_ms: i64) -> Result<(i64, bool), Refusal>;
-    /// Returns the log start offset as it was at that edge.
+    /// Returns the log start offset as it was at the point in the log's history that the [`Edge`]
+    /// names.
     fn start_at(&self, _: Edge) -> Result<i64, Refusal> {
         Ok(self.bounds()?.log_start)
     }
@@ -60,7 +61,8 @@ pub trait Replica: Source {
 pub struct QueryContext<'a> {
     pub replica: &'a dyn Replica,
     pub snapshots: &'a Snapshots,
-    /// Set only for queries that use the index, because it must not be held during a long scan.
+    /// The key index. Set only for queries that use it, because it must not be held during a long
+    /// scan.
     pub index: Option<&'a Index>,
     pub limits: Limits,
     pub expiry: Expiry,
@@ -77,7 +79,8 @@ impl QueryContext<'_> {
     }
 
     pub fn answer(&self, ask: &Query) -> Result<Answer, Refusal> {
-        let (replica, snapshots) = (self.replica, self.snapshots);
+        let replica = self.replica;
+        let snapshots = self.snapshots;
         Ok(match ask {
             Query::Stand(edge) => Answer::Stand(stand::at(replica, *edge)?),
             Query::Commits(stamps) => Answer::Commits(stand::commits(replica, stamps)?),
@@ -104,10 +107,11 @@ impl QueryContext<'_> {
 /// Checks that the replica has reached the cut. A follower learns the high watermark slightly later
 /// than its leader.
 fn check_reached(bounds: &Bounds, basis: &Basis) -> Result<(), Refusal> {
-    match basis.end <= bounds.high_watermark {
-        true => Ok(()),
-        false => Err(Refusal::NotNow(
+    if basis.end <= bounds.high_watermark {
+        Ok(())
+    } else {
+        Err(Refusal::NotNow(
             "the replica has not reached the cut".to_owned(),
-        )),
+        ))
     }
 }

@@ -1,4 +1,4 @@
-//! Resolves a cut, as a user specifies it, to offsets within the window.
+//! Resolves a cut, as a user specifies it, to offsets that the logs can still rebuild (the window).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,8 @@ pub(super) struct Cutter<'a> {
     pub(super) brokers: &'a mut dyn Brokers,
     leaders: Arc<Leaders>,
     pub(super) layout: TopicLayout,
-    /// A cut before the window is answered from the records that the logs still have.
+    /// If set, a cut that is too old to be rebuilt exactly is answered from the records that the
+    /// logs still have.
     pub(super) allows_partial: bool,
     /// The highest partition count that any leader has reported.
     partition_count: usize,
@@ -58,10 +59,8 @@ impl<'a> Cutter<'a> {
             if self.partition_count <= self.layout.partitions.len() {
                 return moment;
             }
-            if !backoff.wait(self.brokers)? {
-                let why = "a broker does not know all partitions of the topic yet";
-                return Err(StateError::Unreachable(why.to_owned()));
-            }
+            let why = "a broker does not know all partitions of the topic yet";
+            backoff.wait_or_fail(self.brokers, why)?;
             let (leaders, layout) = find(self.brokers, &self.layout.name)?;
             (self.leaders, self.layout, self.partition_count) = (Arc::new(leaders), layout, 0);
         }
@@ -110,12 +109,14 @@ impl<'a> Cutter<'a> {
                 return Ok(moment);
             }
         }
-        let (until, mut backoff) = (self.brokers.now() + CATCH_UP, Backoff::default());
+        let until = self.brokers.now() + CATCH_UP;
+        let mut backoff = Backoff::default();
         while self.brokers.now() < until {
             let clocks = self.stands(|_| Edge::Latest)?.into_iter();
             match self.by_time(clocks.map(|one| one.bounds.now_ms).max().unwrap_or(0)) {
                 Ok(moment) if moment.has_all_below(&first) => return Ok(moment),
-                // A decision timestamp or a deletion is later than that time.
+                // The cut at that time misses records, because a transaction's decision timestamp
+                // or a deletion is later. Retry with a later time.
                 Ok(_) | Err(StateError::OutsideWindow { .. }) => backoff.wait(self.brokers)?,
                 Err(StateError::Future { .. }) => break,
                 Err(error) => return Err(error),
@@ -164,7 +165,8 @@ impl<'a> Cutter<'a> {
                 && time_ms < bounds.now_ms
                 && (is_behind || may_lack_partitions || *offset > bounds.last_stable)
         };
-        let (until, mut backoff) = (self.brokers.now() + CATCH_UP, Backoff::default());
+        let until = self.brokers.now() + CATCH_UP;
+        let mut backoff = Backoff::default();
         loop {
             let stands = self.stands(|_| Edge::Time(time_ms))?;
             let Some(at) = stands.iter().position(lags) else {
@@ -172,11 +174,8 @@ impl<'a> Cutter<'a> {
             };
             if !is_following(&stands[at].bounds) || self.brokers.now() >= until {
                 self.moment(&stands, Some(time_ms), bases_of(&stands))?;
-                return Err(StateError::Refused {
-                    topic: self.layout.name.clone(),
-                    partition: at as i32,
-                    refusal: Refusal::Failed(MIRROR_LAGS.to_owned()),
-                });
+                let refusal = Refusal::Failed(MIRROR_LAGS.to_owned());
+                return Err(self.layout.refused(at, refusal));
             }
             backoff.wait(self.brokers)?;
         }
@@ -197,9 +196,7 @@ impl<'a> Cutter<'a> {
             if self.leaders.changes() == before {
                 return Ok(stands);
             }
-            if !backoff.wait(self.brokers)? {
-                return Err(StateError::Unreachable("leaders keep changing".to_owned()));
-            }
+            backoff.wait_or_fail(self.brokers, "the partition leaders keep changing")?;
         }
     }
 
@@ -270,17 +267,8 @@ fn bases_of(stands: &[Stand]) -> Vec<Basis> {
 }
 
 fn has_transactions(stands: &[Stand]) -> bool {
-    stands.iter().any(
-        |Stand {
-             bounds,
-             ends_in_transaction,
-             ..
-         }| {
-            bounds.marker_skew_ms.is_some()
-                || bounds.last_stable < bounds.log_end
-                || *ends_in_transaction
-        },
-    )
+    let has_any = |stand: &Stand| stand.bounds.has_transactions() || stand.ends_in_transaction;
+    stands.iter().any(has_any)
 }
 
 pub(super) fn by_stamps(stands: &[Stand]) -> bool {

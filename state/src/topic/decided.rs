@@ -35,7 +35,7 @@ pub fn wait(
     let clocks = stands.iter().map(|stand| stand.bounds.now_ms);
     let now_ms = clocks.min().unwrap_or(i64::MAX);
     if now_ms > time_ms {
-        await_markers(brokers, &leaders, coordinators, (&topic.name, time_ms))?;
+        await_markers(brokers, &leaders, coordinators, &topic.name, time_ms)?;
     }
     Ok(now_ms)
 }
@@ -47,11 +47,7 @@ pub(super) fn by_broker<T: crate::query::Expected>(
     topic: &TopicLayout,
     ask: Query,
 ) -> Result<Option<T>, StateError> {
-    let question = PartitionQuery {
-        topic_id: topic.id,
-        partition: 0,
-        ask,
-    };
+    let question = PartitionQuery::new(topic.id, 0, ask);
     let leaders = Leaders::new(Some(&topic.name), vec![topic.clone()]);
     match leaders.ask(brokers, &[(None, question)]) {
         Ok(mut told) => Ok(told.pop()),
@@ -69,7 +65,8 @@ pub(super) fn await_markers(
     brokers: &mut dyn Brokers,
     leaders: &Leaders,
     coordinators: &TopicLayout,
-    (topic, time_ms): (&str, i64),
+    topic: &str,
+    time_ms: i64,
 ) -> Result<(), StateError> {
     let questions = of_each(coordinators, |_| Query::Committing(topic.to_owned()));
     let mut awaited: Vec<Vec<Commit>> = leaders.ask(brokers, &questions)?;

@@ -45,7 +45,8 @@ impl Diff {
         from: &State,
         to: &State,
     ) -> Result<Diff, StateError> {
-        let (left, came) = (only_in(from, to)?, only_in(to, from)?);
+        let left = only_in(from, to)?;
+        let came = only_in(to, from)?;
         let mut gone = vec![Offsets::default(); left.len()];
         let mut same = vec![Offsets::default(); came.len()];
         let mut pairs = Vec::new();
@@ -146,14 +147,14 @@ impl Diff {
 }
 
 /// Returns the records of one state that the other state does not have.
-fn only_in(this: &State, other: &State) -> Result<Vec<Offsets>, StateError> {
-    if this.moment.topic_id == other.moment.topic_id {
-        Ok(without(&this.values, &other.values))
-    } else if this.moment.is_archived || other.moment.is_archived {
+fn only_in(state: &State, other: &State) -> Result<Vec<Offsets>, StateError> {
+    if state.moment.topic_id == other.moment.topic_id {
+        Ok(without(&state.values, &other.values))
+    } else if state.moment.is_archived || other.moment.is_archived {
         // An earlier topic of the same name had different records at the same offsets.
-        Ok(this.values.to_vec())
+        Ok(state.values.to_vec())
     } else {
-        Err(StateError::UnknownTopic(this.moment.topic.clone()))
+        Err(StateError::UnknownTopic(state.moment.topic.clone()))
     }
 }
 

@@ -14,7 +14,8 @@ use crate::brokers::Leaders;
 use crate::query::{Ending, MARKER_SPREAD_MS, Query};
 use crate::{Brokers, Refusal, StateError, TopicLayout};
 
-/// Markers further apart than this do not form a tight group.
+/// Markers of one producer that are at most this far apart form a tight group, which probably ends
+/// one transaction.
 const GROUP_MS: i64 = 10;
 
 /// The end of a transaction in one partition.
@@ -37,10 +38,8 @@ pub fn unambiguous(
     let near =
         oldest_ms.saturating_sub(MARKER_SPREAD_MS)..=time_ms.saturating_add(MARKER_SPREAD_MS);
     let ask = |topic: &TopicLayout| of_each(topic, |_| Query::Endings(near.clone()));
-    let (own, questions) = (
-        Leaders::new(Some(&topic.name), vec![topic.clone()]),
-        ask(topic),
-    );
+    let own = Leaders::new(Some(&topic.name), vec![topic.clone()]);
+    let questions = ask(topic);
     let mut all: Vec<Vec<Ending>> = own.ask(brokers, &questions)?;
     if all.iter().all(Vec::is_empty) {
         return Ok(None);
@@ -52,8 +51,8 @@ pub fn unambiguous(
     let found_ms = latest_outside(ambiguous_times(&all), time_ms);
     if found_ms < oldest_ms {
         let why = format!(
-            "Apache Kafka wrote its transactions, and at every time of the {} s before the cut one \
-             of them may be half committed; choose another time, or offsets",
+            "Apache Kafka wrote the topic's transactions, and at every time in the {} s before \
+             the cut one of them may be half committed; choose another time, or offsets",
             MARKER_SPREAD_MS / 1000
         );
         return Err(own.refused(&questions[0].1, Refusal::Failed(why)));
@@ -63,9 +62,12 @@ pub fn unambiguous(
 
 fn latest_outside(mut times: Vec<Range<i64>>, time_ms: i64) -> i64 {
     times.sort_by_key(|times| std::cmp::Reverse(times.end));
-    let back = |time_ms, times: &Range<i64>| match times.contains(&time_ms) {
-        true => times.start - 1,
-        false => time_ms,
+    let back = |time_ms, times: &Range<i64>| {
+        if times.contains(&time_ms) {
+            times.start - 1
+        } else {
+            time_ms
+        }
     };
     times.iter().fold(time_ms, back)
 }
@@ -91,7 +93,8 @@ fn ambiguous_times(endings: &[Vec<Ending>]) -> Vec<Range<i64>> {
         ends.sort_by_key(|end| end.time_ms);
         for at in 1..ends.len() {
             let (before, after) = ends.split_at(at);
-            let (from_ms, to_ms) = (before[at - 1].time_ms, after[0].time_ms);
+            let from_ms = before[at - 1].time_ms;
+            let to_ms = after[0].time_ms;
             if from_ms < to_ms && may_belong_together(before, after) {
                 times.push(from_ms..to_ms.min(from_ms.saturating_add(MARKER_SPREAD_MS)));
             }
@@ -103,10 +106,12 @@ fn ambiguous_times(endings: &[Vec<Ending>]) -> Vec<Range<i64>> {
 /// Returns true if the last marker of `before` and the first markers of `after` may belong to the
 /// same committed transaction. Both slices are from one producer and sorted by time.
 fn may_belong_together(before: &[End], after: &[End]) -> bool {
-    let (last, next_ms) = (before[before.len() - 1], after[0].time_ms);
+    let last = before[before.len() - 1];
+    let next_ms = after[0].time_ms;
     let gap_ms = next_ms.saturating_sub(last.time_ms);
     let is_same = |next: &End| {
-        let (epoch, its_epoch) = (last.ending.epoch, next.ending.epoch);
+        let epoch = last.ending.epoch;
+        let its_epoch = next.ending.epoch;
         let fits = match next.ending.marker {
             Some((_, commits)) => commits && its_epoch == epoch && gap_ms <= MARKER_SPREAD_MS,
             // With KIP-890, a marker's epoch is one higher than that of its records.

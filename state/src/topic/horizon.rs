@@ -17,7 +17,8 @@ const SKEW_MAX_MS: i64 = 500;
 
 #[derive(Default)]
 pub struct Horizon {
-    /// `None` if there are no topics, because the time comes from the partitions' leaders.
+    /// The time up to which the logs are complete. `None` if there are no topics, because the time
+    /// comes from the partitions' leaders.
     pub time_ms: Option<i64>,
     /// The bounds of each topic's partitions. All records appended up to `time_ms`, and all markers
     /// of commits decided by then, are below the high watermarks.
@@ -45,14 +46,19 @@ impl Horizon {
         wanted: &dyn Fn(&TopicLayout) -> bool,
     ) -> Result<Horizon, StateError> {
         let leaders = Leaders::of(brokers, None)?;
-        let (all, mut horizon) = (leaders.topics(), Horizon::default());
+        let all = leaders.topics();
+        let mut horizon = Horizon::default();
         for topic in all.iter().filter(|topic| wanted(topic)) {
             match topic
                 .partitions
                 .iter()
                 .position(|one| one.leader == BrokerId::NONE)
             {
-                Some(at) => horizon.refused(topic, at, Refusal::NotNow("it has no leader".into())),
+                Some(at) => horizon.refused(
+                    topic,
+                    at,
+                    Refusal::NotNow("the partition has no leader".into()),
+                ),
                 None => horizon.topics.push((topic.clone(), Vec::new())),
             }
         }
@@ -76,7 +82,7 @@ impl Horizon {
             for (topic, bounds) in &horizon.topics {
                 if bounds.iter().any(|one| one.last_stable < one.log_end)
                     && let Err(error) =
-                        await_markers(brokers, &leaders, coordinators, (&topic.name, i64::MAX))
+                        await_markers(brokers, &leaders, coordinators, &topic.name, i64::MAX)
                 {
                     horizon
                         .left_out
@@ -95,7 +101,8 @@ impl Horizon {
         brokers: &mut dyn Brokers,
         leaders: &Leaders,
     ) -> Result<(), StateError> {
-        let (until, mut backoff) = (brokers.now() + CATCH_UP, Backoff::default());
+        let until = brokers.now() + CATCH_UP;
+        let mut backoff = Backoff::default();
         let time_ms = self.time_ms;
         let lags = |one: &Bounds| is_following(one) && one.copied_ms < time_ms;
         while self.topics.iter().flat_map(|(_, all)| all).any(lags) && brokers.now() < until {
@@ -114,8 +121,7 @@ impl Horizon {
         coordinators: &TopicLayout,
     ) -> Result<(), StateError> {
         let mut all = self.topics.iter().flat_map(|(_, bounds)| bounds);
-        let has_markers =
-            all.any(|one| one.marker_skew_ms.is_some() || one.last_stable < one.log_end);
+        let has_markers = all.any(Bounds::has_transactions);
         let Some(time_ms) = self.time_ms.filter(|_| has_markers) else {
             return Ok(());
         };
@@ -159,11 +165,7 @@ impl Horizon {
     }
 
     fn refused(&mut self, topic: &TopicLayout, partition: usize, refusal: Refusal) {
-        let error = StateError::Refused {
-            topic: topic.name.clone(),
-            partition: partition as i32,
-            refusal,
-        };
+        let error = topic.refused(partition, refusal);
         self.left_out.insert(topic.id, (topic.name.clone(), error));
     }
 }

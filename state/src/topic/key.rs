@@ -35,7 +35,8 @@ impl History {
         let Some(entry) = self.entries.next(brokers)? else {
             return Ok(None);
         };
-        let (offset, moment) = (entry.record.offset.0, &self.moment);
+        let offset = entry.record.offset.0;
+        let moment = &self.moment;
         let known = self.times.get_mut(&entry.partition);
         let Some((all, times)) = known.filter(|_| moment.has_times) else {
             return Ok(Some((entry, None)));

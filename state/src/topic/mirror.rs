@@ -21,7 +21,8 @@ impl Cutter<'_> {
         &mut self,
         mut stands: Vec<Stand>,
     ) -> Result<ResolvedCut, StateError> {
-        let (until, mut backoff) = (self.brokers.now() + CATCH_UP, Backoff::default());
+        let until = self.brokers.now() + CATCH_UP;
+        let mut backoff = Backoff::default();
         // A single partition is consistent by itself, unless the link finds that the source has
         // more partitions.
         let is_alone = |all: &[Stand]| matches!(all, [only] if only.bounds.counted_ms.is_none());
@@ -34,9 +35,10 @@ impl Cutter<'_> {
             && let Some(moment) = self.if_copied(window.to_ms)?
         {
             // The cut may not include all records, because timestamps can be in the future.
-            return match !moment.has_all_below(&stands) && self.is_at_rest(&stands)? {
-                true => self.by_markers(&stands, None),
-                false => Ok(moment),
+            return if !moment.has_all_below(&stands) && self.is_at_rest(&stands)? {
+                self.by_markers(&stands, None)
+            } else {
+                Ok(moment)
             };
         }
         let mut why = "no running link has shown that this copy has whole transactions; wait for \
@@ -53,14 +55,11 @@ impl Cutter<'_> {
             return self.by_markers(&stands, None);
         }
         let offsets = window.to;
-        Err(StateError::Refused {
-            topic: self.layout.name.clone(),
-            partition: 0,
-            refusal: Refusal::Failed(format!(
-                "{why}. The offsets {offsets} name what is here, which may have parts of \
-                 transactions"
-            )),
-        })
+        let why = format!(
+            "{why}. The offsets {offsets} identify all records of this copy, which may have \
+                 parts of transactions"
+        );
+        Err(self.layout.refused(0, Refusal::Failed(why)))
     }
 
     fn if_copied(&mut self, time_ms: i64) -> Result<Option<ResolvedCut>, StateError> {
@@ -80,7 +79,8 @@ impl Cutter<'_> {
         let allowed = std::mem::replace(&mut self.allows_partial, true);
         let moment = self.if_copied(time_ms);
         self.allows_partial = allowed;
-        let (moment, stands) = (moment?, self.stands(|_| Edge::Latest)?);
+        let moment = moment?;
+        let stands = self.stands(|_| Edge::Latest)?;
         let is_exact = |moment: &ResolvedCut| {
             let mut pairs = moment.bases.iter().zip(&stands);
             pairs.all(|(basis, stand)| {
@@ -103,12 +103,14 @@ impl Cutter<'_> {
 
     /// Returns the latest time up to `high_ms` that precedes all transactions that are still open.
     fn last_settled(&mut self, mut high_ms: i64) -> Result<i64, StateError> {
-        let (mut low_ms, mut time_ms) = (high_ms.saturating_sub(OPEN_MAX_MS), high_ms);
+        let mut low_ms = high_ms.saturating_sub(OPEN_MAX_MS);
+        let mut time_ms = high_ms;
         while low_ms < high_ms {
             let stands = self.stands(|_| Edge::Time(time_ms))?;
-            match stands.iter().all(|it| it.offset <= it.bounds.last_stable) {
-                true => low_ms = time_ms,
-                false => high_ms = time_ms - 1,
+            if stands.iter().all(|it| it.offset <= it.bounds.last_stable) {
+                low_ms = time_ms
+            } else {
+                high_ms = time_ms - 1
             }
             time_ms = high_ms - (high_ms - low_ms) / 2;
         }

@@ -132,17 +132,16 @@ impl Pages {
 
     fn question(&self, first: RecordPosition) -> Addressed {
         let offsets = page_of(&self.parts[0].1, first.offset);
-        let want = match self.keys_only {
-            true => Want::Keys(offsets),
-            false => Want::Records {
+        let want = if self.keys_only {
+            Want::Keys(offsets)
+        } else {
+            Want::Records {
                 offsets,
                 max_bytes: PAGE_BYTES_MAX,
-            },
+            }
         };
-        (
-            self.replica,
-            self.moment.question(first.partition, self.via, want),
-        )
+        let question = self.moment.question(first.partition, self.via, want);
+        (self.replica, question)
     }
 
     pub(super) fn visit(
@@ -152,13 +151,11 @@ impl Pages {
     ) -> Result<(), StateError> {
         while let Some(page) = self.next(brokers)? {
             page.each(|record| {
-                visit(
-                    RecordPosition {
-                        partition: page.partition,
-                        offset: record.offset.0,
-                    },
-                    record,
-                );
+                let position = RecordPosition {
+                    partition: page.partition,
+                    offset: record.offset.0,
+                };
+                visit(position, record);
                 Ok::<_, StateError>(())
             })?;
         }

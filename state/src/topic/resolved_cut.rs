@@ -18,19 +18,13 @@ pub(super) fn find(
     let leaders = Leaders::of(brokers, Some(topic))?;
     // The metadata also lists views, which have no history of their own.
     let layout = leaders.topics().pop().filter(|_| !topic.contains('@'));
-    Ok((
-        leaders,
-        layout.ok_or_else(|| StateError::UnknownTopic(topic.to_owned()))?,
-    ))
+    let layout = layout.ok_or_else(|| StateError::UnknownTopic(topic.to_owned()))?;
+    Ok((leaders, layout))
 }
 
 /// Builds one query for the leader of each partition.
 pub(super) fn of_each(topic: &TopicLayout, ask: impl Fn(usize) -> Query) -> Vec<Addressed> {
-    let question = |partition| PartitionQuery {
-        topic_id: topic.id,
-        partition: partition as i32,
-        ask: ask(partition),
-    };
+    let question = |partition| PartitionQuery::new(topic.id, partition as i32, ask(partition));
     (0..topic.partitions.len())
         .map(|partition| (None, question(partition)))
         .collect()
@@ -82,10 +76,8 @@ impl ResolvedCut {
                 }
                 moment => return moment,
             }
-            if !backoff.wait(brokers)? {
-                let why = "a leader is behind the others, and may have been replaced";
-                return Err(StateError::Unreachable(why.to_owned()));
-            }
+            let why = "a leader is behind the others, and may have been replaced";
+            backoff.wait_or_fail(brokers, why)?;
         }
     }
 
@@ -126,14 +118,11 @@ impl ResolvedCut {
         at: &At,
     ) -> Result<ResolvedCut, StateError> {
         let (leaders, layout) = find(brokers, &topic)?;
-        let question = PartitionQuery {
-            topic_id: layout.id,
-            partition: 0,
-            ask: Query::ArchivedCut(match at {
-                At::Age(age_ms) => At::Time(window.to_ms.saturating_sub(*age_ms)),
-                at => at.clone(),
-            }),
+        let at = match at {
+            At::Age(age_ms) => At::Time(window.to_ms.saturating_sub(*age_ms)),
+            at => at.clone(),
         };
+        let question = PartitionQuery::new(layout.id, 0, Query::ArchivedCut(at));
         let answers =
             leaders.ask_each::<Result<_, MissingCut>>(brokers, &[(None, question.clone())])?;
         match answers.into_iter().next() {
@@ -162,7 +151,8 @@ impl ResolvedCut {
     /// Builds a resolved cut from an archived one. The leaders in `layout` are the brokers that
     /// read the archive.
     pub fn archived(layout: TopicLayout, cut: ArchivedCut) -> ResolvedCut {
-        let (topic, topic_id) = (layout.name.clone(), layout.id);
+        let topic = layout.name.clone();
+        let topic_id = layout.id;
         ResolvedCut {
             leaders: Arc::new(Leaders::new(Some(&topic), vec![layout])),
             topic,
@@ -184,11 +174,8 @@ impl ResolvedCut {
 
     pub(super) fn question(&self, partition: i32, via: Via, want: Want) -> PartitionQuery {
         let via = if self.is_archived { Via::Archive } else { via };
-        PartitionQuery {
-            topic_id: self.topic_id,
-            partition,
-            ask: Query::State(self.bases[partition as usize].clone(), via, want),
-        }
+        let ask = Query::State(self.bases[partition as usize].clone(), via, want);
+        PartitionQuery::new(self.topic_id, partition, ask)
     }
 
     /// Sends the same query to every partition.

@@ -47,7 +47,8 @@ fn of_replicas(
     ask: impl Fn(usize) -> Query,
 ) -> Result<Vec<SnapshotOn>, StateError> {
     let (leaders, layout) = find(brokers, topic)?;
-    let (mut questions, mut asked) = (Vec::new(), Vec::new());
+    let mut questions = Vec::new();
+    let mut asked = Vec::new();
     for ((_, question), replicas) in of_each(&layout, ask).iter().zip(&layout.partitions) {
         for &broker in &replicas.in_sync {
             questions.push((Some(broker), question.clone()));

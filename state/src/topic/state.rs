@@ -40,29 +40,21 @@ struct Scattered {
 impl ResolvedCut {
     /// Returns the state of the keys that start with `prefix`.
     pub fn state(&self, brokers: &mut dyn Brokers, prefix: &[u8]) -> Result<State, StateError> {
-        let surveys: Vec<Survey> = self.ask_all(
-            brokers,
-            &Want::Survey {
-                prefix: prefix.to_vec(),
-            },
-        )?;
-        let Scattered {
-            lasts,
-            shadowed,
-            tied,
-        } = self.scattered(brokers, &surveys)?;
-        let values = surveys.iter().zip(&shadowed);
+        let prefix = prefix.to_vec();
+        let surveys: Vec<Survey> = self.ask_all(brokers, &Want::Survey { prefix })?;
+        let scattered = self.scattered(brokers, &surveys)?;
+        let values = surveys.iter().zip(&scattered.shadowed);
         Ok(State {
             moment: self.clone(),
             keyless: surveys.iter().map(|one| one.keyless.len()).sum(),
-            shadowed: shadowed.iter().map(Offsets::len).sum(),
-            tied,
+            shadowed: scattered.shadowed.iter().map(Offsets::len).sum(),
+            tied: scattered.tied,
             values: values
                 .map(|(one, shadowed)| &one.values - shadowed)
                 .collect(),
             tombstones: surveys.iter().map(|one| one.tombstones.clone()).collect(),
             undecided: surveys.into_iter().map(|one| one.undecided).collect(),
-            scattered: lasts.into(),
+            scattered: scattered.lasts.into(),
         })
     }
 
@@ -107,29 +99,30 @@ impl ResolvedCut {
             return Ok(found);
         }
         for share in Share::all(lasts.iter().map(Offsets::len).sum()) {
-            let (mut latest, mut ties) = (BTreeMap::new(), BTreeMap::new());
+            let mut latest = BTreeMap::new();
+            let mut ties = BTreeMap::new();
             Pages::of(self, &lasts)
                 .keys_only()
                 .visit(brokers, |place, record| {
                     let Some(key) = share.admit(record.key()) else {
                         return;
                     };
-                    let this = (record.timestamp, place);
-                    let known = latest.entry(key).or_insert(this);
-                    if *known == this {
+                    let current = (record.timestamp, place);
+                    let known = latest.entry(key).or_insert(current);
+                    if *known == current {
                         return;
                     }
                     for place in [place, known.1] {
                         found.lasts[place.partition as usize].insert(place.offset);
                     }
-                    let (_, RecordPosition { partition, offset }) = this.min(*known);
+                    let (_, RecordPosition { partition, offset }) = current.min(*known);
                     if surveys[partition as usize].values.contains(offset) {
                         found.shadowed[partition as usize].insert(offset);
                     }
-                    if this.0 >= known.0 {
-                        ties.insert(key, this.0 == known.0);
+                    if current.0 >= known.0 {
+                        ties.insert(key, current.0 == known.0);
                     }
-                    *known = this.max(*known);
+                    *known = current.max(*known);
                 })?;
             found.tied += ties.into_values().filter(|is_tied| *is_tied).count() as u64;
         }
@@ -201,18 +194,17 @@ impl State {
                 .iter_from(first)
                 .map(move |offset| RecordPosition { partition, offset })
         });
-        let (mut values, mut last) = (vec![Offsets::default(); self.values.len()], after);
+        let mut values = vec![Offsets::default(); self.values.len()];
+        let mut last = after;
         for place in places.by_ref().take(limit as usize) {
             values[place.partition as usize].insert(place.offset);
             last = Some(place);
         }
-        (
-            State {
-                values: values.into(),
-                ..self.clone()
-            },
-            places.next().and(last),
-        )
+        let page = State {
+            values: values.into(),
+            ..self.clone()
+        };
+        (page, places.next().and(last))
     }
 
     /// Reads the state's records, ordered by partition and offset.

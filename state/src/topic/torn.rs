@@ -52,9 +52,7 @@ pub fn find(
             Ok(()) if leaders.changes() != before => {}
             done => return done,
         }
-        if !backoff.wait(brokers)? {
-            return Err(StateError::Unreachable("leaders keep changing".to_owned()));
-        }
+        backoff.wait_or_fail(brokers, "the partition leaders keep changing")?;
     }
 }
 
@@ -69,7 +67,7 @@ fn attempt(
     let latest = |topic| of_each(topic, |_| Query::Stand(Edge::Latest));
     let mut witnesses = Vec::new();
     if let Some(coordinators) = topics.iter().find(|one| one.name == TRANSACTIONS_TOPIC) {
-        await_markers(brokers, leaders, coordinators, (&topic.name, i64::MAX))?;
+        await_markers(brokers, leaders, coordinators, &topic.name, i64::MAX)?;
         witnesses = latest(coordinators);
     }
     let mut questions = of_each(topic, |at| Query::Stand(Edge::Offset(bases[at].end)));
@@ -122,11 +120,8 @@ fn with_transactions(
 ) -> Result<(Vec<Addressed>, Vec<Stand>), StateError> {
     let stands: Vec<Stand> = leaders.ask(brokers, &questions)?;
     let all = questions.into_iter().zip(stands);
-    Ok(all
-        .filter(|(_, Stand { bounds, .. })| {
-            bounds.marker_skew_ms.is_some() || bounds.last_stable < bounds.log_end
-        })
-        .unzip())
+    let transactional = all.filter(|(_, stand)| stand.bounds.has_transactions());
+    Ok(transactional.unzip())
 }
 
 /// Builds the query `ask` for the same partitions as `questions`.
@@ -144,7 +139,8 @@ fn again(questions: &[Addressed], ask: &Query) -> Vec<Addressed> {
 /// Returns the range from the earliest decision timestamp that may be beyond the cut to the latest
 /// that may be below it.
 fn stamps_in_doubt(stands: &[Stand]) -> Option<RangeInclusive<i64>> {
-    let (mut earliest, mut latest) = (i64::MAX, i64::MIN);
+    let mut earliest = i64::MAX;
+    let mut latest = i64::MIN;
     for stand in stands {
         let skew_ms = stand.bounds.marker_skew_ms.unwrap_or(0);
         if stand.offset < stand.bounds.high_watermark {

@@ -43,7 +43,9 @@ impl ResolvedCut {
             .topics()
             .into_iter()
             .flat_map(|topic| topic.partitions);
-        let (mut checks, mut ways, mut questions) = (Vec::new(), Vec::new(), Vec::new());
+        let mut checks = Vec::new();
+        let mut ways = Vec::new();
+        let mut questions = Vec::new();
         for (partition, (replicas, digest)) in (0..).zip(layouts.zip(digests)) {
             let check = |broker, via, verdict| Check {
                 partition,

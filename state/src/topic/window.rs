@@ -68,11 +68,12 @@ pub(super) fn check(
     };
     let is_too_old = time_ms.is_some_and(|time_ms| time_ms < window.from_ms)
         || bases.iter().zip(stands).any(lacks);
-    match is_too_old {
-        true => Err(StateError::OutsideWindow {
+    if is_too_old {
+        Err(StateError::OutsideWindow {
             topic: topic.to_owned(),
             window,
-        }),
-        false => Ok(()),
+        })
+    } else {
+        Ok(())
     }
 }

@@ -132,7 +132,7 @@ pub(crate) fn settings(sources: &Path) -> Build {
     for folder in ["", "rocksdb/include", "rocksdb"] {
         build.include(sources.join(folder));
     }
-    build.include(env::var_os("DEP_LZ4_INCLUDE").expect("lz4-sys says where its headers are"));
+    build.include(env::var_os("DEP_LZ4_INCLUDE").expect("lz4-sys exports its include directory"));
     if prefers_clang() {
         build.compiler("clang++");
     }

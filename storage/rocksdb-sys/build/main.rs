@@ -28,7 +28,8 @@ fn main() {
     cc::emit_link_directives(&build, archive);
 }
 
-/// The C functions as the crate `rocksdb` expects them: C's types from `libc`, sizes as `usize`.
+/// Generates bindings for RocksDB's C functions in the form that the `rocksdb` crate expects: C
+/// types from `libc`, and sizes as `usize`.
 fn bindings(sources: &Path, target: &Path) {
     let header = sources.join("rocksdb/include/rocksdb/c.h");
     bindgen::builder()

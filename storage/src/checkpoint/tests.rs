@@ -80,7 +80,7 @@ fn a_missing_or_empty_file_is_none_and_a_damaged_one_is_an_error() {
     assert!(read_offsets(&disk, RECOVERY_POINTS).unwrap().is_none());
     file.write_at(0, &[IoSlice::new(b"0\n1\n???\n")]).unwrap();
     let error = read_offsets(&disk, RECOVERY_POINTS).unwrap_err();
-    let expected = "recovery-point-offset-checkpoint: line 3: not an entry";
+    let expected = "recovery-point-offset-checkpoint: line 3: the line is not a valid entry";
     assert_eq!(error.to_string(), expected);
 }
 

@@ -31,7 +31,7 @@ pub(super) trait Evict: Send + Sync {
     fn evict(&self) -> bool;
 }
 
-/// The limits of one process.
+/// One process's limits on file descriptors and memory maps for data files.
 pub struct Budget {
     pub(super) files: Arc<Pool>,
     /// Files that a journal leaves unsynced. They cannot be closed without a sync, so they may use
@@ -42,7 +42,8 @@ pub struct Budget {
 
 impl Budget {
     pub fn new(open_files_max: usize, maps_max: usize) -> Arc<Budget> {
-        let (files, maps) = (Pool::new(open_files_max), Pool::new(maps_max));
+        let files = Pool::new(open_files_max);
+        let maps = Pool::new(maps_max);
         let unsynced = Pool::new(unsynced_max(open_files_max));
         Arc::new(Budget {
             files,
@@ -69,12 +70,12 @@ impl Budget {
         self.files.max.load(Relaxed)
     }
 
-    /// Descriptors of data files held now.
+    /// Returns the number of data files that currently have an open descriptor.
     pub fn open_files(&self) -> usize {
         self.files.held.load(Relaxed)
     }
 
-    /// Maps held now.
+    /// Returns the number of memory maps that currently exist.
     pub fn maps(&self) -> usize {
         self.maps.held.load(Relaxed)
     }
@@ -88,7 +89,7 @@ fn unsynced_max(open_files_max: usize) -> usize {
 const HOLDERS_SLACK: usize = 64;
 
 /// The maximum wait for another thread's eviction, which may be closing files on a stalled disk.
-const TURN_MAX: Duration = Duration::from_millis(100);
+const EVICTION_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The budget for one kind of resource.
 pub(super) struct Pool {
@@ -100,7 +101,7 @@ pub(super) struct Pool {
     holders: Mutex<Holders>,
     /// Serialises evictions. An eviction temporarily takes the list of holders, and a concurrent
     /// one would wrongly conclude that there is nothing to evict.
-    turn: Mutex<()>,
+    eviction_lock: Mutex<()>,
 }
 
 /// The candidates for eviction.
@@ -130,7 +131,7 @@ impl Pool {
             held: AtomicUsize::new(0),
             clock: AtomicU64::new(0),
             holders: Mutex::default(),
-            turn: Mutex::new(()),
+            eviction_lock: Mutex::new(()),
         })
     }
 
@@ -145,7 +146,7 @@ impl Pool {
         self.keep_within(held, self.max.load(Relaxed));
         let mut holders = self.holders.lock();
         if holders.list.len() > 2 * held.max(holders.left) + HOLDERS_SLACK {
-            holders.forget_gone();
+            holders.remove_dropped();
         }
         holders.list.push(holder);
         drop(holders);
@@ -172,7 +173,7 @@ impl Pool {
     /// eviction that is already running.
     fn keep_within(&self, held: usize, max: usize) {
         if held > max
-            && let Some(_turn) = self.turn.try_lock()
+            && let Some(_evicting) = self.eviction_lock.try_lock()
         {
             self.evict_idle(held - max + max / 16);
         }
@@ -191,8 +192,8 @@ impl Pool {
     /// Evicts up to `wanted` idle holders, and returns how many were evicted. The caller must hold
     /// none of its own locks.
     pub(super) fn make_room(&self, wanted: usize) -> usize {
-        match self.turn.try_lock_for(TURN_MAX) {
-            Some(_turn) => self.evict_idle(wanted),
+        match self.eviction_lock.try_lock_for(EVICTION_WAIT_MAX) {
+            Some(_evicting) => self.evict_idle(wanted),
             None => 0,
         }
     }
@@ -220,7 +221,7 @@ impl Pool {
 impl Holders {
     /// Removes the entries of dropped holders, which keep their memory allocated. Also removes
     /// duplicates, which arise when a holder closes and reopens on its own.
-    fn forget_gone(&mut self) {
+    fn remove_dropped(&mut self) {
         self.list.retain(|holder| holder.strong_count() > 0);
         self.list.sort_by_key(|holder| holder.as_ptr().addr());
         self.list.dedup_by_key(|holder| holder.as_ptr().addr());

@@ -40,34 +40,30 @@ fn describe(pid: Option<u32>) -> String {
 impl DirectoryLock {
     /// Locks an existing directory. If it is already locked, the error names the holder.
     pub fn acquire(root: &Path) -> Result<DirectoryLock, LockError> {
-        let path = root.join(LOCK_FILE);
+        let io = |error: Errno| LockError::Io(error.into());
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
         let mode = Mode::RUSR | Mode::WUSR | Mode::RGRP | Mode::ROTH;
-        let result = rustix::fs::openat(CWD, &path, flags, mode).and_then(|file| {
-            match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-                Ok(()) => {}
-                Err(Errno::WOULDBLOCK) => return Ok(Err(holder(&file))),
-                Err(error) => return Err(error),
-            }
-            match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-                Ok(()) => {}
-                Err(Errno::WOULDBLOCK | Errno::ACCESS) => return Ok(Err(holder(&file))),
-                Err(error) => return Err(error),
-            }
-            rustix::fs::ftruncate(&file, 0)?;
-            // On a full disk the lock still holds; only the pid cannot be written.
-            match rustix::io::pwrite(&file, std::process::id().to_string().as_bytes(), 0) {
-                Ok(_) | Err(Errno::NOSPC | Errno::DQUOT) => {}
-                Err(error) => return Err(error),
-            }
-            Ok(Ok(DirectoryLock { _file: file }))
-        });
-        match result {
-            Ok(Ok(lock)) => Ok(lock),
-            Ok(Err(holder_pid)) => Err(LockError::Held { holder_pid }),
-            Err(error) => Err(LockError::Io(error.into())),
+        let file = rustix::fs::openat(CWD, root.join(LOCK_FILE), flags, mode).map_err(io)?;
+        match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Err(Errno::WOULDBLOCK) => return Err(held(&file)),
+            locked => locked.map_err(io)?,
+        }
+        match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Err(Errno::WOULDBLOCK | Errno::ACCESS) => return Err(held(&file)),
+            locked => locked.map_err(io)?,
+        }
+        rustix::fs::ftruncate(&file, 0).map_err(io)?;
+        // On a full disk the lock still holds; only the pid cannot be written.
+        match rustix::io::pwrite(&file, std::process::id().to_string().as_bytes(), 0) {
+            Ok(_) | Err(Errno::NOSPC | Errno::DQUOT) => Ok(DirectoryLock { _file: file }),
+            Err(error) => Err(io(error)),
         }
     }
+}
+
+fn held(file: &OwnedFd) -> LockError {
+    let holder_pid = holder(file);
+    LockError::Held { holder_pid }
 }
 
 /// Reads the holder's pid. Returns `None` if the holder is not an Ottla broker.

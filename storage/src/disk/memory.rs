@@ -41,7 +41,8 @@ pub struct MemoryDisk {
 }
 
 struct Shared {
-    /// If false, nothing is recorded for crashes and no fault can be injected.
+    /// Whether the fault model is enabled. If not, nothing is recorded for crashes and no fault can
+    /// be injected.
     tracked: bool,
     resident: AtomicBool,
     cache_misses: CacheMisses,
@@ -50,7 +51,7 @@ struct Shared {
     state: Mutex<State>,
     /// While true, syncs of files and directories block.
     hangs: Mutex<bool>,
-    goes_on: Condvar,
+    resumed: Condvar,
 }
 
 /// The simulation of page cache misses.
@@ -91,7 +92,7 @@ impl Shared {
     fn wait_while_hanging(&self) {
         let mut hangs = self.hangs.lock();
         while *hangs {
-            self.goes_on.wait(&mut hangs);
+            self.resumed.wait(&mut hangs);
         }
     }
 }
@@ -132,7 +133,7 @@ impl MemoryDisk {
                 generation: AtomicU64::new(0),
                 state: Mutex::new(state),
                 hangs: Mutex::new(false),
-                goes_on: Condvar::new(),
+                resumed: Condvar::new(),
             }),
         }
     }
@@ -142,12 +143,12 @@ impl MemoryDisk {
     pub fn crash(&self, crash: Crash) {
         assert!(
             self.shared.tracked,
-            "a volatile disk keeps nothing to crash with"
+            "a volatile disk cannot simulate a crash"
         );
         self.shared.generation.fetch_add(1, Relaxed);
         let state = &mut *self.shared.state.lock();
         state.faults.restart();
-        if let Some(mut plan) = CrashPlan::new(crash, state.faults.operations()) {
+        if let Some(mut plan) = CrashPlan::new(crash, state.faults.operations) {
             state.tree.crash(&mut plan);
         }
         state.faults.trace(b'!', "", &[]);
@@ -155,7 +156,7 @@ impl MemoryDisk {
 
     /// How many operations that change the disk have succeeded or failed so far.
     pub fn operations(&self) -> u64 {
-        self.shared.state.lock().faults.operations()
+        self.shared.state.lock().faults.operations
     }
 
     /// Allows `count` more modifying operations. Every later operation fails as if the process had
@@ -167,35 +168,31 @@ impl MemoryDisk {
 
     /// Whether [`MemoryDisk::halt_after`] has taken effect.
     pub fn halted(&self) -> bool {
-        self.shared.state.lock().faults.halted()
+        self.shared.state.lock().faults.halted
     }
 
     pub fn inject(&self, injection: Injection) {
-        self.shared.state.lock().faults.inject(injection);
+        self.shared.state.lock().faults.injections.push(injection);
     }
 
     pub fn clear_injections(&self) {
-        self.shared.state.lock().faults.clear_injections();
+        self.shared.state.lock().faults.injections.clear();
     }
 
-    /// Every change fails with `ReadOnlyFilesystem` while set.
+    /// While set, every modifying operation fails with `ReadOnlyFilesystem`.
     pub fn set_read_only(&self, read_only: bool) {
-        self.shared.state.lock().faults.set_read_only(read_only);
+        self.shared.state.lock().faults.read_only = read_only;
     }
 
     /// Simulates a stalled disk: while set, syncs of files and directories block.
     pub fn set_hanging(&self, hangs: bool) {
         *self.shared.hangs.lock() = hangs;
-        self.shared.goes_on.notify_all();
+        self.shared.resumed.notify_all();
     }
 
     /// Writes and reservations beyond the capacity fail with `StorageFull`.
     pub fn set_capacity_bytes(&self, capacity_bytes: Option<u64>) {
-        self.shared
-            .state
-            .lock()
-            .faults
-            .set_capacity_bytes(capacity_bytes);
+        self.shared.state.lock().faults.capacity_bytes = capacity_bytes;
     }
 
     /// Sets the result of `is_resident`, and whether non-blocking reads find any data.
@@ -225,7 +222,7 @@ impl MemoryDisk {
 
     /// Returns a hash of all operations on this disk, which is equal for equal histories.
     pub fn trace_hash(&self) -> u64 {
-        self.shared.state.lock().faults.trace_hash()
+        self.shared.state.lock().faults.trace_hash
     }
 
     fn handle(&self, path: &str, content: Arc<Mutex<Content>>) -> Arc<dyn DiskFile> {
@@ -246,9 +243,10 @@ impl MemoryDisk {
     ) -> io::Result<T> {
         super::check_path(path)?;
         let state = &mut *self.shared.state.lock();
-        let sequence = match self.shared.tracked {
-            true => state.faults.begin(operation, path, &[])?,
-            false => 0,
+        let sequence = if self.shared.tracked {
+            state.faults.begin(operation, path, &[])?
+        } else {
+            0
         };
         change(&mut state.tree, sequence)
     }
@@ -264,7 +262,7 @@ impl MemoryDisk {
 }
 
 /// The capacity that a disk without a limit reports.
-const ENDLESS_BYTES: u64 = 1 << 50;
+const UNLIMITED_BYTES: u64 = 1 << 50;
 
 impl Disk for MemoryDisk {
     fn create(&self, path: &str) -> io::Result<Arc<dyn DiskFile>> {
@@ -293,7 +291,7 @@ impl Disk for MemoryDisk {
             Err(error) => return Err(error),
         }
         self.change(Operation::Create, path, |tree, sequence| {
-            tree.insert(path, tree.new_dir(), sequence)
+            tree.insert(path, Node::Dir(Arc::default()), sequence)
         })
     }
 
@@ -318,13 +316,7 @@ impl Disk for MemoryDisk {
     /// Removes one name per operation, innermost first, so that a crash can leave the removal
     /// incomplete.
     fn remove_dir_all(&self, path: &str) -> io::Result<()> {
-        for entry in self.list(path)? {
-            let child = format!("{path}/{}", entry.name);
-            match entry.is_dir {
-                true => self.remove_dir_all(&child)?,
-                false => self.remove(&child)?,
-            }
-        }
+        super::remove_entries(self, path)?;
         self.change(Operation::Remove, path, |tree, sequence| {
             tree.unlink(path, sequence)
         })
@@ -345,15 +337,15 @@ impl Disk for MemoryDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         let state = self.shared.state.lock();
-        Ok(match state.faults.capacity_bytes() {
+        Ok(match state.faults.capacity_bytes {
             Some(capacity) => capacity.saturating_sub(state.tree.used_bytes()),
-            None => ENDLESS_BYTES,
+            None => UNLIMITED_BYTES,
         })
     }
 
     fn total_bytes(&self) -> io::Result<u64> {
         let state = self.shared.state.lock();
-        Ok(state.faults.capacity_bytes().unwrap_or(ENDLESS_BYTES))
+        Ok(state.faults.capacity_bytes.unwrap_or(UNLIMITED_BYTES))
     }
 }
 
@@ -372,7 +364,7 @@ impl MemoryFile {
         }
         let state = &mut *self.shared.state.lock();
         let sequence = state.faults.begin(operation, &self.path, parts)?;
-        if let (Some(capacity), Some(size)) = (state.faults.capacity_bytes(), grown_to) {
+        if let (Some(capacity), Some(size)) = (state.faults.capacity_bytes, grown_to) {
             let growth = size.saturating_sub(self.content.lock().allocated_bytes());
             if growth > 0 && state.tree.used_bytes() + growth > capacity {
                 return Err(io::ErrorKind::StorageFull.into());
@@ -383,16 +375,18 @@ impl MemoryFile {
 
     fn begin_read(&self) -> io::Result<()> {
         self.check_alive()?;
-        match self.shared.tracked {
-            true => self.shared.state.lock().faults.begin_read(&self.path),
-            false => Ok(()),
+        if self.shared.tracked {
+            self.shared.state.lock().faults.begin_read(&self.path)
+        } else {
+            Ok(())
         }
     }
 
     fn check_alive(&self) -> io::Result<()> {
-        match self.generation == self.shared.generation.load(Relaxed) {
-            true => Ok(()),
-            false => Err(faults::gone()),
+        if self.generation == self.shared.generation.load(Relaxed) {
+            Ok(())
+        } else {
+            Err(faults::crashed_error())
         }
     }
 }
@@ -410,7 +404,7 @@ impl DiskFile for MemoryFile {
                 // A full disk accepts part of the write before it fails.
                 let all = content::joined(parts);
                 let half = [IoSlice::new(&all[..len / 2])];
-                let sequence = self.shared.state.lock().faults.operations();
+                let sequence = self.shared.state.lock().faults.operations;
                 self.content
                     .lock()
                     .write(position, &half, len / 2, sequence);
@@ -466,7 +460,7 @@ impl DiskFile for MemoryFile {
                 // some of the data and marks all of it clean.
                 if self.shared.tracked && self.check_alive().is_ok() {
                     let state = &mut *self.shared.state.lock();
-                    if !state.faults.halted() {
+                    if !state.faults.halted {
                         self.content
                             .lock()
                             .lose_unsynced(&mut state.faults.failed_sync_plan());

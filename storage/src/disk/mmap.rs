@@ -63,13 +63,13 @@ impl Map {
     pub(super) fn view(self: &Arc<Map>, range: Range<u64>) -> io::Result<Bytes> {
         assert!(
             chunk_start(range.start) == self.start,
-            "range {range:?} of another chunk"
+            "the range {range:?} starts outside the mapped chunk"
         );
         let start = (range.start - self.start) as usize;
         let end = (range.end - self.start) as usize;
         assert!(
             end <= self.map.len(),
-            "range {range:?} crosses the chunk at {}",
+            "the range {range:?} ends beyond the chunk mapped at {}",
             self.start
         );
         self.map

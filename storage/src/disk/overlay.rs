@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::{DirEntry, Disk, DiskFile, parent, read_exact_at};
 
-/// The changes of one file.
+/// The changes to one file that exist only in the overlay.
 #[derive(Default)]
 struct Changes {
     /// How many bytes of the underlying file are visible; `None` means all.
@@ -97,9 +97,10 @@ impl Disk for OverlayDisk {
         for (paths, is_dir) in [(dirs, true), (files, false)] as [(Vec<String>, bool); 2] {
             for path in paths {
                 let name = path.rsplit('/').next().unwrap_or_default().to_owned();
-                let len_bytes = match is_dir {
-                    true => 0,
-                    false => self.open(&path)?.len_bytes()?,
+                let len_bytes = if is_dir {
+                    0
+                } else {
+                    self.open(&path)?.len_bytes()?
                 };
                 entries.retain(|entry| entry.name != name);
                 entries.push(DirEntry {
@@ -189,7 +190,8 @@ impl DiskFile for OverlayFile {
             .writes
             .range(first.map_or(position, |one| *one.0)..end)
         {
-            let (from, to) = (position.max(*start), end.min(start + bytes.len() as u64));
+            let from = position.max(*start);
+            let to = end.min(start + bytes.len() as u64);
             if from < to {
                 let part = &bytes[(from - start) as usize..(to - start) as usize];
                 into[(from - position) as usize..(to - position) as usize].copy_from_slice(part);

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
@@ -30,8 +30,8 @@ use file::{OpenFile, RealFile};
 
 /// Idle files are not closed while the process has at most this many open.
 const IDLE_FILES_KEPT: usize = 512;
-/// So many idle files are closed when no descriptor is left.
-const FILES_CLOSED_IN_NEED: usize = 16;
+/// The number of idle files to close when the process runs out of descriptors.
+const EMERGENCY_CLOSE_COUNT: usize = 16;
 
 /// One log directory of a file system.
 pub struct RealDisk {
@@ -40,7 +40,6 @@ pub struct RealDisk {
 
 struct Shared {
     root: OwnedFd,
-    root_path: PathBuf,
     budget: Arc<Budget>,
     /// The files by their current path. The lock is held across every change of names, so that a
     /// file is always reopened under the right path.
@@ -63,7 +62,6 @@ impl RealDisk {
         };
         let shared = Shared {
             root: descriptor,
-            root_path: root.to_owned(),
             budget: Arc::clone(budget),
             registry: Mutex::default(),
             idle_since: AtomicU64::new(0),
@@ -73,14 +71,10 @@ impl RealDisk {
         })
     }
 
-    /// The path the directory was opened by.
-    pub fn root(&self) -> &Path {
-        &self.shared.root_path
-    }
-
     fn subtree(registry: &BTreeMap<String, Weak<RealFile>>, dir: &str) -> Vec<String> {
         // '0' is the character after '/': the range holds exactly the names below `dir`.
-        let (from, to) = (format!("{dir}/"), format!("{dir}0"));
+        let from = format!("{dir}/");
+        let to = format!("{dir}0");
         registry
             .range(from..to)
             .map(|(path, _)| path.clone())
@@ -107,12 +101,13 @@ impl Shared {
 
     /// Runs `open`, closing idle files and retrying if the process is out of descriptors. The
     /// caller must hold no lock: `open` takes the locks it needs, and may be called twice.
-    fn with_room<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    fn with_eviction_retry<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let opened = open();
         let scarce = opened.as_ref().err().is_some_and(is_out_of_descriptors);
-        match scarce && self.budget.files.make_room(FILES_CLOSED_IN_NEED) > 0 {
-            true => open(),
-            false => opened,
+        if scarce && self.budget.files.make_room(EMERGENCY_CLOSE_COUNT) > 0 {
+            open()
+        } else {
+            opened
         }
     }
 
@@ -141,7 +136,7 @@ fn error_of_open(error: Errno) -> io::Error {
 impl Disk for RealDisk {
     fn create(&self, path: &str) -> io::Result<Arc<dyn DiskFile>> {
         check_path(path)?;
-        self.shared.with_room(|| {
+        self.shared.with_eviction_retry(|| {
             let file = RealFile::new(&self.shared, path);
             let permit = file.permit();
             let mut registry = self.shared.registry.lock();
@@ -162,7 +157,7 @@ impl Disk for RealDisk {
         if let Some(file) = known(&self.shared.registry.lock()) {
             return Ok(file);
         }
-        self.shared.with_room(|| {
+        self.shared.with_eviction_retry(|| {
             let file = RealFile::new(&self.shared, path);
             let permit = file.permit();
             let mut registry = self.shared.registry.lock();
@@ -206,7 +201,9 @@ impl Disk for RealDisk {
 
     fn list(&self, dir: &str) -> io::Result<Vec<DirEntry>> {
         check_path(dir)?;
-        let descriptor = self.shared.with_room(|| self.shared.open_dir(dir))?;
+        let descriptor = self
+            .shared
+            .with_eviction_retry(|| self.shared.open_dir(dir))?;
         let mut names = Dir::new(descriptor)?;
         let mut entries = Vec::new();
         while let Some(entry) = names.read() {
@@ -283,18 +280,9 @@ impl Disk for RealDisk {
         if path.is_empty() {
             return Err(ErrorKind::InvalidInput.into());
         }
-        for entry in self.list(path)? {
-            let child = format!("{path}/{}", entry.name);
-            match entry.is_dir {
-                true => self.remove_dir_all(&child)?,
-                false => self.remove(&child)?,
-            }
-        }
-        Ok(rustix::fs::unlinkat(
-            &self.shared.root,
-            path,
-            AtFlags::REMOVEDIR,
-        )?)
+        super::remove_entries(self, path)?;
+        rustix::fs::unlinkat(&self.shared.root, path, AtFlags::REMOVEDIR)?;
+        Ok(())
     }
 
     fn sync_dir(&self, path: &str) -> io::Result<()> {

@@ -51,7 +51,7 @@ impl MemoryStore {
         let state = &mut *self.state.lock();
         assert!(
             state.held.is_empty(),
-            "the process that holds an image dies first"
+            "all image handles must be dropped first"
         );
         state.visible = state.synced.clone();
     }
@@ -61,7 +61,7 @@ impl MemoryStore {
         let state = &mut *self.state.lock();
         assert!(
             state.held.is_empty(),
-            "the process that holds an image dies first"
+            "all image handles must be dropped first"
         );
         *state = State::default();
     }
@@ -90,7 +90,7 @@ impl StateStore for MemoryStore {
     fn image(&self, name: &str) -> Result<Box<dyn Image>, ImageError> {
         assert_name(name);
         let fresh = self.state.lock().held.insert(name.to_owned());
-        assert!(fresh, "the image {name} has a holder already");
+        assert!(fresh, "the image {name} is already open");
         Ok(Box::new(MemoryImage {
             name: name.to_owned(),
             state: Arc::clone(&self.state),
@@ -99,7 +99,7 @@ impl StateStore for MemoryStore {
 
     fn remove(&self, name: &str) -> Result<(), ImageError> {
         let state = &mut *self.state.lock();
-        assert!(!state.held.contains(name), "the image {name} has a holder");
+        assert!(!state.held.contains(name), "the image {name} is still open");
         state.visible.remove(name);
         Ok(())
     }

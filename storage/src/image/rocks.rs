@@ -9,7 +9,6 @@
 //! power failure leaves the state of an earlier write, from which the log is replayed.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -26,9 +25,10 @@ use super::{
 };
 use crate::layout::KEYS_DIR;
 
-/// The version of the keys and values below.
+/// The version of the format in which keys and values are stored.
 const FORMAT: &[u8] = b"1";
-/// No image's key starts with a zero: names are not empty.
+/// The key of the format version. No image's key starts with a zero, because image names are not
+/// empty.
 const FORMAT_KEY: &[u8] = &[0];
 
 const KIND_APPLIED: u8 = 0;
@@ -72,7 +72,6 @@ pub struct RocksStore {
 
 struct Shared {
     db: DB,
-    path: PathBuf,
     held: Mutex<BTreeSet<String>>,
 }
 
@@ -84,9 +83,9 @@ struct RocksImage {
 
 #[derive(Debug, thiserror::Error)]
 enum FormatError {
-    #[error("its format is not the one this build writes")]
+    #[error("the store's format version is not supported by this build")]
     Format,
-    #[error("the applied offset of {image} has {len} bytes")]
+    #[error("the applied offset of {image} has an invalid length of {len} bytes")]
     Applied { image: String, len: usize },
 }
 
@@ -107,7 +106,6 @@ impl RocksStore {
         }
         let shared = Shared {
             db,
-            path: path.to_owned(),
             held: Mutex::default(),
         };
         Ok(RocksStore {
@@ -122,10 +120,6 @@ impl RocksStore {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(ImageError::Failed(error.into())),
         }
-    }
-
-    pub fn path(&self) -> &Path {
-        &self.shared.path
     }
 }
 
@@ -158,7 +152,7 @@ impl StateStore for RocksStore {
     fn image(&self, name: &str) -> Result<Box<dyn Image>, ImageError> {
         assert_name(name);
         let fresh = self.shared.held.lock().insert(name.to_owned());
-        assert!(fresh, "the image {name} has a holder already");
+        assert!(fresh, "the image {name} is already open");
         // From here on, dropping the image releases its name.
         let shared = Arc::clone(&self.shared);
         let mut image = RocksImage {
@@ -173,7 +167,7 @@ impl StateStore for RocksStore {
     fn remove(&self, name: &str) -> Result<(), ImageError> {
         assert_name(name);
         let held = self.shared.held.lock();
-        assert!(!held.contains(name), "the image {name} has a holder");
+        assert!(!held.contains(name), "the image {name} is still open");
         let mut batch = WriteBatch::default();
         batch.delete_range(key(name, KIND_APPLIED, &[]), key(name, KIND_VALUE + 1, &[]));
         self.shared.db.write(batch).map_err(error)
@@ -195,7 +189,8 @@ impl RocksImage {
             return Ok(None);
         };
         let bytes: [u8; 8] = stored.as_ref().try_into().map_err(|_| {
-            let (image, len) = (self.name.clone(), stored.len());
+            let image = self.name.clone();
+            let len = stored.len();
             ImageError::Damaged(FormatError::Applied { image, len }.into())
         })?;
         Ok(Some(Offset(i64::from_be_bytes(bytes))))
@@ -231,11 +226,7 @@ impl Image for RocksImage {
         let mut iterator = self.shared.db.raw_iterator_opt(read);
         iterator.seek(&from);
         while let Some((key, value)) = iterator.item() {
-            let flow = match key.starts_with(&from) {
-                true => visit(&key[own_len..], value),
-                false => ControlFlow::Break(()),
-            };
-            if flow.is_break() {
+            if !key.starts_with(&from) || visit(&key[own_len..], value).is_break() {
                 break;
             }
             iterator.next();
@@ -246,13 +237,9 @@ impl Image for RocksImage {
     fn write(&mut self, changes: &[Change], applied_to: Offset) -> Result<(), ImageError> {
         assert_forward(self.applied, applied_to);
         let mut batch = WriteBatch::default();
-        for Change {
-            key: changed,
-            value,
-        } in changes
-        {
-            let key = key(&self.name, KIND_VALUE, changed);
-            match value {
+        for change in changes {
+            let key = key(&self.name, KIND_VALUE, &change.key);
+            match &change.value {
                 Some(value) => batch.put(key, value),
                 None => batch.delete(key),
             }

@@ -19,7 +19,7 @@ const SINGLY_MAX: usize = 16;
 /// block.
 const LOG_BYTES: u64 = 12 << 10;
 
-/// The covered logs, by folder.
+/// The logs that have batches in one journal file, by folder.
 #[derive(Clone, Default)]
 pub(super) struct Covered(BTreeMap<Arc<str>, CoveredLog>);
 
@@ -92,9 +92,10 @@ impl Covered {
         // A `syncfs` error may concern another program's file, so fall back to syncing each log.
         let at_once = logs.len() > SINGLY_MAX && disk.sync_all().is_ok();
         for (folder, log) in &logs {
-            let synced = match at_once {
-                true => log.check_written_back(),
-                false => log.sync(disk, folder),
+            let synced = if at_once {
+                log.check_written_back()
+            } else {
+                log.sync(disk, folder)
             };
             match synced {
                 Ok(()) => {}
@@ -109,9 +110,10 @@ impl Covered {
         }
         // After `syncfs`, this flushes the disk's cache once more, because ext4 without a journal
         // writes some metadata after its own cache flush.
-        match at_once || logs.iter().any(|(_, log)| log.has_new_names) {
-            true => disk.sync_dir(""),
-            false => Ok(()),
+        if at_once || logs.iter().any(|(_, log)| log.has_new_names) {
+            disk.sync_dir("")
+        } else {
+            Ok(())
         }
     }
 }

@@ -10,10 +10,10 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use super::format::{Block, Identity, PAGE_BYTES};
-use crate::disk::{Disk, DiskFile};
-use crate::log::{open_or_create, remove_if_there};
+use crate::disk::{Disk, DiskFile, open_or_create, remove_if_exists};
 
-/// The largest step of zeros. The commit that writes them has to wait for them.
+/// The maximum number of zeros by which the file is extended at once. The commit that writes them
+/// has to wait for them.
 const STEP_BYTES_MAX: u64 = 256 << 10;
 
 pub(super) enum WriteError {
@@ -39,11 +39,11 @@ pub(super) fn marker(path: &str) -> String {
 
 /// Removes a journal file, or renames it to `kept_as`.
 pub(super) fn remove(disk: &dyn Disk, path: &str, kept_as: Option<&str>) -> io::Result<()> {
-    remove_if_there(disk, &marker(path))?;
+    remove_if_exists(disk, &marker(path))?;
     disk.sync_dir("")?;
     match kept_as {
         Some(name) if disk.exists(path)? => disk.rename(path, name)?,
-        _ => remove_if_there(disk, path)?,
+        _ => remove_if_exists(disk, path)?,
     }
     disk.sync_dir("")
 }
@@ -115,9 +115,10 @@ impl JournalFile {
         let end = self.position + block.size_bytes();
         let step_bytes = step_bytes.min(STEP_BYTES_MAX).min(end);
         // For a large block the metadata update is comparatively cheap, so write no zeros.
-        let zeros_bytes = match end > self.len_bytes && block.size_bytes() < step_bytes / 4 {
-            true => step_bytes - step_bytes % PAGE_BYTES as u64,
-            false => 0,
+        let zeros_bytes = if end > self.len_bytes && block.size_bytes() < step_bytes / 4 {
+            step_bytes - step_bytes % PAGE_BYTES as u64
+        } else {
+            0
         };
         let len_bytes = block.size_bytes() + zeros_bytes;
         let bytes = block.finish(self.identity, len_bytes as usize);

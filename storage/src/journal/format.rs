@@ -1,5 +1,4 @@
-//! The bytes of the journal: blocks of records, as
-//! `docs/internals/formats.md` describes them.
+//! The journal's file format: blocks of records, as described in `docs/internals/formats.md`.
 
 use bytes::{Buf, BufMut};
 use ottla_protocol::batch::{RecordBatchView, checksum};
@@ -74,7 +73,7 @@ impl Block {
     }
 
     fn push_head(&mut self, tag: u8, folder: &str) {
-        let len = u8::try_from(folder.len()).expect("a file system allows no longer name");
+        let len = u8::try_from(folder.len()).expect("a folder name has at most 255 bytes");
         let mut head = self.extend(2 + folder.len());
         head.put_slice(&[tag, len]);
         head.put_slice(folder.as_bytes());
@@ -140,7 +139,8 @@ pub(super) fn parse_block(block: &[u8]) -> Option<Vec<(Record<'_>, usize)>> {
     if checksum(&block[8..]).to_be_bytes() != block[4..8] {
         return None;
     }
-    let (mut rest, mut records) = (&block[HEADER_BYTES..], Vec::new());
+    let mut rest = &block[HEADER_BYTES..];
+    let mut records = Vec::new();
     while !rest.is_empty() {
         records.push((parse_record(&mut rest)?, block.len() - rest.len()));
     }
@@ -148,7 +148,8 @@ pub(super) fn parse_block(block: &[u8]) -> Option<Vec<(Record<'_>, usize)>> {
 }
 
 fn parse_record<'a>(rest: &mut &'a [u8]) -> Option<Record<'a>> {
-    let (tag, len) = (rest.try_get_u8().ok()?, rest.try_get_u8().ok()?);
+    let tag = rest.try_get_u8().ok()?;
+    let len = rest.try_get_u8().ok()?;
     let folder = std::str::from_utf8(rest.split_off(..usize::from(len))?).ok()?;
     if !matches!(parse_dir(folder), DirName::Partition(_)) {
         return None;

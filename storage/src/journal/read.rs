@@ -26,7 +26,7 @@ pub enum Record<'a> {
     Release { folder: &'a str, below: Offset },
 }
 
-/// Bytes of a journal's file that were synced and cannot be read.
+/// A byte range of a journal file that was synced but is now corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedBlock {
     pub path: String,
@@ -46,7 +46,9 @@ pub fn records(
     let Some(identity) = reader.identity()? else {
         return Ok(Vec::new());
     };
-    let (mut position, mut seen, mut damaged) = (PAGE_BYTES as u64, 0, Vec::new());
+    let mut position = PAGE_BYTES as u64;
+    let mut seen = 0;
+    let mut damaged = Vec::new();
     let mut sound_to = position;
     while position < reader.len_bytes {
         let block = reader.block_at(position, Some(identity))?;
@@ -72,7 +74,7 @@ pub fn records(
     Ok(damaged)
 }
 
-/// The files that exist, the older one first.
+/// Returns the journal files that exist, the older one first.
 pub(super) fn files_in_order(disk: &dyn Disk) -> io::Result<Vec<&'static str>> {
     let mut found = Vec::new();
     for path in FILES {

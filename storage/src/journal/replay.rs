@@ -17,7 +17,7 @@ use crate::disk::{Disk, DiskFile, OverlayDisk};
 use crate::layout::{LayoutError, SegmentFile, read_partition_metadata};
 use crate::log::write_partition_metadata;
 
-/// A journal that could not be replayed whole is kept with this suffix.
+/// The suffix under which a journal file is kept if it could not be replayed completely.
 pub const SALVAGED_SUFFIX: &str = ".salvaged";
 
 /// The result of a replay.
@@ -50,7 +50,7 @@ impl Replayed {
     }
 }
 
-/// Frees the room that the journal has reserved for its replay, as far as the disk allows.
+/// Frees the disk space that the journal has reserved for its replay. Errors are ignored.
 pub(crate) fn release_reserve(disk: &dyn Disk) {
     for file in FILES.iter().filter_map(|path| disk.open(path).ok()) {
         let _ = file.len_bytes().and_then(|len_bytes| file.trim(len_bytes));
@@ -65,7 +65,7 @@ pub fn replay(disk: &dyn Disk) -> io::Result<Replayed> {
     Ok(replay.replayed)
 }
 
-/// The directory as a replay would leave it. Nothing is written to the disk.
+/// Returns a view of the directory as a replay would leave it. Nothing is written to the disk.
 pub fn preview(disk: Arc<dyn Disk>) -> io::Result<(OverlayDisk, Replayed)> {
     let overlay = OverlayDisk::new(disk);
     let replayed = Replay::run(&overlay)?.replayed;
@@ -95,13 +95,14 @@ struct Releases {
 
 impl Releases {
     fn find(disk: &dyn Disk, replayed: &mut Replayed) -> io::Result<Releases> {
-        let (mut releases, mut number) = (Releases::default(), 0);
+        let mut releases = Releases::default();
+        let mut number = 0;
         for path in &replayed.files {
             let first = number;
             let damaged = records(disk, path, &mut |_, record| {
                 if let Record::Release { folder, below } = record {
                     let known = releases.by_folder.entry(folder.to_owned()).or_default();
-                    // A later release covers what an earlier one with a lower bound does.
+                    // This release supersedes the earlier ones whose bound is not higher.
                     known.retain(|(_, earlier)| *earlier > below);
                     known.push((number, below));
                 }
@@ -146,7 +147,8 @@ impl<'a> Replay<'a> {
                 replay.replayed.missing.push(path);
             }
         }
-        let (releases, mut number) = (Releases::find(disk, &mut replay.replayed)?, 0);
+        let releases = Releases::find(disk, &mut replay.replayed)?;
+        let mut number = 0;
         for path in replay.replayed.files.clone() {
             records(disk, path, &mut |_, record| {
                 if let Record::Append { place, batches } = record
@@ -170,7 +172,8 @@ impl<'a> Replay<'a> {
         batches: &[u8],
         may_overwrite: bool,
     ) -> io::Result<()> {
-        let (position, folder) = (u64::from(place.position), place.folder);
+        let position = u64::from(place.position);
+        let folder = place.folder;
         let Some(file) = self.segment(place)? else {
             return Ok(());
         };
@@ -200,7 +203,9 @@ impl<'a> Replay<'a> {
     /// Opens or creates the segment. Returns `None` if the folder belongs to another topic, or if
     /// the file is missing and the journal lacks its first batches.
     fn segment(&mut self, place: &SegmentPosition<'_>) -> io::Result<Option<Arc<dyn DiskFile>>> {
-        let (disk, folder, base) = (self.disk, place.folder, place.base_offset);
+        let disk = self.disk;
+        let folder = place.folder;
+        let base = place.base_offset;
         if let Some(file) = self.covered.segment(folder, base) {
             return Ok(Some(Arc::clone(file)));
         }
@@ -223,9 +228,10 @@ impl<'a> Replay<'a> {
             }
             Err(error) => return Err(io::Error::other(error)),
         }
-        let file = match exists {
-            true => disk.open(&path)?,
-            false => disk.create(&path)?,
+        let file = if exists {
+            disk.open(&path)?
+        } else {
+            disk.create(&path)?
         };
         // After a failed sync, the page cache may hold data that is not on the disk.
         file.forget_clean()?;

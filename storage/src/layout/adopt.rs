@@ -19,7 +19,7 @@ use super::identity::{read_identity, read_stamp, write_stamp};
 use super::{CONTROLLER_DIR, Identity, LayoutError};
 use crate::disk::Disk;
 
-/// Kafka's metadata log.
+/// The folder of Kafka's metadata log.
 pub const KAFKA_METADATA_DIR: &str = "__cluster_metadata-0";
 /// The name of Kafka's metadata folder after an adoption.
 pub const KAFKA_METADATA_KEPT: &str = "kafka-cluster-metadata";
@@ -73,7 +73,8 @@ fn place(disk: &dyn Disk, dir: &str, files: &[(String, Vec<u8>)]) -> io::Result<
     disk.sync_dir(KAFKA_METADATA_DIR)
 }
 
-/// Completes an adoption whose stamp is written; true if there was anything to do.
+/// Completes an adoption that `ottla.format` has committed. Returns true if there was anything left
+/// to do.
 pub(super) fn finish_adoption(disk: &dyn Disk) -> Result<bool, LayoutError> {
     let finish = || {
         if !disk.exists(KAFKA_METADATA_DIR)? {
@@ -82,9 +83,10 @@ pub(super) fn finish_adoption(disk: &dyn Disk) -> Result<bool, LayoutError> {
         if disk.exists(&waiting())? {
             // After a crash both names can exist, if the rename was durable in the target directory
             // but not in the source.
-            match disk.exists(CONTROLLER_DIR)? {
-                true => disk.remove_dir_all(&waiting())?,
-                false => disk.rename(&waiting(), CONTROLLER_DIR)?,
+            if disk.exists(CONTROLLER_DIR)? {
+                disk.remove_dir_all(&waiting())?
+            } else {
+                disk.rename(&waiting(), CONTROLLER_DIR)?
             }
             disk.sync_dir("")?;
             disk.sync_dir(KAFKA_METADATA_DIR)?;

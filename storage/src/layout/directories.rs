@@ -8,13 +8,13 @@
 //! ```
 
 use super::identity::DirectoryId;
-use super::{LayoutError, read_small};
-use crate::disk::{Disk, write_file_atomically};
+use super::{LayoutError, read_small, write_small};
+use crate::disk::Disk;
 
 pub const DIRECTORIES: &str = "ottla.directories";
 const FIRST_LINE: &str = "version=1";
 
-/// A directory that the broker had.
+/// A log directory that the broker had at its last startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownDirectory {
     pub id: DirectoryId,
@@ -27,12 +27,9 @@ pub fn read_directories(disk: &dyn Disk) -> Result<Vec<KnownDirectory>, LayoutEr
     let Some(content) = read_small(disk, DIRECTORIES)? else {
         return Ok(Vec::new());
     };
-    let malformed = |line, problem| LayoutError::Malformed {
-        file: DIRECTORIES.to_owned(),
-        line,
-        problem,
-    };
-    let text = std::str::from_utf8(&content).map_err(|_| malformed(1, "not text"))?;
+    let malformed = |line, problem| LayoutError::malformed(DIRECTORIES, line, problem);
+    let text =
+        std::str::from_utf8(&content).map_err(|_| malformed(1, "the file is not valid UTF-8"))?;
     let mut lines = (1u32..).zip(text.lines());
     if lines.next().is_none_or(|(_, line)| line != FIRST_LINE) {
         return Err(malformed(1, "expected \"version=1\""));
@@ -41,7 +38,7 @@ pub fn read_directories(disk: &dyn Disk) -> Result<Vec<KnownDirectory>, LayoutEr
         let (id, path) = line
             .split_once('=')
             .ok_or_else(|| malformed(number, "expected an id, '=' and a path"))?;
-        let id = DirectoryId::parse(id).ok_or_else(|| malformed(number, "not a directory id"))?;
+        let id = DirectoryId::parse(id).ok_or_else(|| malformed(number, "invalid directory id"))?;
         let path = path.to_owned();
         Ok(KnownDirectory { id, path })
     };
@@ -56,8 +53,7 @@ pub fn write_directories(disk: &dyn Disk, known: &[KnownDirectory]) -> Result<()
             text.push_str(&format!("{id}={path}\n"));
         }
     }
-    write_file_atomically(disk, DIRECTORIES, text.as_bytes())
-        .map_err(|error| LayoutError::io(DIRECTORIES, error))
+    write_small(disk, DIRECTORIES, &text)
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use super::adopt::finish_adoption;
 use super::properties::{self, Properties};
 use super::{
     FORMAT_STAMP, FORMAT_VERSION, FORMAT_WITHOUT_JOURNAL, LayoutError, META_PROPERTIES, read_small,
+    write_small,
 };
 use crate::disk::{Budget, DirectoryLock, Disk, RealDisk, write_file_atomically};
 
@@ -154,11 +155,13 @@ fn check(found: &Identity, wanted: &Wanted) -> Result<(), LayoutError> {
     if let Some(cluster_id) = &wanted.cluster_id
         && *cluster_id != found.cluster_id
     {
-        let (found, wanted) = (found.cluster_id.clone(), cluster_id.clone());
+        let found = found.cluster_id.clone();
+        let wanted = cluster_id.clone();
         return Err(LayoutError::OtherCluster { found, wanted });
     }
     if found.node_id != wanted.node_id {
-        let (found, wanted) = (found.node_id.0, wanted.node_id.0);
+        let found = found.node_id.0;
+        let wanted = wanted.node_id.0;
         return Err(LayoutError::OtherNode { found, wanted });
     }
     Ok(())
@@ -170,7 +173,7 @@ pub fn has_identity(path: &Path) -> bool {
     path.join(META_PROPERTIES).exists()
 }
 
-/// Whether the directory has Ottla's format stamp. Fails if its version is unknown.
+/// Whether the directory has the file `ottla.format`. Fails if the version in it is unknown.
 pub(super) fn read_stamp(disk: &dyn Disk) -> Result<bool, LayoutError> {
     let Some(content) = read_small(disk, FORMAT_STAMP)? else {
         return Ok(false);
@@ -180,7 +183,7 @@ pub(super) fn read_stamp(disk: &dyn Disk) -> Result<bool, LayoutError> {
     match version.parse() {
         Ok(FORMAT_WITHOUT_JOURNAL..=FORMAT_VERSION) => Ok(true),
         Ok(found) if found > FORMAT_VERSION => Err(LayoutError::NewerFormat { found }),
-        _ => Err(properties.malformed("version", "not a version")),
+        _ => Err(properties.malformed("version", "invalid version")),
     }
 }
 
@@ -190,7 +193,7 @@ pub(super) fn read_identity(disk: &dyn Disk) -> Result<Option<Identity>, LayoutE
     };
     let properties = Properties::parse(META_PROPERTIES, &content)?;
     if properties.required("version", "\"version\" is missing")? != "1" {
-        return Err(properties.malformed("version", "only version 1 is known"));
+        return Err(properties.malformed("version", "only version 1 is supported"));
     }
     let cluster_id = properties
         .required("cluster.id", "\"cluster.id\" is missing")?
@@ -200,20 +203,10 @@ pub(super) fn read_identity(disk: &dyn Disk) -> Result<Option<Identity>, LayoutE
     let directory_id = properties.required("directory.id", "\"directory.id\" is missing")?;
     Ok(Some(Identity {
         cluster_id,
-        node_id: node_id.ok_or_else(|| properties.malformed("node.id", "not a node id"))?,
+        node_id: node_id.ok_or_else(|| properties.malformed("node.id", "invalid node id"))?,
         directory_id: DirectoryId::parse(directory_id)
-            .ok_or_else(|| properties.malformed("directory.id", "not a directory id"))?,
+            .ok_or_else(|| properties.malformed("directory.id", "invalid directory id"))?,
     }))
-}
-
-fn put(
-    disk: &dyn Disk,
-    file: &str,
-    comment: &str,
-    entries: &[(&str, &str)],
-) -> Result<(), LayoutError> {
-    write_file_atomically(disk, file, properties::format(comment, entries).as_bytes())
-        .map_err(|error| LayoutError::io(file, error))
 }
 
 fn stamp(version: u32) -> String {
@@ -222,8 +215,7 @@ fn stamp(version: u32) -> String {
 }
 
 pub(super) fn write_stamp(disk: &dyn Disk) -> Result<(), LayoutError> {
-    write_file_atomically(disk, FORMAT_STAMP, stamp(FORMAT_WITHOUT_JOURNAL).as_bytes())
-        .map_err(|error| LayoutError::io(FORMAT_STAMP, error))
+    write_small(disk, FORMAT_STAMP, &stamp(FORMAT_WITHOUT_JOURNAL))
 }
 
 /// Raises the directory's format, so that releases without journal support reject it.
@@ -240,5 +232,6 @@ fn write(disk: &dyn Disk, identity: &Identity) -> Result<(), LayoutError> {
         ("directory.id", &identity.directory_id.to_string()),
     ];
     let comment = "Whose log directory this is. Do not edit.";
-    put(disk, META_PROPERTIES, comment, &entries)
+    let text = properties::format(comment, &entries);
+    write_small(disk, META_PROPERTIES, &text)
 }

@@ -15,12 +15,9 @@ pub(super) struct Properties {
 
 impl Properties {
     pub(super) fn parse(file: &'static str, content: &[u8]) -> Result<Properties, LayoutError> {
-        let malformed = |line, problem| LayoutError::Malformed {
-            file: file.to_owned(),
-            line,
-            problem,
-        };
-        let text = std::str::from_utf8(content).map_err(|_| malformed(1, "not text"))?;
+        let malformed = |line, problem| LayoutError::malformed(file, line, problem);
+        let text = std::str::from_utf8(content)
+            .map_err(|_| malformed(1, "the file is not valid UTF-8"))?;
         let mut entries = BTreeMap::new();
         for (number, line) in (1..).zip(text.lines()) {
             let line = line.trim();
@@ -31,7 +28,7 @@ impl Properties {
                 return Err(malformed(number, "expected key=value"));
             };
             let (Some(key), Some(value)) = (unescape(key), unescape(value)) else {
-                return Err(malformed(number, "unknown escape"));
+                return Err(malformed(number, "unknown escape sequence"));
             };
             if entries.insert(key, (number, value)).is_some() {
                 return Err(malformed(number, "this key appears twice"));
@@ -45,19 +42,12 @@ impl Properties {
     }
 
     pub(super) fn required(&self, key: &str, missing: &'static str) -> Result<&str, LayoutError> {
-        self.get(key).ok_or_else(|| self.malformed_at(0, missing))
+        self.get(key).ok_or_else(|| self.malformed(key, missing))
     }
 
     pub(super) fn malformed(&self, key: &str, problem: &'static str) -> LayoutError {
-        self.malformed_at(self.entries.get(key).map_or(0, |(line, _)| *line), problem)
-    }
-
-    fn malformed_at(&self, line: u32, problem: &'static str) -> LayoutError {
-        LayoutError::Malformed {
-            file: self.file.to_owned(),
-            line,
-            problem,
-        }
+        let line = self.entries.get(key).map_or(0, |(line, _)| *line);
+        LayoutError::malformed(self.file, line, problem)
     }
 }
 

@@ -241,8 +241,8 @@ fn a_damaged_file_is_named_with_its_line() {
     let good = KAFKAS_META;
     for (stamp, meta, expected) in [
         ("", good, "ottla.format: line 0: \"version\" is missing"),
-        ("version=x", good, "ottla.format: line 1: not a version"),
-        ("version=0", good, "ottla.format: line 1: not a version"),
+        ("version=x", good, "ottla.format: line 1: invalid version"),
+        ("version=0", good, "ottla.format: line 1: invalid version"),
         (
             "version=1\nversion=1",
             good,
@@ -251,7 +251,7 @@ fn a_damaged_file_is_named_with_its_line() {
         (
             "version=1",
             "#\nversion=0",
-            "meta.properties: line 2: only version 1 is known",
+            "meta.properties: line 2: only version 1 is supported",
         ),
         (
             "version=1",
@@ -261,7 +261,7 @@ fn a_damaged_file_is_named_with_its_line() {
         (
             "version=1",
             "version=1\na=\\x",
-            "meta.properties: line 2: unknown escape",
+            "meta.properties: line 2: unknown escape sequence",
         ),
         (
             "version=1",
@@ -271,12 +271,12 @@ fn a_damaged_file_is_named_with_its_line() {
         (
             "version=1",
             &good.replace("=1\nd", "=-1\nd"),
-            "meta.properties: line 3: not a node id",
+            "meta.properties: line 3: invalid node id",
         ),
         (
             "version=1",
             &good.replace("=yu", "="),
-            "meta.properties: line 4: not a directory id",
+            "meta.properties: line 4: invalid directory id",
         ),
     ] {
         let disk = disk_with(&[(FORMAT_STAMP, stamp), (META_PROPERTIES, meta)]);

@@ -17,7 +17,7 @@ use super::append::{AppendAt, Origin, Plan};
 use super::error::LogError;
 use super::{Log, validate};
 
-/// The most that one batch can add to the larger of the two indexes.
+/// The maximum number of bytes that one batch adds to the offset index or the time index.
 const ENTRY_BYTES_MAX: usize = 12;
 
 /// The batches written beyond the end of the active segment, in the order in which they will be
@@ -62,9 +62,9 @@ impl Log {
     pub fn end_ahead(&mut self) {
         if !self.ahead.headers.is_empty() {
             self.ahead.headers.clear();
-            self.cut_pending = true;
-            // If it fails, the next write tries again first.
-            let _ = self.cut_leftovers();
+            self.trim_pending = true;
+            // If the trim fails, the next write retries it first.
+            let _ = self.trim_leftovers();
         }
     }
 
@@ -76,7 +76,7 @@ impl Log {
             return Ok(self.segments.last().map_or(0, |active| active.size_bytes));
         }
         self.end_ahead();
-        self.cut_leftovers()?;
+        self.trim_leftovers()?;
         self.write(std::slice::from_ref(batch))
     }
 
@@ -91,7 +91,7 @@ impl Log {
             && !self.poisoned
             && self.segments.last().is_some_and(|s| s.size_bytes > 0)
             && self.load_active().is_ok()
-            && self.cut_leftovers().is_ok();
+            && self.trim_leftovers().is_ok();
         if !ready || !self.index_has_room(batches.len()) {
             return predicted;
         }

@@ -11,9 +11,9 @@ use ottla_protocol::batch::{BatchHeader, RecordBatch, TimestampType};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::control::{self, EndTransaction};
-use super::error::{AppendError, LogError};
+use super::error::{AppendError, AtPath, LogError};
 use super::producers::{ProducerBatch, Sequence, snapshot};
-use super::segment::Segment;
+use super::segment::{InSegment, Segment};
 use super::{Log, metadata, validate};
 use crate::disk::DiskFile;
 
@@ -60,7 +60,8 @@ pub struct AppendAt {
 pub struct Appended {
     pub base_offset: Offset,
     pub last_offset: Offset,
-    /// The broker's time given to the records, or -1 when they keep the producer's.
+    /// The append time that the broker assigned to the records, or -1 if they keep the producer's
+    /// timestamps.
     pub log_append_time_ms: i64,
     /// Whether the batch duplicates the one at these offsets, so that nothing was written.
     pub duplicate: bool,
@@ -83,7 +84,8 @@ impl WriteBack {
         WriteBack { file, range }
     }
 
-    /// Starts the write-back; for a thread that may block. A hint: failures show at the sync.
+    /// Starts the write-back, on a thread that may block. This is a hint: the next sync reports any
+    /// failure.
     pub fn start(&self) -> io::Result<()> {
         let Range { start, end } = self.range;
         let mut steps = (start..end).step_by(WRITE_BACK_STEP_BYTES as usize);
@@ -125,7 +127,8 @@ impl Log {
     /// leader epoch and, for a LogAppendTime topic, the timestamp. For a duplicate of one of the
     /// producer's recent batches, it returns the original's offsets.
     pub fn append(&mut self, batch: RecordBatch, at: &AppendAt) -> Result<Appended, AppendError> {
-        let (id, end) = (batch.header().producer_id, self.log_end_offset);
+        let id = batch.header().producer_id;
+        let end = self.log_end_offset;
         let folder = (&*self.disk, &*self.dir);
         let recalled = self
             .idle_producers
@@ -151,10 +154,11 @@ impl Log {
         mut batch: RecordBatch,
         at: &AppendAt,
     ) -> Result<Appended, AppendError> {
-        if self.poisoned {
-            return Err(LogError::Poisoned.into());
-        }
-        debug_assert!(batch.view().crc_is_valid(), "the caller checks the CRC");
+        self.check_usable()?;
+        debug_assert!(
+            batch.view().crc_is_valid(),
+            "the caller must have verified the CRC"
+        );
         let (base_offset, marker) = match self.plan(&mut batch, at)? {
             Plan::Duplicate(original) => return Ok(self.duplicate(&original)),
             Plan::Write {
@@ -232,7 +236,7 @@ impl Log {
         Ok(plan)
     }
 
-    /// Whether the producer may append the batch at the log end now.
+    /// Checks the batch against the producer state, and detects a duplicate.
     pub(super) fn plan_producer(
         &self,
         header: &BatchHeader,
@@ -280,9 +284,10 @@ impl Log {
         header: &BatchHeader,
     ) -> Result<(), AppendError> {
         let last = base.checked_add(i64::from(header.last_offset_delta));
-        match last.is_some_and(|last| last.0 < i64::MAX) {
-            true => Ok(()),
-            false => Err(AppendError::OffsetsExhausted),
+        if last.is_some_and(|last| last.0 < i64::MAX) {
+            Ok(())
+        } else {
+            Err(AppendError::OffsetsExhausted)
         }
     }
 
@@ -314,7 +319,7 @@ impl Log {
             return Ok(false);
         }
         self.load_active()?;
-        self.cut_leftovers()?;
+        self.trim_leftovers()?;
         if !self.should_roll(header, now_ms, 0)? {
             return Ok(false);
         }
@@ -332,9 +337,10 @@ impl Log {
     /// detect a lost segment, unless the batch's offsets are too far from it.
     fn segment_base(&self, header: &BatchHeader) -> Offset {
         let distance = header.last_offset().0 - self.log_end_offset.0;
-        match distance <= i64::from(i32::MAX) {
-            true => self.log_end_offset,
-            false => header.base_offset,
+        if distance <= i64::from(i32::MAX) {
+            self.log_end_offset
+        } else {
+            header.base_offset
         }
     }
 
@@ -345,7 +351,7 @@ impl Log {
             active.index(&*self.disk, &self.dir, self.config.index_interval_bytes)?;
             // A checkpoint writes the active segment's aborted transactions, so all of them must be
             // loaded.
-            self.know_aborted(self.segments.len() - 1)?;
+            self.ensure_aborted_known(self.segments.len() - 1)?;
         }
         Ok(())
     }
@@ -379,9 +385,10 @@ impl Log {
             return Ok(true);
         }
         let first = active.first_timestamp(&*self.disk, &self.dir)?;
-        let age_ms = match first >= 0 {
-            true => header.max_timestamp.saturating_sub(first),
-            false => now_ms.saturating_sub(active.created_ms),
+        let age_ms = if first >= 0 {
+            header.max_timestamp.saturating_sub(first)
+        } else {
+            now_ms.saturating_sub(active.created_ms)
         };
         Ok(age_ms > config.segment_ms)
     }
@@ -390,7 +397,7 @@ impl Log {
     pub(super) fn roll(&mut self, base_offset: Offset, now_ms: i64) -> Result<(), LogError> {
         // Truncate first, because nothing later truncates a sealed segment that is longer than its
         // data.
-        self.cut_before_seal()?;
+        self.trim_before_seal()?;
         self.add_segment(base_offset, now_ms)?;
         let sealed = self.segments.len() - 2;
         let sealed = &mut self.segments[sealed];
@@ -426,14 +433,11 @@ impl Log {
             return Ok(());
         }
         let dir = &*self.dir;
-        self.disk
-            .create_dir(dir)
-            .map_err(|error| LogError::io(dir, error))?;
+        self.disk.create_dir(dir).at_path(dir)?;
         self.directory.new = true;
         self.directory.changes += 1;
         if !self.topic_id.is_zero() {
-            metadata::write(&*self.disk, dir, self.topic_id)
-                .map_err(|error| LogError::io(dir, error))?;
+            metadata::write(&*self.disk, dir, self.topic_id).at_path(dir)?;
             self.directory.metadata_unsynced = true;
         }
         self.directory.exists = true;
@@ -445,13 +449,21 @@ impl Log {
     /// Writes all batches at the end of the active segment in one call, and returns their position.
     /// A failure leaves the log unchanged, apart from possible garbage beyond its end.
     pub(super) fn write(&mut self, batches: &[RecordBatch]) -> Result<u32, LogError> {
-        let (segment_size_bytes, whole) = (self.config.segment_size_bytes, self.config.preallocate);
-        let active = self.segments.last_mut().expect("prepare_segment made one");
+        let segment_size_bytes = self.config.segment_size_bytes;
+        let whole = self.config.preallocate;
+        let active = self
+            .segments
+            .last_mut()
+            .expect("prepare_segment ensures an active segment");
         let position = active.size_bytes;
         let start = u64::from(position);
         let parts: Vec<IoSlice<'_>> = batches.iter().map(|b| IoSlice::new(b.bytes())).collect();
         let end = start + parts.iter().map(|part| part.len() as u64).sum::<u64>();
-        let file = Arc::clone(active.open_file().expect("load_active opened it"));
+        let file = Arc::clone(
+            active
+                .open_file()
+                .expect("load_active opened the segment's file"),
+        );
         let written = active
             .reserve(end, segment_size_bytes, whole)
             .and_then(|()| file.write_at(start, &parts));
@@ -460,11 +472,8 @@ impl Log {
         };
         // Any partial write must be truncated before the next write. If that fails now, it is
         // retried then.
-        let _ = self.cut_behind_end();
-        Err(LogError::io(
-            self.segments[self.segments.len() - 1].path(&self.dir),
-            error,
-        ))
+        let _ = self.trim_active_segment();
+        Err(error).in_segment(&self.dir, &self.segments[self.segments.len() - 1])
     }
 
     /// Updates the log's state for a batch that was written to the active segment.
@@ -508,7 +517,8 @@ impl Log {
 
     /// Moves idle producers out of memory after a batch. Returns true if the limit was exceeded.
     pub(super) fn move_idle_producers(&mut self) -> bool {
-        let (most, end) = (self.config.producer_count_max, self.log_end_offset);
+        let most = self.config.producer_count_max;
+        let end = self.log_end_offset;
         self.idle_producers
             .make_room(&mut self.producers, most, end)
     }
@@ -520,10 +530,7 @@ impl Log {
         }
         let range = u64::from(self.written_back)..u64::from(active.size_bytes);
         self.written_back = active.size_bytes;
-        Some(WriteBack {
-            file: Arc::clone(active.open_file()?),
-            range,
-        })
+        Some(WriteBack::new(Arc::clone(active.open_file()?), range))
     }
 }
 

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 
 use ottla_protocol::types::Offset;
 
-use super::error::LogError;
+use super::error::{AtPath, LogError};
 use super::index::{self, Persisted, SegmentIndex};
 use super::journaled::FilePosition;
 use super::producers::idle::IdleFile;
@@ -27,8 +27,8 @@ use super::zeros::ZerosMark;
 use super::{Log, Timeline, metadata};
 use crate::checkpoint::{LEADER_EPOCHS, format_leader_epochs};
 use crate::disk::{
-    Disk, DiskFile, UnsyncedPermit, WHOLE_FILE_BYTES, is_out_of_descriptors, parent, same_error,
-    write_file_atomically,
+    Disk, DiskFile, UnsyncedPermit, WHOLE_FILE_BYTES, clone_error, is_out_of_descriptors,
+    open_or_create, parent, remove_if_exists, write_file_atomically, write_file_in_place,
 };
 use crate::journal::{Append, LogState};
 use crate::layout::SegmentFile;
@@ -40,7 +40,7 @@ const ACTIVE_INDEX_STEP_BYTES: u32 = 4 << 20;
 
 /// The syncs that make the log durable up to an offset.
 pub struct FlushWork {
-    /// The log end when the work was taken.
+    /// The log end offset at the time the flush was prepared.
     pub up_to: Offset,
     /// The segments that hold unsynced bytes.
     pub files: Vec<Arc<dyn DiskFile>>,
@@ -91,12 +91,13 @@ struct FileWrite {
 
 impl FileWrite {
     fn run(&self, disk: &dyn Disk) -> io::Result<()> {
-        let file = match self.only_existing {
-            false => open_or_create(disk, &self.path)?,
-            true => match disk.open(&self.path) {
+        let file = if self.only_existing {
+            match disk.open(&self.path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
                 other => other?,
-            },
+            }
+        } else {
+            open_or_create(disk, &self.path)?
         };
         file.write_at(self.position, &[IoSlice::new(&self.bytes)])?;
         let end = self.position + self.bytes.len() as u64;
@@ -134,7 +135,7 @@ impl FlushWork {
             if synced.as_ref().is_err_and(|e| !is_out_of_descriptors(e)) {
                 state.sync_failed.store(true, Ordering::Release);
             } else if state.sync_failed.load(Ordering::Acquire) {
-                return Err(io::Error::other("an earlier sync of the log has failed"));
+                return Err(io::Error::other("an earlier sync of the log failed"));
             }
         }
         synced?;
@@ -185,10 +186,8 @@ impl CheckpointWork {
             file.write((disk, dir), (disk, dir))?;
         }
         for (offset, bytes) in &self.snapshots {
-            let file = open_or_create(disk, &path(dir, *offset, SegmentFile::ProducerSnapshot))?;
-            file.truncate(0)?;
-            file.write_at(0, &[IoSlice::new(bytes)])?;
-            file.sync_data()?;
+            let path = path(dir, *offset, SegmentFile::ProducerSnapshot);
+            write_file_in_place(disk, &path, bytes)?;
         }
         if let Some(epochs) = &self.epochs {
             write_file_atomically(disk, &format!("{dir}/{LEADER_EPOCHS}"), epochs.as_bytes())?;
@@ -197,23 +196,9 @@ impl CheckpointWork {
         let _ = self.timeline.sync();
         disk.sync_dir(dir)?;
         for offset in &self.obsolete_snapshots {
-            remove_if_there(disk, &path(dir, *offset, SegmentFile::ProducerSnapshot))?;
+            remove_if_exists(disk, &path(dir, *offset, SegmentFile::ProducerSnapshot))?;
         }
         Ok(true)
-    }
-}
-
-pub(crate) fn open_or_create(disk: &dyn Disk, path: &str) -> io::Result<Arc<dyn DiskFile>> {
-    match disk.create(path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(path),
-        other => other,
-    }
-}
-
-pub(crate) fn remove_if_there(disk: &dyn Disk, path: &str) -> io::Result<()> {
-    match disk.remove(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
     }
 }
 
@@ -254,19 +239,27 @@ impl Log {
                 )
             }));
         }
-        self.zeros.add_cuts(&mut work.files);
+        self.zeros.add_trimmed_files(&mut work.files);
         work.sync_directory = self.directory.changes > self.directory.synced;
         work.sync_parent = self.directory.new;
         work
     }
 
-    /// Syncs with the log's lock held.
+    /// Flushes the log synchronously, while the caller holds the log's lock.
     pub(super) fn flush_now(&mut self) -> Result<(), LogError> {
-        let work = self.begin_flush();
+        self.run_now(self.begin_flush())
+    }
+
+    /// Runs and finishes a flush or a checkpoint while the caller holds the log's lock. A
+    /// checkpoint file that cannot be written is an error too.
+    pub(super) fn run_now(&mut self, work: FlushWork) -> Result<(), LogError> {
         let result = work.run();
-        let outcome = result.as_ref().copied().map_err(same_error);
+        let failed = match &result {
+            Err(error) => Some(clone_error(error)),
+            Ok(()) => work.checkpoint_error(),
+        };
         self.finish_flush(work, result);
-        outcome.map_err(|error| LogError::io(&*self.dir, error))
+        failed.map_or(Ok(()), Err).at_path(&self.dir)
     }
 
     /// Whether the log was truncated since the work was prepared, which makes the work's offsets
@@ -287,7 +280,8 @@ impl Log {
         self.checkpoint_work(true)
     }
 
-    /// With `all`, the active segment's indexes are written however little was appended.
+    /// Prepares a checkpoint. With `all`, the active segment's indexes are written however little
+    /// was appended.
     fn checkpoint_work(&self, all: bool) -> FlushWork {
         let mut work = self.begin_flush();
         let epochs_changed = self.epochs_version > self.epochs_written;
@@ -336,9 +330,8 @@ impl Log {
             let known = index.aborted_known;
             if wanted && known && !index.persisted.covers(index) {
                 index_writes(&self.dir, segment, index, &mut checkpoint.writes);
-                checkpoint
-                    .indexes
-                    .push((segment.base_offset, all_of(segment, index)));
+                let persisted = index.fully_persisted(segment.size_bytes);
+                checkpoint.indexes.push((segment.base_offset, persisted));
             }
         }
     }
@@ -358,11 +351,7 @@ impl Log {
         // Keep one snapshot per segment, as Kafka does, and the newest two, because the directory's
         // recovery point may still refer to the previous one.
         let previous = self.snapshots.range(..here).next_back();
-        let base = |offset: &Offset| {
-            self.segments
-                .binary_search_by_key(offset, |segment| segment.base_offset)
-                .is_ok()
-        };
+        let base = |offset: &Offset| self.segment_at(*offset).is_some();
         let obsolete =
             |offset: &&Offset| **offset != here && Some(*offset) != previous && !base(offset);
         checkpoint
@@ -428,7 +417,7 @@ impl Log {
         self.indexes_unwritten = false;
         let active = self.segments.len().saturating_sub(1);
         for (base, persisted) in &checkpoint.indexes {
-            let Ok(at) = self.segments.binary_search_by_key(base, |s| s.base_offset) else {
+            let Some(at) = self.segment_at(*base) else {
                 continue;
             };
             if let Some(index) = self.segments[at].loaded_index_mut() {
@@ -444,8 +433,8 @@ impl Log {
     /// unknown. The next checkpoint rewrites them.
     fn distrust_indexes(&mut self, checkpoint: &CheckpointWork) {
         for (base, _) in &checkpoint.indexes {
-            let at = self.segments.binary_search_by_key(base, |s| s.base_offset);
-            if let Some(index) = at.ok().and_then(|at| self.segments[at].loaded_index_mut()) {
+            let at = self.segment_at(*base);
+            if let Some(index) = at.and_then(|at| self.segments[at].loaded_index_mut()) {
                 index.persisted = Persisted::default();
             }
         }
@@ -454,10 +443,7 @@ impl Log {
     /// Flushes and writes everything, so that the next start has nothing to scan. Blocks on the
     /// disk. The caller then writes the directory's checkpoints and the clean-shutdown marker.
     pub fn close(&mut self) -> Result<(), LogError> {
-        if self.poisoned {
-            return Err(LogError::Poisoned);
-        }
-        let dir = Arc::clone(&self.dir);
+        self.check_usable()?;
         if self.segments.last().is_some_and(Segment::is_unwritten) {
             self.load_active()?;
         }
@@ -469,27 +455,11 @@ impl Log {
         // Sync the append times here, because the checkpoint is skipped if it has nothing else to
         // write.
         let _ = self.timeline().sync();
-        let work = self.checkpoint_work(true);
-        let result = work.run();
-        let failed = result.as_ref().err().map(same_error);
-        let failed = failed.or_else(|| work.checkpoint.as_ref().and_then(|c| c.error()));
-        self.finish_flush(work, result);
-        if let (None, Some(link)) = (&failed, &self.journal) {
+        self.run_now(self.checkpoint_work(true))?;
+        if let Some(link) = &self.journal {
             link.state.is_closed.store(true, Ordering::Release);
         }
-        match failed {
-            Some(error) => Err(LogError::io(&*dir, error)),
-            None => Ok(()),
-        }
-    }
-}
-
-impl CheckpointWork {
-    fn error(&self) -> Option<io::Error> {
-        match &*self.outcome.lock() {
-            Some(Err(error)) => Some(same_error(error)),
-            _ => None,
-        }
+        Ok(())
     }
 }
 
@@ -497,19 +467,8 @@ impl FlushWork {
     /// Returns the error, if the checkpoint has run and its files could not be written. Used for
     /// logging and a metric.
     pub fn checkpoint_error(&self) -> Option<io::Error> {
-        self.checkpoint
-            .as_ref()
-            .and_then(|checkpoint| checkpoint.error())
-    }
-}
-
-fn all_of(segment: &Segment, index: &SegmentIndex) -> Persisted {
-    Persisted {
-        sound: true,
-        offsets: index.offsets.len(),
-        times: index.times.len(),
-        aborted: index.aborted.len(),
-        at_bytes: segment.size_bytes,
+        let outcome = self.checkpoint.as_ref()?.outcome.lock();
+        outcome.as_ref()?.as_ref().err().map(clone_error)
     }
 }
 
@@ -518,9 +477,10 @@ fn all_of(segment: &Segment, index: &SegmentIndex) -> Persisted {
 /// entry and the other indexes must not lag behind it. Each file is synced before the next is
 /// written.
 fn index_writes(dir: &str, segment: &Segment, index: &SegmentIndex, writes: &mut Vec<FileWrite>) {
-    let from = match index.persisted.sound {
-        true => index.persisted,
-        false => Persisted::default(),
+    let from = if index.persisted.sound {
+        index.persisted
+    } else {
+        Persisted::default()
     };
     let mut push = |kind, position: usize, bytes: Vec<u8>, only_existing| {
         let path = path(dir, segment.base_offset, kind);

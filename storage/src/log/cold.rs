@@ -29,7 +29,7 @@ const ABORTED_SEGMENTS_MAX: usize = 256;
 #[derive(Debug)]
 pub enum Resident<T> {
     Found(T),
-    /// Not everything is in memory.
+    /// The read needs data that is not in memory, and must run on a thread that may block.
     Cold(Box<ColdRead>),
 }
 
@@ -73,7 +73,7 @@ pub struct Stamp {
 struct Excerpt {
     segment: Segment,
     end: Offset,
-    /// Whether the segment's index is only an excerpt.
+    /// Whether the segment's index has only the entries that this read needs.
     partial: bool,
     sealed: bool,
 }
@@ -152,13 +152,12 @@ impl ColdRead {
 
     /// Performs the read, blocking on the disk. Returns `None` if no records were requested.
     pub fn run(&self) -> Result<Option<LogRead>, ReadError> {
-        let (disk, dir) = (&*self.disk, &*self.dir);
+        let disk = &*self.disk;
+        let dir = &*self.dir;
         let Some(wanted) = &self.wanted else {
-            for Excerpt {
-                segment, sealed, ..
-            } in &self.segments
-            {
-                if !(*sealed && segment.is_without_aborted(disk, dir)) {
+            for excerpt in &self.segments {
+                let segment = &excerpt.segment;
+                if !(excerpt.sealed && segment.is_without_aborted(disk, dir)) {
                     let index = segment.index(disk, dir, self.interval_bytes)?;
                     if !index.aborted_known {
                         self.find_aborted(segment)?;
@@ -182,15 +181,14 @@ impl ColdRead {
         });
         reader.read(places, wanted).map(Some)
     }
-}
 
-impl ColdRead {
     /// Rebuilds the aborted transactions of a segment whose transaction index is lost, by scanning
     /// the log from its start.
     fn find_aborted(&self, of: &Segment) -> Result<(), ReadError> {
         let up_to = |one: &&Segment| one.base_offset <= of.base_offset;
         let segments: Vec<_> = self.before.iter().take_while(up_to).collect();
-        let (disk, count_max) = (&*self.disk, self.producer_count_max);
+        let disk = &*self.disk;
+        let count_max = self.producer_count_max;
         let aborted = aborted_in_last(disk, &self.dir, &segments, count_max)?;
         let found = (of.base_offset, of.size_bytes, aborted);
         self.aborted.lock().push(found);
@@ -206,12 +204,9 @@ impl Log {
             return false;
         }
         let aborted = std::mem::take(&mut *cold.aborted.lock());
-        for Excerpt {
-            segment, partial, ..
-        } in cold.segments
-        {
-            if let Some(at) = self.segment_at(segment.base_offset) {
-                self.segments[at].adopt(segment, partial);
+        for excerpt in cold.segments {
+            if let Some(at) = self.segment_at(excerpt.segment.base_offset) {
+                self.segments[at].adopt(excerpt.segment, excerpt.partial);
             }
         }
         for (base, size_bytes, aborted) in aborted {

@@ -43,20 +43,16 @@ use super::error::{Fault, LogError};
 /// The reason why a compaction round ended early. Groups that were already swapped in remain.
 #[derive(Debug, Error)]
 pub enum CompactionError {
-    /// The caller wanted to stop.
+    /// The caller's throttle callback stopped the round.
     #[error("compaction was stopped")]
     Stopped,
     /// Segments were deleted or truncated during the round. A new round will see the current log.
-    #[error("the log changed while it was compacted")]
+    #[error("the log changed during compaction")]
     Overtaken,
     #[error("{path}: {source}")]
-    Io {
-        path: String,
-        #[source]
-        source: io::Error,
-    },
+    Io { path: String, source: io::Error },
     /// A batch is corrupt, so no later round would get any further.
-    #[error("{path}: no batch can be read at {position}: {fault}")]
+    #[error("{path}: no batch can be read at position {position}: {fault}")]
     Corrupt {
         path: String,
         position: u64,
@@ -64,7 +60,10 @@ pub enum CompactionError {
     },
     /// An abort marker's transaction is in no transaction index, so its records were treated as
     /// committed.
-    #[error("{path}: the transaction aborted at {position} is missing in the transaction index")]
+    #[error(
+        "{path}: the transaction aborted at position {position} is missing from the \
+         transaction index"
+    )]
     UnknownAbort { path: String, position: u64 },
     #[error(
         "{path}: the compacted segment would be larger than {} bytes",
@@ -84,6 +83,15 @@ impl CompactionError {
                 | CompactionError::UnknownAbort { .. }
                 | CompactionError::TooLarge { .. }
         )
+    }
+
+    /// Like [`CompactionError::io`], for a file that retention, a truncation or the topic's
+    /// deletion may have removed during the round.
+    fn io_or_overtaken(path: &str, source: io::Error) -> CompactionError {
+        match source.kind() {
+            io::ErrorKind::NotFound => CompactionError::Overtaken,
+            _ => CompactionError::io(path, source),
+        }
     }
 
     fn io(path: &str, source: io::Error) -> CompactionError {

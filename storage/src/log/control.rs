@@ -60,14 +60,14 @@ pub(crate) fn end_transaction(view: RecordBatchView<'_>) -> Option<EndTransactio
     };
     let mut records = Records::open(view, limits).ok()?;
     let record = records.next_ref()?.ok()?;
-    // Version, then type.
+    // The key holds a version and then the marker's type.
     let kind = record.key()?.get(2..4)?;
     let committed = match i16::from_be_bytes([kind[0], kind[1]]) {
         ABORT => false,
         COMMIT => true,
         _ => return None,
     };
-    // Version, then the coordinator's epoch.
+    // The value holds a version and then the coordinator epoch.
     let epoch = record.value()?.get(2..6)?;
     let coordinator_epoch = i32::from_be_bytes([epoch[0], epoch[1], epoch[2], epoch[3]]);
     Some(EndTransaction {

@@ -13,16 +13,15 @@ use bytes::BytesMut;
 use ottla_protocol::batch::{BatchHeader, RecordBatch, RecordBatchView};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
-use super::checkpoint::{open_or_create, remove_if_there};
-use super::error::{AppendError, Fault, LogError};
+use super::error::{AppendError, AtPath, Fault, LogError};
 use super::{AppendAt, Log, Origin};
-use crate::disk::{Disk, same_error};
+use crate::disk::{Disk, open_or_create, remove_if_exists};
 
 /// The marker file in the folder of a complete copy.
 const COMPLETE: &str = "ottla.complete";
 
 impl Log {
-    /// An empty log that will become a copy of `original`. Its folder is made now.
+    /// Creates an empty log that will become a copy of `original`, and creates its folder.
     pub fn begin_copy(
         original: &Log,
         disk: Arc<dyn Disk>,
@@ -30,7 +29,7 @@ impl Log {
         from: Offset,
     ) -> Result<Log, LogError> {
         // If compaction has removed the first batches, keep the original's log start offset, and
-        // with it the window.
+        // with it the range of past states that can be rebuilt.
         let from = from.min(original.log_start_offset);
         let mut copy = Log::empty(disk, dir, original.config.clone(), from);
         copy.topic_id = original.topic_id;
@@ -86,7 +85,7 @@ impl Log {
         let end = original.log_end_offset;
         assert!(
             self.log_end_offset <= end,
-            "a copy ends where its original ends"
+            "a copy must not be longer than its original"
         );
         // If no batch marks the log end, an empty segment does, as in the original.
         if self.segments.is_empty() && !original.segments.is_empty() {
@@ -108,9 +107,9 @@ impl Log {
             // The copy has moved different producers to files, and its snapshots depend on those
             // files.
             self.remove_snapshots_above(Offset(-1))?;
-            let (from, to) = ((&*original.disk, &*original.dir), (&*self.disk, &*self.dir));
-            let copied = original.idle_producers.copy(from, to);
-            self.idle_producers = copied.map_err(|error| LogError::io(&*self.dir, error))?;
+            let from = (&*original.disk, &*original.dir);
+            let to = (&*self.disk, &*self.dir);
+            self.idle_producers = original.idle_producers.copy(from, to).at_path(&self.dir)?;
             self.checkpointed = self.checkpointed.min(self.segments_start());
         }
         // Discard a snapshot built from the batches alone, which has less information.
@@ -127,23 +126,13 @@ impl Log {
         let marked = open_or_create(&*self.disk, &path)
             .and_then(|file| file.sync_data())
             .and_then(|()| self.disk.sync_dir(&self.dir));
-        marked.map_err(|error| LogError::io(path, error))
+        marked.at_path(&path)
     }
 
     /// Syncs the whole log, including its checkpoint files.
     pub fn sync_everything(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
-        let work = self.begin_checkpoint();
-        let result = work.run();
-        let failed = match &result {
-            Err(error) => Some(same_error(error)),
-            Ok(()) => work.checkpoint_error(),
-        };
-        self.finish_flush(work, result);
-        match failed {
-            Some(error) => Err(LogError::io(&*self.dir, error)),
-            None => Ok(()),
-        }
+        self.run_now(self.begin_checkpoint())
     }
 
     /// Updates the log after its folder was renamed.
@@ -161,6 +150,6 @@ pub fn is_complete_copy(disk: &dyn Disk, dir: &str) -> io::Result<bool> {
 
 /// Removes the completion marker. The folder is then an ordinary log, or an unfinished copy.
 pub fn remove_copy_marker(disk: &dyn Disk, dir: &str) -> io::Result<()> {
-    remove_if_there(disk, &format!("{dir}/{COMPLETE}"))?;
+    remove_if_exists(disk, &format!("{dir}/{COMPLETE}"))?;
     disk.sync_dir(dir)
 }

@@ -8,7 +8,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use crate::checkpoint::EpochEntry;
 
-/// The history, oldest first.
+/// A log's leader epochs and their start offsets, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EpochHistory {
     entries: Vec<EpochEntry>,
@@ -57,7 +57,7 @@ impl EpochHistory {
         true
     }
 
-    /// The epoch that wrote `offset`.
+    /// Returns the leader epoch in which `offset` was written.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self
             .entries

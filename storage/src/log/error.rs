@@ -14,20 +14,16 @@ use crate::disk::is_out_of_descriptors;
 #[derive(Debug, Error)]
 pub enum LogError {
     #[error("{path}: {source}")]
-    Io {
-        path: String,
-        #[source]
-        source: io::Error,
-    },
+    Io { path: String, source: io::Error },
     /// An earlier sync or clean-up failed. The files' content is unknown until a restart.
-    #[error("the log is poisoned by an earlier disk error; reopen it")]
+    #[error("the log is unusable after an earlier disk error and must be reopened")]
     Poisoned,
     #[error(
-        "{path} is {size_bytes} bytes long, a segment has at most {}",
+        "{path} is {size_bytes} bytes long, but a segment may have at most {}",
         i32::MAX
     )]
     SegmentTooLarge { path: String, size_bytes: u64 },
-    #[error("{path}: no batch can be read at {position}: {fault}")]
+    #[error("{path}: no batch can be read at position {position}: {fault}")]
     Corrupt {
         path: String,
         position: u64,
@@ -56,18 +52,29 @@ impl LogError {
     }
 }
 
+/// Adds the affected path to the error of a disk operation.
+pub(crate) trait AtPath<T> {
+    fn at_path(self, path: &str) -> Result<T, LogError>;
+}
+
+impl<T> AtPath<T> for io::Result<T> {
+    fn at_path(self, path: &str) -> Result<T, LogError> {
+        self.map_err(|error| LogError::io(path, error))
+    }
+}
+
 /// The kind of corruption at a position in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Fault {
     #[error(transparent)]
     Batch(#[from] BatchError),
-    #[error("the batch goes on beyond the end of the file")]
+    #[error("the batch extends beyond the end of the file")]
     CutOff,
     #[error("the checksum does not match")]
     Crc,
-    #[error("the offsets go back, leave the segment or overflow")]
+    #[error("the offsets are not increasing, are outside the segment, or overflow")]
     Offsets,
-    #[error("the leader epoch goes back")]
+    #[error("the leader epoch decreases")]
     Epoch,
 }
 
@@ -78,9 +85,9 @@ pub enum AppendError {
     MessageTooLarge { size_bytes: usize, max_bytes: u32 },
     #[error("the batch has {size_bytes} bytes, a segment holds at most {max_bytes}")]
     RecordListTooLarge { size_bytes: usize, max_bytes: u32 },
-    #[error("in its topic's codec the batch would have more than {max_bytes} bytes")]
+    #[error("after recompression with the topic's codec, the batch would exceed {max_bytes} bytes")]
     RecompressedTooLarge { max_bytes: usize },
-    #[error("the batch cannot be written in its topic's codec, {}", codec.name())]
+    #[error("the batch cannot be recompressed with the topic's codec, {}", codec.name())]
     Recompression { codec: Compression },
     #[error("invalid record batch: {0}")]
     InvalidRecord(InvalidRecord),
@@ -92,12 +99,12 @@ pub enum AppendError {
     UnsupportedCompression,
     #[error(transparent)]
     Producer(#[from] ProducerError),
-    #[error("leader epoch {got} is older than {current} in the log")]
+    #[error("leader epoch {got} is older than the log's latest epoch {current}")]
     LeaderEpoch {
         got: LeaderEpoch,
         current: LeaderEpoch,
     },
-    #[error("offset {got} does not follow the log end {log_end_offset}")]
+    #[error("offset {got} does not follow the log end offset {log_end_offset}")]
     OffsetNotDense { got: Offset, log_end_offset: Offset },
     #[error("the log cannot grow beyond the largest offset")]
     OffsetsExhausted,
@@ -138,7 +145,7 @@ impl InvalidRecord {
 
 /// The records of a well-formed batch that violate a rule. A single one causes the batch to be
 /// rejected.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Error)]
 #[error(
     "{total} records of the batch are refused, among them {}",
     listed.iter().take(3).map(|bad| format!("record {}: {}", bad.index, bad.rule))
@@ -191,11 +198,7 @@ pub enum ReadError {
         fault: Fault,
     },
     #[error("{path}: {source}")]
-    Io {
-        path: String,
-        #[source]
-        source: io::Error,
-    },
+    Io { path: String, source: io::Error },
 }
 
 impl From<LogError> for ReadError {

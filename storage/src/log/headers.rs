@@ -9,9 +9,8 @@ use ottla_protocol::types::Offset;
 
 use super::Log;
 use super::error::LogError;
-use super::read::fault;
 use super::scan::LOOKUP_BYTES;
-use super::segment::Segment;
+use super::segment::{InSegment, Segment};
 use crate::disk::Disk;
 
 /// The number of headers read at a time.
@@ -47,7 +46,7 @@ impl Log {
         if let Some(segment) = headers.segments.front() {
             let file = segment.file(&*self.disk, &self.dir)?;
             let found = segment.locate(&**file, self.index(self.segment_of(offset))?, offset);
-            let found = found.map_err(|error| self.fault(segment, error))?;
+            let found = found.in_segment(&self.dir, segment)?;
             headers.position =
                 found.map_or_else(|| u64::from(segment.size_bytes), |found| found.position);
         }
@@ -75,7 +74,7 @@ impl Headers {
             let mut buffer = [0; LOOKUP_BYTES];
             let mut scan = segment.scan(&**file, self.position, &mut buffer);
             while self.read.len() < STEP_COUNT
-                && let Some(found) = scan.next().map_err(|e| fault(&self.dir, segment, e))?
+                && let Some(found) = scan.next().in_segment(&self.dir, segment)?
             {
                 self.read.push_back(found.header);
             }

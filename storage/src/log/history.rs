@@ -1,15 +1,18 @@
-//! What a log knows of its past: when its batches were appended, and from which cut on the state of
-//! its keys can still be rebuilt exactly (the window).
-//! Formats: `docs/internals/formats.md`. Reasons: `docs/adr/0022-append-times-and-the-window.md`.
+//! A log's history: when its batches were appended, and its window. A cut is a point in the log's
+//! past, and the window is the range of cuts at which the state of the log's keys can still be
+//! rebuilt exactly. Formats: `docs/internals/formats.md`. Reasons:
+//! `docs/adr/0022-append-times-and-the-window.md`.
 //!
 //! Invariants:
-//! - Times never decrease with offsets. A time is exact or absent: what is lost is a gap.
-//! - No file speaks of offsets that were cut off: times are cut, durably, before the log is.
-//! - The window has moved on the disk before compaction removes a record. A log start that the
-//!   window does not name moves it as soon as the replica leads, so a deletion needs no sync.
+//! - Append times never decrease with offsets. A time is exact or absent: lost times leave a gap.
+//! - No file refers to truncated offsets: the times are truncated, durably, before the log is.
+//! - The window is advanced on disk before compaction removes a record. If the log start offset
+//!   differs from the one recorded in the window, the window advances as soon as the replica
+//!   becomes leader, so a deletion needs no sync.
 //! - An append touches memory only.
 //!
-//! Deliberately absent: keys and states, the clock, and when times are written.
+//! This module knows nothing of keys, states or the clock. The caller decides when times are
+//! written.
 
 use std::sync::Arc;
 
@@ -42,9 +45,10 @@ pub struct History {
     pub now_ms: i64,
     /// The topic's creation time, if its id encodes one.
     pub created_ms: Option<i64>,
-    /// The oldest cut that is exact on this replica.
+    /// The lowest offset at which this replica can rebuild the state exactly.
     pub window_offset: Offset,
-    /// The earliest time whose cut is exact; `None` if nothing was ever removed.
+    /// The earliest time for which the state can be rebuilt exactly; `None` if nothing was ever
+    /// removed.
     pub window_ms: Option<i64>,
     /// Compaction has removed nothing at or above this offset. It is raised before records are
     /// removed.
@@ -70,7 +74,7 @@ impl Log {
         &self.timeline.0
     }
 
-    /// Returns the log's history. `stable_end` is the latest cut.
+    /// Returns the log's history. `stable_end` is the highest offset at which a state can be read.
     pub fn history(&self, stable_end: Offset, now_ms: i64) -> History {
         let mut memory = self.timeline().memory.lock();
         let now_ms = memory.tick(now_ms);
@@ -86,8 +90,8 @@ impl Log {
         }
     }
 
-    /// On a leader, restarts the window at the current time if the log start offset differs from
-    /// the window's.
+    /// On a leader, restarts the window (the range of past states that can be rebuilt) at the
+    /// current time if the log start offset has changed since the last recorded deletion.
     pub fn note_deletion(&mut self, stable_end: Offset, now_ms: i64) {
         let mut memory = self.timeline().memory.lock();
         let now_ms = memory.tick(now_ms);
@@ -153,8 +157,8 @@ impl Log {
         memory.marker_skew_ms = memory.marker_skew_ms.max(append_metadata.marker_skew_ms);
     }
 
-    /// Loads the window before recovery, which deletes the segments below it. `names` lists the
-    /// directory's files. Returns false if the compaction window file is damaged.
+    /// Loads the window files before recovery, which deletes the segments that no past state needs.
+    /// `names` lists the directory's files. Returns false if the compaction window file is damaged.
     pub(super) fn open_window(&mut self, names: &[String]) -> Result<bool, LogError> {
         let has = |name: &str| names.iter().any(|one| one == name);
         Ok(!self.config.keeps_history || self.timeline().load_window(&has)?)
@@ -173,7 +177,7 @@ impl Log {
         let has = |name: &str| names.iter().any(|one| one == name);
         let timeline = self.timeline();
         timeline.load_times(has(times_file::NAME), self.log_end_offset, now_ms)?;
-        // Versions without a window recorded a compaction only some seconds after it.
+        // Versions without window files recorded a compaction only some seconds after it.
         let is_older = self.topic_id.created_ms().is_none()
             && !has(times_file::NAME)
             && !has(window::AFTER_COMPACTION);
@@ -210,7 +214,8 @@ impl Log {
         Ok(())
     }
 
-    /// Moves the window if the cleaner checkpoint shows a compaction that the window lacks.
+    /// Advances the window if the cleaner checkpoint shows a compaction that the window files do
+    /// not record.
     pub(super) fn check_window(&mut self) {
         let noted = self.timeline().compaction().below;
         if self.config.keeps_history && self.compacted_to > noted.max(self.log_start_offset) {
@@ -220,7 +225,7 @@ impl Log {
     }
 
     /// Assumes a compaction below `below`. It is unknown which records superseded the missing ones,
-    /// so the window begins at this startup.
+    /// so no state before this startup counts as exact.
     fn assume_compaction(&mut self, below: Offset) {
         let mut memory = self.timeline().memory.lock();
         memory.purged_below = memory.purged_below.max(below);

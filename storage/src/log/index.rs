@@ -9,7 +9,7 @@
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::{Offset, ProducerId};
 
-/// Bytes of one entry on disk.
+/// The sizes of one entry in each of the index files.
 pub(crate) const OFFSET_ENTRY_BYTES: usize = 8;
 pub(crate) const TIME_ENTRY_BYTES: usize = 12;
 pub(crate) const ABORTED_ENTRY_BYTES: usize = 34;
@@ -39,7 +39,7 @@ pub struct AbortedTransaction {
     pub last_stable_offset: Offset,
 }
 
-/// How many entries of each index are in the files already.
+/// How many entries of each index have been written to the index files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Persisted {
     /// Whether the files hold exactly the entries that were loaded or written, and no stale ones.
@@ -94,6 +94,17 @@ impl SegmentIndex {
         }
     }
 
+    /// Returns the value of `persisted` once all entries are written, for a segment of this size.
+    pub(crate) fn fully_persisted(&self, size_bytes: u32) -> Persisted {
+        Persisted {
+            sound: true,
+            offsets: self.offsets.len(),
+            times: self.times.len(),
+            aborted: self.aborted.len(),
+            at_bytes: size_bytes,
+        }
+    }
+
     /// Indexes a batch at `position`, adding an entry every `interval_bytes`. This is
     /// deterministic: replaying a segment's batches yields the same entries.
     pub(crate) fn observe(
@@ -140,7 +151,7 @@ impl SegmentIndex {
         }
     }
 
-    /// Takes note of an aborted transaction, unless it is known already.
+    /// Adds an aborted transaction to the index, unless it is already there.
     pub(crate) fn observe_aborted(&mut self, aborted: AbortedTransaction) {
         if self
             .aborted
@@ -151,7 +162,7 @@ impl SegmentIndex {
         }
     }
 
-    /// Where to start looking for an offset: the last entry at or below it.
+    /// Returns the last entry at or below a relative offset, where a search for that offset starts.
     pub(crate) fn entry_at(&self, relative: u32) -> Option<OffsetEntry> {
         let after = self
             .offsets
@@ -215,7 +226,7 @@ impl SegmentIndex {
         changed
     }
 
-    /// True when one more entry would pass the configured size of an index file.
+    /// Whether one more entry would exceed the configured size of an index file.
     pub(crate) fn is_full(&self, index_max_bytes: u32) -> bool {
         let most = index_max_bytes as usize;
         self.offsets.len() >= most / OFFSET_ENTRY_BYTES
@@ -232,7 +243,7 @@ impl SegmentIndex {
     }
 }
 
-/// Big-endian relative offset and position.
+/// Encodes an offset index. Each entry is a big-endian relative offset and position.
 pub(crate) fn encode_offsets(entries: &[OffsetEntry]) -> Vec<u8> {
     let mut out = Vec::with_capacity(entries.len() * OFFSET_ENTRY_BYTES);
     for entry in entries {
@@ -242,12 +253,12 @@ pub(crate) fn encode_offsets(entries: &[OffsetEntry]) -> Vec<u8> {
     out
 }
 
-/// `None` unless offsets and positions increase and stay inside a segment of `size_bytes`.
+/// Decodes an offset index. Returns `None` unless offsets and positions increase and stay inside a
+/// segment of `size_bytes`.
 pub(crate) fn decode_offsets(bytes: &[u8], size_bytes: u32) -> Option<Vec<OffsetEntry>> {
-    let (chunks, rest) = bytes.as_chunks::<OFFSET_ENTRY_BYTES>();
-    if !rest.is_empty() {
+    let (chunks, []) = bytes.as_chunks::<OFFSET_ENTRY_BYTES>() else {
         return None;
-    }
+    };
     let mut entries: Vec<OffsetEntry> = Vec::with_capacity(chunks.len());
     for chunk in chunks {
         let entry = OffsetEntry {
@@ -265,7 +276,7 @@ pub(crate) fn decode_offsets(bytes: &[u8], size_bytes: u32) -> Option<Vec<Offset
     Some(entries)
 }
 
-/// Big-endian timestamp and relative offset.
+/// Encodes a time index. Each entry is a big-endian timestamp and relative offset.
 pub(crate) fn encode_times(entries: &[TimeEntry]) -> Vec<u8> {
     let mut out = Vec::with_capacity(entries.len() * TIME_ENTRY_BYTES);
     for entry in entries {
@@ -275,13 +286,12 @@ pub(crate) fn encode_times(entries: &[TimeEntry]) -> Vec<u8> {
     out
 }
 
-/// `None` unless timestamps increase and offsets do not decrease. A first entry that Kafka wrote
-/// for a segment without timestamps (-1, 0) is skipped.
+/// Decodes a time index. Returns `None` unless timestamps increase and offsets do not decrease. A
+/// first entry that Kafka wrote for a segment without timestamps (-1, 0) is skipped.
 pub(crate) fn decode_times(bytes: &[u8]) -> Option<Vec<TimeEntry>> {
-    let (chunks, rest) = bytes.as_chunks::<TIME_ENTRY_BYTES>();
-    if !rest.is_empty() {
+    let (chunks, []) = bytes.as_chunks::<TIME_ENTRY_BYTES>() else {
         return None;
-    }
+    };
     let mut entries: Vec<TimeEntry> = Vec::with_capacity(chunks.len());
     for chunk in chunks {
         let entry = TimeEntry {
@@ -304,7 +314,8 @@ pub(crate) fn decode_times(bytes: &[u8]) -> Option<Vec<TimeEntry>> {
 
 const ABORTED_VERSION: i16 = 0;
 
-/// Version, producer id, first offset, last offset, last stable offset.
+/// Encodes a transaction index. Each entry is a version, producer id, first offset, last offset and
+/// last stable offset.
 pub(crate) fn encode_aborted(entries: &[AbortedTransaction]) -> Vec<u8> {
     let mut out = Vec::with_capacity(entries.len() * ABORTED_ENTRY_BYTES);
     for entry in entries {
@@ -317,21 +328,16 @@ pub(crate) fn encode_aborted(entries: &[AbortedTransaction]) -> Vec<u8> {
     out
 }
 
-/// `None` unless versions are known, markers lie in the segment and their offsets increase.
+/// Decodes a transaction index. Returns `None` unless the versions are known, and the markers lie
+/// in the segment with increasing offsets.
 pub(crate) fn decode_aborted(bytes: &[u8], base: Offset) -> Option<Vec<AbortedTransaction>> {
-    let (chunks, rest) = bytes.as_chunks::<ABORTED_ENTRY_BYTES>();
-    if !rest.is_empty() {
+    let (chunks, []) = bytes.as_chunks::<ABORTED_ENTRY_BYTES>() else {
         return None;
-    }
+    };
     let mut entries: Vec<AbortedTransaction> = Vec::with_capacity(chunks.len());
     for chunk in chunks {
-        let entry = AbortedTransaction {
-            producer_id: ProducerId(be_i64(chunk, 2)),
-            first_offset: Offset(be_i64(chunk, 10)),
-            last_offset: Offset(be_i64(chunk, 18)),
-            last_stable_offset: Offset(be_i64(chunk, 26)),
-        };
-        let sound = be_i16(chunk, 0) == ABORTED_VERSION
+        let entry = aborted_entry(chunk);
+        let sound = chunk.starts_with(&ABORTED_VERSION.to_be_bytes())
             && entry.first_offset.0 >= 0
             && entry.first_offset <= entry.last_offset
             && entry.last_offset >= base
@@ -346,15 +352,21 @@ pub(crate) fn decode_aborted(bytes: &[u8], base: Offset) -> Option<Vec<AbortedTr
     Some(entries)
 }
 
-fn be_i16(bytes: &[u8], at: usize) -> i16 {
-    i16::from_be_bytes([bytes[at], bytes[at + 1]])
+/// Decodes one entry of a transaction index, without checking it.
+pub(crate) fn aborted_entry(bytes: &[u8; ABORTED_ENTRY_BYTES]) -> AbortedTransaction {
+    AbortedTransaction {
+        producer_id: ProducerId(be_i64(bytes, 2)),
+        first_offset: Offset(be_i64(bytes, 10)),
+        last_offset: Offset(be_i64(bytes, 18)),
+        last_stable_offset: Offset(be_i64(bytes, 26)),
+    }
 }
 
-fn be_u32(bytes: &[u8], at: usize) -> u32 {
+pub(crate) fn be_u32(bytes: &[u8], at: usize) -> u32 {
     u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }
 
-fn be_i64(bytes: &[u8], at: usize) -> i64 {
+pub(crate) fn be_i64(bytes: &[u8], at: usize) -> i64 {
     (i64::from(be_u32(bytes, at)) << 32) | i64::from(be_u32(bytes, at + 4))
 }
 

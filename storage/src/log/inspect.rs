@@ -15,8 +15,8 @@ use std::fmt;
 
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicPartition};
 
-use super::error::LogError;
-use crate::checkpoint::{self, CheckpointError, EpochEntry, PartitionOffsets};
+use super::error::{AtPath, LogError};
+use crate::checkpoint::{self, EpochEntry, PartitionOffsets};
 use crate::disk::Disk;
 use crate::layout::{self, DirName};
 
@@ -73,7 +73,7 @@ pub enum Subject {
 /// One problem found by a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Relative to the log directory.
+    /// The affected file, relative to the log directory.
     pub path: String,
     pub severity: Severity,
     pub subject: Subject,
@@ -84,6 +84,20 @@ pub struct Finding {
     /// The number of valid batches that follow in the partition.
     pub readable_after: Option<u64>,
     pub what: String,
+}
+
+impl Finding {
+    fn new(path: &str, severity: Severity, subject: Subject, what: &str) -> Finding {
+        Finding {
+            path: path.to_owned(),
+            severity,
+            subject,
+            bytes: None,
+            offsets: None,
+            readable_after: None,
+            what: what.to_owned(),
+        }
+    }
 }
 
 impl fmt::Display for Finding {
@@ -98,7 +112,7 @@ impl fmt::Display for Finding {
             None => {}
         }
         match self.readable_after {
-            Some(count) => write!(f, ", {count} sound batches follow"),
+            Some(count) => write!(f, ", {count} valid batches follow"),
             None => Ok(()),
         }
     }
@@ -132,7 +146,7 @@ pub struct PartitionCheck {
 }
 
 impl PartitionCheck {
-    /// The worst of the findings.
+    /// Returns the highest severity among the findings.
     pub fn severity(&self) -> Option<Severity> {
         self.findings.iter().map(|finding| finding.severity).max()
     }
@@ -153,7 +167,9 @@ impl Checkpoints {
         let mut read = |path| match checkpoint::read_offsets(disk, path) {
             Ok(offsets) => offsets.unwrap_or_default(),
             Err(error) => {
-                findings.push(unreadable(path, &error));
+                let what = error.to_string();
+                let finding = Finding::new(path, Severity::Derived, Subject::Checkpoint, &what);
+                findings.push(finding);
                 PartitionOffsets::new()
             }
         };
@@ -179,21 +195,9 @@ impl Checkpoints {
     }
 }
 
-fn unreadable(path: &str, error: &CheckpointError) -> Finding {
-    Finding {
-        path: path.to_owned(),
-        severity: Severity::Derived,
-        subject: Subject::Checkpoint,
-        bytes: None,
-        offsets: None,
-        readable_after: None,
-        what: error.to_string(),
-    }
-}
-
 /// The partitions that have a directory, in the order of their names.
 pub fn partitions(disk: &dyn Disk) -> Result<Vec<TopicPartition>, LogError> {
-    let entries = disk.list("").map_err(|error| LogError::io(".", error))?;
+    let entries = disk.list("").at_path(".")?;
     let mut found: Vec<TopicPartition> = entries
         .into_iter()
         .filter(|entry| entry.is_dir)

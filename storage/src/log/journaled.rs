@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use ottla_protocol::types::Offset;
 
-use super::error::LogError;
+use super::error::{AtPath, LogError};
 use super::{FlushWork, Log};
 use crate::disk::UnsyncedPermit;
 use crate::journal::{ALL_SEGMENTS, Append, Committed, Journal, LogState};
@@ -67,13 +67,14 @@ impl Log {
     /// Like [`Log::begin_flush`], for [`FlushWork::commit`]. Returns `None` unless the journal can
     /// take all non-durable data and that is at most `max_bytes`.
     pub fn begin_journal_flush(&self, max_bytes: u32) -> Option<FlushWork> {
-        let (link, active) = (self.journal.as_ref()?, self.segments.last()?);
+        let link = self.journal.as_ref()?;
+        let active = self.segments.last()?;
         let (base_offset, from) = self.durable;
         // A replay can recreate a new folder, but cannot redo a rename.
         let is_renamed = self.directory.new && !self.directory.metadata_unsynced;
         let fits = base_offset == active.base_offset
             && (1..=max_bytes).contains(&active.size_bytes.saturating_sub(from));
-        if !fits || is_renamed || self.poisoned || self.cut_pending || self.zeros.has_cuts() {
+        if !fits || is_renamed || self.poisoned || self.trim_pending || self.zeros.has_trims() {
             return None;
         }
         let append = Append {
@@ -118,9 +119,7 @@ impl Log {
             .journal
             .as_ref()
             .map(|link| link.release(&self.dir, below));
-        released
-            .unwrap_or(Ok(()))
-            .map_err(|error| LogError::io(&*self.dir, error))
+        released.unwrap_or(Ok(())).at_path(&self.dir)
     }
 }
 
@@ -135,7 +134,11 @@ impl FlushWork {
     /// run. An error is a failed sync and applies to all of them.
     pub fn commit(journal: &Journal, works: &mut [&mut FlushWork]) -> io::Result<Committed> {
         let appends: Vec<_> = works.iter().flat_map(|work| &work.append).collect();
-        assert_eq!(appends.len(), works.len(), "all were begun for the journal");
+        assert_eq!(
+            appends.len(),
+            works.len(),
+            "every flush must come from begin_journal_flush"
+        );
         let committed = journal.commit(&appends)?;
         for (work, taken) in works.iter_mut().zip(&committed.taken) {
             work.is_journaled = *taken;

@@ -21,12 +21,11 @@ use super::Log;
 use super::cold::Stamp;
 use super::error::{LogError, ReadError};
 use super::index::{self, OffsetEntry, SegmentIndex};
-use super::read::fault;
 use super::scan::{Found, LOOKUP_BYTES, WALK_BYTES};
-use super::segment::Segment;
+use super::segment::{InSegment, Segment};
 use crate::disk::{Disk, DiskFile};
 
-/// A record found by its time.
+/// The result of a search by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampOffset {
     pub offset: Offset,
@@ -235,17 +234,15 @@ impl TimeSearch {
         let file = segment.file(&*self.disk, &self.dir)?;
         let mut buffer = vec![0; WALK_BYTES];
         let mut scan = segment.scan(&**file, 0, &mut buffer);
-        let (mut youngest, mut least) = (None, 0);
-        while let Some(found) = scan
-            .next()
-            .map_err(|error| fault(&self.dir, segment, error))?
-        {
+        let mut youngest = None;
+        let mut least = 0;
+        while let Some(found) = scan.next().in_segment(&self.dir, segment)? {
             let below = found.header.last_offset() < self.from;
             if index::largest_timestamp(&found.header) < least || below {
                 continue;
             }
             let record = self.search_batch(&**file, &found, least);
-            let record = record.map_err(|error| LogError::io(segment.path(&self.dir), error))?;
+            let record = record.in_segment(&self.dir, segment)?;
             if let Some(record) = record {
                 least = record.timestamp.saturating_add(1);
                 youngest = Some(record);
@@ -285,18 +282,18 @@ impl TimeSearch {
         };
         let mut buffer = [0; LOOKUP_BYTES];
         let mut scan = segment.scan(&**file, 0, &mut buffer);
-        let start = segment.verified(&mut scan, entry);
-        scan.position = start.map_err(|error| LogError::io(segment.path(&self.dir), error))?;
+        scan.position = segment
+            .verified(&mut scan, entry)
+            .in_segment(&self.dir, segment)?;
         loop {
-            let found = scan.next();
-            let found = found.map_err(|error| fault(&self.dir, segment, error))?;
+            let found = scan.next().in_segment(&self.dir, segment)?;
             let Some(found) = found else { return Ok(None) };
             let below = found.header.last_offset() < self.from;
             if index::largest_timestamp(&found.header) < timestamp || below {
                 continue;
             }
             let record = self.search_batch(&**file, &found, timestamp);
-            let record = record.map_err(|error| LogError::io(segment.path(&self.dir), error))?;
+            let record = record.in_segment(&self.dir, segment)?;
             if record.is_some() {
                 return Ok(record);
             }
@@ -329,7 +326,8 @@ impl TimeSearch {
         let Some(mut records) = records else {
             return Ok(Some(whole_batch));
         };
-        let (mut best, mut least) = (None, timestamp);
+        let mut best = None;
+        let mut least = timestamp;
         while let Some(record) = records.next_ref() {
             let Ok(record) = record else {
                 return Ok(best.or(Some(whole_batch)));
@@ -353,7 +351,8 @@ impl TimeSearch {
 
 impl std::fmt::Debug for TimeSearch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (dir, segments) = (&self.dir, self.segments.len());
+        let dir = &self.dir;
+        let segments = self.segments.len();
         write!(
             f,
             "TimeSearch({:?} in {segments} segments of {dir})",

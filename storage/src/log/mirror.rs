@@ -13,8 +13,8 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use super::producers::FOREIGN;
 use super::{AppendTimeMetadata, Log, Marker, control};
 
-/// The maximum lead of an append time. Append times never decrease, so a later one would freeze the
-/// partition's clock for long.
+/// How far a mirrored append time may be ahead of this broker's clock. Append times never decrease,
+/// so a later one would freeze the partition's clock for a long time.
 const AHEAD_MAX_MS: i64 = 24 * 60 * 60 * 1_000;
 /// The maximum end offset, which leaves room for records produced after the mirror is released.
 const END_MAX: Offset = Offset(1 << 62);
@@ -22,19 +22,23 @@ const END_MAX: Offset = Offset(1 << 62);
 /// The reason why a whole batch range was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum BadBatchRange {
-    #[error("it does not consist of whole batches: {0}")]
+    #[error("the data does not consist of whole batches: {0}")]
     Framing(#[from] BatchError),
-    #[error("its batch at offset {0} {1}")]
+    #[error("the batch at offset {0} {1}")]
     Batch(Offset, &'static str),
-    #[error("its first batch cannot be read: {0}")]
+    #[error("the records of the first batch cannot be read: {0}")]
     Records(#[from] RecordError),
-    #[error("its offsets are impossible")]
+    #[error("the offsets of the batch range are invalid")]
     Offsets,
-    #[error("more transactions are open before its lost offsets than markers fit into them")]
+    #[error(
+        "the range of lost offsets is too short for the abort markers of all open transactions"
+    )]
     TooFewLost,
-    #[error("its append times cannot be read")]
+    #[error("the append times cannot be decoded")]
     Times,
-    #[error("its append times are more than a day ahead of this broker: set the clocks right")]
+    #[error(
+        "the append times are more than a day ahead of this broker's clock: correct the clocks"
+    )]
     TimesAhead,
 }
 
@@ -57,7 +61,8 @@ impl BatchRange {
         if !is_ordered || (at.is_lost && !bytes.is_empty()) {
             return Err(BadBatchRange::Offsets);
         }
-        let (mut batches, mut end) = (Vec::new(), Offset::ZERO);
+        let mut batches = Vec::new();
+        let mut end = Offset::ZERO;
         while !bytes.is_empty() {
             let view = RecordBatchView::parse(&bytes)?;
             if let Some(fault) = fault_of(view, end, at.end) {
@@ -86,20 +91,20 @@ fn fault_of(view: RecordBatchView<'_>, least: Offset, end: Offset) -> Option<&'s
     Some(if !view.crc_is_valid() {
         "does not match its checksum"
     } else if header.base_offset < least || header.last_offset_delta < 0 {
-        "has offsets that go back"
+        "has offsets that are not increasing"
     } else if header.last_offset() >= end {
-        "reaches beyond the end of the stretch"
+        "extends beyond the end of the batch range"
     } else if header.record_count < 0 || header.record_count - 1 > header.last_offset_delta {
-        "has a number of records that does not fit its offsets"
+        "has a record count that does not match its offsets"
     } else if header.compression().is_err() {
-        "names no known codec"
+        "has an unknown compression codec"
     } else if (header.is_transactional() || header.is_control()) && !has_producer {
         "belongs to a transaction without a producer"
     } else if header.is_control()
         && header.record_count > 0
         && control::end_transaction(view).is_none()
     {
-        "is a control batch, and no marker of a transaction"
+        "is a control batch but not a transaction marker"
     } else {
         return None;
     })
@@ -116,9 +121,10 @@ fn append_metadata(
     let latest_ms = last_ms
         .max(append_metadata.deletion.time_ms)
         .max(append_metadata.compaction.time_ms);
-    match latest_ms > Some(now_ms.saturating_add(AHEAD_MAX_MS)) {
-        true => Err(BadBatchRange::TimesAhead),
-        false => Ok(append_metadata),
+    if latest_ms > Some(now_ms.saturating_add(AHEAD_MAX_MS)) {
+        Err(BadBatchRange::TimesAhead)
+    } else {
+        Ok(append_metadata)
     }
 }
 
@@ -155,7 +161,8 @@ impl Log {
         }
         let mut fitted = Vec::with_capacity(batches.len() + 1);
         for batch in batches {
-            let (base, last) = (batch.header().base_offset, batch.header().last_offset());
+            let base = batch.header().base_offset;
+            let last = batch.header().last_offset();
             // Bridge the gap with an empty batch. Otherwise this batch would start a segment after
             // a gap that recovery mistakes for a lost file.
             let reach = i64::from(i32::MAX);
@@ -178,9 +185,10 @@ impl Log {
     /// lie inside one. If the mirror ends with anything but the gap up to that start, the overlap
     /// shows that the two logs differ.
     fn without_head(&self, view: RecordBatchView<'_>) -> Result<RecordBatch, BadBatchRange> {
-        let (header, end) = (view.header(), self.log_end_offset);
+        let header = view.header();
+        let end = self.log_end_offset;
         if self.timeline().compaction().below < end || header.is_control() {
-            let fault = "overlaps what the mirror has: the two logs differ";
+            let fault = "overlaps the mirror's records: the two logs differ";
             return Err(BadBatchRange::Batch(header.base_offset, fault));
         }
         let dropped = (end - header.base_offset) as i32;
@@ -194,7 +202,8 @@ impl Log {
             if last < record.offset_delta && record.offset_delta <= header.last_offset_delta {
                 last = record.offset_delta;
                 let headers: Vec<_> = record.headers().collect();
-                let (key, value) = (record.key(), record.value());
+                let key = record.key();
+                let value = record.value();
                 rest.append_at(last - dropped, record.timestamp, key, value, &headers);
             }
         }

@@ -9,13 +9,12 @@ use std::sync::Arc;
 
 use ottla_protocol::types::Offset;
 
-use super::checkpoint::remove_if_there;
-use super::error::LogError;
+use super::error::{AtPath, LogError};
 use super::report::RecoveryReport;
 use super::retain::DELETED_SUFFIX;
 use super::segment::{INDEX_FILES, Segment};
 use super::{Log, LogConfig, compact, metadata};
-use crate::disk::Disk;
+use crate::disk::{Disk, remove_if_exists};
 use crate::layout::SegmentFile;
 
 /// Suffixes of files that an interrupted operation leaves behind.
@@ -52,11 +51,7 @@ impl Log {
     ) -> Result<(Log, RecoveryReport), LogError> {
         let start = Offset(open.log_start_offset.0.max(0));
         let mut log = Log::empty(disk, dir, config, start);
-        let exists = log
-            .disk
-            .exists(dir)
-            .map_err(|error| LogError::io(dir, error))?;
-        if !exists {
+        if !log.disk.exists(dir).at_path(dir)? {
             let report = log.report_of_nothing(&open);
             return Ok((log, report));
         }
@@ -92,17 +87,10 @@ impl Log {
 
     /// Loads the directory's segments and snapshots and removes leftovers. Returns the names in it.
     fn read_directory(&mut self, now_ms: i64) -> Result<Vec<String>, LogError> {
-        let entries = self
-            .disk
-            .list(&self.dir)
-            .map_err(|error| LogError::io(&*self.dir, error))?;
-        let entries = match compact::complete_swaps(&*self.disk, &self.dir, &entries)? {
-            false => entries,
-            true => {
-                let entries = self.disk.list(&self.dir);
-                entries.map_err(|error| LogError::io(&*self.dir, error))?
-            }
-        };
+        let mut entries = self.disk.list(&self.dir).at_path(&self.dir)?;
+        if compact::complete_swaps(&*self.disk, &self.dir, &entries)? {
+            entries = self.disk.list(&self.dir).at_path(&self.dir)?;
+        }
         let mut bases = BTreeSet::new();
         let files = || entries.iter().filter(|entry| !entry.is_dir);
         for entry in files() {
@@ -120,7 +108,7 @@ impl Log {
                     let opened = self
                         .idle_producers
                         .open((&*self.disk, &self.dir), &entry.name);
-                    opened.map_err(|error| LogError::io(&*self.dir, error))?;
+                    opened.at_path(&self.dir)?;
                 }
                 _ => {}
             }
@@ -134,15 +122,16 @@ impl Log {
                 .any(|suffix| entry.name.ends_with(suffix));
             if leftover || orphan {
                 let path = format!("{}/{}", self.dir, entry.name);
-                remove_if_there(&*self.disk, &path).map_err(|error| LogError::io(path, error))?;
+                remove_if_exists(&*self.disk, &path).at_path(&path)?;
             }
         }
         Ok(entries.into_iter().map(|entry| entry.name).collect())
     }
 
-    /// Deletes the segments entirely below the window. They were deleted or about to be, and a
-    /// crash may have brought some back with gaps in between. Segments above the newest producer
-    /// snapshot are kept, because the producer state must still be rebuilt from them.
+    /// Deletes the segments that neither clients nor past states need. They were deleted or about
+    /// to be, and a crash may have brought some back with gaps in between. Segments above the
+    /// newest producer snapshot are kept, because the producer state must still be rebuilt from
+    /// them.
     pub(super) fn finish_deletions(&mut self, snapshot: Offset) -> Result<(), LogError> {
         let deletable = self.window_start().min(snapshot);
         while self.segments.len() > 1 && self.segments[1].base_offset <= deletable {
@@ -153,12 +142,11 @@ impl Log {
     }
 
     fn segment_size(&self, name: &str, size_bytes: u64) -> Result<u32, LogError> {
-        match size_bytes <= i32::MAX as u64 {
-            true => Ok(size_bytes as u32),
-            false => {
-                let path = format!("{}/{name}", self.dir);
-                Err(LogError::SegmentTooLarge { path, size_bytes })
-            }
+        if size_bytes <= i32::MAX as u64 {
+            Ok(size_bytes as u32)
+        } else {
+            let path = format!("{}/{name}", self.dir);
+            Err(LogError::SegmentTooLarge { path, size_bytes })
         }
     }
 }

@@ -149,7 +149,7 @@ impl ProducerEntry {
     }
 }
 
-/// The result of `check`.
+/// The result of checking a batch's sequence numbers against the producer state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sequence {
     InOrder,
@@ -166,16 +166,10 @@ pub enum ProducerError {
     SequenceOfEndedTransaction { got: i32 },
     #[error("producer epoch {got} is older than {current}")]
     InvalidEpoch { got: i16, current: i16 },
-    #[error("the batch does not fit the producer's transaction state")]
+    #[error("the batch does not match the producer's transaction state")]
     InvalidTransactionState,
     #[error("coordinator epoch {got} is older than {current}")]
     CoordinatorFenced { got: i32, current: i32 },
-}
-
-/// A transaction whose marker is in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct CompletedTransaction {
-    last_offset: Offset,
 }
 
 /// The producers of one log that are in memory.
@@ -185,8 +179,9 @@ pub struct Producers {
     entries: BTreeMap<i64, Box<ProducerEntry>>,
     /// Open transactions by first offset.
     ongoing: BTreeMap<Offset, i64>,
-    /// Completed transactions whose marker is not below the high watermark yet.
-    unreplicated: BTreeMap<Offset, CompletedTransaction>,
+    /// Completed transactions whose marker is not below the high watermark yet: the marker's offset
+    /// by first offset.
+    unreplicated: BTreeMap<Offset, Offset>,
 }
 
 impl Producers {
@@ -231,10 +226,7 @@ impl Producers {
             if sequenced && let Some(batch) = find_duplicate(entry, header) {
                 return Ok(Sequence::Duplicate(batch));
             }
-            if header.producer_epoch < entry.epoch {
-                let (got, current) = (header.producer_epoch, entry.epoch);
-                return Err(ProducerError::InvalidEpoch { got, current });
-            }
+            check_epoch(entry, header)?;
             if sequenced {
                 check_sequence(entry, header)?;
             }
@@ -268,12 +260,10 @@ impl Producers {
         let Some(entry) = self.get(header.producer_id) else {
             return Ok(());
         };
-        if header.producer_epoch < entry.epoch {
-            let (got, current) = (header.producer_epoch, entry.epoch);
-            return Err(ProducerError::InvalidEpoch { got, current });
-        }
+        check_epoch(entry, header)?;
         if marker.coordinator_epoch < entry.coordinator_epoch {
-            let (got, current) = (marker.coordinator_epoch, entry.coordinator_epoch);
+            let got = marker.coordinator_epoch;
+            let current = entry.coordinator_epoch;
             return Err(ProducerError::CoordinatorFenced { got, current });
         }
         Ok(())
@@ -345,8 +335,7 @@ impl Producers {
         let first_offset = entry.current_transaction_first_offset.take()?;
         let last_offset = header.last_offset();
         self.ongoing.remove(&first_offset);
-        self.unreplicated
-            .insert(first_offset, CompletedTransaction { last_offset });
+        self.unreplicated.insert(first_offset, last_offset);
         // Any open transaction belongs to another producer, since this one's has just ended.
         let next_open = self.ongoing.keys().next().copied();
         (!marker.committed).then(|| AbortedTransaction {
@@ -430,7 +419,7 @@ impl Producers {
         let unreplicated = self
             .unreplicated
             .iter()
-            .find(|(_, completed)| completed.last_offset >= high_watermark)
+            .find(|(_, marker)| **marker >= high_watermark)
             .map(|(first, _)| first);
         ongoing.into_iter().chain(unreplicated).min().copied()
     }
@@ -441,7 +430,7 @@ impl Producers {
         let before = self.unreplicated.len();
         if before > 0 {
             self.unreplicated
-                .retain(|_, completed| completed.last_offset >= high_watermark);
+                .retain(|_, marker| *marker >= high_watermark);
         }
         self.unreplicated.len() < before
     }
@@ -455,19 +444,16 @@ impl Producers {
                 entry.written_ms = before.written_ms;
             }
         }
-        let below = of
-            .unreplicated
-            .iter()
-            .filter(|(_, one)| one.last_offset < end);
-        self.unreplicated
-            .extend(below.map(|(first, completed)| (*first, *completed)));
+        let below = of.unreplicated.iter().filter(|(_, marker)| **marker < end);
+        self.unreplicated.extend(below);
     }
 
     pub(crate) fn clear(&mut self) {
         *self = Producers::default();
     }
 
-    /// Puts back an entry from a snapshot; `None` when it contradicts the others.
+    /// Inserts an entry from a snapshot. Returns `None` if its producer id or open transaction is
+    /// already present.
     fn restore(&mut self, id: i64, entry: ProducerEntry) -> Option<()> {
         if let Some(first) = entry.current_transaction_first_offset
             && self.ongoing.insert(first, id).is_some()
@@ -497,7 +483,7 @@ impl Producers {
                 .batches()
                 .windows(2)
                 .all(|w| w[0].last_offset < w[1].last_offset);
-            assert!(grows, "batches of producer {id} are in log order");
+            assert!(grows, "the batches of producer {id} must be in log order");
         }
     }
 }
@@ -509,14 +495,23 @@ fn check_not_of_ended_transaction(
     entry: &ProducerEntry,
     header: &BatchHeader,
 ) -> Result<(), ProducerError> {
-    let (got, open) = (header.base_sequence, entry.current_transaction_first_offset);
+    let got = header.base_sequence;
+    let open = entry.current_transaction_first_offset;
     let is_reused = |batch: &ProducerBatch| {
         open.is_none_or(|first| batch.last_offset < first)
             && (0..=batch.offset_delta).contains(&sequence_minus(batch.last_sequence, got))
     };
-    match entry.epoch == header.producer_epoch && entry.batches().iter().any(is_reused) {
-        true => Err(ProducerError::SequenceOfEndedTransaction { got }),
-        false => Ok(()),
+    if entry.epoch == header.producer_epoch && entry.batches().iter().any(is_reused) {
+        Err(ProducerError::SequenceOfEndedTransaction { got })
+    } else {
+        Ok(())
+    }
+}
+
+fn check_epoch(entry: &ProducerEntry, header: &BatchHeader) -> Result<(), ProducerError> {
+    match (header.producer_epoch, entry.epoch) {
+        (got, current) if got < current => Err(ProducerError::InvalidEpoch { got, current }),
+        _ => Ok(()),
     }
 }
 
@@ -533,22 +528,25 @@ fn find_duplicate(entry: &ProducerEntry, header: &BatchHeader) -> Option<Produce
 
 fn check_sequence(entry: &ProducerEntry, header: &BatchHeader) -> Result<(), ProducerError> {
     let got = header.base_sequence;
-    let last = match header.producer_epoch == entry.epoch {
-        true => entry.last_sequence(),
-        // A new epoch of a known producer starts over.
-        false => -1,
+    let last = if header.producer_epoch == entry.epoch {
+        entry.last_sequence()
+    } else {
+        // In a new producer epoch, sequence numbers restart at zero.
+        -1
     };
     let in_order = i64::from(got) == i64::from(last) + 1 || (got == 0 && last == i32::MAX);
-    match in_order {
-        true => Ok(()),
-        false => Err(ProducerError::OutOfOrderSequence { got, last }),
+    if in_order {
+        Ok(())
+    } else {
+        Err(ProducerError::OutOfOrderSequence { got, last })
     }
 }
 
 /// `sequence` - `delta`, where 0 follows `i32::MAX`.
 fn sequence_minus(sequence: i32, delta: i32) -> i32 {
-    match sequence < 0 {
-        true => sequence,
-        false => (i64::from(sequence) - i64::from(delta)).rem_euclid(1 << 31) as i32,
+    if sequence < 0 {
+        sequence
+    } else {
+        (i64::from(sequence) - i64::from(delta)).rem_euclid(1 << 31) as i32
     }
 }

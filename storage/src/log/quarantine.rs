@@ -10,20 +10,21 @@ use std::io;
 use ottla_protocol::types::{Offset, TopicPartition};
 
 use super::Log;
-use super::error::LogError;
+use super::error::{AtPath, LogError};
 use super::repair::QUARANTINE;
 use super::repair::records::copy_bytes;
+use super::segment::InSegment;
 use crate::disk::{Disk, parent, write_file_atomically};
 use crate::layout::{self, DirName, SegmentFile};
 
 /// The file name of a note on possible data loss.
 const NOTE: &str = "possible-loss.txt";
 
-/// The folder of one incident.
+/// One incident in the quarantine: a folder with truncated records or a note on possible loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub partition: TopicPartition,
-    /// Relative to the log directory.
+    /// The incident's folder, relative to the log directory.
     pub path: String,
     /// Whether the folder holds records, as opposed to a note.
     pub has_records: bool,
@@ -75,12 +76,11 @@ fn new_folder(disk: &dyn Disk, dir: &str, mut now_ms: i64) -> io::Result<String>
 }
 
 impl Log {
-    /// Copies all that [`Log::truncate_to`] would remove into the quarantine, durably, and returns
-    /// the folder. The log stays as it is. Blocks on the disk.
+    /// Durably copies all batches that [`Log::truncate_to`] would remove into the quarantine, and
+    /// returns the folder. The log is unchanged. Blocks on the disk.
     pub fn quarantine_from(&self, offset: Offset, now_ms: i64) -> Result<String, LogError> {
         self.check_usable()?;
-        let folder = new_folder(&*self.disk, &self.dir, now_ms);
-        let folder = folder.map_err(|error| LogError::io(QUARANTINE, error))?;
+        let folder = new_folder(&*self.disk, &self.dir, now_ms).at_path(QUARANTINE)?;
         match self.copy_tail(offset, &folder) {
             Ok(()) => Ok(folder),
             Err(error) => {
@@ -100,7 +100,7 @@ impl Log {
             let mut from = (0, segment.base_offset);
             if offset > segment.base_offset {
                 let found = segment.locate(&**file, index, offset);
-                match found.map_err(|error| self.fault(segment, error))? {
+                match found.in_segment(&self.dir, segment)? {
                     Some(found) => from = (found.position, found.header.base_offset),
                     None => continue,
                 }
@@ -108,12 +108,11 @@ impl Log {
             let path = format!("{folder}/{}", SegmentFile::Log.name(from.1));
             let copy = || -> io::Result<()> {
                 let to = self.disk.create(&path)?;
-                copy_bytes(&**file, (from.0, u64::from(segment.size_bytes)), &*to, 0)?;
+                copy_bytes(&**file, from.0..u64::from(segment.size_bytes), &*to, 0)?;
                 to.sync_data()
             };
-            copy().map_err(|error| LogError::io(&*path, error))?;
+            copy().at_path(&path)?;
         }
-        let synced = self.disk.sync_dir(folder);
-        synced.map_err(|error| LogError::io(folder, error))
+        self.disk.sync_dir(folder).at_path(folder)
     }
 }

@@ -23,13 +23,13 @@ use super::cold::{ColdRead, Resident, Wanted};
 use super::control::MARKER_BYTES_MAX;
 use super::error::{LogError, ReadError};
 use super::index::{AbortedTransaction, SegmentIndex};
-use super::scan::{Found, LOOKUP_BYTES, Scan, ScanError, Waits, cold};
+use super::scan::{Found, LOOKUP_BYTES, ScanError, Waits, cold};
 use super::scrub::{DamagedRange, readable_range};
-use super::segment::Segment;
+use super::segment::{InSegment, Segment};
 use super::tail::TAIL_BYTES_MAX;
 use crate::disk::{Disk, DiskFile, FileRange, RecordData};
 
-/// An answer spans at most this many segments.
+/// One read spans at most this many segments.
 pub(super) const SEGMENTS_MAX: usize = 4;
 /// In a compacted range, many consecutive segments may hold no records for a client. This many
 /// bytes of them count as one segment: five empty batches for each of 20,000 producers.
@@ -38,7 +38,7 @@ const SPARSE_BYTES_MAX: u64 = 8 << 20;
 /// The result of a read.
 #[derive(Clone, Debug, Default)]
 pub struct LogRead {
-    /// Whole batches, in order; empty when nothing may be read yet.
+    /// Whole batches, in order. Empty if no records are readable yet.
     pub data: Vec<RecordData>,
     pub size_bytes: u32,
     /// The offset to read from next.
@@ -54,7 +54,7 @@ enum Piece {
     Empty(FileRange, Offset),
     /// No batch at or after the offset.
     Nothing,
-    /// The next batch is beyond the limits.
+    /// The next batch would exceed the read's size limit or upper offset.
     Enough,
 }
 
@@ -72,13 +72,13 @@ struct SegmentRange {
     next_offset: Offset,
 }
 
-/// The limits of one read.
-#[derive(Clone, Copy)]
-struct Limits {
-    max_bytes: u64,
-    upper: Offset,
-    at_least_one: bool,
-    for_client: bool,
+/// The part of an open segment that a read may use: up to its end, or to the next corrupt range.
+struct OpenSegment<'a> {
+    segment: &'a Segment,
+    file: &'a dyn DiskFile,
+    index: &'a SegmentIndex,
+    end_position: u64,
+    end_offset: Offset,
 }
 
 /// Reads the segments of a log, or of a snapshot of one.
@@ -183,7 +183,8 @@ impl Log {
                 ..LogRead::default()
             });
         }
-        let (max_bytes, at_least_one) = (wanted.max_bytes, wanted.at_least_one);
+        let max_bytes = wanted.max_bytes;
+        let at_least_one = wanted.at_least_one;
         if let Some(tail) = self.tail.read(from, max_bytes, upper, at_least_one) {
             let data = tail.data.into_iter().map(RecordData::Bytes);
             return Ok(LogRead {
@@ -199,7 +200,8 @@ impl Log {
 
     /// The segments that one read from an offset may span.
     pub(super) fn places(&self, from: Offset) -> impl Iterator<Item = SegmentRef<'_>> {
-        let (mut left, mut sparse_bytes) = (SEGMENTS_MAX, 0);
+        let mut left = SEGMENTS_MAX;
+        let mut sparse_bytes = 0;
         let places = (self.segment_of(from)..self.segments.len()).map(|at| SegmentRef {
             segment: &self.segments[at],
             end: self.segment_end(at),
@@ -228,25 +230,17 @@ impl Log {
     }
 
     fn check_range(&self, offset: Offset) -> Result<(), ReadError> {
-        let (log_start_offset, log_end_offset) = (self.log_start_offset, self.log_end_offset);
-        let is_there = offset >= log_start_offset || offset >= self.readable_from();
-        match is_there && offset <= log_end_offset {
-            true => Ok(()),
-            false => Err(ReadError::OffsetOutOfRange {
-                offset,
-                log_start_offset,
-                log_end_offset,
-            }),
+        let is_there = offset >= self.log_start_offset || offset >= self.readable_from();
+        if is_there && offset <= self.log_end_offset {
+            Ok(())
+        } else {
+            Err(self.out_of_range(offset).into())
         }
     }
 
     pub(super) fn index(&self, at: usize) -> Result<&SegmentIndex, LogError> {
         let interval_bytes = self.config.index_interval_bytes;
         self.segments[at].index(&*self.disk, &self.dir, interval_bytes)
-    }
-
-    pub(super) fn fault(&self, segment: &Segment, error: ScanError) -> LogError {
-        fault(&self.dir, segment, error)
     }
 
     /// The aborted transactions that a read_committed consumer must know for what it reads in
@@ -308,9 +302,10 @@ impl Log {
             return Ok(Cow::Borrowed(&[]));
         }
         let index = self.index(at)?;
-        match index.aborted_known {
-            true => Ok(Cow::Borrowed(&index.aborted)),
-            false => Ok(Cow::Owned(self.aborted_from_log(at)?)),
+        if index.aborted_known {
+            Ok(Cow::Borrowed(&index.aborted))
+        } else {
+            Ok(Cow::Owned(self.aborted_from_log(at)?))
         }
     }
 }
@@ -328,13 +323,13 @@ impl Reader<'_> {
         };
         let mut last_empty = None;
         for place in places {
-            let limits = Limits {
-                max_bytes: u64::from(wanted.max_bytes.saturating_sub(read.size_bytes)),
-                upper: wanted.upper,
+            let rest = Wanted {
+                from: read.next_offset,
+                max_bytes: wanted.max_bytes.saturating_sub(read.size_bytes),
                 at_least_one: wanted.at_least_one && read.data.is_empty(),
-                for_client: wanted.for_client,
+                ..*wanted
             };
-            match self.read_segment(place, read.next_offset, limits)? {
+            match self.read_segment(place, rest)? {
                 Piece::Records(range, next_offset) => {
                     read.take(range, next_offset);
                     if next_offset < place.end || read.data.len() == SEGMENTS_MAX {
@@ -348,7 +343,8 @@ impl Reader<'_> {
                         break;
                     }
                 }
-                // Compaction may leave a segment whose last offsets are gone: go on in the next.
+                // Compaction may have removed a segment's last offsets, so continue in the next
+                // segment.
                 Piece::Nothing => {}
                 Piece::Empty(..) | Piece::Enough => break,
             }
@@ -365,61 +361,74 @@ impl Reader<'_> {
         Ok(read)
     }
 
-    fn read_segment(
-        &self,
-        SegmentRef { segment, end }: SegmentRef<'_>,
-        from: Offset,
-        limits: Limits,
-    ) -> Result<Piece, ReadError> {
+    fn read_segment(&self, place: SegmentRef<'_>, mut wanted: Wanted) -> Result<Piece, ReadError> {
+        let segment = place.segment;
         let (file, index) = self.open(segment)?;
-        let clear = readable_range(self.holes, segment, from)?;
-        let found = segment
-            .locate_from(&**file, index, (from, clear.floor), self.waits)
-            .map_err(|error| fault(self.dir, segment, error))?;
-        let Some(mut first) = found else {
+        let clear = readable_range(self.holes, segment, wanted.from)?;
+        let found = segment.locate_from(&**file, index, wanted.from, clear.floor, self.waits);
+        let Some(mut first) = found.in_segment(self.dir, segment)? else {
             return Ok(Piece::Nothing);
         };
-        let whole = (u64::from(segment.size_bytes), end);
-        let (size, end) = clear.until.unwrap_or(whole);
-        let limits = Limits {
-            upper: limits.upper.min(end),
-            ..limits
+        let whole = (u64::from(segment.size_bytes), place.end);
+        let (end_position, end_offset) = clear.until.unwrap_or(whole);
+        let open = OpenSegment {
+            segment,
+            file: &**file,
+            index,
+            end_position,
+            end_offset,
         };
+        wanted.upper = wanted.upper.min(end_offset);
         let range = |batch_range: &SegmentRange| {
             let len_bytes = (batch_range.end - batch_range.start) as u32;
-            let range = FileRange::new(file, batch_range.start, len_bytes);
-            range.map_err(|error| LogError::io(segment.path(self.dir), error))
+            FileRange::new(file, batch_range.start, len_bytes).in_segment(self.dir, segment)
         };
-        let passes = limits.for_client
-            && first.header.last_offset() < limits.upper
+        let passes = wanted.for_client
+            && first.header.last_offset() < wanted.upper
             && self
-                .is_over(&**file, &first, from)
-                .map_err(|error| LogError::io(segment.path(self.dir), error))?;
+                .is_over(&**file, &first, wanted.from)
+                .in_segment(self.dir, segment)?;
         if passes {
-            let mut buffer = [0; LOOKUP_BYTES];
-            let scan = segment.scan(&**file, first.end(), &mut buffer);
-            let passed = pass(scan.that(self.waits), first, limits, (size, end));
-            match passed.map_err(|error| fault(self.dir, segment, error))? {
+            let passed = self.pass(&open, first, wanted.upper);
+            match passed.in_segment(self.dir, segment)? {
                 Passed::Records(next) => first = next,
                 Passed::Nothing(last, next_offset) => {
                     return Ok(Piece::Empty(range(&SegmentRange::of(&last))?, next_offset));
                 }
             }
         }
-        let mut batch_range = self
-            .batch_range((segment, &**file, index), &first, limits, (size, end))
-            .map_err(|error| fault(self.dir, segment, error))?;
-        if let Some(batch_range) = batch_range.as_mut().filter(|_| limits.for_client) {
-            self.end_before_two_empty((segment, &**file), &first, batch_range)
-                .map_err(|error| fault(self.dir, segment, error))?;
+        let batches = self.batch_range(&open, &first, &wanted);
+        let Some(mut batches) = batches.in_segment(self.dir, segment)? else {
+            return Ok(Piece::Enough);
+        };
+        if wanted.for_client {
+            self.end_before_two_empty(&open, &first, &mut batches)
+                .in_segment(self.dir, segment)?;
         }
-        match batch_range {
-            Some(batch_range) => Ok(Piece::Records(
-                range(&batch_range)?,
-                batch_range.next_offset,
-            )),
-            None => Ok(Piece::Enough),
+        Ok(Piece::Records(range(&batches)?, batches.next_offset))
+    }
+
+    /// Skips a batch, and the empty batches that follow it in the segment.
+    fn pass(
+        &self,
+        open: &OpenSegment<'_>,
+        first: Found,
+        upper: Offset,
+    ) -> Result<Passed, ScanError> {
+        let mut buffer = [0; LOOKUP_BYTES];
+        let scan = open.segment.scan(open.file, first.end(), &mut buffer);
+        let mut scan = scan.that(self.waits);
+        let mut last = first;
+        while scan.position < open.end_position {
+            match scan.next()? {
+                Some(next) if next.header.last_offset() < upper => last = next,
+                _ => return Ok(Passed::Nothing(last, last.header.last_offset().next())),
+            }
+            if !last.is_empty() {
+                return Ok(Passed::Records(last));
+            }
         }
+        Ok(Passed::Nothing(last, open.end_offset))
     }
 
     fn open<'a>(
@@ -466,10 +475,11 @@ impl Reader<'_> {
     /// the range's first batch, which has records.
     fn end_before_two_empty(
         &self,
-        (segment, file): (&Segment, &dyn DiskFile),
+        open: &OpenSegment<'_>,
         first: &Found,
         batch_range: &mut SegmentRange,
     ) -> Result<(), ScanError> {
+        let segment = open.segment;
         if first.header.base_offset >= self.sparse_to
             || segment.are_empties_checked(batch_range.end)
         {
@@ -477,11 +487,12 @@ impl Reader<'_> {
         }
         // With large batches, read little more than the headers.
         let mut buffer = [0; LOOKUP_BYTES];
-        let bytes = match first.header.size_bytes() > LOOKUP_BYTES {
-            true => MARKER_BYTES_MAX,
-            false => LOOKUP_BYTES,
+        let bytes = if first.header.size_bytes() > LOOKUP_BYTES {
+            MARKER_BYTES_MAX
+        } else {
+            LOOKUP_BYTES
         };
-        let scan = segment.scan(file, batch_range.start, &mut buffer[..bytes]);
+        let scan = segment.scan(open.file, batch_range.start, &mut buffer[..bytes]);
         let mut scan = scan.that(self.waits);
         let mut empty: Option<Found> = None;
         while scan.position < batch_range.end
@@ -504,38 +515,39 @@ impl Reader<'_> {
     /// Returns as many whole batches from `first` on as the limits allow.
     fn batch_range(
         &self,
-        (segment, file, index): (&Segment, &dyn DiskFile, &SegmentIndex),
+        open: &OpenSegment<'_>,
         first: &Found,
-        limits: Limits,
-        (size, segment_end): (u64, Offset),
+        wanted: &Wanted,
     ) -> Result<Option<SegmentRange>, ScanError> {
+        let segment = open.segment;
+        let max_bytes = u64::from(wanted.max_bytes);
         let first_size = first.end() - first.position;
-        let fits = first_size <= limits.max_bytes || limits.at_least_one;
-        if first.header.last_offset() >= limits.upper || !fits {
+        let fits = first_size <= max_bytes || wanted.at_least_one;
+        if first.header.last_offset() >= wanted.upper || !fits {
             return Ok(None);
         }
-        let limit = first.position + limits.max_bytes.max(first_size);
-        if limit >= size && limits.upper >= segment_end {
-            let start = first.position;
+        let limit = first.position + max_bytes.max(first_size);
+        if limit >= open.end_position && wanted.upper >= open.end_offset {
             return Ok(Some(SegmentRange {
-                start,
-                end: size,
-                next_offset: segment_end,
+                start: first.position,
+                end: open.end_position,
+                next_offset: open.end_offset,
             }));
         }
         let mut batch_range = SegmentRange::of(first);
         // Skip to the last index entry that is certainly inside, and walk from there.
-        let upper = (limits.upper.0 - segment.base_offset.0).max(0) as u64;
+        let upper = (wanted.upper.0 - segment.base_offset.0).max(0) as u64;
         let mut buffer = [0; LOOKUP_BYTES];
-        let mut scan = segment.scan(file, 0, &mut buffer).that(self.waits);
-        let skip_to = index.entry_before(limit, upper);
+        let mut scan = segment.scan(open.file, 0, &mut buffer).that(self.waits);
+        let skip_to = open.index.entry_before(limit, upper);
         let skip_to = skip_to.filter(|entry| u64::from(entry.position) > batch_range.start);
         scan.position = segment.verified(&mut scan, skip_to)?.max(batch_range.start);
-        while scan.position < size
+        while scan.position < open.end_position
             && let Some(found) = scan.next()?
         {
-            if found.end() > limit || found.header.last_offset() >= limits.upper {
-                // Everything before the entry that was skipped to is inside, whatever comes after.
+            if found.end() > limit || found.header.last_offset() >= wanted.upper {
+                // All batches before the index entry that was skipped to are within the limits,
+                // even if this one is not.
                 if found.position > batch_range.end {
                     batch_range.end = found.position;
                     batch_range.next_offset = found.header.base_offset;
@@ -547,26 +559,6 @@ impl Reader<'_> {
         }
         Ok(Some(batch_range))
     }
-}
-
-/// Skips a batch, and the empty batches that follow it in the segment.
-fn pass(
-    mut scan: Scan<'_>,
-    first: Found,
-    limits: Limits,
-    (size, segment_end): (u64, Offset),
-) -> Result<Passed, ScanError> {
-    let mut last = first;
-    while scan.position < size {
-        match scan.next()? {
-            Some(next) if next.header.last_offset() < limits.upper => last = next,
-            _ => return Ok(Passed::Nothing(last, last.header.last_offset().next())),
-        }
-        if !last.is_empty() {
-            return Ok(Passed::Records(last));
-        }
-    }
-    Ok(Passed::Nothing(last, segment_end))
 }
 
 impl SegmentRange {
@@ -585,18 +577,6 @@ impl LogRead {
         self.size_bytes += range.len_bytes;
         self.next_offset = next_offset;
         self.data.push(RecordData::File(range));
-    }
-}
-
-pub(super) fn fault(dir: &str, segment: &Segment, error: ScanError) -> LogError {
-    let path = segment.path(dir);
-    match error {
-        ScanError::Io(source) => LogError::Io { path, source },
-        ScanError::Bad { position, fault } => LogError::Corrupt {
-            path,
-            position,
-            fault,
-        },
     }
 }
 

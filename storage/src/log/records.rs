@@ -146,7 +146,8 @@ impl RecordValidator {
             return Ok(batch);
         };
         let mut rules = Rules::new(&header, config, now_ms);
-        let (limits, max_bytes) = (config.record_limits, config.max_message_bytes as usize);
+        let limits = config.record_limits;
+        let max_bytes = config.max_message_bytes as usize;
         let rewritten = rewrite(batch.view(), limits, codec, max_bytes, |head| {
             rules.see(head);
         });

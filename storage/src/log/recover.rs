@@ -25,18 +25,17 @@ use std::sync::Arc;
 
 use ottla_protocol::types::Offset;
 
-use super::checkpoint::remove_if_there;
 use super::epochs::EpochHistory;
-use super::error::{Fault, LogError};
+use super::error::{AtPath, Fault, LogError};
 use super::index::SegmentIndex;
 use super::open::OpenLog;
 use super::producers::{Producers, UNKNOWN_TIME, snapshot};
 use super::report::{Damage, DamageKind, RecoveryReport};
 use super::scan::{Found, Scan, ScanError, WALK_BYTES};
-use super::segment::{Segment, path};
+use super::segment::{InSegment, Segment, path};
 use super::{DamagedRange, Log, control::EndTransaction};
 use crate::checkpoint::{LEADER_EPOCHS, parse_leader_epochs};
-use crate::disk::{is_out_of_descriptors, parent, read_file};
+use crate::disk::{is_out_of_descriptors, parent, read_file, remove_if_exists};
 use crate::layout::SegmentFile;
 
 mod damage;
@@ -45,10 +44,10 @@ mod rebuild;
 pub(super) use rebuild::aborted_in_last;
 
 /// Larger than the snapshot of a million producers.
-const SNAPSHOT_BYTES_MAX: u64 = 256 << 20;
+pub(super) const SNAPSHOT_BYTES_MAX: u64 = 256 << 20;
 /// A clean start reads very little of each log, but may open thousands of logs.
 const CLEAN_WALK_BYTES: usize = 16 << 10;
-const EPOCH_FILE_BYTES_MAX: u64 = 16 << 20;
+pub(super) const EPOCH_FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// The parameters and state of one recovery scan.
 struct Walk {
@@ -63,7 +62,7 @@ struct Walk {
     /// The base offset of the segment whose index is extended, and the position to extend it from.
     resume_base: Offset,
     resume_position: u64,
-    /// The first segment is contiguous with the data known to be durable.
+    /// Whether the first segment is contiguous with the data known to be durable.
     connected: bool,
     buffer: Vec<u8>,
     report: RecoveryReport,
@@ -100,14 +99,13 @@ impl Log {
         if connected {
             self.log_start_offset = self.log_start_offset.max(self.segments_start());
         }
-        let trusted = match open.clean {
-            true => Offset(i64::MAX),
-            false => {
-                let promised = snapshot
-                    .as_ref()
-                    .map_or_else(|| self.segments_start(), |(at, _)| *at);
-                open.recovery_point.min(promised)
-            }
+        let trusted = if open.clean {
+            Offset(i64::MAX)
+        } else {
+            let promised = snapshot
+                .as_ref()
+                .map_or_else(|| self.segments_start(), |(at, _)| *at);
+            open.recovery_point.min(promised)
         };
         let epochs_known = self.load_epochs(trusted)?;
         report.epochs_rebuilt = !epochs_known && !self.segments.is_empty();
@@ -147,7 +145,7 @@ impl Log {
                 return Ok(Some((offset, producers)));
             }
             // If the deletion fails, the snapshot is rejected again next time.
-            let _ = remove_if_there(&*self.disk, &path);
+            let _ = remove_if_exists(&*self.disk, &path);
             self.snapshots.remove(&offset);
             report.discarded_snapshots += 1;
         }
@@ -182,8 +180,14 @@ impl Log {
         &mut self,
         trusted: Offset,
         newest: Option<(Offset, Producers)>,
-        mut report: RecoveryReport,
+        report: RecoveryReport,
     ) -> Result<Walk, LogError> {
+        let is_clean = trusted.0 == i64::MAX;
+        let buffer_bytes = if is_clean {
+            CLEAN_WALK_BYTES
+        } else {
+            WALK_BYTES
+        };
         let mut walk = Walk {
             trusted,
             promised: trusted,
@@ -192,21 +196,13 @@ impl Log {
             resume_base: self.segments_start(),
             resume_position: 0,
             connected: true,
-            buffer: vec![
-                0;
-                if trusted.0 == i64::MAX {
-                    CLEAN_WALK_BYTES
-                } else {
-                    WALK_BYTES
-                }
-            ],
-            report: RecoveryReport::default(),
+            buffer: vec![0; buffer_bytes],
+            report,
         };
         // If a segment starts exactly at the trusted offset, resume in the previous one: it may
         // have been sealed since, with incomplete index files.
         let last_trusted = Offset(trusted.0.saturating_sub(1));
         let Some(resume) = self.segments.get(self.segment_of(last_trusted)) else {
-            walk.report = report;
             return Ok(walk);
         };
         walk.resume_base = resume.base_offset;
@@ -221,13 +217,12 @@ impl Log {
         // Usually the newest snapshot, which is already loaded, can be used.
         let newest = match newest {
             Some((offset, producers)) if offset <= at_most => Some((offset, producers)),
-            _ => self.newest_snapshot(at_most, &mut report)?,
+            _ => self.newest_snapshot(at_most, &mut walk.report)?,
         };
         if let Some((offset, producers)) = newest {
             self.producers = producers;
             walk.producers_from = offset;
         }
-        walk.report = report;
         Ok(walk)
     }
 
@@ -250,9 +245,10 @@ impl Log {
             let mut scan = segment.scan(&**file, 0, &mut walk.buffer);
             walk.resume_position = segment
                 .verified(&mut scan, Some(entry))
-                .map_err(|error| LogError::io(segment.path(&self.dir), error))?;
+                .in_segment(&self.dir, segment)?;
             if walk.resume_position == 0 {
-                // The index is stale.
+                // The last index entry does not match the batch it points to, so rebuild the offset
+                // and time indexes.
                 let aborted = std::mem::take(&mut index.aborted);
                 index = SegmentIndex {
                     aborted,
@@ -267,9 +263,10 @@ impl Log {
     /// Replays the segments in order. The segment being replayed is always the last in
     /// `self.segments`.
     fn walk_segments(&mut self, walk: &mut Walk) -> Result<(), LogError> {
-        let first = match walk.report.epochs_rebuilt {
-            true => 0,
-            false => self.segment_of(walk.resume_base.min(walk.producers_from)),
+        let first = if walk.report.epochs_rebuilt {
+            0
+        } else {
+            self.segment_of(walk.resume_base.min(walk.producers_from))
         };
         let mut later: VecDeque<Segment> = self.segments.split_off(first).into();
         self.log_end_offset = match later.front() {
@@ -289,12 +286,8 @@ impl Log {
             if gap < 0 {
                 // Two trusted files cover the same offsets, and there is no way to tell which is
                 // right.
-                let (path, fault) = (segment.path(&self.dir), Fault::Offsets);
-                return Err(LogError::Corrupt {
-                    path,
-                    position: 0,
-                    fault,
-                });
+                let fault = Fault::Offsets;
+                return Err(segment.error(&self.dir, ScanError::Bad { position: 0, fault }));
             }
             self.log_end_offset = base;
             if base > walk.resume_base {
@@ -343,38 +336,39 @@ impl Log {
                 position
             }
             Err(ScanError::Bad { .. }) => 0,
-            Err(error) => return Err(self.fault(segment, error)),
+            Err(error) => return Err(segment.error(&self.dir, error)),
         };
-        Ok(match base == walk.resume_base {
-            true => producers_at.min(walk.resume_position),
-            false => producers_at,
+        Ok(if base == walk.resume_base {
+            producers_at.min(walk.resume_position)
+        } else {
+            producers_at
         })
     }
 
-    /// `next` is the base offset of the following segment, if any.
+    /// Scans the last segment in `self.segments`. `next` is the base offset of the following
+    /// segment, if any.
     fn walk_segment(&mut self, walk: &mut Walk, next: Option<Offset>) -> Result<Ended, LogError> {
         let segment = &self.segments[self.segments.len() - 1];
         let file = Arc::clone(segment.file(&*self.disk, &self.dir)?);
-        let (path, size) = (segment.path(&self.dir), u64::from(segment.size_bytes));
+        let path = segment.path(&self.dir);
         let clean = walk.trusted.0 == i64::MAX;
         if !clean && next.is_none_or(|next| next > walk.trusted) {
-            file.forget_clean()
-                .map_err(|error| LogError::io(&*path, error))?;
+            file.forget_clean().at_path(&path)?;
         }
         let start = self.walk_start(walk)?;
         let mut buffer = std::mem::take(&mut walk.buffer);
         let mut scan = segment.scan(&*file, start, &mut buffer);
         scan.expected = self.log_end_offset;
-        let ended = self.walk_batches(&mut scan, walk, (&path, size), next);
+        let ended = self.walk_batches(&mut scan, walk, &path, next);
         walk.buffer = buffer;
-        ended.map_err(|error| LogError::io(path, error))
+        ended.at_path(&path)
     }
 
     fn walk_batches(
         &mut self,
         scan: &mut Scan<'_>,
         walk: &mut Walk,
-        (path, size): (&str, u64),
+        path: &str,
         next: Option<Offset>,
     ) -> io::Result<Ended> {
         let is_last = next.is_none();
@@ -411,9 +405,9 @@ impl Log {
             if next.is_none() && is_last {
                 return Ok(Ended::Cut { position, fault });
             }
-            let until_position = next.unwrap_or(size);
+            let until_position = next.unwrap_or(scan.end);
             let kind = DamageKind::Kept { until_position };
-            self.note_kept(scan, (path, position, until_position), fault)?;
+            self.note_kept(scan, path, position, until_position, fault)?;
             walk.report.damage.push(Damage {
                 path: path.to_owned(),
                 position,
@@ -428,7 +422,9 @@ impl Log {
     fn note_kept(
         &mut self,
         scan: &mut Scan<'_>,
-        (path, position, until): (&str, u64, u64),
+        path: &str,
+        position: u64,
+        until: u64,
         fault: Fault,
     ) -> io::Result<()> {
         let Some(base_offset) = self.segments.last().map(|segment| segment.base_offset) else {
@@ -580,14 +576,11 @@ impl Log {
     fn sync_recovered(&mut self, from: Offset) -> Result<(), LogError> {
         for segment in &self.segments[self.segment_of(from)..] {
             let file = segment.file(&*self.disk, &self.dir)?;
-            file.sync_data()
-                .map_err(|error| LogError::io(segment.path(&self.dir), error))?;
+            file.sync_data().in_segment(&self.dir, segment)?;
         }
         self.sync_directory()?;
         let parent = parent(&self.dir);
-        self.disk
-            .sync_dir(parent)
-            .map_err(|error| LogError::io(parent, error))?;
+        self.disk.sync_dir(parent).at_path(parent)?;
         self.directory.synced = self.directory.changes;
         self.directory.new = false;
         Ok(())

@@ -18,15 +18,14 @@ use std::io;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicPartition};
 use thiserror::Error;
 
-use super::checkpoint::open_or_create;
-use super::error::LogError;
+use super::error::{AtPath, LogError};
 use super::index::{self, SegmentIndex};
 use super::inspect::walk::{Derived, Walk};
 use super::inspect::{Expected, Finding, PartitionCheck, Severity, Subject};
 use super::producers::snapshot;
 use super::segment::{INDEX_FILES, path};
 use crate::checkpoint::{self, CheckpointError, EpochEntry, LEADER_EPOCHS};
-use crate::disk::Disk;
+use crate::disk::{Disk, write_file_in_place};
 use crate::layout::SegmentFile;
 
 pub(super) mod records;
@@ -71,9 +70,9 @@ pub struct Step {
 
 #[derive(Debug, Error)]
 pub enum RepairError {
-    #[error("{0} has damaged records; say what is to become of them")]
+    #[error("{0} has damaged records; choose whether to truncate or skip them")]
     Choice(Box<Finding>),
-    #[error("{0} cannot be repaired in this way")]
+    #[error("{0} cannot be repaired with the chosen method")]
     Impossible(Box<Finding>),
     #[error(transparent)]
     Log(#[from] LogError),
@@ -116,7 +115,7 @@ pub fn repair(
             super::history::close_window(disk, dir)?;
         }
         repair.edit(&edits)?;
-        repair.set_wrong_aside()?;
+        repair.quarantine_invalid_files()?;
         if !options.dry_run {
             end_offset = repair.derive(expected, !edits.is_empty())?;
         }
@@ -173,9 +172,9 @@ impl Repair<'_> {
                     file.truncate(from)?;
                     file.sync_data()
                 });
-                cut.map_err(|error| LogError::io(&*finding.path, error))?;
+                cut.at_path(&finding.path)?;
             }
-            let what = format!("{} zeros behind the records are cut off", until - from);
+            let what = format!("{} zeros after the records are truncated", until - from);
             self.step(&finding.path, &what, None);
         }
         Ok(())
@@ -189,11 +188,7 @@ impl Repair<'_> {
         });
     }
 
-    fn set_wrong_aside(&mut self) -> Result<(), LogError> {
-        let there = |path: &str| {
-            let exists = self.disk.exists(path);
-            exists.map_err(|error| LogError::io(path, error))
-        };
+    fn quarantine_invalid_files(&mut self) -> Result<(), LogError> {
         let mut files = Vec::new();
         for base in &self.rewrite {
             let indexes = INDEX_FILES.map(|kind| path(self.dir, *base, kind));
@@ -201,32 +196,32 @@ impl Repair<'_> {
         }
         files.extend(self.wrong.iter().cloned());
         for file in files {
-            if there(&file)? {
-                self.set_aside(&file, "is written anew from the log")?;
+            if self.disk.exists(&file).at_path(&file)? {
+                self.quarantine(&file, "is rebuilt from the log")?;
             } else if !file.ends_with(SegmentFile::TransactionIndex.suffix()) {
-                self.step(&file, "is written from the log", None);
+                self.step(&file, "is created from the log", None);
             }
         }
         Ok(())
     }
 
     /// Moves a file into the quarantine.
-    fn set_aside(&mut self, file: &str, what: &str) -> Result<(), LogError> {
+    fn quarantine(&mut self, file: &str, what: &str) -> Result<(), LogError> {
         let name = file.rsplit('/').next().unwrap_or(file);
-        let kept = self.place_for(name)?;
+        let kept = self.quarantine_path(name)?;
         if !self.options.dry_run {
             let moved = self.disk.rename(file, &kept).and_then(|()| {
                 self.disk.sync_dir(&format!("{}/{QUARANTINE}", self.dir))?;
                 self.disk.sync_dir(self.dir)
             });
-            moved.map_err(|error| LogError::io(file, error))?;
+            moved.at_path(file)?;
         }
         self.step(file, what, Some(kept));
         Ok(())
     }
 
     /// Returns an unused path in the quarantine directory.
-    fn place_for(&self, name: &str) -> Result<String, LogError> {
+    fn quarantine_path(&self, name: &str) -> Result<String, LogError> {
         let folder = format!("{}/{QUARANTINE}", self.dir);
         let place = || -> io::Result<String> {
             if !self.options.dry_run {
@@ -241,7 +236,7 @@ impl Repair<'_> {
             }
             Ok(free)
         };
-        place().map_err(|error| LogError::io(&*folder, error))
+        place().at_path(&folder)
     }
 
     fn edit(&mut self, edits: &[Edit]) -> Result<(), LogError> {
@@ -257,7 +252,9 @@ impl Repair<'_> {
 
     /// Regenerates invalid or missing derived files from the log.
     fn derive(&self, expected: Expected, edited: bool) -> Result<Offset, LogError> {
-        let (disk, dir, seal) = (self.disk, self.dir, self.options.seal);
+        let disk = self.disk;
+        let dir = self.dir;
+        let seal = self.options.seal;
         let epochs = format!("{dir}/{LEADER_EPOCHS}");
         let epochs_wanted = edited || seal || self.wrong.contains(&epochs);
         let mut newest = None;
@@ -271,7 +268,7 @@ impl Repair<'_> {
                     let file = path(dir, offset, SegmentFile::ProducerSnapshot);
                     let bytes = snapshot::encode(producers);
                     if self.wrong.contains(&file) {
-                        write(disk, &file, &bytes).map_err(|error| LogError::io(&*file, error))?;
+                        write_file_in_place(disk, &file, &bytes).at_path(&file)?;
                     }
                     newest = Some((file, bytes));
                     Ok(())
@@ -288,19 +285,15 @@ impl Repair<'_> {
         let after = walk
             .derive(&mut sink, self.options.index_interval_bytes)
             .run()?;
-        if let Some((file, bytes)) = newest.filter(|_| edited || seal || !self.wrong.is_empty()) {
-            let there = disk
-                .exists(&file)
-                .map_err(|error| LogError::io(&*file, error))?;
-            if !there {
-                write(disk, &file, &bytes).map_err(|error| LogError::io(&*file, error))?;
-            }
+        if let Some((file, bytes)) = newest.filter(|_| edited || seal || !self.wrong.is_empty())
+            && !disk.exists(&file).at_path(&file)?
+        {
+            write_file_in_place(disk, &file, &bytes).at_path(&file)?;
         }
         if seal {
             self.sync_segments()?;
         }
-        disk.sync_dir(dir)
-            .map_err(|error| LogError::io(dir, error))?;
+        disk.sync_dir(dir).at_path(dir)?;
         Ok(after.end_offset)
     }
 
@@ -315,7 +308,7 @@ impl Repair<'_> {
             }
             Ok(())
         };
-        sync().map_err(|error| LogError::io(self.dir, error))
+        sync().at_path(self.dir)
     }
 
     /// The leader epoch that an offset belongs to.
@@ -338,7 +331,7 @@ fn segment_base(file: &str) -> Option<Offset> {
 /// Writes the offset index last, as everywhere: its presence implies that the other indexes are
 /// complete.
 fn write_indexes(disk: &dyn Disk, dir: &str, base: Offset, index: &SegmentIndex) -> io::Result<()> {
-    let put = |kind, bytes: Vec<u8>| write(disk, &path(dir, base, kind), &bytes);
+    let put = |kind, bytes: Vec<u8>| write_file_in_place(disk, &path(dir, base, kind), &bytes);
     put(SegmentFile::TimeIndex, index::encode_times(&index.times))?;
     if !index.aborted.is_empty() {
         put(
@@ -351,13 +344,6 @@ fn write_indexes(disk: &dyn Disk, dir: &str, base: Offset, index: &SegmentIndex)
         SegmentFile::OffsetIndex,
         index::encode_offsets(&index.offsets),
     )
-}
-
-fn write(disk: &dyn Disk, path: &str, bytes: &[u8]) -> io::Result<()> {
-    let file = open_or_create(disk, path)?;
-    file.truncate(0)?;
-    file.write_at(0, &[io::IoSlice::new(bytes)])?;
-    file.sync_data()
 }
 
 fn checkpoint_error(path: &str, error: CheckpointError) -> LogError {

@@ -37,7 +37,7 @@ impl RecoveryReport {
 /// One corrupt range in a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Relative to the log directory.
+    /// The segment file, relative to the log directory.
     pub path: String,
     pub position: u64,
     pub fault: Fault,

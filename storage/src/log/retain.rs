@@ -16,11 +16,10 @@ use std::sync::Arc;
 use ottla_protocol::types::Offset;
 
 use super::Log;
-use super::checkpoint::remove_if_there;
-use super::error::LogError;
+use super::error::{AtPath, LogError};
 use super::segment::{INDEX_FILES, path};
 use super::youngest::AgeCheck;
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, remove_if_exists};
 use crate::layout::SegmentFile;
 
 /// Kafka's suffix for files that have been removed from the log.
@@ -101,7 +100,7 @@ impl OldFiles {
         }
         self.paths
             .iter()
-            .try_for_each(|path| remove_if_there(&*self.disk, path))
+            .try_for_each(|path| remove_if_exists(&*self.disk, path))
     }
 }
 
@@ -252,8 +251,7 @@ impl Log {
     /// When a segment was last written to.
     fn modified_ms(&self, at: usize) -> Result<i64, LogError> {
         let path = self.segments[at].path(&self.dir);
-        let modified = self.disk.modified_ms(&path);
-        let modified = modified.map_err(|error| LogError::io(path, error))?;
+        let modified = self.disk.modified_ms(&path).at_path(&path)?;
         Ok(modified.unwrap_or(self.segments[at].created_ms))
     }
 
@@ -292,7 +290,7 @@ impl Log {
             let base = self.segments[0].base_offset;
             self.rename_segment_files(base, &mut old.paths)?;
             let snapshot = path(&self.dir, base, SegmentFile::ProducerSnapshot);
-            remove_if_there(&*self.disk, &snapshot).map_err(|e| LogError::io(snapshot, e))?;
+            remove_if_exists(&*self.disk, &snapshot).at_path(&snapshot)?;
             self.snapshots.remove(&base);
             let segment = self.segments.remove(0);
             self.size_bytes -= u64::from(segment.size_bytes);
@@ -302,7 +300,7 @@ impl Log {
         Ok(old)
     }
 
-    /// True when more could be deleted after a checkpoint.
+    /// Whether segments below the log start offset remain, which can be deleted after a checkpoint.
     pub fn has_segments_below_log_start(&self) -> bool {
         self.segments.len() > 1 && self.segment_end(0) <= self.readable_from()
     }

@@ -42,6 +42,25 @@ pub(crate) struct Found {
 }
 
 impl Found {
+    /// Checks that the batch ends by position `end`, starts at or after offset `expected`, and has
+    /// offsets that fit into a segment with this base offset.
+    #[inline]
+    pub(crate) fn check(&self, end: u64, base: Offset, expected: Offset) -> Result<(), Fault> {
+        if self.end() > end {
+            return Err(Fault::CutOff);
+        }
+        let header = &self.header;
+        let last = header
+            .base_offset
+            .checked_add(i64::from(header.last_offset_delta));
+        let fits = |last: Offset| last.0 < i64::MAX && last.0 - base.0 <= i64::from(i32::MAX);
+        let sound = header.base_offset >= expected
+            && header.last_offset_delta >= 0
+            && header.record_count >= 0
+            && last.is_some_and(fits);
+        if sound { Ok(()) } else { Err(Fault::Offsets) }
+    }
+
     pub(crate) fn end(&self) -> u64 {
         self.position + self.header.size_bytes() as u64
     }
@@ -69,7 +88,7 @@ impl From<io::Error> for ScanError {
 pub(crate) struct Scan<'a> {
     file: &'a dyn DiskFile,
     pub(crate) position: u64,
-    end: u64,
+    pub(crate) end: u64,
     /// The segment's base offset, which bounds the offsets of its batches.
     base_offset: Offset,
     /// The lowest offset at which the next batch may start.
@@ -126,30 +145,28 @@ impl<'a> Scan<'a> {
         Ok(Some(found))
     }
 
+    /// Like [`Scan::next`], but skips corrupt ranges.
+    pub(crate) fn next_readable(&mut self) -> io::Result<Option<Found>> {
+        loop {
+            match self.next() {
+                Ok(found) => return Ok(found),
+                Err(ScanError::Io(error)) => return Err(error),
+                Err(ScanError::Bad { position, .. }) => match self.find_valid(position + 1)? {
+                    Some(found) => self.position = found.position,
+                    None => return Ok(None),
+                },
+            }
+        }
+    }
+
     /// Parses the header at `position` and checks that it is plausible.
     pub(crate) fn parse(&mut self, position: u64) -> io::Result<Result<Found, Fault>> {
-        let (end, expected, base) = (self.end, self.expected, self.base_offset);
-        let window = self.window(position, BATCH_HEADER_BYTES)?;
-        let header = match BatchHeader::parse(window) {
-            Ok(header) => header,
+        let found = match BatchHeader::parse(self.window(position, BATCH_HEADER_BYTES)?) {
+            Ok(header) => Found { position, header },
             Err(error) => return Ok(Err(error.into())),
         };
-        let found = Found { position, header };
-        if found.end() > end {
-            return Ok(Err(Fault::CutOff));
-        }
-        let last = header
-            .base_offset
-            .checked_add(i64::from(header.last_offset_delta));
-        let fits = |last: Offset| last.0 < i64::MAX && last.0 - base.0 <= i64::from(i32::MAX);
-        let sound = header.base_offset >= expected
-            && header.last_offset_delta >= 0
-            && header.record_count >= 0
-            && last.is_some_and(fits);
-        Ok(match sound {
-            true => Ok(found),
-            false => Err(Fault::Offsets),
-        })
+        let checked = found.check(self.end, self.base_offset, self.expected);
+        Ok(checked.map(|()| found))
     }
 
     pub(crate) fn crc_is_valid(&mut self, found: &Found) -> io::Result<bool> {
@@ -222,7 +239,7 @@ impl<'a> Scan<'a> {
         Ok(None)
     }
 
-    /// Whether nothing but zeros follows.
+    /// Whether the file has only zeros from position `from` to its end.
     pub(crate) fn is_zero_from(&mut self, from: u64) -> io::Result<bool> {
         let mut position = from;
         while position < self.end {

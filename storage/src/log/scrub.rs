@@ -24,7 +24,7 @@ const STEP_BYTES: u64 = 1 << 20;
 /// A corrupt range of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DamagedRange {
-    /// Relative to the log directory.
+    /// The segment file, relative to the log directory.
     pub path: String,
     pub base_offset: Offset,
     /// The byte range; the end is exclusive.
@@ -59,7 +59,8 @@ impl Log {
     pub fn scrub_work(&self, from: Offset) -> Result<Option<ScrubWork>, LogError> {
         let sealed = self.segments.len().saturating_sub(1);
         for at in self.segment_of(from)..sealed {
-            let (segment, end) = (&self.segments[at], self.segment_end(at));
+            let segment = &self.segments[at];
+            let end = self.segment_end(at);
             if end <= from || end > self.recovery_point {
                 continue;
             }
@@ -106,10 +107,7 @@ pub(super) fn readable_range(
     segment: &Segment,
     from: Offset,
 ) -> Result<ReadableRange, LogError> {
-    let mut clear = ReadableRange {
-        floor: 0,
-        until: None,
-    };
+    let mut clear = ReadableRange::default();
     let here = |place: &&DamagedRange| place.base_offset == segment.base_offset;
     for place in holes.iter().filter(here) {
         let (start, end) = place.offsets;
@@ -120,19 +118,18 @@ pub(super) fn readable_range(
                 fault: place.fault,
             });
         }
-        match end <= from {
-            true => clear.floor = place.bytes.1,
-            false => {
-                clear.until = Some((place.bytes.0, start));
-                break;
-            }
+        if end <= from {
+            clear.floor = place.bytes.1
+        } else {
+            clear.until = Some((place.bytes.0, start));
+            break;
         }
     }
     Ok(clear)
 }
 
 /// The range of a segment that a read may use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ReadableRange {
     /// The position at which the previous corrupt range ends.
     pub(super) floor: u64,
@@ -156,12 +153,12 @@ impl ScrubWork {
     pub fn run(&self, pace: &mut dyn FnMut(u64) -> bool) -> io::Result<Scrubbed> {
         let mut at = 0;
         self.walk(pace, &mut at).map_err(|error| {
-            let text = format!("{} cannot be read from {at} on: {error}", self.path);
+            let text = format!("{} cannot be read at position {at}: {error}", self.path);
             io::Error::new(error.kind(), text)
         })
     }
 
-    /// `at` is set to the position of the batch being read.
+    /// Performs the scrub, keeping `at` set to the position of the batch being read.
     fn walk(&self, pace: &mut dyn FnMut(u64) -> bool, at: &mut u64) -> io::Result<Scrubbed> {
         let mut buffer = vec![0; WALK_BYTES];
         let size = self.size_bytes();
@@ -181,13 +178,14 @@ impl ScrubWork {
             *at = scan.position;
             let (position, fault) = match scan.next() {
                 Ok(None) => break,
-                Ok(Some(batch)) => match scan.crc_is_valid(&batch)? {
-                    true => {
+                Ok(Some(batch)) => {
+                    if scan.crc_is_valid(&batch)? {
                         found.batches += 1;
                         continue;
+                    } else {
+                        (batch.position, Fault::Crc)
                     }
-                    false => (batch.position, Fault::Crc),
-                },
+                }
                 Err(ScanError::Bad { position, fault }) => (position, fault),
                 Err(ScanError::Io(error)) => return Err(error),
             };
@@ -221,9 +219,10 @@ impl ScrubWork {
     }
 
     fn leave(&self, step: &Step) -> io::Result<()> {
-        match step.was_cold {
-            true => self.file.forget_range(step.from..step.until),
-            false => Ok(()),
+        if step.was_cold {
+            self.file.forget_range(step.from..step.until)
+        } else {
+            Ok(())
         }
     }
 }

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::Offset;
 
-use super::error::LogError;
+use super::error::{AtPath, LogError};
 use super::index::{self, OffsetEntry, SegmentIndex, TimeEntry};
 use super::scan::{Found, LOOKUP_BYTES, Scan, ScanError, WALK_BYTES, Waits};
 use crate::disk::{Disk, DiskFile, read_file};
@@ -34,16 +34,30 @@ const PREALLOCATE_STEP_BYTES: u64 = 16 << 20;
 /// and rebuilt from the log on demand.
 const REBUILT_ENTRIES_MAX: usize = 64;
 /// Neither Ottla nor Kafka writes a larger index file, so a larger one is not read.
-const INDEX_FILE_BYTES_MAX: u64 = 256 << 20;
+pub(crate) const INDEX_FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// `DIR/00000000000000000042.log`
+/// Returns the path of a segment's file, such as `DIR/00000000000000000042.log`.
 pub(crate) fn path(dir: &str, offset: Offset, file: SegmentFile) -> String {
     format!("{dir}/{}", file.name(offset))
 }
 
+/// Adds a segment's path to the error of a disk operation or a scan. The path is formatted only if
+/// there is an error.
+pub(crate) trait InSegment<T> {
+    fn in_segment(self, dir: &str, segment: &Segment) -> Result<T, LogError>;
+}
+
+impl<T, E: Into<ScanError>> InSegment<T> for Result<T, E> {
+    #[inline]
+    fn in_segment(self, dir: &str, segment: &Segment) -> Result<T, LogError> {
+        self.map_err(|error| segment.error(dir, error.into()))
+    }
+}
+
+#[derive(Default)]
 pub(crate) struct Segment {
     pub(crate) base_offset: Offset,
-    /// Where the data ends.
+    /// The size of the segment's batches. The file may be longer.
     pub(crate) size_bytes: u32,
     pub(crate) created_ms: i64,
     /// The first batch's maximum timestamp, once known.
@@ -78,18 +92,7 @@ impl Segment {
             base_offset,
             size_bytes,
             created_ms: now_ms,
-            first_timestamp: None,
-            sealed_largest: None,
-            scanned_largest: None,
-            released_largest: None,
-            reserved_bytes: 0,
-            zeros_end: 0,
-            in_swap: false,
-            unwritten: false,
-            without_aborted: OnceLock::new(),
-            empties_checked_to: AtomicU64::new(0),
-            file: OnceLock::new(),
-            index: OnceLock::new(),
+            ..Segment::default()
         }
     }
 
@@ -101,9 +104,7 @@ impl Segment {
         now_ms: i64,
     ) -> Result<Segment, LogError> {
         let path = path(dir, base_offset, SegmentFile::Log);
-        let file = disk
-            .create(&path)
-            .map_err(|error| LogError::io(path, error))?;
+        let file = disk.create(&path).at_path(&path)?;
         let segment = Segment::existing(base_offset, 0, now_ms);
         let _ = segment.file.set(file);
         let _ = segment.index.set(Box::new(SegmentIndex::empty()));
@@ -115,7 +116,8 @@ impl Segment {
         base_offset: Offset,
         size_bytes: u32,
         created_ms: i64,
-        (file, index): (Arc<dyn DiskFile>, SegmentIndex),
+        file: Arc<dyn DiskFile>,
+        index: SegmentIndex,
     ) -> Segment {
         Segment {
             in_swap: true,
@@ -158,22 +160,15 @@ impl Segment {
         if excerpt.size_bytes != self.size_bytes || excerpt.unwritten != self.unwritten {
             return;
         }
-        let Segment {
-            file,
-            index,
-            without_aborted,
-            empties_checked_to,
-            ..
-        } = excerpt;
-        self.empties_checked_to
-            .fetch_max(empties_checked_to.into_inner(), Relaxed);
-        if let Some(file) = file.into_inner() {
+        let checked_to = excerpt.empties_checked_to.into_inner();
+        self.empties_checked_to.fetch_max(checked_to, Relaxed);
+        if let Some(file) = excerpt.file.into_inner() {
             let _ = self.file.set(file);
         }
-        if let Some(index) = index.into_inner().filter(|_| !partial_index) {
+        if let Some(index) = excerpt.index.into_inner().filter(|_| !partial_index) {
             let _ = self.index.set(index);
         }
-        if let Some(without) = without_aborted.into_inner() {
+        if let Some(without) = excerpt.without_aborted.into_inner() {
             let _ = self.without_aborted.set(without);
         }
     }
@@ -197,14 +192,23 @@ impl Segment {
         path(dir, self.base_offset, SegmentFile::Log)
     }
 
+    pub(crate) fn error(&self, dir: &str, error: ScanError) -> LogError {
+        let path = self.path(dir);
+        match error {
+            ScanError::Io(source) => LogError::Io { path, source },
+            ScanError::Bad { position, fault } => LogError::Corrupt {
+                path,
+                position,
+                fault,
+            },
+        }
+    }
+
     pub(crate) fn file(&self, disk: &dyn Disk, dir: &str) -> Result<&Arc<dyn DiskFile>, LogError> {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
-        let path = self.path(dir);
-        let file = disk
-            .open(&path)
-            .map_err(|error| LogError::io(path, error))?;
+        let file = disk.open(&self.path(dir)).in_segment(dir, self)?;
         Ok(self.file.get_or_init(|| file))
     }
 
@@ -219,9 +223,10 @@ impl Segment {
         if let Some(index) = self.index.get() {
             return Ok(index);
         }
-        let loaded = match self.unwritten {
-            true => None,
-            false => self.load_index(disk, dir),
+        let loaded = if self.unwritten {
+            None
+        } else {
+            self.load_index(disk, dir)
         };
         let mut index = match loaded {
             Some(index) => index,
@@ -251,47 +256,28 @@ impl Segment {
     /// Loads the index files. Returns `None` if one is missing, corrupt or stale. The transaction
     /// index exists only if there are aborted transactions.
     pub(crate) fn load_index(&self, disk: &dyn Disk, dir: &str) -> Option<SegmentIndex> {
-        let offsets = self
-            .read_index_file(disk, dir, SegmentFile::OffsetIndex)
-            .ok()?;
+        let offsets = self.read_index(disk, dir, SegmentFile::OffsetIndex).ok()?;
         let offsets = index::decode_offsets(&offsets, self.size_bytes)?;
-        let times = self
-            .read_index_file(disk, dir, SegmentFile::TimeIndex)
-            .ok()?;
+        let times = self.read_index(disk, dir, SegmentFile::TimeIndex).ok()?;
         let times = index::decode_times(&times)?;
-        let aborted = match self.read_index_file(disk, dir, SegmentFile::TransactionIndex) {
+        let aborted = match self.read_index(disk, dir, SegmentFile::TransactionIndex) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             bytes => index::decode_aborted(&bytes.ok()?, self.base_offset)?,
         };
-        let persisted = index::Persisted {
-            sound: true,
-            offsets: offsets.len(),
-            times: times.len(),
-            aborted: aborted.len(),
-            at_bytes: self.size_bytes,
-        };
-        let largest = times.last().copied();
-        Some(SegmentIndex {
+        let mut index = SegmentIndex {
+            largest: times.last().copied(),
             offsets,
             times,
             aborted,
-            aborted_known: true,
-            largest,
-            persisted,
-        })
+            ..SegmentIndex::empty()
+        };
+        index.persisted = index.fully_persisted(self.size_bytes);
+        Some(index)
     }
 
-    fn read_index_file(
-        &self,
-        disk: &dyn Disk,
-        dir: &str,
-        kind: SegmentFile,
-    ) -> io::Result<Vec<u8>> {
-        read_file(
-            disk,
-            &path(dir, self.base_offset, kind),
-            INDEX_FILE_BYTES_MAX,
-        )
+    fn read_index(&self, disk: &dyn Disk, dir: &str, kind: SegmentFile) -> io::Result<Vec<u8>> {
+        let path = path(dir, self.base_offset, kind);
+        read_file(disk, &path, INDEX_FILE_BYTES_MAX)
     }
 
     /// Rebuilds the offset and time indexes from the batch headers. Corrupt ranges are skipped; a
@@ -307,24 +293,16 @@ impl Segment {
         let file = self.file(disk, dir)?;
         let mut buffer = vec![0; WALK_BYTES];
         let mut scan = self.scan(&**file, 0, &mut buffer);
-        loop {
-            match scan.next() {
-                Ok(Some(found)) => self.note(&mut index, &found, interval_bytes),
-                Ok(None) => break,
-                Err(ScanError::Io(error)) => return Err(LogError::io(self.path(dir), error)),
-                Err(ScanError::Bad { position, .. }) => {
-                    let next = scan.find_valid(position + 1);
-                    let next = next.map_err(|error| LogError::io(self.path(dir), error))?;
-                    let Some(found) = next else { break };
-                    scan.position = found.position;
-                }
-            }
+        while let Some(found) = scan.next_readable().in_segment(dir, self)? {
+            let last = self.relative(found.header.last_offset());
+            let largest = index::largest_timestamp(&found.header);
+            index.observe(found.position as u32, last, largest, interval_bytes);
         }
         index.close_times();
         let whole = disk.exists(&path(dir, self.base_offset, SegmentFile::OffsetIndex));
         // The offset index is written last. Without it, the transaction index may be incomplete.
         let aborted = match whole {
-            Ok(true) => self.read_index_file(disk, dir, SegmentFile::TransactionIndex),
+            Ok(true) => self.read_index(disk, dir, SegmentFile::TransactionIndex),
             _ => Err(io::ErrorKind::NotFound.into()),
         };
         let aborted = aborted.ok();
@@ -332,16 +310,6 @@ impl Segment {
         index.aborted_known = aborted.is_some();
         index.aborted = aborted.unwrap_or_default();
         Ok(index)
-    }
-
-    fn note(&self, index: &mut SegmentIndex, found: &Found, interval_bytes: u32) {
-        let last = self.relative(found.header.last_offset());
-        index.observe(
-            found.position as u32,
-            last,
-            index::largest_timestamp(&found.header),
-            interval_bytes,
-        );
     }
 
     pub(crate) fn scan<'a>(
@@ -379,7 +347,7 @@ impl Segment {
         index: &SegmentIndex,
         offset: Offset,
     ) -> Result<Option<Found>, ScanError> {
-        self.locate_from(file, index, (offset, 0), Waits::ForDisk)
+        self.locate_from(file, index, offset, 0, Waits::ForDisk)
     }
 
     /// Like [`Self::locate`], given that a batch below the offset starts at position `floor`.
@@ -387,7 +355,8 @@ impl Segment {
         &self,
         file: &dyn DiskFile,
         index: &SegmentIndex,
-        (offset, floor): (Offset, u64),
+        offset: Offset,
+        floor: u64,
         waits: Waits,
     ) -> Result<Option<Found>, ScanError> {
         let mut buffer = [0; LOOKUP_BYTES];
@@ -424,7 +393,7 @@ impl Segment {
         let file = self.file(disk, dir)?;
         let mut buffer = [0; LOOKUP_BYTES];
         let first = self.scan(&**file, 0, &mut buffer).parse(0);
-        let first = first.map_err(|error| LogError::io(self.path(dir), error))?;
+        let first = first.in_segment(dir, self)?;
         let timestamp = first.map_or(-1, |found| found.header.max_timestamp);
         self.first_timestamp = Some(timestamp);
         Ok(timestamp)
@@ -499,9 +468,10 @@ impl Segment {
         let step = self
             .reserved_bytes
             .clamp(4 * PREALLOCATE_FROM_BYTES, PREALLOCATE_STEP_BYTES);
-        let target = match whole {
-            true => most,
-            false => (self.reserved_bytes.max(u64::from(self.size_bytes)) + step).clamp(end, most),
+        let target = if whole {
+            most
+        } else {
+            (self.reserved_bytes.max(u64::from(self.size_bytes)) + step).clamp(end, most)
         };
         let reserved = match file.preallocate(target) {
             // A file system without preallocation is not an error; the write reports any lack of
@@ -549,7 +519,7 @@ impl Segment {
         self.reserved_bytes = self.reserved_bytes.max(end);
     }
 
-    /// The handle, if the segment has one.
+    /// Returns the file handle, if the file is open.
     pub(crate) fn open_file(&self) -> Option<&Arc<dyn DiskFile>> {
         self.file.get()
     }

@@ -15,13 +15,12 @@ use std::sync::Arc;
 use ottla_protocol::types::Offset;
 
 use super::Log;
-use super::checkpoint::remove_if_there;
-use super::error::LogError;
+use super::error::{AtPath, LogError};
 use super::index::Persisted;
 use super::producers::Producers;
 use super::scan::{LOOKUP_BYTES, ScanError};
-use super::segment::{INDEX_FILES, path};
-use crate::disk::DiskFile;
+use super::segment::{INDEX_FILES, InSegment, path};
+use crate::disk::{DiskFile, remove_if_exists};
 use crate::layout::SegmentFile;
 
 /// A prepared truncation: the target, and the resources needed to perform it.
@@ -32,7 +31,7 @@ struct Truncation {
     /// The new log end offset, and the producer state at that offset.
     end: Offset,
     producers: Producers,
-    /// Pinned, so that its descriptor stays open.
+    /// The segment's file. The handle is pinned, so that its descriptor stays open.
     file: Arc<dyn DiskFile>,
 }
 
@@ -55,9 +54,7 @@ impl Log {
         let cut = self.prepare_truncation(offset)?;
         self.timeline().truncate(cut.end)?;
         let result = self.truncate_files(cut);
-        if result.is_err() {
-            self.poisoned = true;
-        }
+        self.poisoned |= result.is_err();
         result
     }
 
@@ -96,13 +93,14 @@ impl Log {
     }
 
     pub(super) fn check_usable(&self) -> Result<(), LogError> {
-        match self.poisoned {
-            true => Err(LogError::Poisoned),
-            false => Ok(()),
+        if self.poisoned {
+            Err(LogError::Poisoned)
+        } else {
+            Ok(())
         }
     }
 
-    fn out_of_range(&self, offset: Offset) -> LogError {
+    pub(super) fn out_of_range(&self, offset: Offset) -> LogError {
         LogError::OffsetOutOfRange {
             offset,
             log_start_offset: self.log_start_offset,
@@ -116,9 +114,9 @@ impl Log {
         let index = self.index(at)?;
         let segment = &self.segments[at];
         let file = Arc::clone(segment.file(&*self.disk, &self.dir)?).pin();
-        let file = file.map_err(|error| LogError::io(segment.path(&self.dir), error))?;
+        let file = file.in_segment(&self.dir, segment)?;
         let found = segment.locate(&*file, index, offset);
-        let (position, end) = match found.map_err(|error| self.fault(segment, error))? {
+        let (position, end) = match found.in_segment(&self.dir, segment)? {
             Some(found) => (found.position as u32, offset.min(found.header.base_offset)),
             None => (segment.size_bytes, offset),
         };
@@ -155,7 +153,7 @@ impl Log {
         let cut_off = cut.file.truncate(u64::from(cut.position));
         cut_off
             .and_then(|()| cut.file.sync_data())
-            .map_err(|error| LogError::io(segment.path(&self.dir), error))?;
+            .in_segment(&self.dir, segment)?;
         self.size_bytes -= u64::from(segment.size_bytes - cut.position);
         segment.size_bytes = cut.position;
         segment.forget_reserve();
@@ -193,7 +191,7 @@ impl Log {
         let above = self.snapshots.split_off(&end.next());
         for offset in &above {
             let path = path(&self.dir, *offset, SegmentFile::ProducerSnapshot);
-            remove_if_there(&*self.disk, &path).map_err(|error| LogError::io(path, error))?;
+            remove_if_exists(&*self.disk, &path).at_path(&path)?;
         }
         if !above.is_empty() {
             self.sync_directory()?;
@@ -201,7 +199,7 @@ impl Log {
         let removed = self
             .idle_producers
             .remove_from((&*self.disk, &self.dir), end.next());
-        removed.map_err(|error| LogError::io(&*self.dir, error))
+        removed.at_path(&self.dir)
     }
 
     fn remove_segments_after(&mut self, at: usize) -> Result<(), LogError> {
@@ -220,7 +218,7 @@ impl Log {
 
     pub(super) fn remove_segment_files(&self, base: Offset) -> Result<(), LogError> {
         let log = path(&self.dir, base, SegmentFile::Log);
-        remove_if_there(&*self.disk, &log).map_err(|error| LogError::io(log, error))?;
+        remove_if_exists(&*self.disk, &log).at_path(&log)?;
         self.remove_index_files(base)
     }
 
@@ -230,20 +228,19 @@ impl Log {
     pub(super) fn remove_index_files(&self, base: Offset) -> Result<(), LogError> {
         for kind in INDEX_FILES {
             let path = path(&self.dir, base, kind);
-            remove_if_there(&*self.disk, &path).map_err(|error| LogError::io(path, error))?;
+            remove_if_exists(&*self.disk, &path).at_path(&path)?;
         }
         Ok(())
     }
 
     pub(super) fn sync_directory(&self) -> Result<(), LogError> {
-        self.disk
-            .sync_dir(&self.dir)
-            .map_err(|error| LogError::io(&*self.dir, error))
+        self.disk.sync_dir(&self.dir).at_path(&self.dir)
     }
 
     /// Truncates the index of the new active segment, and recomputes its largest timestamp.
     fn truncate_index(&mut self, at: usize, cut: u32) -> Result<(), LogError> {
-        let (disk, dir) = (&*self.disk, &*self.dir);
+        let disk = &*self.disk;
+        let dir = &*self.dir;
         let interval_bytes = self.config.index_interval_bytes;
         let end = self.log_end_offset;
         let segment = &mut self.segments[at];
@@ -292,7 +289,8 @@ impl Log {
         self.epochs.clear();
         self.epochs_version += 1;
         self.producers.clear();
-        // Those first batches may be in the part of the log that is skipped.
+        // The producers' unwritten first batches may be in the part of the log that is skipped, so
+        // stop expecting them.
         self.unwritten_firsts.clear();
         self.log_start_offset = offset;
         self.log_end_offset = offset;

@@ -56,7 +56,8 @@ impl UnwrittenFirsts {
             Some(&(epoch, sequence))
                 if epoch == header.producer_epoch && is_after(header.base_sequence, sequence) =>
             {
-                let (got, last) = (header.base_sequence, sequence.wrapping_sub(1));
+                let got = header.base_sequence;
+                let last = sequence.wrapping_sub(1);
                 Err(ProducerError::OutOfOrderSequence { got, last })
             }
             _ => Ok(()),
@@ -116,6 +117,9 @@ mod tests {
             firsts.note(&header(epoch, sequence), &known);
         }
         assert!(firsts.check(&header(1, 0), &known).is_ok());
-        assert!(firsts.check(&header(1, 1), &known).is_err(), "it is second");
+        assert!(
+            firsts.check(&header(1, 1), &known).is_err(),
+            "the second batch must not be accepted first"
+        );
     }
 }

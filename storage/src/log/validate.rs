@@ -121,9 +121,10 @@ pub(crate) fn check_timestamps(
 
 fn check_timestamp(timestamp: i64, config: &LogConfig, now_ms: i64) -> Result<(), AppendError> {
     let (oldest, youngest) = bounds(config, now_ms);
-    match timestamp == NO_TIMESTAMP || (oldest..=youngest).contains(&timestamp) {
-        true => Ok(()),
-        false => Err(AppendError::InvalidTimestamp { timestamp }),
+    if timestamp == NO_TIMESTAMP || (oldest..=youngest).contains(&timestamp) {
+        Ok(())
+    } else {
+        Err(AppendError::InvalidTimestamp { timestamp })
     }
 }
 
@@ -155,11 +156,7 @@ impl Rules {
                 max_timestamp: NO_TIMESTAMP,
                 is_dense: true,
             },
-            bad: BadRecords {
-                total: 0,
-                listed: Vec::new(),
-                timestamps: false,
-            },
+            bad: BadRecords::default(),
         }
     }
 

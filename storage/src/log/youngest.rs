@@ -45,10 +45,9 @@ impl Log {
 
     /// Records the result of a finished scan, unless the log's files have changed since it began.
     pub fn note_age(&mut self, check: &AgeCheck) {
-        if let (true, Some(at)) = (
-            self.is_at(&check.stamp),
-            self.segment_at(check.segment.base_offset),
-        ) {
+        if self.is_at(&check.stamp)
+            && let Some(at) = self.segment_at(check.segment.base_offset)
+        {
             self.segments[at].scanned_largest = Some(check.largest);
         }
     }
@@ -64,7 +63,8 @@ impl AgeCheck {
         let mut scan = self.segment.scan(&*file, self.position, &mut buffer);
         let io = |error| LogError::io(self.segment.path(&self.dir), error);
         while scan.position < until {
-            let (position, expected) = (scan.position, scan.expected);
+            let position = scan.position;
+            let expected = scan.expected;
             let found = match scan.next() {
                 Ok(Some(found)) if scan.crc_is_valid(&found).map_err(io)? => found,
                 Ok(None) => return Ok(true),

@@ -33,6 +33,7 @@ use ottla_protocol::types::Offset;
 
 use super::append::WriteBack;
 use super::error::LogError;
+use super::segment::InSegment;
 use super::{Log, LogConfig};
 use crate::disk::DiskFile;
 
@@ -41,7 +42,8 @@ pub const ZEROS_FROM_BYTES: u32 = 64 << 10;
 /// With this much data per sync, writing everything twice does not pay off. A producer with five 16
 /// KB batches in flight had 45 KB per sync and gained nothing.
 const SMALL_SYNC_BYTES: u64 = 16 << 10;
-/// A step of zeros is as long as the data before it, up to this multiple of the smallest step.
+/// Each write of zeros is as long as the data before it, up to this multiple of
+/// [`LogConfig::zeros_from_bytes`].
 const STEPS_MAX: u64 = 8;
 const PAGE_BYTES: u64 = 4 << 10;
 
@@ -52,11 +54,11 @@ static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 pub(super) struct Zeros {
     appended_bytes: u64,
     synced_bytes: u64,
-    /// A moving average over recent syncs; 0 before the first.
+    /// The moving average of the bytes covered by recent syncs; 0 before the first sync.
     bytes_per_sync: u64,
     /// Files with an unsynced trim, each with the trim's sequence number.
-    cuts: Vec<(u64, Arc<dyn DiskFile>)>,
-    cuts_made: u64,
+    trims: Vec<(u64, Arc<dyn DiskFile>)>,
+    trims_made: u64,
     /// The base offset of a segment that gets no more zeros.
     barred: Option<Offset>,
 }
@@ -65,7 +67,7 @@ pub(super) struct Zeros {
 #[derive(Clone, Copy)]
 pub(super) struct ZerosMark {
     appended_bytes: u64,
-    cuts_made: u64,
+    trims_made: u64,
 }
 
 impl Zeros {
@@ -76,7 +78,7 @@ impl Zeros {
     pub(super) fn mark(&self) -> ZerosMark {
         ZerosMark {
             appended_bytes: self.appended_bytes,
-            cuts_made: self.cuts_made,
+            trims_made: self.trims_made,
         }
     }
 
@@ -89,16 +91,16 @@ impl Zeros {
             };
             self.synced_bytes = mark.appended_bytes;
         }
-        self.cuts.retain(|(number, _)| *number > mark.cuts_made);
+        self.trims.retain(|(number, _)| *number > mark.trims_made);
     }
 
-    pub(super) fn has_cuts(&self) -> bool {
-        !self.cuts.is_empty()
+    pub(super) fn has_trims(&self) -> bool {
+        !self.trims.is_empty()
     }
 
     /// Adds the trimmed files, which a flush must sync along with those that have new data.
-    pub(super) fn add_cuts(&self, files: &mut Vec<Arc<dyn DiskFile>>) {
-        for (_, file) in &self.cuts {
+    pub(super) fn add_trimmed_files(&self, files: &mut Vec<Arc<dyn DiskFile>>) {
+        for (_, file) in &self.trims {
             if !files.iter().any(|known| Arc::ptr_eq(known, file)) {
                 files.push(Arc::clone(file));
             }
@@ -106,9 +108,9 @@ impl Zeros {
     }
 
     fn cut(&mut self, file: Arc<dyn DiskFile>) {
-        self.cuts_made += 1;
-        self.cuts.retain(|(_, known)| !Arc::ptr_eq(known, &file));
-        self.cuts.push((self.cuts_made, file));
+        self.trims_made += 1;
+        self.trims.retain(|(_, known)| !Arc::ptr_eq(known, &file));
+        self.trims.push((self.trims_made, file));
     }
 
     /// Records that this segment was truncated, so that it gets no more zeros.
@@ -126,7 +128,7 @@ impl Log {
     /// next syncs cheaper. Call it after a sync, for logs whose responses wait for syncs. Returns
     /// the range worth writing back before the next sync.
     pub fn write_zeros_ahead(&mut self) -> Option<WriteBack> {
-        let busy = self.poisoned || self.cut_pending || !self.ahead.is_empty();
+        let busy = self.poisoned || self.trim_pending || !self.ahead.is_empty();
         if busy || !self.zeros.wanted() {
             return None;
         }
@@ -139,7 +141,7 @@ impl Log {
         if write_zeros(&*file, start, end).is_err() {
             self.zeros.barred = Some(active.base_offset);
             // As after a failed append, any partial write must be trimmed before the next append.
-            let _ = self.cut_behind_end();
+            let _ = self.trim_active_segment();
             return None;
         }
         active.set_zeros(end);
@@ -151,44 +153,41 @@ impl Log {
         let Some(active) = self.segments.last_mut() else {
             return Ok(());
         };
-        if self.cut_pending || active.has_zeros() {
-            return self.cut_behind_end();
+        if self.trim_pending || active.has_zeros() {
+            return self.trim_active_segment();
         }
-        let released = active.release_reserve();
-        released.map_err(|error| LogError::io(active.path(&self.dir), error))
+        active.release_reserve().in_segment(&self.dir, active)
     }
 
     /// Trims the active segment before it is sealed. Failing to free preallocated space is
     /// harmless, but zeros and leftover bytes would never be trimmed later.
-    pub(super) fn cut_before_seal(&mut self) -> Result<(), LogError> {
+    pub(super) fn trim_before_seal(&mut self) -> Result<(), LogError> {
         let released = self.release_active_reserve();
-        match self.cut_pending {
-            true => released,
-            false => Ok(()),
-        }
+        if self.trim_pending { released } else { Ok(()) }
     }
 
     /// Trims bytes that a failed or mispredicted write left after the end of the data, for example
     /// while the disk was read-only.
-    pub(super) fn cut_leftovers(&mut self) -> Result<(), LogError> {
-        match self.cut_pending {
-            true => self.cut_behind_end(),
-            false => Ok(()),
+    pub(super) fn trim_leftovers(&mut self) -> Result<(), LogError> {
+        if self.trim_pending {
+            self.trim_active_segment()
+        } else {
+            Ok(())
         }
     }
 
     /// Trims the active segment's file to the end of its data. Until this succeeds, the log cannot
     /// be written, rolled or closed.
-    pub(super) fn cut_behind_end(&mut self) -> Result<(), LogError> {
+    pub(super) fn trim_active_segment(&mut self) -> Result<(), LogError> {
         let Some(active) = self.segments.last_mut() else {
             return Ok(());
         };
-        self.cut_pending = true;
+        self.trim_pending = true;
         active.forget_reserve();
         let file = Arc::clone(active.file(&*self.disk, &self.dir)?);
         file.trim(u64::from(active.size_bytes))
-            .map_err(|error| LogError::io(active.path(&self.dir), error))?;
-        self.cut_pending = false;
+            .in_segment(&self.dir, active)?;
+        self.trim_pending = false;
         self.zeros.cut(file);
         Ok(())
     }
@@ -197,7 +196,8 @@ impl Log {
 /// Returns the next range to fill with zeros. The file ends at `ahead`, and the data at
 /// `size_bytes`.
 fn next_range(config: &LogConfig, size_bytes: u32, ahead: u64) -> Option<(u64, u64)> {
-    let (size, from) = (u64::from(size_bytes), config.zeros_from_bytes);
+    let size = u64::from(size_bytes);
+    let from = config.zeros_from_bytes;
     if size_bytes < from {
         return None;
     }
@@ -206,9 +206,12 @@ fn next_range(config: &LogConfig, size_bytes: u32, ahead: u64) -> Option<(u64, u
         return None;
     }
     let most = u64::from(config.segment_size_bytes.min(i32::MAX as u32));
-    let whole_pages = |end: u64| match step > 2 * PAGE_BYTES {
-        true => end - end % PAGE_BYTES,
-        false => end,
+    let whole_pages = |end: u64| {
+        if step > 2 * PAGE_BYTES {
+            end - end % PAGE_BYTES
+        } else {
+            end
+        }
     };
     let end = whole_pages(ahead + step).min(most);
     (end > ahead).then_some((ahead, end))

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use shuttle::scheduler::{PctScheduler, RandomScheduler, Scheduler};
 use shuttle::sync as shuttled;
 
-/// Schedules per scheduler, unless `SCHEDULES=n` says otherwise.
+/// The number of schedules per scheduler, unless the environment variable `SCHEDULES` overrides it.
 const SCHEDULES: usize = 1_000;
 /// How many times the PCT scheduler preempts the running thread. Most bugs need one or two
 /// preemptions.
@@ -266,6 +266,12 @@ impl TimedOut {
 macro_rules! atomic {
     ($name: ident, $value: ty) => {
         pub struct $name(Either<std::sync::atomic::$name, Box<shuttled::atomic::$name>>);
+
+        impl Default for $name {
+            fn default() -> $name {
+                $name::new(<$value>::default())
+            }
+        }
 
         impl $name {
             pub fn new(value: $value) -> $name {

@@ -44,7 +44,9 @@ fn batches(bytes: &[u8]) {
     let (name, chunks) = object(bytes);
     if let Ok(pieces) = decode(OF, &name, &chunks.concat().into()) {
         assert!(pieces == [piece(bytes)]);
-        pieces.into_iter().for_each(|it| drop(it.into_stretch()));
+        pieces
+            .into_iter()
+            .for_each(|it| drop(it.into_batch_range()));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Fuzzes the message bodies of all served APIs (`apis.txt`): the codec must decode every body that
-//! the guard accepts. The first three bytes select the API, request or response, and the version.
-//! `OTTLA_FUZZ_API=Metadata` restricts the run to one API.
+//! the guard, which checks sizes before decoding, accepts. The first three bytes select the API,
+//! request or response, and the version. `OTTLA_FUZZ_API=Metadata` restricts the run to one API.
 
 use std::sync::OnceLock;
 
@@ -59,7 +59,7 @@ pub(crate) fn run(data: &[u8]) {
     }
 }
 
-/// An empty request of each API.
+/// Returns an empty request of each API.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let choices = (0u8..).take(chosen().len());
     choices

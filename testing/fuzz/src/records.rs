@@ -36,7 +36,7 @@ pub(crate) fn run(data: &[u8]) {
     assert!(count <= view.header().record_count);
 }
 
-/// A batch of two records in each codec.
+/// Returns a batch of two records for each compression codec.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let batch = |codec| {
         let mut batch = BatchBuilder::new().compression(Compression::from_attributes(codec).ok()?);

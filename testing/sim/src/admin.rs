@@ -10,7 +10,8 @@ use crate::link::Link;
 use crate::model::Violation;
 use crate::producer::{decode, encode};
 
-/// A topic's name starts with its durability class.
+/// The durability classes from which a new topic's class is drawn. A topic's name starts with its
+/// class.
 const CLASSES: [&str; 4] = ["commit", "commit", "interval", "memory"];
 const TOPICS_MAX: u32 = 6;
 const CREATE_VERSION: i16 = 7;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use ottla_replica::clock::Clock;
 
-/// An arbitrary date on which all simulated records are created, so that retention does not delete
-/// them.
+/// The wall clock time at the start of a simulation. It is an arbitrary date on which all simulated
+/// records are created, so that retention does not delete them.
 pub(crate) const WALL_BASE_MS: i64 = 1_790_000_000_000;
 
 pub struct SimClock {

@@ -10,21 +10,23 @@
 //!
 //! A [`Defect`] breaks one rule on purpose.
 
-mod asking;
 pub mod bank;
-mod carrier;
+mod checks;
 mod clients;
 mod defects;
-mod drills;
 mod faults;
+mod fetcher;
 mod greetings;
-mod judge;
+mod machine;
+mod network;
+pub mod operations;
 mod operator;
-mod puller;
-mod seat;
+mod requests;
+mod scenarios;
+pub mod single;
 pub mod states;
+mod txn_sender;
 mod upgrades;
-mod wires;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -56,16 +58,16 @@ use crate::transactor::{self, Ledger, Transactor};
 use clients::{Client, Role};
 pub use defects::Defect;
 use faults::Plan;
+use fetcher::{Leader, SimFetcher};
 use greetings::InFlightHeartbeat;
+use machine::{Machine, Process};
+use network::Network;
 use operator::OperatorPlan;
-use puller::{Leader, SimFetcher};
-use seat::{Machine, Process};
-use wires::Wires;
 
 /// How long faults are injected.
-const STORM: Duration = Duration::from_secs(40);
+const FAULT_PHASE: Duration = Duration::from_secs(40);
 /// The timeout for each startup step.
-const BEGIN_MAX: Duration = Duration::from_secs(60);
+const STARTUP_STEP_MAX: Duration = Duration::from_secs(60);
 
 /// Brokers reject records when less disk space than this is free.
 const REJECT_BYTES: u64 = 64 << 20;
@@ -74,7 +76,7 @@ const REJECT_BYTES: u64 = 64 << 20;
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Summary {
     pub trace_hash: u64,
-    pub turns: u64,
+    pub steps: u64,
     pub simulated_ms: u64,
     pub acked: u64,
     pub observed: u64,
@@ -113,15 +115,15 @@ struct World {
     /// Transaction markers from other brokers to this broker are delayed until this time.
     markers_wait: (BrokerId, Duration),
     clock: Arc<SimClock>,
-    wires: Arc<Wires>,
-    seats: Vec<Machine>,
+    network: Arc<Network>,
+    machines: Vec<Machine>,
     clients: Vec<Client>,
     topics: Vec<String>,
     model: Model,
     groups: GroupModel,
     ledger: Ledger,
     /// Connections that clients have abandoned, with requests that the broker has yet to read.
-    ghosts: Vec<(Link, usize, u64)>,
+    abandoned: Vec<(Link, usize, u64)>,
     next_greeting: Duration,
     greetings: Vec<InFlightHeartbeat>,
     /// Whether a disk was lost and the replicas have not all been in sync since.
@@ -160,7 +162,7 @@ impl fmt::Display for Failure {
 /// Runs the simulation for one seed to completion.
 pub fn run(seed: u64, defect: Option<Defect>) -> Result<Summary, Failure> {
     let mut world = World::new(seed, defect);
-    match world.live() {
+    match world.simulate() {
         Ok(()) => Ok(world.summary),
         Err(violation) => Err(Failure {
             violation,
@@ -171,9 +173,14 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Result<Summary, Failure> {
 
 impl World {
     fn new(seed: u64, defect: Option<Defect>) -> World {
+        World::with_plan(seed, defect, |_| {})
+    }
+
+    /// Builds a world whose plan `adapt` has changed.
+    fn with_plan(seed: u64, defect: Option<Defect>, adapt: impl FnOnce(&mut Plan)) -> World {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut plan = Plan::of(&mut rng);
-        let of_memory = matches!(
+        let needs_memory_class = matches!(
             defect,
             Some(
                 Defect::UncleanStartsAreTrusted
@@ -181,12 +188,13 @@ impl World {
                     | Defect::EmptyElrsNeverElect
             )
         );
-        if of_memory || (defect.is_none() && seed % 8 == 7) {
+        if needs_memory_class || (defect.is_none() && seed % 8 == 7) {
             plan = plan.in_class_memory();
         }
+        adapt(&mut plan);
         let clock = Arc::new(SimClock::default());
         let settings = defect.map(Defect::settings).unwrap_or_default();
-        let seat = |n: i32| {
+        let machine = |n: i32| {
             let config = config(n, plan.brokers, journal_bytes(seed), settings);
             Machine::new(BrokerId(n), config, &clock, seed ^ n.unsigned_abs() as u64)
         };
@@ -195,15 +203,15 @@ impl World {
         let has_leases = defect.is_some() || seed % 3 != 2;
         model.former_leaders_answer = !has_leases;
         World {
-            seats: (1..=plan.brokers).map(seat).collect(),
-            wires: Wires::new(&clock, rng.random()),
+            machines: (1..=plan.brokers).map(machine).collect(),
+            network: Network::new(&clock, rng.random()),
             clock,
             clients: Vec::new(),
             topics: Vec::new(),
             model,
             groups: GroupModel::default(),
             ledger: Ledger::default(),
-            ghosts: Vec::new(),
+            abandoned: Vec::new(),
             next_greeting: Duration::ZERO,
             greetings: Vec::new(),
             is_copy_missing: false,
@@ -223,35 +231,38 @@ impl World {
         }
     }
 
-    fn live(&mut self) -> Result<(), Violation> {
-        self.plan.habits = OperatorPlan::of(&mut self.rng);
+    fn simulate(&mut self) -> Result<(), Violation> {
+        self.plan.operator_plan = OperatorPlan::of(&mut self.rng);
         if self.plan.is_class_memory {
-            self.plan.habits.losses = 0;
+            self.plan.operator_plan.losses = 0;
         }
-        for seat in self
-            .seats
+        for machine in self
+            .machines
             .iter_mut()
-            .filter(|_| self.plan.habits.has_two_dirs)
+            .filter(|_| self.plan.operator_plan.has_two_dirs)
         {
-            seat.second_disk = Some(MemoryDisk::with_seed(self.rng.random()));
+            machine.second_disk = Some(MemoryDisk::with_seed(self.rng.random()));
         }
         // With two old nodes the cluster starts at feature level 0, whichever node bootstraps it.
-        for seat in self.seats.iter_mut().take(2) {
-            seat.is_old = self.plan.habits.upgrades > 0;
+        for machine in self.machines.iter_mut().take(2) {
+            machine.is_old = self.plan.operator_plan.upgrades > 0;
         }
         self.begin()?;
-        let storm_ends = self.clock.elapsed() + STORM;
-        while self.clock.elapsed() < storm_ends {
-            self.strike();
+        let faults_end = self.clock.elapsed() + FAULT_PHASE;
+        while self.clock.elapsed() < faults_end {
+            self.inject_faults();
             self.operate();
-            self.turn()?;
+            self.step()?;
         }
-        self.calm_down();
-        self.judge()?;
+        self.heal_faults();
+        self.verify()?;
         self.finish_upgrade()?;
-        self.drill()?;
-        self.judge_failover()?;
-        let hashes = self.seats.iter().map(|seat| seat.disk.trace_hash());
+        self.run_scenario()?;
+        self.check_failover()?;
+        let hashes = self
+            .machines
+            .iter()
+            .map(|machine| machine.disk.trace_hash());
         self.summary.trace_hash = hashes.fold(self.trace, mix);
         self.summary.acked = self.model.acked();
         self.summary.observed = self.model.observed();
@@ -267,7 +278,7 @@ impl World {
     }
 
     fn newest_image(&self) -> Option<Arc<MetadataImage>> {
-        let brokers = self.seats.iter().filter_map(|seat| seat.broker());
+        let brokers = self.machines.iter().filter_map(|machine| machine.broker());
         let images = brokers.map(|broker| broker.metadata.image());
         images.max_by_key(|image| image.applied)
     }
@@ -300,6 +311,12 @@ impl World {
                         to: to.into(),
                     });
                 }
+                let has_left = |id: &BrokerId| old.isr.contains(id) && !new.replicas.contains(id);
+                let is_short = new.isr.len() < new.replicas.len().min(2);
+                if to == from + 1 && is_short && old.replicas.iter().any(has_left) {
+                    let what = format!("a move left {} below min.insync.replicas", topic.name);
+                    return Err(Violation::Answer { what });
+                }
             }
         }
         Ok(())
@@ -307,13 +324,13 @@ impl World {
 
     /// Starts all brokers and waits until they have formed a cluster.
     fn found(&mut self) -> Result<(), Violation> {
-        for at in 0..self.seats.len() {
-            if self.seats[at].is_down() {
+        for at in 0..self.machines.len() {
+            if self.machines[at].is_down() {
                 self.start(at);
             }
         }
         self.run_until("a cluster", |world| {
-            world.seats.iter().all(|seat| seat.up().is_some())
+            world.machines.iter().all(|machine| machine.up().is_some())
         })
     }
 
@@ -330,7 +347,7 @@ impl World {
                 .insert("ottla.durability".into(), "memory".into());
         }
         self.create_topics(wanted)?;
-        self.invite_clients();
+        self.add_clients();
         Ok(())
     }
 
@@ -339,7 +356,7 @@ impl World {
         let answered = Arc::clone(&created);
         let done = move |reply| *answered.lock() = Some(reply);
         let command = Command::CreateTopics(wanted);
-        if let Some(event_queue) = self.seats[0].event_queue() {
+        if let Some(event_queue) = self.machines[0].event_queue() {
             event_queue.submit(command, Box::new(done));
         }
         self.run_until("topics", |_| created.lock().is_some())?;
@@ -355,7 +372,7 @@ impl World {
         Ok(())
     }
 
-    fn invite_clients(&mut self) {
+    fn add_clients(&mut self) {
         for (number, topic) in (1u32..).zip(self.topics.clone()) {
             let mut strict = Producer::new(2 * number, -1);
             if self.defect == Some(Defect::OneAckIsEnough) {
@@ -363,41 +380,45 @@ impl World {
             }
             // This producer's records may be lost with their leader, which makes the replicas' logs
             // diverge.
-            let mut careless = Producer::new(2 * number + 1, 1);
-            careless.counts_on_acks = false;
+            let mut acks_one = Producer::new(2 * number + 1, 1);
+            acks_one.counts_on_acks = false;
             let mut consumer = Consumer::default();
             consumer.positions.insert((topic.clone(), 0), 0);
-            for mut producer in [strict, careless] {
+            for mut producer in [strict, acks_one] {
                 producer.topic_created(&topic, 1);
-                self.invite(Role::Producer(Box::new(producer)));
+                self.add_client(Role::Producer(Box::new(producer)));
             }
-            self.invite(Role::Consumer(Box::new(consumer)));
+            self.add_client(Role::Consumer(Box::new(consumer)));
         }
         for member in [
-            Member::loner("loner"),
+            Member::standalone("standalone"),
             Member::of_group("team"),
             Member::of_group("team"),
         ] {
-            self.invite(Role::Member(Box::new(member)));
+            self.add_client(Role::Member(Box::new(member)));
         }
         for is_new in [false, true, self.rng.random()] {
             let mut transactor = Transactor::new(is_new);
             transactor.commits_beside = self.defect == Some(Defect::OffsetsAreCommittedBeside);
-            self.invite(Role::Transactor(Box::new(transactor)));
+            self.add_client(Role::Transactor(Box::new(transactor)));
         }
     }
 
-    fn invite(&mut self, role: Role) {
+    fn add_client(&mut self, role: Role) {
         let line = None;
         self.clients.push(Client { role, at: 0, line });
     }
 
-    fn run_until(&mut self, what: &str, is_so: impl Fn(&World) -> bool) -> Result<(), Violation> {
-        let give_up_at = self.clock.elapsed() + BEGIN_MAX;
-        while !is_so(self) {
-            self.turn()?;
+    fn run_until(
+        &mut self,
+        what: &str,
+        condition: impl Fn(&World) -> bool,
+    ) -> Result<(), Violation> {
+        let give_up_at = self.clock.elapsed() + STARTUP_STEP_MAX;
+        while !condition(self) {
+            self.step()?;
             if self.clock.elapsed() > give_up_at {
-                let what = format!("no {what} after {BEGIN_MAX:?}: {}", self.state());
+                let what = format!("no {what} after {STARTUP_STEP_MAX:?}: {}", self.state());
                 return Err(Violation::Stuck { what });
             }
         }
@@ -405,20 +426,20 @@ impl World {
     }
 
     /// Advances time by one step, in which the brokers and clients do their due work.
-    fn turn(&mut self) -> Result<(), Violation> {
-        self.summary.turns += 1;
+    fn step(&mut self) -> Result<(), Violation> {
+        self.summary.steps += 1;
         let passed = [1, 2, 5, 10][self.rng.random_range(0..4)];
         self.clock.advance(Duration::from_millis(passed));
-        self.deliver_letters();
+        self.deliver_messages();
         self.deliver_greetings();
-        let mut order: Vec<usize> = (0..self.seats.len()).collect();
+        let mut order: Vec<usize> = (0..self.machines.len()).collect();
         order.shuffle(&mut self.rng);
         for at in order {
-            if self.seats[at].is_down() {
-                if self.rng.random_ratio(1, 200) && self.seats[at].may_start() {
+            if self.machines[at].is_down() {
+                if self.rng.random_ratio(1, 200) && self.machines[at].may_start() {
                     self.start(at);
                 }
-            } else if self.seats[at].probe_disks() {
+            } else if self.machines[at].probe_disks() {
                 self.work(at);
                 self.follow(at)?;
                 self.send_to_other_brokers(at)?;
@@ -428,48 +449,48 @@ impl World {
         self.note_metadata()?;
         self.check_leases()?;
         self.check_isrs()?;
-        self.hear_ghosts();
+        self.read_abandoned_connections();
         for at in 0..self.clients.len() {
             // Run transactional clients more often: a transaction takes many sequential round
             // trips.
             let is_busy = matches!(self.clients[at].role, Role::Transactor(_));
             if self.rng.random_ratio(1, if is_busy { 2 } else { 8 }) {
-                self.visit(at)?;
+                self.step_client(at)?;
             }
         }
         Ok(())
     }
 
-    fn deliver_letters(&mut self) {
-        while let Some(mut letter) = self.wires.next() {
-            let seat = machine_of(&self.seats, letter.to);
-            let ends = [seat, machine_of(&self.seats, letter.from)];
-            if ends.into_iter().flatten().any(|seat| seat.is_old) {
-                upgrades::downgrade_letter(&mut letter.what);
+    fn deliver_messages(&mut self) {
+        while let Some(mut packet) = self.network.next() {
+            let machine = machine_of(&self.machines, packet.to);
+            let ends = [machine, machine_of(&self.machines, packet.from)];
+            if ends.into_iter().flatten().any(|machine| machine.is_old) {
+                upgrades::downgrade_message(&mut packet.what);
             }
-            if let (Some(defect), Some(seat)) = (self.defect, seat)
-                && !defect.falsify(&mut letter.what, seat)
+            if let (Some(defect), Some(machine)) = (self.defect, machine)
+                && !defect.corrupt_message(&mut packet.what, machine)
             {
                 continue;
             }
             // For a frozen process the message stays in its event queue until it resumes.
-            self.wires
-                .deliver(letter, seat.and_then(|seat| seat.event_queue()));
+            self.network
+                .deliver(packet, machine.and_then(|machine| machine.event_queue()));
         }
     }
 
     fn are_connected(&self, one: &Machine, other: &Machine) -> bool {
-        self.wires.is_open(one.id, other.id) && self.wires.is_open(other.id, one.id)
+        self.network.is_open(one.id, other.id) && self.network.is_open(other.id, one.id)
     }
 
     fn start(&mut self, at: usize) {
         self.choose_binary(at);
-        let seat = &mut self.seats[at];
-        let mut chance = seat.chance(&mut self.rng, self.defect);
-        let started = seat.start(&self.wires, &mut chance);
+        let machine = &mut self.machines[at];
+        let mut process_rng = machine.process_rng(&mut self.rng, self.defect);
+        let started = machine.start(&self.network, &mut process_rng);
         self.note(format!("broker {} starts: {started:?}", at + 1));
         if let Err(why) = started {
-            self.seats[at].ended_by = why;
+            self.machines[at].ended_by = why;
             self.end_process(at, false);
         }
     }
@@ -477,21 +498,21 @@ impl World {
     /// Runs one step of a broker, or of its attempt to form or join the cluster.
     fn work(&mut self, at: usize) {
         let defect = self.defect;
-        let worked = if matches!(self.seats[at].process, Process::Empty) {
-            let me = &self.seats[at];
-            let others = self.seats.iter().filter(|other| other.id != me.id);
+        let worked = if matches!(self.machines[at].process, Process::Empty) {
+            let me = &self.machines[at];
+            let others = self.machines.iter().filter(|other| other.id != me.id);
             let connected = others.filter(|other| self.are_connected(me, other));
             let greetings = connected.filter_map(|other| Some((other.id, other.greeting(me.id)?)));
             let greetings: BTreeMap<_, _> = greetings.collect();
-            let mut chance = me.chance(&mut self.rng, defect);
-            self.seats[at].begin(&greetings, &self.wires, &mut chance, defect)
+            let mut process_rng = me.process_rng(&mut self.rng, defect);
+            self.machines[at].begin(&greetings, &self.network, &mut process_rng, defect)
         } else {
-            self.seats[at].turn(&mut self.rng, defect)
+            self.machines[at].step(&mut self.rng, defect)
         };
-        let seat = &mut self.seats[at];
-        if worked.is_err() || seat.is_down() {
-            seat.ended_by = worked.err().unwrap_or_default();
-            let why = seat.ended_by.clone();
+        let machine = &mut self.machines[at];
+        if worked.is_err() || machine.is_down() {
+            machine.ended_by = worked.err().unwrap_or_default();
+            let why = machine.ended_by.clone();
             self.note(format!("broker {} ended: {why}", at + 1));
             self.end_process(at, true);
         }
@@ -499,87 +520,92 @@ impl World {
 
     /// Fetches from all leaders that this broker follows.
     fn follow(&mut self, at: usize) -> Result<(), Violation> {
-        let (id, defect) = (self.seats[at].id, self.defect);
-        let leaders: Vec<_> = (0..self.seats.len()).filter(|other| *other != at).collect();
-        let Some(mut pullers) = self.seats[at]
+        let (id, defect) = (self.machines[at].id, self.defect);
+        let leaders: Vec<_> = (0..self.machines.len())
+            .filter(|other| *other != at)
+            .collect();
+        let Some(mut fetchers) = self.machines[at]
             .up_mut()
-            .map(|up| std::mem::take(&mut up.pullers))
+            .map(|up| std::mem::take(&mut up.fetchers))
         else {
             return Ok(());
         };
-        let Some(me) = self.seats[at].broker() else {
+        let Some(me) = self.machines[at].broker() else {
             return Ok(());
         };
         for changed in me.replicas.following.take_changed() {
-            if let Some(puller) = pullers.get_mut(&changed) {
-                puller.hang_up();
+            if let Some(fetcher) = fetchers.get_mut(&changed) {
+                fetcher.disconnect();
             }
         }
         for other in leaders {
-            let seat = &self.seats[other];
-            let leader = self.reached(id, seat);
-            let puller = pullers
-                .entry(seat.id)
-                .or_insert_with(|| SimFetcher::new(seat.id));
-            puller.turn(me, leader, defect)?;
+            let machine = &self.machines[other];
+            let leader = self.reachability(id, machine);
+            let fetcher = fetchers
+                .entry(machine.id)
+                .or_insert_with(|| SimFetcher::new(machine.id));
+            fetcher.step(me, leader, defect)?;
         }
-        if let Some(up) = self.seats[at].up_mut() {
-            up.pullers = pullers;
+        if let Some(up) = self.machines[at].up_mut() {
+            up.fetchers = fetchers;
         }
         Ok(())
     }
 
-    /// Sends this broker's inter-broker requests for transactions.
+    /// Sends this broker's inter-broker requests.
     fn send_to_other_brokers(&mut self, at: usize) -> Result<(), Violation> {
-        let (id, defect) = (self.seats[at].id, self.defect);
-        let Some(mut carrier) = self.seats[at]
+        let (id, defect) = (self.machines[at].id, self.defect);
+        let Some(mut txn_sender) = self.machines[at]
             .up_mut()
-            .map(|up| std::mem::take(&mut up.carrier))
+            .map(|up| std::mem::take(&mut up.txn_sender))
         else {
             return Ok(());
         };
-        if let Some(me) = self.seats[at].broker() {
-            let others = self.seats.iter().filter(|seat| seat.id != id);
-            for seat in others {
-                for kind in [Channel::AddPartitions, Channel::Markers] {
-                    let (line, (slow, until)) = ((seat.id, kind), self.markers_wait);
+        if let Some(me) = self.machines[at].broker() {
+            for machine in &self.machines {
+                let kinds = [Channel::AddPartitions, Channel::Markers, Channel::Balancer];
+                // Only the balancer sends requests to its own broker.
+                for kind in kinds.into_iter().skip(if machine.id == id { 2 } else { 0 }) {
+                    let (line, (slow, until)) = ((machine.id, kind), self.markers_wait);
                     if line == (slow, Channel::Markers) && self.clock.elapsed() < until {
                         continue;
                     }
-                    carrier.turn(me, (line, self.reached(id, seat)), defect)?;
+                    txn_sender.step(me, (line, self.reachability(id, machine)), defect)?;
                 }
             }
         }
-        if let Some(up) = self.seats[at].up_mut() {
-            up.carrier = carrier;
+        if let Some(up) = self.machines[at].up_mut() {
+            up.txn_sender = txn_sender;
         }
         Ok(())
     }
 
-    /// Returns the broker on `seat`, with its current reachability from broker `id`.
-    fn reached<'a>(&self, id: BrokerId, seat: &'a Machine) -> Option<Leader<'a>> {
-        seat.broker().map(|broker| Leader {
+    /// Returns the broker on `machine`, with its current reachability from broker `id`.
+    fn reachability<'a>(&self, id: BrokerId, machine: &'a Machine) -> Option<Leader<'a>> {
+        machine.broker().map(|broker| Leader {
             broker,
-            process: seat.number,
-            runs: !seat.is_frozen(),
-            hears: self.wires.is_open(id, seat.id),
-            is_heard: self.wires.is_open(seat.id, id),
+            process: machine.number,
+            runs: !machine.is_frozen(),
+            hears: self.network.is_open(id, machine.id),
+            is_heard: self.network.is_open(machine.id, id),
         })
     }
 
     /// Describes the state of the cluster for a failure report.
     fn state(&self) -> String {
-        let seat = |seat: &Machine| {
-            let process = match &seat.process {
-                Process::Down => &*format!("down ({})", seat.ended_by),
+        let machine = |machine: &Machine| {
+            let process = match &machine.process {
+                Process::Down => &*format!("down ({})", machine.ended_by),
                 Process::Empty => "empty",
-                Process::Arriving(..) => "arriving",
+                Process::Joining(..) => "arriving",
                 Process::Up(_) => "up",
             };
-            let quorum = seat.event_queue().map(|event_queue| event_queue.quorum());
+            let quorum = machine
+                .event_queue()
+                .map(|event_queue| event_queue.quorum());
             let leader = quorum.and_then(|quorum| quorum.leader);
             let mut partitions = Vec::new();
-            for partition in seat
+            for partition in machine
                 .broker()
                 .iter()
                 .flat_map(|b| b.replicas.partitions.all())
@@ -591,10 +617,13 @@ impl World {
                 });
                 partitions.push(format!("{}: {marks:?}", partition.topic));
             }
-            format!("{} {process}, leader {leader:?}, {partitions:?}", seat.id)
+            format!(
+                "{} {process}, leader {leader:?}, {partitions:?}",
+                machine.id
+            )
         };
-        let seats: Vec<_> = self.seats.iter().map(seat).collect();
-        let image = self.seats.iter().find_map(|seat| seat.broker());
+        let machines: Vec<_> = self.machines.iter().map(machine).collect();
+        let image = self.machines.iter().find_map(|machine| machine.broker());
         let image = image.map(|broker| broker.metadata.image());
         let topics: Vec<_> = image
             .iter()
@@ -603,12 +632,12 @@ impl World {
             .collect();
         let busy = self.clients.iter().filter(|client| !client.role.is_done());
         let busy: Vec<_> = busy.map(|client| client.role.name()).collect();
-        format!("{busy:?} {seats:#?} {topics:#?}")
+        format!("{busy:?} {machines:#?} {topics:#?}")
     }
 }
 
-fn machine_of(seats: &[Machine], id: BrokerId) -> Option<&Machine> {
-    seats.iter().find(|seat| seat.id == id)
+fn machine_of(machines: &[Machine], id: BrokerId) -> Option<&Machine> {
+    machines.iter().find(|machine| machine.id == id)
 }
 
 /// Builds a request for topics with one partition and three replicas each.

@@ -35,7 +35,7 @@ pub(crate) struct Consumer {
     /// All records read so far.
     contents: BTreeMap<(String, i32), BTreeMap<i64, Value>>,
     /// Set after an error response: the client should try another broker.
-    pub(crate) is_troubled: bool,
+    pub(crate) has_failed: bool,
 }
 
 impl Default for Consumer {
@@ -48,7 +48,7 @@ impl Default for Consumer {
             awaited: None,
             next_correlation_id: 1,
             contents: BTreeMap::new(),
-            is_troubled: false,
+            has_failed: false,
         }
     }
 }
@@ -144,7 +144,7 @@ impl Consumer {
             0 => {}
             code if ErrorCode(code).retriable() => {
                 self.forget_session();
-                self.is_troubled = true;
+                self.has_failed = true;
                 return Ok(());
             }
             code => {
@@ -181,7 +181,7 @@ impl Consumer {
         match ErrorCode(partition.error_code) {
             ErrorCode::NONE => {}
             error if error.retriable() || model.may_be_of_former_leader(error) => {
-                self.is_troubled = true;
+                self.has_failed = true;
                 return Ok(());
             }
             error => {

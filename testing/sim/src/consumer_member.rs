@@ -22,7 +22,7 @@ use crate::member::{self, PARTITIONS, answer, text, tolerate, topic_name};
 use crate::model::Violation;
 use crate::producer::{decode, encode};
 
-pub(crate) const GROUP: &str = "crew";
+pub(crate) const GROUP: &str = "consumers";
 
 const HEARTBEAT_VERSION: i16 = 1;
 const COMMIT_VERSION: i16 = 9;
@@ -30,7 +30,7 @@ const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 
 enum Asked {
-    /// Carries a snapshot of the model from when the request was sent.
+    /// A heartbeat, with a snapshot of the group model from when the request was sent.
     Heartbeat(ModelSnapshot),
     Leave,
     Commit {
@@ -48,7 +48,7 @@ pub(crate) struct ConsumerMember {
     id: String,
     epoch: i32,
     owned: BTreeSet<i32>,
-    /// Learned from the first assignment.
+    /// The topic's ID, which the member learns from its first assignment.
     topic_id: Option<Uuid>,
     /// Whether the next heartbeat must carry all fields, because the coordinator's state is
     /// unknown.
@@ -94,11 +94,13 @@ impl ConsumerMember {
         }
         self.next_correlation_id += 1;
         let id = self.next_correlation_id;
-        let chance = rng.random_range(0..20);
+        let process_rng = rng.random_range(0..20);
         let (asked, frame) = match self.any_owned(rng) {
-            Some(partition) if self.epoch > JOIN && chance < 8 => self.commit(id, partition, model),
-            _ if chance < 11 => fetch(id, rng.random_range(0..PARTITIONS), model),
-            _ if self.epoch > JOIN && chance == 19 => self.leave(id, model),
+            Some(partition) if self.epoch > JOIN && process_rng < 8 => {
+                self.commit(id, partition, model)
+            }
+            _ if process_rng < 11 => fetch(id, rng.random_range(0..PARTITIONS), model),
+            _ if self.epoch > JOIN && process_rng == 19 => self.leave(id, model),
             _ => self.heartbeat(id, model),
         };
         link.send(&frame);

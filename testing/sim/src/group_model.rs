@@ -228,7 +228,8 @@ impl GroupModel {
         }
     }
 
-    /// Checks that a member whose request the coordinator accepted should not have been removed.
+    /// Checks that a member whose request the coordinator accepted is not one that should have been
+    /// removed from the group.
     pub(crate) fn is_a_member(&self, member: &str, heard: &ModelSnapshot) -> Result<(), Violation> {
         if !heard.thrown_out {
             return Ok(());

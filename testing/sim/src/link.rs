@@ -15,7 +15,7 @@ use ottla_protocol::frame::{self, Piece};
 use ottla_replica::purgatory::ConnectionSignal;
 use ottla_storage::disk::RecordData;
 
-/// Larger than any reply of a simulation.
+/// The maximum size of a response frame, which is larger than any response in a simulation.
 const REPLY_SIZE_BYTES_MAX: u32 = 64 * 1024 * 1024;
 
 pub(crate) struct Link {

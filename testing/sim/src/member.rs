@@ -1,6 +1,6 @@
 //! A simulated member of a consumer group with the classic protocol. It joins, assigns partitions
 //! if it is elected leader, syncs, sends heartbeats, commits and fetches increasing offsets for its
-//! partitions, and leaves. A standalone client (`loner`) commits offsets without joining a group.
+//! partitions, and leaves. A standalone client commits offsets without joining a group.
 //!
 //! Every response is checked against the group model. Each client has one request in flight at a
 //! time. A request that was in flight when the connection broke may or may not have taken effect.
@@ -69,7 +69,7 @@ enum Standing {
 
 pub(crate) struct Member {
     group: String,
-    loner: bool,
+    standalone: bool,
     id: StrBytes,
     generation: i32,
     standing: Standing,
@@ -85,14 +85,14 @@ impl Member {
         Member::new(group, false)
     }
 
-    pub(crate) fn loner(group: &str) -> Member {
+    pub(crate) fn standalone(group: &str) -> Member {
         Member::new(group, true)
     }
 
-    fn new(group: &str, loner: bool) -> Member {
+    fn new(group: &str, standalone: bool) -> Member {
         Member {
             group: group.to_owned(),
-            loner,
+            standalone,
             id: StrBytes::default(),
             generation: -1,
             standing: Standing::NoTopic,
@@ -152,12 +152,12 @@ impl Member {
     }
 
     fn inside(&self, partition: Option<i32>, model: &mut GroupModel, rng: &mut StdRng) -> Ask {
-        let chance = rng.random_range(0..20);
+        let process_rng = rng.random_range(0..20);
         match partition {
-            Some(partition) if chance < 10 => self.commit(partition, model),
-            _ if chance < 14 => self.fetch(rng.random_range(0..PARTITIONS), model),
-            _ if self.loner => self.fetch(rng.random_range(0..PARTITIONS), model),
-            _ if chance == 19 => (Asked::Leave, self.leave()),
+            Some(partition) if process_rng < 10 => self.commit(partition, model),
+            _ if process_rng < 14 => self.fetch(rng.random_range(0..PARTITIONS), model),
+            _ if self.standalone => self.fetch(rng.random_range(0..PARTITIONS), model),
+            _ if process_rng == 19 => (Asked::Leave, self.leave()),
             _ => (Asked::Heartbeat, self.heartbeat()),
         }
     }
@@ -291,7 +291,7 @@ impl Member {
         let (id, reply) = decode::<api::FindCoordinatorResponse>(frame, FIND_VERSION)?;
         self.coordinator = Some(reply.node_id.0).filter(|_| reply.error_code == 0);
         match ErrorCode(reply.error_code) {
-            ErrorCode::NONE if self.loner => {
+            ErrorCode::NONE if self.standalone => {
                 let partitions = (0..PARTITIONS).collect();
                 self.standing = Standing::Inside { partitions };
             }
@@ -389,8 +389,11 @@ impl Member {
             code => return tolerate(code, what),
         }
         self.standing = Standing::Outside;
-        if self.loner {
-            return Err(answer(format!("{what} of a loner: {}", code.name())));
+        if self.standalone {
+            return Err(answer(format!(
+                "{what} of a standalone client: {}",
+                code.name()
+            )));
         }
         Ok(())
     }

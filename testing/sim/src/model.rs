@@ -102,7 +102,7 @@ impl Model {
         self.observed
     }
 
-    /// `values` were acknowledged at `base_offset` and the offsets after it.
+    /// Records that `values` were acknowledged at consecutive offsets, starting at `base_offset`.
     pub fn ack(
         &mut self,
         topic: &str,
@@ -217,7 +217,7 @@ impl Model {
         known.high_watermark = known.high_watermark.min(end_offset);
     }
 
-    /// Whether a power cut may have made the broker forget producers of this topic.
+    /// Whether a power failure may have made the broker lose the producer state of this topic.
     pub fn has_lost_a_tail(&self, topic: &str) -> bool {
         self.lossy.contains(topic)
     }

@@ -9,21 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use ottla_broker::boot::{self, NodeDirectories};
 use ottla_broker::broker::Broker;
 use ottla_broker::controller_driver::ControllerDriver;
-use ottla_config::Config;
-use ottla_metrics::Metrics;
-use ottla_replica::clock::Clock;
 use ottla_replica::recovery::Recovery;
 use ottla_replica::shutdown;
-use ottla_storage::disk::Disk;
-use ottla_storage::image::StateStoreHome;
-use ottla_storage::layout;
 use rand::Rng;
 use rand::rngs::StdRng;
-
-use crate::clock::SimClock;
 
 pub(crate) struct Node {
     pub(crate) broker: Arc<Broker>,
@@ -66,14 +57,6 @@ struct Scheduled {
 /// injects. [`Node::tick`] runs all other rows.
 const STEPPED_ROWS: [&str; 4] = ["controller", "metadata", "flush", "cold-read"];
 
-/// The dependencies that the simulation injects into a broker.
-pub(crate) struct Seams {
-    pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) images: Arc<dyn StateStoreHome>,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) zeros_from_bytes: u32,
-}
-
 /// Returns `ottla.journal.bytes` for a seed. Most values give a journal, recycled either constantly
 /// or rarely.
 pub(crate) fn journal_bytes(seed: u64) -> &'static str {
@@ -81,38 +64,6 @@ pub(crate) fn journal_bytes(seed: u64) -> &'static str {
 }
 
 impl Node {
-    /// Starts a broker from the current disk contents. The error describes why it did not start.
-    pub(crate) fn boot(
-        config: &Arc<Config>,
-        seams: Seams,
-        clock: &Arc<SimClock>,
-        rng: &mut StdRng,
-    ) -> Result<Node, String> {
-        let clock = Arc::clone(clock) as Arc<dyn Clock>;
-        let (wanted, new) = (boot::wanted(config), boot::new_ids(rng));
-        let (identity, _) =
-            layout::prepare(&*seams.disk, &wanted, &new).map_err(|error| error.to_string())?;
-        let home = NodeDirectories {
-            images: Some(seams.images),
-            ..NodeDirectories::single("simulated", seams.disk, &identity)
-        };
-        let (broker, driver) = boot::boot(
-            config,
-            &home,
-            boot::Environment {
-                clock,
-                metrics: seams.metrics,
-                certificates: Arc::default(),
-                services: Default::default(),
-            },
-            rng,
-            |listener| listener.port,
-            None,
-        )
-        .map_err(|error| error.to_string())?;
-        Node::open(broker, driver, seams.zeros_from_bytes, &[])
-    }
-
     /// Opens the logs of a broker that is registered, and builds its tasks. The world runs the
     /// duties of the rows in `taken_over` itself.
     pub(crate) fn open(

@@ -65,10 +65,10 @@ pub(crate) struct Producer {
     pub(crate) acks: i16,
     /// Whether the model requires this producer's acknowledged records to survive every fault.
     pub(crate) counts_on_acks: bool,
-    /// Confirmed batches, for the liveness check.
+    /// The number of acknowledged batches, for the liveness check.
     pub(crate) confirmed: u64,
     /// Set after an error response: the client should try another broker.
-    pub(crate) is_troubled: bool,
+    pub(crate) has_failed: bool,
 }
 
 impl Producer {
@@ -85,7 +85,7 @@ impl Producer {
             acks,
             counts_on_acks: true,
             confirmed: 0,
-            is_troubled: false,
+            has_failed: false,
         }
     }
 
@@ -223,7 +223,7 @@ impl Producer {
                 if response.error_code == 0 {
                     self.id = Some((ProducerId(response.producer_id.0), response.producer_epoch));
                 }
-                self.is_troubled |= response.error_code != 0;
+                self.has_failed |= response.error_code != 0;
                 Ok(())
             }
             Awaited::Nothing => Ok(()),
@@ -260,7 +260,7 @@ impl Producer {
             }
             return model.ack(&sent.topic, sent.partition, base_offset, &sent.values);
         }
-        self.is_troubled = true;
+        self.has_failed = true;
         let is_first = lane
             .unconfirmed
             .front()

@@ -63,7 +63,7 @@ impl Ledger {
 
     /// Checks the final state against the ledger. `contents` has the numbers that consumers see in
     /// each topic, and `offset` is the group's committed offset.
-    pub(crate) fn judge(
+    pub(crate) fn verify(
         &self,
         contents: [&[i64]; 2],
         offset: Option<i64>,
@@ -110,8 +110,8 @@ enum Step {
 
 #[derive(Debug)]
 pub(crate) struct Transactor {
-    /// Whether it uses transaction protocol version 2: partitions are added implicitly, and each
-    /// transaction has its own producer epoch.
+    /// Whether this producer uses transaction protocol version 2: partitions are added implicitly,
+    /// and each transaction has its own producer epoch.
     is_new: bool,
     /// An injected defect: offsets are committed outside the transaction.
     pub(crate) commits_beside: bool,
@@ -187,7 +187,8 @@ impl Transactor {
         }
     }
 
-    /// As librdkafka does: the next transaction reuses the sequence of the unacknowledged batch.
+    /// Whether the producer keeps its epoch after an abort, as librdkafka does. The next
+    /// transaction then reuses the sequence number of the unacknowledged batch.
     fn keeps_epoch_after_abort(&self) -> bool {
         !self.is_new && self.number % 2 == 0
     }

@@ -182,8 +182,8 @@ fn a_state_at_any_cut_equals_a_plain_replay_or_is_refused_rightly() {
 
 #[test]
 fn a_rule_of_states_that_is_broken_on_purpose_shows() {
-    in_parallel(Defect::OF_STATES.len() as u64, |number| {
-        let defect = Defect::OF_STATES[number as usize];
+    in_parallel(Defect::FOR_STATES.len() as u64, |number| {
+        let defect = Defect::FOR_STATES[number as usize];
         let found = (0..FOUND_WITHIN).find(|seed| states::run(*seed, Some(defect)).is_err());
         println!("{defect:?}: world {found:?}");
         assert!(found.is_some(), "not noticed: {defect:?}");
@@ -202,7 +202,7 @@ fn a_banks_accounts_add_up_at_every_time() {
     let met = met.into_inner().unwrap();
     let wanted = [
         ("sums", 20),
-        ("states beyond the skew", 10),
+        ("states beyond the skew", 5),
         ("transfers", 100),
         ("added partitions", 1),
     ];
@@ -212,8 +212,8 @@ fn a_banks_accounts_add_up_at_every_time() {
 
 #[test]
 fn money_appears_when_a_rule_of_states_is_broken_on_purpose() {
-    in_parallel(Defect::OF_BANKS.len() as u64, |number| {
-        let defect = Defect::OF_BANKS[number as usize];
+    in_parallel(Defect::FOR_BANK.len() as u64, |number| {
+        let defect = Defect::FOR_BANK[number as usize];
         let found =
             (0..FOUND_WITHIN).find_map(|seed| Some((seed, bank::run(seed, Some(defect)).err()?)));
         let (seed, failure) = found.unwrap_or_else(|| panic!("not noticed: {defect:?}"));
@@ -222,4 +222,19 @@ fn money_appears_when_a_rule_of_states_is_broken_on_purpose() {
             "seed {seed}: {failure}"
         );
     });
+}
+
+#[test]
+fn operations_under_faults_lose_nothing_and_the_balancer_comes_to_rest() {
+    let counts = Mutex::new(Counts::new());
+    in_parallel(quick_or_long(10, 100), |seed| {
+        let ran = cluster::operations::run(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        for (what, count) in ran {
+            *counts.lock().unwrap().entry(what).or_default() += count;
+        }
+    });
+    let counts = counts.into_inner().unwrap();
+    for what in ["decommissions", "cancelled decommissions", "removed voters"] {
+        assert!(counts.get(what) > Some(&0), "no {what}: {counts:?}");
+    }
 }

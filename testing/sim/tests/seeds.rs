@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ottla_sim::Summary;
+use ottla_sim::cluster::single::{self, Summary};
 
 const SEEDS: u64 = 1_000;
 
@@ -57,7 +57,7 @@ fn a_thousand_seeds_keep_every_promise() {
                 if seed >= SEEDS {
                     return failures;
                 }
-                match ottla_sim::run(seed) {
+                match single::run(seed) {
                     Ok(summary) => met.add(&summary),
                     Err(violation) => failures.push(format!("seed {seed}: {violation}")),
                 }
@@ -101,7 +101,7 @@ fn a_thousand_seeds_keep_every_promise() {
 #[test]
 fn seeds_that_once_failed_keep_every_promise() {
     for seed in [3_128, 5_092] {
-        if let Err(violation) = ottla_sim::run(seed) {
+        if let Err(violation) = single::run(seed) {
             panic!("seed {seed}: {violation}");
         }
     }
@@ -110,11 +110,11 @@ fn seeds_that_once_failed_keep_every_promise() {
 #[test]
 fn a_seed_repeats_exactly() {
     for seed in [1, 7, 42, 1_000_003] {
-        let (first, second) = (ottla_sim::run(seed).unwrap(), ottla_sim::run(seed).unwrap());
+        let (first, second) = (single::run(seed).unwrap(), single::run(seed).unwrap());
         assert_eq!(first, second, "seed {seed}");
     }
     assert_ne!(
-        ottla_sim::run(1).unwrap().trace_hash,
-        ottla_sim::run(2).unwrap().trace_hash
+        single::run(1).unwrap().trace_hash,
+        single::run(2).unwrap().trace_hash
     );
 }

@@ -110,9 +110,11 @@ impl Settings {
 
     fn write_config(&self) -> Result<PathBuf> {
         let host = &self.host;
+        // Without the warning threshold, a test does not depend on the machine's free disk space:
+        // a broker that is short of space is degraded, and purges deleted topics.
         let mut text = format!(
             "node.id=1\nlisteners=PLAINTEXT://{host}:{}\nottla.http.listeners=\
-             http://{host}:{}\nlog.dirs={}\n",
+             http://{host}:{}\nlog.dirs={}\nottla.disk.warning.free.bytes=0\n",
             self.port,
             self.http_port,
             self.data().display()
@@ -202,8 +204,9 @@ impl Broker {
         })
     }
 
-    /// Apache Kafka with its default configuration, which other tests of the run use as well. The
-    /// caller uses topic names of its own and changes nothing that affects them.
+    /// Connects to the Apache Kafka broker, with default configuration, that all tests of this run
+    /// share. The caller must use unique topic names, and must change nothing that affects other
+    /// tests.
     pub fn shared_apache_kafka() -> Result<Broker> {
         let Ok(bootstrap) = std::env::var(SHARED_KAFKA) else {
             return Broker::start_apache_kafka(&[]);
@@ -365,7 +368,7 @@ impl Broker {
         Ok(self.settings.clone())
     }
 
-    /// A clean shutdown, as by Ctrl-C.
+    /// Shuts the broker down cleanly with SIGTERM, and returns its settings.
     pub fn stop(mut self) -> Result<Settings> {
         let mut child = self
             .child

@@ -6,7 +6,10 @@ use std::process::{Child, Command, Output, Stdio};
 
 use crate::broker::ottla_binary;
 
-/// The process is killed when this is dropped.
+/// The environment variable that keeps a broker from depending on the machine's free disk space.
+pub const IGNORE_LOW_DISK: (&str, &str) = ("KAFKA_OTTLA_DISK_WARNING_FREE_BYTES", "0");
+
+/// A running `ottla dev` process, which is killed on drop.
 pub struct Broker {
     pub process: Child,
     /// The address of the Kafka listener.
@@ -64,6 +67,7 @@ impl Broker {
             .args(["dev", "--port", port, "--http-port", &http_port, "--data"])
             .arg(data)
             .args(settings.iter().flat_map(|setting| ["--override", setting]))
+            .envs([IGNORE_LOW_DISK])
             .stderr(Stdio::piped())
             .spawn()
             .expect("the binary starts");

@@ -7,7 +7,7 @@ use std::process::Command;
 const COUNTED: &str = "OTTLA_COUNTED";
 
 /// Runs the calling test again under valgrind, and panics if it fails there or executes more than
-/// `millions` of instructions. Without valgrind, `work` only runs.
+/// `millions` million instructions. Without valgrind, `work` runs without being counted.
 pub fn at_most(millions: u64, work: impl FnOnce()) {
     if std::env::var_os(COUNTED).is_some() || !have(&[VALGRIND]) {
         return work();

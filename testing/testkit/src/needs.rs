@@ -101,7 +101,8 @@ pub const STRACE: Need = Need {
     if_missing: "strace is not installed (scripts/setup --all, as root), or may not trace",
     is_met: || succeeds("strace", &["-o", "/dev/null", "true"]),
 };
-/// Yama lets only root trace a process that is not the tracer's own child.
+/// Permission to attach strace to a running process. Linux's Yama module lets only root trace a
+/// process that is not the tracer's own child.
 pub const STRACE_ATTACH: Need = Need {
     if_missing: "strace is not installed, or may not attach to a process (run as root)",
     is_met: || {
@@ -132,7 +133,7 @@ pub fn faketime_library() -> Option<PathBuf> {
     paths.find(|path| path.is_file())
 }
 
-/// Whether all needs are met. Reports the calling test as not checked if one is not.
+/// Returns true if all prerequisites are met. Otherwise reports the calling test as skipped.
 pub fn have(needs: &[Need]) -> bool {
     have_for(&test_name(), needs)
 }

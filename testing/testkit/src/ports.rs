@@ -6,10 +6,11 @@ use std::collections::VecDeque;
 use std::net::{TcpListener, UdpSocket};
 use std::sync::{Mutex, PoisonError};
 
-/// `scripts/test` uses ports below this one.
-/// Browsers refuse port 10080.
+/// The lowest port that is handed out. `scripts/test` uses the ports below it, and browsers refuse
+/// port 10080.
 const LOWEST: u16 = 10_081;
-/// A reservation holds a descriptor, and `cargo test` runs many tests in one process.
+/// The maximum number of ports that stay reserved. Each reservation holds a file descriptor, and
+/// `cargo test` runs many tests in one process.
 const RESERVED_MAX: usize = 256;
 
 /// Returns a free TCP port that no other test gets while this process runs.

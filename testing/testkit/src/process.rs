@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 /// A client program that runs longer than this is considered stuck.
 pub const TIME_LIMIT: Duration = Duration::from_secs(90);
 
-/// The root of the clone that cargo runs this test for (a binary may be shared between clones).
+/// Returns the root of the repository in which cargo runs this test. It is looked up at run time,
+/// because a test binary may be shared between clones.
 pub fn root() -> PathBuf {
     let here = std::env::var("CARGO_MANIFEST_DIR");
     let here = here.unwrap_or_else(|_| env!("CARGO_MANIFEST_DIR").to_owned());
@@ -103,7 +104,7 @@ pub fn wait(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
     }
 }
 
-/// The process that traces a process or thread, if one does.
+/// Returns the ID of the process that traces `thread` (a process or thread ID), if any.
 pub fn tracer_of(thread: u32) -> Result<Option<u32>> {
     let status = std::fs::read_to_string(format!("/proc/{thread}/status"))?;
     let line = status.lines().find_map(|it| it.strip_prefix("TracerPid:"));

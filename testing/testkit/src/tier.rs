@@ -1,6 +1,7 @@
 //! The two tiers of the test suite. `scripts/test --long` sets `OTTLA_LONG`.
 
-/// The number of seeds, rounds or kills for this run.
+/// Returns `long` if the long test tier is selected, and `quick` otherwise. Used for numbers of
+/// seeds, rounds or kills.
 pub fn quick_or_long<T>(quick: T, long: T) -> T {
     match std::env::var_os("OTTLA_LONG").is_some_and(|value| !value.is_empty()) {
         true => long,

@@ -334,7 +334,8 @@ fn what_nobody_can_read_is_refused_and_the_cause_is_named() {
             .into_bytes_mut();
         (1..).zip(&mut bytes[61..]).for_each(|(n, byte)| *byte = n);
         let mut garbage = RecordBatch::from_bytes(bytes).unwrap();
-        // The checksum is valid.
+        // Setting the timestamp recomputes the CRC, so the batch is rejected for its records and
+        // not for its checksum.
         garbage.set_max_timestamp(1_001);
         let id = wire.send(9, &produce_bytes(-1, 0, Some(garbage.freeze())));
         wire.flush();

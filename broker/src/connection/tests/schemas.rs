@@ -84,9 +84,9 @@ fn records_without_a_schema_of_their_subject_are_named_in_every_codec() {
         assert_eq!(ErrorCode(answer.error_code), ErrorCode::INVALID_RECORD);
         let reasons = [
             "no schema id",
-            "no version of t-value",
+            "not registered under t-value",
             "not in the registry",
-            "of t-key",
+            "under t-key",
         ];
         assert_eq!(answer.record_errors.len(), reasons.len());
         for ((place, why), named) in (1..).zip(reasons).zip(&answer.record_errors) {

@@ -18,7 +18,7 @@ impl Wire {
         let unsent = if all { 0 } else { 2 * OUTPUT_BYTES_MAX };
         self.connection
             .note_sent(self.now, progressed, unsent, !all);
-        self.connection.watch_client(self.now);
+        self.connection.check_timeouts(self.now);
     }
 }
 

@@ -27,7 +27,7 @@ const BATCH_BYTES_MAX: usize = 128 << 10;
 /// An upper bound on the size of a record without its names and metadata.
 const RECORD_BYTES: usize = 100;
 
-/// Offset commits that have not been run yet.
+/// Offset commits that are queued to be applied and written together.
 pub(super) struct Batch {
     commits: Vec<(CommitOffsets, Arc<ResponseSlot<Committed>>)>,
     /// The estimated size of their records.
@@ -55,13 +55,15 @@ impl Batch {
     }
 }
 
-/// The requests of a batch that was written. They are woken when the log is committed up to `end`.
+/// The requests whose offset commits were written as one batch. They are woken when the log is
+/// committed up to `end`.
 pub(super) struct WrittenBatch {
     slots: Vec<Arc<ResponseSlot<Committed>>>,
     end: Offset,
 }
 
-/// Slots are left here only after a panic. Their requests must not wait forever.
+/// Response slots remain in a dropped batch only after a panic. They are abandoned so that their
+/// requests do not wait forever.
 impl Drop for WrittenBatch {
     fn drop(&mut self) {
         self.slots.iter().for_each(|slot| slot.abandon());
@@ -102,7 +104,8 @@ impl GroupRuntime {
         await_response(shard, slot, |response| to_response(response.flatten()))
     }
 
-    /// Returns the command if the shard waits for no commit, or if the batch is full.
+    /// Queues an offset commit in the shard's batch. Gives the command back instead if the shard
+    /// has no uncommitted write, or if the batch is full.
     fn add_to_batch(
         &self,
         shard: &Arc<GroupShard>,
@@ -135,11 +138,12 @@ impl GroupRuntime {
         }
     }
 
-    /// Returns a wait that writes the shard's batch when it completes. The write is left to the
-    /// flusher threads, because the thread that completes the wait may hold locks.
+    /// Returns a commit watcher that, when it completes, writes the shard's batch. The write is
+    /// queued for the flusher threads, because the thread that completes the watcher may hold
+    /// locks.
     fn batch_trigger(&self, shard: &Arc<GroupShard>) -> Arc<ProduceWait> {
         let log_dir = shard.partition.log_dir();
-        let runtime = Weak::clone(&self.this);
+        let runtime = Weak::clone(&self.weak_self);
         let shard = Arc::downgrade(shard);
         callback(move || {
             let Some(runtime) = runtime.upgrade() else {

@@ -1,4 +1,4 @@
-//! Reports the events of groups in the log and in the metrics.
+//! Logs group events, such as rebalances and expired members, and counts them in the metrics.
 
 use ottla_coordinator::context::GroupEvent;
 
@@ -16,7 +16,11 @@ pub(super) fn report(resources: &Resources, event: &GroupEvent) {
             reason,
         } => {
             let cause = cause.name();
-            tracing::info!(group, cause, "group {group} rebalances because {reason}");
+            tracing::info!(
+                group,
+                cause,
+                "group {group} is rebalancing because {reason}"
+            );
         }
         GroupEvent::GenerationCompleted {
             group,
@@ -27,7 +31,7 @@ pub(super) fn report(resources: &Resources, event: &GroupEvent) {
                 group,
                 generation,
                 members,
-                "group {group} has all its members"
+                "group {group} has completed a rebalance with all its members"
             );
         }
         GroupEvent::MemberExpired {
@@ -45,13 +49,17 @@ pub(super) fn report(resources: &Resources, event: &GroupEvent) {
             );
         }
         GroupEvent::Converted { group, to } => {
-            tracing::info!(group, to, "group {group} goes on with the {to} protocol");
+            tracing::info!(
+                group,
+                to,
+                "group {group} was converted to the {to} protocol"
+            );
         }
         GroupEvent::OffsetsExpired { group, count } => {
             tracing::info!(
                 group,
                 count,
-                "offsets of group {group} were dropped: they are past their retention"
+                "offsets of group {group} expired and were deleted"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! The topics and group configurations of one metadata image, as the state machine sees them.
+//! Presents the topics and group configurations of one metadata image to the group state machine.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ pub(crate) struct ResolvedTopic<'a> {
 pub(super) struct ImageTopics<'a> {
     pub(super) image: Arc<MetadataImage>,
     pub(super) resolver: &'a dyn TopicResolver,
-    /// This is read before the image, so the image may be newer but never older.
+    /// The version of the topic metadata. It is read before `image`, so the image may be newer than
+    /// this version but never older.
     pub(super) version: u64,
 }
 
@@ -50,6 +51,10 @@ impl Topics for ImageTopics<'_> {
 
     fn by_id(&self, id: TopicId) -> Option<Topic<'_>> {
         self.resolver.resolve_id(&self.image, id).map(topic)
+    }
+
+    fn is_hidden(&self, id: TopicId) -> bool {
+        self.image.topics.deletion(id).is_some()
     }
 
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {

@@ -43,7 +43,8 @@ impl GroupRuntime {
         epochs: Epochs,
         times: (Instant, i64),
     ) -> Result<(Option<Appended>, CommitCondition), PartitionError> {
-        // A partition that is led here has no shard while it is being loaded.
+        // There is no shard while the coordinator is loading, even if this broker leads the
+        // partition.
         let shard = self.shard_on(partition).ok_or(PartitionError::NotLeader)?;
         let ended = self.with_shard(&shard, times.0, |operation| {
             GroupService::prepare(operation);

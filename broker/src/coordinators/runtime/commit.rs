@@ -71,7 +71,8 @@ impl<A> ResponseSlot<A> {
 }
 
 /// Responds when `slot` has a response and its records are committed. There is no timeout: an
-/// appended record takes effect anyway, and the state machine's timers response joins and syncs.
+/// appended record takes effect anyway, and the state machine's timers complete JoinGroup and
+/// SyncGroup requests.
 pub(crate) fn await_response<C: Coordinator, A: Send + 'static, T: Send + 'static>(
     shard: &Arc<Shard<C>>,
     slot: Arc<ResponseSlot<A>>,

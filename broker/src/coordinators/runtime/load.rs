@@ -25,7 +25,8 @@ pub struct LoadSummary {
 }
 
 impl<C: Coordinator> CoordinatorRuntime<C> {
-    /// Returns `None` if the log cannot be read. The partition then has no coordinator here.
+    /// Loads the state of a shard. Returns `None` if the log cannot be read; this broker then has
+    /// no coordinator for the partition.
     pub(super) fn load(
         &self,
         partition: &Arc<Partition>,

@@ -1,4 +1,5 @@
-//! Runs reads and commands on a shard: first the part under its lock, then the effects.
+//! Runs reads and commands on a shard: first the operation under the shard's lock, then its effects
+//! without the lock.
 
 use std::time::Instant;
 
@@ -14,20 +15,21 @@ pub struct CoordinatorResult<T> {
     pub end: Offset,
 }
 
-/// A locked shard, and what must be done when the lock is released.
+/// A locked shard, and the effects to apply when the lock is released.
 pub struct Operation<'a, C: Coordinator> {
     pub(crate) runtime: &'a CoordinatorRuntime<C>,
     pub(crate) shard: &'a Shard<C>,
     pub(crate) state: &'a mut ShardState<C>,
     pub(crate) now: Instant,
     pub(crate) effects: C::Effects,
-    /// The next deadline of the state machine, if the timer may not know it.
+    /// The next deadline of the state machine, if the timer task has to be rescheduled for it.
     pub(super) deadline_ms: Option<i64>,
     has_appended: bool,
 }
 
 impl<C: Coordinator> Operation<'_, C> {
-    /// Runs a command on the state machine. Responses from now on wait for what it appends.
+    /// Runs a command on the state machine. All later responses of the shard wait until the
+    /// command's records are committed.
     pub(crate) fn execute<T>(
         &mut self,
         command: impl FnOnce(&mut C::Machine, &mut C::Context<'_>) -> T,

@@ -87,16 +87,14 @@ pub(crate) fn next_records(
         isolation,
         current_leader_epoch: LeaderEpoch::NONE,
         last_fetched_epoch: LeaderEpoch::NONE,
+        allows_follower: false,
     })?;
     for data in read.data {
         let bytes = match data {
             RecordData::Bytes(bytes) => bytes,
-            RecordData::File(range) => {
-                let end = range.position + u64::from(range.len_bytes);
-                read_exact_at(&*range.file, range.position..end)?
-            }
+            RecordData::File(range) => read_exact_at(&*range.file, range.range())?,
         };
-        batches(partition, &bytes, (offset, &read.aborted), visit);
+        batches(partition, &bytes, offset, &read.aborted, visit);
     }
     Ok(read.next_offset)
 }
@@ -104,7 +102,8 @@ pub(crate) fn next_records(
 fn batches(
     partition: &Arc<Partition>,
     bytes: &Bytes,
-    (from, aborted): (Offset, &[AbortedTransaction]),
+    from: Offset,
+    aborted: &[AbortedTransaction],
     visit: &mut Visit<'_>,
 ) {
     let mut rest = &bytes[..];
@@ -112,7 +111,7 @@ fn batches(
         let Ok(view) = RecordBatchView::parse(rest) else {
             tracing::warn!(
                 ?partition,
-                "skipped coordinator log data that is not a batch"
+                "skipped coordinator log data that is not a valid record batch"
             );
             return;
         };
@@ -146,7 +145,7 @@ fn batch(
     let mut records = match Records::open(view, RecordLimits::default()) {
         Ok(records) => records,
         Err(error) => {
-            tracing::warn!(?partition, %error, "skipped an invalid batch of a coordinator");
+            tracing::warn!(?partition, %error, "skipped an invalid batch in a coordinator's log");
             return;
         }
     };
@@ -165,7 +164,11 @@ fn batch(
                 None => tracing::warn!(?partition, "skipped a coordinator record without a key"),
             },
             Err(error) => {
-                tracing::warn!(?partition, %error, "skipped corrupt records of a coordinator");
+                tracing::warn!(
+                    ?partition,
+                    %error,
+                    "skipped corrupt records in a coordinator's log"
+                );
                 return;
             }
         }

@@ -16,17 +16,19 @@ use super::{Coordinator, CoordinatorRuntime, LoadSummary};
 /// The state of a coordinator for one partition, during one leader epoch.
 pub struct Shard<C: Coordinator> {
     pub(crate) partition: Arc<Partition>,
-    /// Transaction markers carry this as the coordinator epoch.
+    /// The leader epoch for which the shard was loaded. Transaction markers carry it as the
+    /// coordinator epoch.
     pub(crate) leader_epoch: LeaderEpoch,
-    /// Whether a job for its expired timers is queued for the threads of its log directory.
+    /// Whether a job to run the shard's expired timers is already queued for the threads of its log
+    /// directory.
     pub(super) is_timer_queued: AtomicBool,
     state: Mutex<ShardState<C>>,
-    /// This is read and written only under the lock.
+    /// Whether a command panicked while holding `state`. Accessed only under that lock.
     has_panicked: AtomicBool,
     runtime: Weak<CoordinatorRuntime<C>>,
 }
 
-/// What the lock of a shard protects.
+/// The mutable state of a shard, protected by its lock.
 pub(crate) struct ShardState<C: Coordinator> {
     pub(crate) machine: C::Machine,
     pub(crate) pending: C::Pending,
@@ -56,7 +58,7 @@ impl<C: Coordinator> Shard<C> {
             is_timer_queued: AtomicBool::new(false),
             state: Mutex::new(state),
             has_panicked: AtomicBool::new(false),
-            runtime: Weak::clone(&runtime.this),
+            runtime: Weak::clone(&runtime.weak_self),
         }
     }
 
@@ -92,7 +94,7 @@ impl<C: Coordinator> Shard<C> {
         guard
     }
 
-    /// Deactivates the shard for good and wakes the requests that wait on it.
+    /// Deactivates the shard permanently and wakes the requests that wait on it.
     pub(super) fn unload(&self) {
         let mut state = self.state.lock();
         self.has_panicked.store(false, Ordering::Relaxed);
@@ -101,8 +103,9 @@ impl<C: Coordinator> Shard<C> {
         C::on_unloaded(pending);
     }
 
-    /// If the log cannot be read, this panics for every caller. One of them is the timer task, so
-    /// the process ends and another broker takes over.
+    /// Reloads the state machine from the log after a panic. If the log cannot be read, every
+    /// caller panics. The timer task is one of them, so the process ends and another broker takes
+    /// over.
     #[cold]
     fn reload(&self, state: &mut ShardState<C>) {
         C::on_unloaded(state.deactivate());
@@ -110,7 +113,7 @@ impl<C: Coordinator> Shard<C> {
         let still_leads = partition.is_led_here() && partition.leadership().1 == self.leader_epoch;
         if let Some(runtime) = self.runtime.upgrade().filter(|_| still_leads) {
             let Some(loaded) = runtime.load(partition, &mut LoadSummary::default()) else {
-                panic!("the coordinator of {partition:?} cannot be loaded again after a panic");
+                panic!("could not reload the coordinator of {partition:?} after a panic");
             };
             *state = loaded;
             tracing::warn!(?partition, "a coordinator was reloaded after a panic");

@@ -1,17 +1,18 @@
 //! The state store of a coordinator. For each partition it holds the last value of every key and
 //! the offset up to which the log is applied, so that loading replays only the tail of the log.
 //!
-//! Commands do not write to it; they only mark it as changed. A moment later its task reads the
-//! committed records from the log and writes them, a megabyte at a time, each time atomically with
-//! the offset. The store is therefore never ahead of the high watermark, many commands share one
-//! write, and nothing queues up in memory. A slow or broken store makes the next start slower and
-//! never delays a commit.
+//! Commands do not write to the store; they only mark it as changed. Shortly afterwards, a
+//! background task reads the committed records from the log and writes them, a megabyte at a time,
+//! each time atomically with the offset. The store is therefore never ahead of the high watermark,
+//! many commands share one write, and nothing queues up in memory. A slow or broken store makes the
+//! next start slower and never delays a commit.
 //!
-//! The state of a partition is trusted only if it matches its log ([`stamp`]), and is rebuilt
-//! otherwise. A corrupt store is deleted as a whole. The lock in this file is held across reads of
-//! the log and writes to the store. No shard is locked under it, and requests never take it.
+//! The stored state of a partition (its image) is trusted only if it matches the log ([`stamp`]),
+//! and is rebuilt otherwise. A corrupt store is deleted as a whole. The lock in this file is held
+//! across reads of the log and writes to the store. No shard is locked under it, and requests never
+//! take it.
 //!
-//! The store is optional: without an [`StateStoreHome`], this type does nothing.
+//! The store is optional: without a [`StateStoreHome`], this type does nothing.
 
 mod stamp;
 mod task;
@@ -36,7 +37,8 @@ use stamp::Stamp;
 const APPLY_EVERY: Duration = Duration::from_secs(1);
 /// The backoff after a failure of the store.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// The prefix of every record's key, which separates the records from the stamp.
+/// The prefix of every record's key in the store, which distinguishes the records from the stamp
+/// that identifies the log.
 const RECORD: u8 = 1;
 
 pub(super) struct StoreUpdater {
@@ -53,12 +55,12 @@ pub(super) struct StoreUpdater {
 #[derive(Default)]
 struct Inner {
     store: Option<Arc<dyn StateStore>>,
-    held: BTreeMap<i32, Held>,
+    held: BTreeMap<i32, OpenImage>,
     due: Option<Instant>,
     retry_at: Option<Instant>,
 }
 
-struct Held {
+struct OpenImage {
     partition: Arc<Partition>,
     image: Box<dyn Image>,
 }
@@ -68,7 +70,7 @@ enum UpdateError {
     Store(ImageError),
     Log(ReplayError),
     /// The next records to apply have been deleted from the log.
-    LeftBehind,
+    RecordsDeleted,
 }
 
 impl From<ImageError> for UpdateError {
@@ -82,7 +84,7 @@ impl From<ReplayError> for UpdateError {
         match error {
             ReplayError::Partition(PartitionError::Read(ReadError::OffsetOutOfRange {
                 ..
-            })) => UpdateError::LeftBehind,
+            })) => UpdateError::RecordsDeleted,
             error => UpdateError::Log(error),
         }
     }
@@ -100,7 +102,8 @@ impl StoreUpdater {
         }
     }
 
-    /// Notes that a log has grown. If that is already noted, it costs one atomic load.
+    /// Marks the store as out of date because a log has grown. Costs one atomic load if it is
+    /// already marked.
     pub(super) fn changed(&self) {
         if self.home.is_none() || self.changed.load(Ordering::Acquire) {
             return;
@@ -123,8 +126,9 @@ impl StoreUpdater {
         }
     }
 
-    /// Visits the stored keys and values of a partition and returns its applied offset. With
-    /// `None`, there is no usable state and the caller must discard what was visited.
+    /// Visits the stored keys and values of a partition and returns its applied offset. Returns
+    /// `None` if there is no usable state; the caller must then discard the entries it has
+    /// received.
     pub(super) fn read(
         &self,
         partition: &Arc<Partition>,
@@ -146,8 +150,8 @@ impl StoreUpdater {
         }
     }
 
-    /// Updates the state of `partitions` if that is due, and returns when to run again at the
-    /// latest. It blocks for as long as the store does.
+    /// Applies new records of `partitions` to the store if an update is due, and returns the latest
+    /// time at which to run again. Blocks on the store.
     fn run(&self, partitions: &[Arc<Partition>], (now, now_ms): (Instant, i64)) -> Option<Instant> {
         if !self.changed.load(Ordering::Acquire) {
             return None;
@@ -182,7 +186,8 @@ impl StoreUpdater {
         inner.close();
     }
 
-    /// Returns true if the store has reached the end of every log.
+    /// Applies the committed records of all `partitions`. Returns true if the store has reached the
+    /// end of every log.
     fn catch_up(
         &self,
         inner: &mut Inner,
@@ -193,7 +198,7 @@ impl StoreUpdater {
             return true;
         };
         let mut done = true;
-        if let Err(error) = self.drop_others(inner, partitions) {
+        if let Err(error) = self.remove_obsolete(inner, partitions) {
             self.failed(inner, error, now);
             return false;
         }
@@ -207,7 +212,7 @@ impl StoreUpdater {
                 Err(UpdateError::Log(error)) => {
                     tracing::debug!(?partition, %error, "could not read a log for the state store");
                 }
-                Err(UpdateError::LeftBehind) => {
+                Err(UpdateError::RecordsDeleted) => {
                     done = false;
                     if let Err(error) = inner.forget(partition) {
                         self.failed(inner, error, now);
@@ -245,12 +250,13 @@ impl StoreUpdater {
     }
 
     /// Deletes the state of partitions that were removed or replaced.
-    fn drop_others(
+    fn remove_obsolete(
         &self,
         inner: &mut Inner,
         partitions: &[Arc<Partition>],
     ) -> Result<(), ImageError> {
-        let is_current = |held: &Held| partitions.iter().any(|p| Arc::ptr_eq(p, &held.partition));
+        let is_current =
+            |held: &OpenImage| partitions.iter().any(|p| Arc::ptr_eq(p, &held.partition));
         let others: Vec<_> = inner
             .held
             .values()
@@ -270,7 +276,10 @@ impl StoreUpdater {
         inner.close();
         inner.retry_at = Some(now + RETRY_AFTER);
         if !matches!(error, ImageError::Damaged(_)) {
-            tracing::warn!(%error, "the coordinator state store failed; starts will be slower");
+            tracing::warn!(
+                %error,
+                "the coordinator state store failed; the next startup will be slower"
+            );
             return;
         }
         tracing::warn!(%error, "rebuilding the coordinator state store from the logs");
@@ -342,14 +351,14 @@ impl Inner {
         home: &dyn StateStoreHome,
         partition: &Arc<Partition>,
         now_ms: i64,
-    ) -> Result<&mut Held, ImageError> {
+    ) -> Result<&mut OpenImage, ImageError> {
         let index = partition.index;
         let known = self.held.get(&index);
         if !known.is_some_and(|held| Arc::ptr_eq(&held.partition, partition)) {
             self.held.remove(&index);
             let image = open(&*self.store(home)?, partition, now_ms)?;
             let partition = Arc::clone(partition);
-            self.held.insert(index, Held { partition, image });
+            self.held.insert(index, OpenImage { partition, image });
         }
         let held = self.held.get_mut(&index);
         Ok(held.expect("the image was found or has just been inserted"))
@@ -364,7 +373,7 @@ impl Inner {
     }
 }
 
-impl Held {
+impl OpenImage {
     /// Applies the next committed records. Returns false if there were none.
     fn apply_next(&mut self, marks: &Watermarks, now_ms: i64) -> Result<bool, UpdateError> {
         let from = self.image.applied_to().unwrap_or(marks.log_start_offset);
@@ -412,7 +421,7 @@ fn open(
 ) -> Result<Box<dyn Image>, ImageError> {
     let name = name(partition);
     let image = store.image(&name)?;
-    let Some(why) = stamp::distrust(&*image, partition, now_ms)? else {
+    let Some(why) = stamp::find_mismatch(&*image, partition, now_ms)? else {
         return Ok(image);
     };
     tracing::warn!(image = name, %why, "rebuilding stored coordinator state from its log");

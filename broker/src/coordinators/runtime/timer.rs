@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use ottla_replica::purgatory::{ConnectionSignal, LOOK_AGAIN, Waiter};
 use ottla_replica::sync::Mutex;
-use ottla_replica::task::{Executor, Notifier, Task};
+use ottla_replica::task::{self, Notifier, Task};
 
 use super::{Coordinator, CoordinatorRuntime, Shard};
 
@@ -22,7 +22,8 @@ pub(crate) struct Timer {
 #[derive(Default)]
 struct Schedule {
     next: Option<Instant>,
-    /// A running task reads `next` when it finishes, so it needs no notification.
+    /// Whether the timer task is running. It then reads `next` when it finishes, so it needs no
+    /// notification.
     is_running: bool,
 }
 
@@ -63,11 +64,15 @@ impl Timer {
 
 impl<C: Coordinator> CoordinatorRuntime<C> {
     /// Returns the task that calls [`Self::run_timers`].
-    pub fn timer_task(self: &Arc<Self>) -> Box<dyn Task> {
-        Box::new(TimerTask(Arc::clone(self)))
+    pub fn timer_task(self: Arc<Self>) -> impl Task {
+        let notifier = Arc::clone(&self.timer.notifier);
+        task::from_fn(Some(notifier), move |executor| {
+            self.run_timers(executor.now())
+        })
     }
 
-    /// Does the work that is due on every shard, and returns when to run again at the latest.
+    /// Runs the expired timers and background work of every shard, and returns the latest time at
+    /// which to run again.
     pub fn run_timers(&self, now: Instant) -> Option<Instant> {
         self.timer.signal.take();
         *self.timer.schedule.lock() = Schedule {
@@ -100,7 +105,8 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         });
     }
 
-    /// The queued job schedules the shard's next deadline.
+    /// Queues the shard's expired timers for the threads of its log directory. The queued job
+    /// schedules the shard's next deadline.
     fn defer_timers(&self, shard: &Arc<Shard<C>>, now: Instant) {
         if shard.is_timer_queued.swap(true, Ordering::AcqRel) {
             return;
@@ -114,17 +120,5 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
                 runtime.with_shard(&shard, now, C::on_deadline);
             }
         });
-    }
-}
-
-struct TimerTask<C: Coordinator>(Arc<CoordinatorRuntime<C>>);
-
-impl<C: Coordinator> Task for TimerTask<C> {
-    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
-        self.0.run_timers(executor.now())
-    }
-
-    fn notifier(&self) -> Option<Arc<Notifier>> {
-        Some(Arc::clone(&self.0.timer.notifier))
     }
 }

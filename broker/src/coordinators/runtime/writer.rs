@@ -31,7 +31,7 @@ pub(crate) trait Record: Sized {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flush {
     Now,
-    /// They are synced with the next records.
+    /// The records are synced together with the next append.
     Later,
 }
 
@@ -79,13 +79,17 @@ impl<'a> LogWriter<'a> {
         }
         let partition = self.partition;
         let batch = batch.build().map_err(|error| {
-            tracing::error!(?partition, %error, "the records of a coordinator do not fit a batch");
+            tracing::error!(
+                ?partition,
+                %error,
+                "the records of a coordinator command do not fit into one batch"
+            );
             ErrorCode::UNKNOWN_SERVER_ERROR
         })?;
         let appended = partition.append_own_in(self.leader_epoch, batch, (self.now, now_ms));
         let mut appended = appended.map_err(|error| to_client_error(partition, error))?;
         if self.flush == Flush::Later && appended.flush == FlushDue::Now {
-            appended.flush = partition.put_off_flush(self.now);
+            appended.flush = partition.defer_flush(self.now);
         }
         self.end = Some(appended.promise.end);
         schedule_disk_work(&self.resources.flush, partition, appended);
@@ -109,11 +113,15 @@ impl<R: Record> PartitionWriter<R> for LogWriter<'_> {
 
 fn to_client_error(partition: &Partition, error: PartitionError) -> ErrorCode {
     match error {
-        // Kafka returns this code too, because a retry cannot succeed.
+        // Kafka returns UNKNOWN_SERVER_ERROR here too, because a retry cannot succeed.
         PartitionError::Append(
             error @ (AppendError::MessageTooLarge { .. } | AppendError::RecordListTooLarge { .. }),
         ) => {
-            tracing::warn!(?partition, %error, "a record of a coordinator is too large");
+            tracing::warn!(
+                ?partition,
+                %error,
+                "a coordinator record exceeds the maximum message size"
+            );
             ErrorCode::UNKNOWN_SERVER_ERROR
         }
         PartitionError::Append(AppendError::Producer(error)) => error.error_code(),

@@ -86,7 +86,8 @@ impl<T, F> Command<T, F>
 where
     F: FnMut(&mut TransactionCoordinator, &mut TransactionContext<'_>) -> Result<T, ErrorCode>,
 {
-    /// Returns `NotRun` if the previous transaction of the id must complete first.
+    /// Runs the command. Returns `NotRun` if the previous transaction of this transactional id must
+    /// complete first.
     fn run(&mut self, now: Instant) -> Result<Stage<T>, ErrorCode> {
         let runtime = &self.runtime;
         let shard = runtime.shard_for(&self.id)?;

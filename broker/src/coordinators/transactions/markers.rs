@@ -5,6 +5,10 @@
 //! No marker is written before the coordinator's decision is committed. A broker that takes over
 //! finds that record and starts again, so a partition may get the same marker twice.
 
+use ottla_controller::MetadataImage;
+use ottla_controller::version::Level;
+use ottla_coordinator::OFFSETS_TOPIC;
+use ottla_protocol::topic_name::{hidden_id, hidden_name};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,7 +20,7 @@ use ottla_replica::partition::{CommitCondition, Epochs, Partition, PartitionErro
 use ottla_replica::purgatory::LOOK_AGAIN;
 use ottla_storage::log::Marker;
 
-use super::participants::{WireMarker, WireMarkerResults};
+use super::participants::{marker_error, wire_marker};
 use super::{TransactionService, TransactionShard};
 use crate::coordinators::runtime::Operation;
 use crate::coordinators::runtime::commit::poll_commit;
@@ -58,7 +62,8 @@ pub(super) struct MarkerResponse {
 }
 
 impl TransactionOperation<'_> {
-    /// Tracks the markers of `id` and returns true if its transaction has just ended.
+    /// Starts tracking the markers of the transactional id `id` if its transaction has just ended,
+    /// and returns whether it has.
     pub(super) fn add_pending_markers(&mut self, id: &str) -> bool {
         let state = &mut *self.state;
         let Some(ending) = state.machine.ending(id) else {
@@ -72,7 +77,8 @@ impl TransactionOperation<'_> {
         true
     }
 
-    /// Handles the responses of other brokers, and continues with every transaction of the shard.
+    /// Handles the WriteTxnMarkers responses of other brokers, and writes the remaining markers of
+    /// every ended transaction of the shard.
     pub(super) fn write_all_markers(&mut self) {
         if std::mem::take(&mut self.state.pending.is_busy) {
             self.poll_again_in(BUSY_INTERVAL);
@@ -91,7 +97,7 @@ impl TransactionOperation<'_> {
         }
     }
 
-    /// Continues with the transaction of one id.
+    /// Writes the remaining markers of the transactional id `id`.
     pub(super) fn write_markers(&mut self, id: &str) {
         if let Some((id, markers)) = self.state.pending.markers.remove_entry(id) {
             self.advance(id, markers);
@@ -109,7 +115,8 @@ impl TransactionOperation<'_> {
     /// Logs the transaction as complete and wakes the requests that wait for it. They do not wait
     /// for this record: if it is lost, the markers are only written once more.
     fn complete(&mut self, id: &Arc<str>, producer: Producer) -> bool {
-        let completed = self.execute_lazily(|machine, scene| machine.ended(scene, id, producer));
+        let completed =
+            self.execute_lazily(|machine, context| machine.ended(context, id, producer));
         if completed.is_err() {
             self.poll_again_in(RETRY_BACKOFF);
             return false;
@@ -123,7 +130,7 @@ impl TransactionOperation<'_> {
         self.runtime.timer.schedule(self.now + delay);
     }
 
-    /// If the records are not committed yet, the timer task runs when they are.
+    /// Returns whether `promise` is fulfilled. If it is not, the timer task is woken when it is.
     fn is_committed(
         &self,
         partition: &Partition,
@@ -156,7 +163,8 @@ impl PendingMarkers {
         operation: &TransactionOperation<'_>,
     ) {
         match error {
-            // If there is a newer epoch, its writer has ended this transaction too.
+            // A fencing error means that a newer producer or coordinator epoch has already ended
+            // this transaction.
             ErrorCode::NONE
             | ErrorCode::INVALID_PRODUCER_EPOCH
             | ErrorCode::TRANSACTION_COORDINATOR_FENCED => {
@@ -175,7 +183,10 @@ impl PendingMarkers {
         let shard = operation.shard;
         if !self.is_decided {
             match operation.is_committed(&shard.partition, shard.promise(self.decision_end)) {
-                Ok(true) => self.is_decided = true,
+                Ok(true) => {
+                    self.is_decided = true;
+                    self.name_topics_by_id(&operation.runtime.resources.metadata.image());
+                }
                 Ok(false) => return,
                 // Another broker leads the coordinator's partition, or soon will.
                 Err(_) => return operation.poll_again_in(LOOK_AGAIN),
@@ -202,6 +213,27 @@ impl PendingMarkers {
         }
     }
 
+    /// Replaces each topic name with the reserved names of the topics that have it or had it. Such
+    /// a name contains the topic id, so the marker arrives even if the topic is hidden or undeleted
+    /// on the way. A marker has no effect on a partition that the transaction has not written to.
+    fn name_topics_by_id(&mut self, image: &MetadataImage) {
+        if Level::of(image) < Level::OPERATIONS {
+            return;
+        }
+        for ((name, index), progress) in std::mem::take(&mut self.remaining) {
+            if name == OFFSETS_TOPIC {
+                self.remaining.insert((name, index), progress);
+                continue;
+            }
+            let hidden = image.topics.hidden().filter(|(_, it)| *it.name == *name);
+            let topics = hidden
+                .map(|(topic, _)| topic)
+                .chain(image.topics.by_name(&name));
+            self.remaining
+                .extend(topics.map(|topic| ((hidden_name(topic.id), index), Progress::Due)));
+        }
+    }
+
     fn marker(&self, shard: &TransactionShard) -> (Marker, Epochs) {
         let marker = Marker {
             producer_id: self.ending.producer.id,
@@ -217,7 +249,8 @@ impl PendingMarkers {
         (marker, epochs)
     }
 
-    /// Appends the marker if this broker leads the partition. Returns the leader if another does.
+    /// Appends the marker if this broker leads the partition. Otherwise returns the leader to which
+    /// the marker must be sent.
     fn write_locally(
         &mut self,
         key: &TopicPartition,
@@ -225,7 +258,10 @@ impl PendingMarkers {
     ) -> Option<BrokerId> {
         let runtime = operation.runtime;
         let image = runtime.resources.metadata.image();
-        let topic = image.topics.by_name(&key.0);
+        let topic = match hidden_id(&key.0) {
+            Some(id) => image.topics.by_id(id),
+            None => image.topics.by_name(&key.0),
+        };
         let Some(partition) = topic.and_then(|topic| topic.partition(key.1)) else {
             // The topic was deleted, together with the records of the transaction.
             self.remaining.remove(key);
@@ -273,23 +309,25 @@ impl PendingMarkers {
             self.remaining.insert(partition.clone(), Progress::Sent);
         }
         let (marker, epochs) = self.marker(operation.shard);
-        let marker = WireMarker::new(&marker, epochs, &partitions);
+        let marker = wire_marker(&marker, epochs, &partitions);
         let id = Arc::clone(id);
         let producer = self.ending.producer;
         let responses = Arc::clone(&operation.state.pending.responses);
         let timer = operation.runtime.timer.waiter();
-        let on_response = move |result| {
-            let results = WireMarkerResults(result);
+        let on_response = move |result: Result<_, ErrorCode>| {
             let results = partitions.into_iter().map(|partition| MarkerResponse {
                 id: Arc::clone(&id),
                 producer,
-                error: results.of(&partition),
+                error: match &result {
+                    Ok(result) => marker_error(result, &partition.0, partition.1),
+                    Err(error) => *error,
+                },
                 partition,
             });
             responses.lock().extend(results);
             timer.fire();
         };
         let inter_broker = &operation.runtime.coordinator.inter_broker;
-        inter_broker.write_txn_marker(leader, marker.0, Box::new(on_response));
+        inter_broker.write_txn_marker(leader, marker, Box::new(on_response));
     }
 }

@@ -26,6 +26,7 @@ use ottla_protocol::messages::{
     ProducerId as WireProducerId, StrBytes, TopicName, TransactionalId,
 };
 use ottla_protocol::private_tags::{NUMBER_TAG, OWN_EPOCH_TAG, STAMP_TAG};
+use ottla_protocol::topic_name::hidden_id;
 use ottla_protocol::types::{BrokerId, ProducerId};
 use ottla_replica::partition::{CommitCondition, Epochs, Partition};
 use ottla_replica::purgatory::Waiter;
@@ -62,7 +63,8 @@ impl TransactionRuntime {
         let id = &joining.transactional_id;
         let found = coordinator_for(&self.resources.metadata.image(), TRANSACTIONS_TOPIC, id);
         let coordinator = match found {
-            // Without the topic, no producer has been initialised.
+            // If `__transaction_state` does not exist, no transactional producer has been
+            // initialised.
             None => return Reply::Now(Err(ErrorCode::TRANSACTION_ABORTABLE)),
             Some((_, BrokerId::NONE)) => {
                 return Reply::Now(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
@@ -99,10 +101,10 @@ impl TransactionRuntime {
             now,
             Arc::clone(&id),
             Until::Committed,
-            move |machine, scene| match generation {
+            move |machine, context| match generation {
                 Generation::Explicit => machine.verify(&id, producer, &partitions),
                 Generation::Implicit => {
-                    machine.add_partitions(scene, &id, producer, (generation, &partitions))
+                    machine.add_partitions(context, &id, producer, generation, &partitions)
                 }
             },
         )
@@ -118,7 +120,11 @@ impl TransactionRuntime {
         epochs: Epochs,
         times: (Instant, i64),
     ) -> Result<(Arc<Partition>, CommitCondition), ErrorCode> {
-        let hosted = self.resources.partitions.topic(topic);
+        // A coordinator names a topic by its id, whether or not it is hidden.
+        let hosted = match hidden_id(topic) {
+            Some(id) => self.resources.partitions.topic_by_id(id),
+            None => self.resources.partitions.topic(topic),
+        };
         let partition = hosted
             .as_ref()
             .and_then(|hosted| hosted.partitions.get(usize::try_from(index).ok()?)?.clone());
@@ -181,36 +187,36 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// A transaction marker as sent between brokers.
-pub(super) struct WireMarker(pub(super) WritableTxnMarker);
-
-impl WireMarker {
-    pub(super) fn new(marker: &Marker, epochs: Epochs, partitions: &[(String, i32)]) -> WireMarker {
-        let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-        for (topic, index) in partitions {
-            topics.entry(topic).or_default().push(*index);
-        }
-        let topics = topics.into_iter().map(|(topic, indexes)| {
-            WritableTxnMarkerTopic::default()
-                .with_name(TopicName(text(topic)))
-                .with_partition_indexes(indexes)
-        });
-        let mut wire = WritableTxnMarker::default()
-            .with_producer_id(WireProducerId(marker.producer_id.0))
-            .with_producer_epoch(marker.producer_epoch)
-            .with_transaction_result(marker.committed)
-            .with_coordinator_epoch(marker.coordinator_epoch)
-            .with_topics(topics.collect());
-        let field = |tag, number: i64| (tag, Bytes::copy_from_slice(&number.to_be_bytes()));
-        let tag = match epochs {
-            Epochs::OneEach => Some((OWN_EPOCH_TAG, Bytes::from_static(&[1]))),
-            Epochs::Shared(number) => number.map(|number| field(NUMBER_TAG, number)),
-        };
-        let stamp = marker.stamp_ms.map(|stamp_ms| field(STAMP_TAG, stamp_ms));
-        wire.unknown_tagged_fields
-            .extend(tag.into_iter().chain(stamp));
-        WireMarker(wire)
+/// Encodes a transaction marker for the leader of `partitions`.
+pub(super) fn wire_marker(
+    marker: &Marker,
+    epochs: Epochs,
+    partitions: &[(String, i32)],
+) -> WritableTxnMarker {
+    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for (topic, index) in partitions {
+        topics.entry(topic).or_default().push(*index);
     }
+    let topics = topics.into_iter().map(|(topic, indexes)| {
+        WritableTxnMarkerTopic::default()
+            .with_name(TopicName(text(topic)))
+            .with_partition_indexes(indexes)
+    });
+    let mut wire = WritableTxnMarker::default()
+        .with_producer_id(WireProducerId(marker.producer_id.0))
+        .with_producer_epoch(marker.producer_epoch)
+        .with_transaction_result(marker.committed)
+        .with_coordinator_epoch(marker.coordinator_epoch)
+        .with_topics(topics.collect());
+    let field = |tag, number: i64| (tag, Bytes::copy_from_slice(&number.to_be_bytes()));
+    let tag = match epochs {
+        Epochs::OneEach => Some((OWN_EPOCH_TAG, Bytes::from_static(&[1]))),
+        Epochs::Shared(number) => number.map(|number| field(NUMBER_TAG, number)),
+    };
+    let stamp = marker.stamp_ms.map(|stamp_ms| field(STAMP_TAG, stamp_ms));
+    wire.unknown_tagged_fields
+        .extend(tag.into_iter().chain(stamp));
+    wire
 }
 
 /// Decodes a transaction marker sent by another broker or by an operator.
@@ -224,27 +230,20 @@ pub fn marker_of(wire: &WritableTxnMarker) -> (Marker, Epochs) {
         coordinator_epoch: wire.coordinator_epoch,
         stamp_ms: number(STAMP_TAG).filter(|stamp_ms| *stamp_ms >= 0),
     };
-    let epochs = match tags.contains_key(&OWN_EPOCH_TAG) {
-        true => Epochs::OneEach,
-        false => Epochs::Shared(number(NUMBER_TAG)),
+    let epochs = if tags.contains_key(&OWN_EPOCH_TAG) {
+        Epochs::OneEach
+    } else {
+        Epochs::Shared(number(NUMBER_TAG))
     };
     (marker, epochs)
 }
 
-/// Another broker's response to a transaction marker.
-pub(super) struct WireMarkerResults(pub(super) Result<WritableTxnMarkerResult, ErrorCode>);
-
-impl WireMarkerResults {
-    pub(super) fn of(&self, (topic, index): &(String, i32)) -> ErrorCode {
-        let result = match &self.0 {
-            Ok(result) => result,
-            Err(error) => return *error,
-        };
-        let topics = result.topics.iter().filter(|one| *one.name.0 == **topic);
-        let mut partitions = topics.flat_map(|one| &one.partitions);
-        let found = partitions.find(|one| one.partition_index == *index);
-        found.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, |one| {
-            ErrorCode(one.error_code)
-        })
-    }
+/// Returns one partition's error code from another broker's response to a transaction marker.
+pub(super) fn marker_error(result: &WritableTxnMarkerResult, topic: &str, index: i32) -> ErrorCode {
+    let topics = result.topics.iter().filter(|one| *one.name.0 == *topic);
+    let mut partitions = topics.flat_map(|one| &one.partitions);
+    let found = partitions.find(|one| one.partition_index == index);
+    found.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, |one| {
+        ErrorCode(one.error_code)
+    })
 }

@@ -120,7 +120,8 @@ fn finalized_features(image: &MetadataImage) -> Vec<FinalizedFeatureKey> {
         .collect()
 }
 
-/// `[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?`
+/// Whether a client's software name or version matches Kafka's pattern,
+/// `[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?`.
 fn is_software_name(text: &str) -> bool {
     let bytes = text.as_bytes();
     let ends_well = |b: Option<&u8>| b.is_some_and(u8::is_ascii_alphanumeric);

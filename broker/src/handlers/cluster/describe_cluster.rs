@@ -1,7 +1,9 @@
 //! DescribeCluster: returns the cluster id, the brokers' addresses for the client's listener, and
-//! the node to send admin requests to. Private tagged fields add this broker's health report and
-//! its stray log folders.
+//! the node to send admin requests to. Private tagged fields add this broker's health report, its
+//! stray log folders, the states of the nodes, the topics that can be undeleted, its samples for
+//! charts, and the progress of its archiving.
 
+use ottla_metrics::last_hour::Subject;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -9,14 +11,16 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::health::Report;
 use ottla_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
-use ottla_protocol::private_tags::{REPORT_TAG, STRAYS_TAG};
+use ottla_protocol::private_tags::{
+    ARCHIVING_TAG, HIDDEN_TOPICS_TAG, NODES_TAG, REPORT_TAG, SAMPLES_TAG, STRAYS_TAG,
+};
 use ottla_security::acl::{Operation, ResourceType};
 
 use crate::authorize::would_allow;
 use crate::broker::Cluster;
 use crate::context::RequestContext;
 use crate::handlers::wire::{
-    ALL_CLUSTER_OPERATIONS, OPERATIONS_NOT_ASKED, address, broker_id, text,
+    ALL_CLUSTER_OPERATIONS, address, authorized_operations, broker_id, text,
 };
 use crate::observe::problems::problems;
 use crate::reply::Reply;
@@ -51,10 +55,10 @@ pub fn handle(
             .with_is_fenced(broker.fenced);
         Some(told)
     });
-    let operations = match request.include_cluster_authorized_operations {
-        true => ALL_CLUSTER_OPERATIONS,
-        false => OPERATIONS_NOT_ASKED,
-    };
+    let operations = authorized_operations(
+        request.include_cluster_authorized_operations,
+        ALL_CLUSTER_OPERATIONS,
+    );
     Reply::Now(
         DescribeClusterResponse::default()
             .with_cluster_id(text(&image.cluster_id))
@@ -78,13 +82,64 @@ fn private_fields(
     if request.unknown_tagged_fields.contains_key(&STRAYS_TAG) {
         fields.insert(STRAYS_TAG, json(&ctx.broker.replicas.strays.list()));
     }
+    if request.unknown_tagged_fields.contains_key(&NODES_TAG) {
+        let image = ctx.broker.metadata.image();
+        fields.insert(NODES_TAG, json(&Vec::from_iter(image.nodes.iter())));
+    }
+    if request
+        .unknown_tagged_fields
+        .contains_key(&HIDDEN_TOPICS_TAG)
+    {
+        let image = ctx.broker.metadata.image();
+        let who = ctx.client.identity();
+        let hidden = image.topics.hidden().filter(|(_, deletion)| {
+            would_allow(
+                ctx.broker,
+                &who,
+                Operation::Describe,
+                ResourceType::Topic,
+                &deletion.name,
+            )
+        });
+        let hidden = hidden.map(|(topic, deletion)| (topic.id, &topic.partitions, deletion));
+        fields.insert(HIDDEN_TOPICS_TAG, json(&Vec::from_iter(hidden)));
+    }
+    if let Some(subject) = request.unknown_tagged_fields.get(&SAMPLES_TAG)
+        && let Ok(subject) = serde_json::from_slice(subject)
+        && may_see(ctx, &subject)
+    {
+        fields.insert(SAMPLES_TAG, json(&ctx.broker.last_hour.points(&subject)));
+    }
+    if request.unknown_tagged_fields.contains_key(&ARCHIVING_TAG) {
+        let replicas = &ctx.broker.replicas;
+        let sample = replicas
+            .hold
+            .sample(&replicas.partitions, &ctx.broker.metadata.image());
+        fields.insert(ARCHIVING_TAG, json(&sample));
+    }
     fields
+}
+
+fn may_see(ctx: &RequestContext<'_>, subject: &Subject) -> bool {
+    let (kind, name) = match subject {
+        Subject::Cluster => return true,
+        Subject::Topic(name) => (ResourceType::Topic, name),
+        Subject::Group(name) => (ResourceType::Group, name),
+    };
+    would_allow(
+        ctx.broker,
+        &ctx.client.identity(),
+        Operation::Describe,
+        kind,
+        name,
+    )
 }
 
 /// Builds the health report. Like DescribeLogDirs, it reveals topic names to any principal that may
 /// describe the cluster.
 fn report(ctx: &RequestContext<'_>) -> Report {
-    let (broker, who) = (ctx.broker, ctx.client.identity());
+    let broker = ctx.broker;
+    let who = ctx.client.identity();
     let may_describe =
         |name: &str| would_allow(broker, &who, Operation::Describe, ResourceType::Topic, name);
     let image = broker.metadata.image();
@@ -107,11 +162,12 @@ fn wrong_endpoint(endpoint_type: i8) -> DescribeClusterResponse {
     let (code, message) = match endpoint_type {
         ENDPOINT_CONTROLLER => (
             ErrorCode::MISMATCHED_ENDPOINT_TYPE,
-            "this is the endpoint of a broker, the request wants one of a controller".to_owned(),
+            "the request asks for a controller endpoint, but was sent to a broker endpoint"
+                .to_owned(),
         ),
         other => (
             ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
-            format!("there is no endpoint type {other}"),
+            format!("unsupported endpoint type {other}"),
         ),
     };
     DescribeClusterResponse::default()

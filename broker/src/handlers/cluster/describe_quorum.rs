@@ -69,15 +69,16 @@ fn partition(quorum: &QuorumState, now_ms: i64) -> PartitionData {
     let Some(leader) = quorum.leader else {
         return data
             .with_error_code(ErrorCode::LEADER_NOT_AVAILABLE.0)
-            .with_error_message(Some(text("the quorum has no leader at the moment")))
+            .with_error_message(Some(text(
+                "the metadata quorum has no leader at the moment",
+            )))
             .with_leader_id(broker_id(BrokerId::NONE));
     };
     let end = quorum.high_watermark;
-    let told = |replica: &ottla_controller::raft::ReplicaState| told(replica, end, now_ms);
-    let (voters, observers) = (
-        quorum.voters.iter().map(told),
-        quorum.observers.iter().map(told),
-    );
+    let replica_state =
+        |replica: &ottla_controller::raft::ReplicaState| replica_state(replica, end, now_ms);
+    let voters = quorum.voters.iter().map(replica_state);
+    let observers = quorum.observers.iter().map(replica_state);
     data.with_leader_id(broker_id(leader))
         .with_leader_epoch(i32::try_from(quorum.leader_epoch).unwrap_or(i32::MAX))
         .with_high_watermark(quorum.high_watermark.0)
@@ -87,7 +88,11 @@ fn partition(quorum: &QuorumState, now_ms: i64) -> PartitionData {
 
 /// Builds the wire form of a replica's state. A replica that has all committed records is reported
 /// as caught up at the time of its last heartbeat. For other replicas that time is unknown.
-fn told(replica: &ottla_controller::raft::ReplicaState, end: Offset, now_ms: i64) -> ReplicaState {
+fn replica_state(
+    replica: &ottla_controller::raft::ReplicaState,
+    end: Offset,
+    now_ms: i64,
+) -> ReplicaState {
     let silent_ms = replica.silent_ms.and_then(|ms| i64::try_from(ms).ok());
     let heard_ms = silent_ms.map_or(UNKNOWN, |silent_ms| now_ms - silent_ms);
     let has_all = replica.log_end_offset.is_some_and(|own| own >= end);

@@ -13,9 +13,8 @@ use ottla_protocol::types::TopicId;
 
 use crate::broker::Topics;
 use crate::context::RequestContext;
-use crate::errors::TimedOut;
-use crate::errors::ToErrorCode;
-use crate::handlers::wire::{owned, text, wire_name};
+use crate::errors::{Failure, TimedOut};
+use crate::handlers::wire::{code_and_message, owned, wire_name};
 use crate::reply::Reply;
 
 const PREFERRED: i8 = 0;
@@ -23,7 +22,7 @@ const UNCLEAN: i8 = 1;
 
 /// The index of a partition's result in the controller's reply, or the error that prevents its
 /// election.
-type ElectionIndex = Result<usize, (ErrorCode, &'static str)>;
+type ElectionIndex = Result<usize, Failure>;
 
 pub fn handle(
     topics: Topics<'_>,
@@ -32,7 +31,8 @@ pub fn handle(
 ) -> Reply<ElectLeadersResponse> {
     let image = topics.metadata.image();
     let kind = request.election_type;
-    let (timeout_ms, is_for_all) = (request.timeout_ms, request.topic_partitions.is_none());
+    let timeout_ms = request.timeout_ms;
+    let is_for_all = request.topic_partitions.is_none();
     let asked: Vec<(Arc<str>, i32)> = match request.topic_partitions {
         None => all(&image),
         Some(asked) => {
@@ -45,25 +45,24 @@ pub fn handle(
         }
     };
     let mut elected = Vec::new();
-    let judge = |(name, index): (Arc<str>, i32)| {
-        let verdict = judge(&image, kind, &name, index, &mut elected);
-        (name, index, verdict)
+    let check = |(name, index): (Arc<str>, i32)| {
+        let election = add_election(&image, kind, &name, index, &mut elected);
+        (name, index, election)
     };
-    let judged: Vec<_> = asked.into_iter().map(judge).collect();
+    let checked: Vec<_> = asked.into_iter().map(check).collect();
     if elected.is_empty() {
-        return Reply::Now(response(kind, is_for_all, judged, &[]));
+        return Reply::Now(response(kind, is_for_all, checked, &[]));
     }
-    let partitions = elected;
     let command = match kind {
-        UNCLEAN => Command::elect_unclean(partitions),
-        _ => Command::elect_preferred(partitions),
+        UNCLEAN => Command::elect_unclean(elected),
+        _ => Command::elect_preferred(elected),
     };
     ctx.submit(command, timeout_ms, move |outcome| {
         let results = match &outcome {
             Ok(CommandReply::LeadersElected(results)) => &results[..],
             Ok(_) | Err(TimedOut) => &[],
         };
-        response(kind, is_for_all, judged, results)
+        response(kind, is_for_all, checked, results)
     })
 }
 
@@ -77,53 +76,39 @@ fn all(image: &MetadataImage) -> Vec<(Arc<str>, i32)> {
     each.collect()
 }
 
-fn judge(
+/// Adds the partition to `elected`, unless the election type or the partition is unknown.
+fn add_election(
     image: &MetadataImage,
     kind: i8,
     topic: &str,
     index: i32,
     elected: &mut Vec<(TopicId, i32)>,
 ) -> ElectionIndex {
-    let topic = image.topics.by_name(topic);
-    let found = topic.and_then(|topic| Some((topic.id, topic.partition(index)?)));
-    match (found, kind) {
-        (_, kind) if kind != PREFERRED && kind != UNCLEAN => Err((
-            ErrorCode::INVALID_REQUEST,
-            "there is no election of this type",
-        )),
-        (None, _) => Err((
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            "there is no such partition",
-        )),
-        (Some((topic, _)), _) => {
-            elected.push((topic, index));
-            Ok(elected.len() - 1)
-        }
+    if kind != PREFERRED && kind != UNCLEAN {
+        return Err(Failure::invalid_request("unknown election type"));
     }
+    let topic = image.topics.by_name(topic);
+    let topic = topic.filter(|topic| topic.partition(index).is_some());
+    elected.push((topic.ok_or(ElectLeaderError::UnknownPartition)?.id, index));
+    Ok(elected.len() - 1)
 }
 
 fn response(
     kind: i8,
     is_for_all: bool,
-    judged: Vec<(Arc<str>, i32, ElectionIndex)>,
+    checked: Vec<(Arc<str>, i32, ElectionIndex)>,
     results: &[Result<(), ElectLeaderError>],
 ) -> ElectLeadersResponse {
     let mut topics = BTreeMap::<Arc<str>, Vec<PartitionResult>>::new();
-    for (name, index, verdict) in judged {
-        let told = PartitionResult::default().with_partition_id(index);
-        let (code, message) = match verdict {
-            Err((code, message)) => (code, Some(text(message))),
-            Ok(at) => match results.get(at) {
-                Some(Ok(())) => (ErrorCode::NONE, None),
-                Some(Err(error)) => (error.error_code(), Some(text(error.to_string()))),
-                None => (TimedOut.error_code(), Some(text(TimedOut.to_string()))),
-            },
-        };
-        let told = told.with_error_code(code.0).with_error_message(message);
+    for (name, index, election) in checked {
+        let outcome =
+            election.and_then(|at| results.get(at).ok_or(TimedOut)?.map_err(Failure::from));
+        let mut result = PartitionResult::default().with_partition_id(index);
+        (result.error_code, result.error_message) = code_and_message(&outcome);
         let of_topic = topics.entry(name).or_default();
         // As in Kafka, a request for all partitions omits those that need no election.
-        if !(is_for_all && code == ErrorCode::ELECTION_NOT_NEEDED) {
-            of_topic.push(told);
+        if !(is_for_all && result.error_code == ErrorCode::ELECTION_NOT_NEEDED.0) {
+            of_topic.push(result);
         }
     }
     let results = topics.into_iter().map(|(name, partitions)| {

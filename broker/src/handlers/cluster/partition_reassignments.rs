@@ -1,10 +1,16 @@
 //! AlterPartitionReassignments and ListPartitionReassignments: move partitions to other replicas.
 //! The new replicas catch up before the old ones are removed.
+//!
+//! A private tagged field turns AlterPartitionReassignments into a drain or a decommission. Those
+//! need the same permission, and a broker that does not know the tag does nothing.
 
+use ottla_protocol::topic_name::hidden_id;
 use std::collections::BTreeMap;
 
-use ottla_controller::command::{ReassignError, Reassignment};
+use bytes::Bytes;
+use ottla_controller::command::{NodeChange, ReassignError, Reassignment};
 use ottla_controller::image::PartitionImage;
+use ottla_controller::version::Level;
 use ottla_controller::{Command, CommandReply};
 use ottla_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -16,12 +22,14 @@ use ottla_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
+use ottla_protocol::private_tags::{LIMITED_TAG, NODE_CHANGE_TAG};
+use ottla_protocol::types::BrokerId;
 
 use crate::broker::Topics;
 use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::errors::TimedOut;
-use crate::handlers::wire::{broker_ids, our_broker_ids, wire_name};
+use crate::handlers::wire::{broker_ids, code_and_message, failure_of, our_broker_ids, wire_name};
 use crate::reply::Reply;
 
 pub fn list(
@@ -71,18 +79,27 @@ pub fn alter(
     ctx: &RequestContext<'_>,
     request: AlterPartitionReassignmentsRequest,
 ) -> Reply<AlterPartitionReassignmentsResponse> {
+    if let Some(change) = request.unknown_tagged_fields.get(&NODE_CHANGE_TAG) {
+        return change_node(ctx, change, request.timeout_ms);
+    }
     let image = topics.metadata.image();
+    let is_limited = request.unknown_tagged_fields.contains_key(&LIMITED_TAG);
+    let confirms_limit = is_limited && Level::of(&image) >= Level::OPERATIONS;
     let may_change_factor = request.allow_replication_factor_change;
     let mut wanted = Vec::new();
     let mut asked = Vec::new();
     for topic in request.topics {
-        let known = image.topics.by_name(&topic.name.0);
+        let known = match hidden_id(&topic.name.0) {
+            Some(id) => image.topics.by_id(id),
+            None => image.topics.by_name(&topic.name.0),
+        };
         let partitions = topic.partitions.into_iter().map(|partition| {
             let known = known.map(|known| {
                 wanted.push(Reassignment {
                     topic_id: known.id,
                     partition: partition.partition_index,
                     replicas: partition.replicas.map(|ids| our_broker_ids(&ids)),
+                    expected: None,
                 });
                 wanted.len() - 1
             });
@@ -96,14 +113,55 @@ pub fn alter(
     let command = Command::Reassign {
         partitions: wanted,
         may_change_factor,
+        is_limited,
     };
     ctx.submit(command, request.timeout_ms, move |outcome| {
         let results = match &outcome {
             Ok(CommandReply::PartitionsReassigned(results)) => &results[..],
             Ok(_) | Err(TimedOut) => &[],
         };
-        response(asked, may_change_factor, results)
+        let mut response = response(asked, may_change_factor, results);
+        if confirms_limit {
+            response
+                .unknown_tagged_fields
+                .insert(LIMITED_TAG, Bytes::new());
+        }
+        response
     })
+}
+
+fn change_node(
+    ctx: &RequestContext<'_>,
+    json: &[u8],
+    timeout_ms: i32,
+) -> Reply<AlterPartitionReassignmentsResponse> {
+    let respond = |outcome: Result<(), Failure>| {
+        let mut response = AlterPartitionReassignmentsResponse::default();
+        (response.error_code, response.error_message) = code_and_message(&outcome);
+        response.with_unknown_tagged_field(NODE_CHANGE_TAG, Bytes::new())
+    };
+    match serde_json::from_slice::<(BrokerId, NodeChange)>(json) {
+        Ok((
+            node_id,
+            change @ (NodeChange::Drain
+            | NodeChange::Undrain
+            | NodeChange::Decommission
+            | NodeChange::CancelDecommission),
+        )) => ctx.submit(
+            Command::ChangeNode { node_id, change },
+            timeout_ms,
+            move |reply| {
+                respond(match reply {
+                    Ok(CommandReply::NodeChanged(result)) => result.map_err(Failure::from),
+                    other => Err(failure_of(other)),
+                })
+            },
+        ),
+        _ => {
+            let message = "this release does not know the requested change of a node";
+            Reply::Now(respond(Err(Failure::invalid_request(message))))
+        }
+    }
 }
 
 /// Each requested partition with the index of its result in the controller's reply, or `None` if
@@ -115,22 +173,20 @@ fn response(
     may_change_factor: bool,
     results: &[Result<(), ReassignError>],
 ) -> AlterPartitionReassignmentsResponse {
-    let told = |(index, place): (i32, Option<usize>)| {
-        let response = ReassignablePartitionResponse::default().with_partition_index(index);
-        let failure = match place.map(|place| results.get(place)) {
-            Some(Some(Ok(()))) => return response.with_error_message(None),
-            Some(Some(Err(error))) => Failure::from(error.clone()),
-            Some(None) => Failure::from(TimedOut),
-            None => Failure::from(ReassignError::UnknownPartition),
+    let partition_response = |(index, place): (i32, Option<usize>)| {
+        let outcome = match place.map(|place| results.get(place)) {
+            Some(Some(result)) => result.clone().map_err(Failure::from),
+            Some(None) => Err(TimedOut.into()),
+            None => Err(ReassignError::UnknownPartition.into()),
         };
+        let mut response = ReassignablePartitionResponse::default().with_partition_index(index);
+        (response.error_code, response.error_message) = code_and_message(&outcome);
         response
-            .with_error_code(failure.code.0)
-            .with_error_message(Some(failure.message))
     };
     let topics = asked.into_iter().map(|(name, partitions)| {
         ReassignableTopicResponse::default()
             .with_name(name)
-            .with_partitions(partitions.into_iter().map(told).collect())
+            .with_partitions(partitions.into_iter().map(partition_response).collect())
     });
     AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(may_change_factor)

@@ -2,17 +2,16 @@
 //! cannot be unregistered.
 
 use ottla_controller::{Command, CommandReply};
-use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use ottla_protocol::types::BrokerId;
 
 use crate::broker::Cluster;
 use crate::context::RequestContext;
 use crate::errors::Failure;
-use crate::handlers::wire::unexpected;
+use crate::handlers::wire::{code_and_message, failure_of};
 use crate::reply::Reply;
 
-/// The request has no timeout field.
+/// How long to wait for the controller. The request has no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
 pub fn handle(
@@ -23,25 +22,17 @@ pub fn handle(
     let broker_id = BrokerId(request.broker_id.0);
     if cluster.metadata.image().brokers.is_alive(broker_id) {
         let message = format!("broker {broker_id} is running; stop it first");
-        return Reply::Now(refused(Failure::new(ErrorCode::INVALID_REQUEST, message)));
+        return Reply::Now(response(Err(Failure::invalid_request(message))));
     }
-    ctx.submit(
-        Command::UnregisterBroker { broker_id },
-        TIMEOUT_MS,
-        |reply| match reply.map_err(Failure::from) {
-            Ok(CommandReply::BrokerUnregistered(Ok(()))) => {
-                UnregisterBrokerResponse::default().with_error_message(None)
-            }
-            Ok(CommandReply::BrokerUnregistered(Err(error))) => refused(error.into()),
-            Ok(CommandReply::Refused(refusal)) => refused(refusal.into()),
-            Ok(other) => refused(unexpected(&other)),
-            Err(failure) => refused(failure),
-        },
-    )
+    let command = Command::UnregisterBroker { broker_id };
+    ctx.submit(command, TIMEOUT_MS, |reply| match reply {
+        Ok(CommandReply::BrokerUnregistered(result)) => response(result.map_err(Failure::from)),
+        other => response(Err(failure_of(other))),
+    })
 }
 
-fn refused(failure: Failure) -> UnregisterBrokerResponse {
-    UnregisterBrokerResponse::default()
-        .with_error_code(failure.code.0)
-        .with_error_message(Some(failure.message))
+fn response(outcome: Result<(), Failure>) -> UnregisterBrokerResponse {
+    let mut response = UnregisterBrokerResponse::default();
+    (response.error_code, response.error_message) = code_and_message(&outcome);
+    response
 }

@@ -10,7 +10,7 @@ use ottla_protocol::messages::{StrBytes, UpdateFeaturesRequest, UpdateFeaturesRe
 use crate::broker::Cluster;
 use crate::context::RequestContext;
 use crate::errors::Failure;
-use crate::handlers::wire::{owned, unexpected};
+use crate::handlers::wire::{failure_of, owned};
 use crate::reply::Reply;
 
 /// The first version that uses the numeric upgrade type instead of `allow_downgrade`.
@@ -42,14 +42,10 @@ pub fn handle(
         .into_iter()
         .map(|update| update.feature)
         .collect();
-    ctx.submit(command, request.timeout_ms, move |reply| {
-        match reply.map_err(Failure::from) {
-            Ok(CommandReply::FeaturesUpdated(Ok(()))) => done(version, features),
-            Ok(CommandReply::FeaturesUpdated(Err(error))) => refused(error.into()),
-            Ok(CommandReply::Refused(refusal)) => refused(refusal.into()),
-            Ok(other) => refused(unexpected(&other)),
-            Err(failure) => refused(failure),
-        }
+    ctx.submit(command, request.timeout_ms, move |reply| match reply {
+        Ok(CommandReply::FeaturesUpdated(Ok(()))) => done(version, features),
+        Ok(CommandReply::FeaturesUpdated(Err(error))) => refused(error.into()),
+        other => refused(failure_of(other)),
     })
 }
 
@@ -63,7 +59,7 @@ fn feature_update(update: &FeatureUpdateKey, version: i16) -> Result<FeatureUpda
         2 => FeatureUpdateMode::SafeDowngrade,
         3 => FeatureUpdateMode::UnsafeDowngrade,
         other => {
-            let message = format!("there is no upgrade type {other}");
+            let message = format!("unknown upgrade type {other}");
             return Err(Failure::new(ErrorCode::INVALID_UPDATE_VERSION, message));
         }
     };

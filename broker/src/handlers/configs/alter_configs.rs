@@ -11,10 +11,9 @@ use std::sync::Arc;
 
 use ottla_config::alter::{self, AlterError, Change, Operation, Target};
 use ottla_config::{broker_key, group_key, topic_key};
-use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp};
+use ottla_controller::command::{AlterConfigsError, ConfigAlteration, ConfigChange, ConfigOp};
 use ottla_controller::record::ConfigResource;
 use ottla_controller::{Command, CommandReply};
-use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use ottla_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
@@ -26,15 +25,14 @@ use ottla_protocol::mirror::MIRROR_OF;
 use crate::broker::Configs;
 use crate::context::RequestContext;
 use crate::errors::Failure;
-use crate::errors::TimedOut;
 use crate::handlers::configs::links;
 use crate::handlers::configs::loggers::{self, LoggerChange};
 use crate::handlers::configs::resource::Resource;
-use crate::handlers::wire::{owned, unexpected};
+use crate::handlers::wire::{ItemResults, code_and_message, failure_of, owned, result_for};
 use crate::reply::Reply;
 use crate::telemetry::subscription_name;
 
-/// These requests have no timeout field.
+/// How long to wait for the controller. These requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
 /// A resource as named in the request, echoed in the response.
@@ -72,7 +70,7 @@ pub fn incremental(
     let answers = alter(ctx, entries.collect(), request.validate_only);
     answers.map(|answers| {
         let responses = answers.into_iter().map(|(named, result)| {
-            let (code, message) = told(result);
+            let (code, message) = code_and_message(&result);
             incremental_alter_configs_response::AlterConfigsResourceResponse::default()
                 .with_error_code(code)
                 .with_error_message(message)
@@ -105,7 +103,7 @@ pub fn replace(
     let answers = alter(ctx, entries.collect(), request.validate_only);
     answers.map(|answers| {
         let responses = answers.into_iter().map(|(named, result)| {
-            let (code, message) = told(result);
+            let (code, message) = code_and_message(&result);
             alter_configs_response::AlterConfigsResourceResponse::default()
                 .with_error_code(code)
                 .with_error_message(message)
@@ -114,21 +112,6 @@ pub fn replace(
         });
         AlterConfigsResponse::default().with_responses(responses.collect())
     })
-}
-
-fn told(result: Result<(), Failure>) -> (i16, Option<StrBytes>) {
-    match result {
-        Ok(()) => (ErrorCode::NONE.0, None),
-        Err(failure) => (failure.code.0, Some(failure.message)),
-    }
-}
-
-fn invalid_request(message: impl Into<String>) -> Failure {
-    Failure::new(ErrorCode::INVALID_REQUEST, message)
-}
-
-fn no_log_levels() -> Failure {
-    invalid_request("log levels are changed one by one, with IncrementalAlterConfigs")
 }
 
 /// Validates the changes together against the current configuration. The operations, not their
@@ -151,8 +134,8 @@ fn incremental_change(
     for change in changes {
         let Some(operation) = Operation::from_code(change.config_operation) else {
             let number = change.config_operation;
-            return Err(invalid_request(format!(
-                "there is no config operation {number}"
+            return Err(Failure::invalid_request(format!(
+                "unknown config operation {number}"
             )));
         };
         wanted.push(Change {
@@ -202,10 +185,12 @@ fn target(resource: &ConfigResource) -> Target {
 fn refusal(target: Target, error: AlterError) -> Failure {
     let is_value = matches!(
         error,
-        AlterError::InvalidValue { .. } | AlterError::Untaken { .. }
+        AlterError::InvalidValue { .. } | AlterError::UnsupportedValue { .. }
     );
     match target {
-        Target::Broker | Target::BrokerDefault if is_value => invalid_request(error.to_string()),
+        Target::Broker | Target::BrokerDefault if is_value => {
+            Failure::invalid_request(error.to_string())
+        }
         _ => error.into(),
     }
 }
@@ -240,15 +225,18 @@ fn replacement(
             let image = configs.metadata.image();
             return links::create_or_delete(&image, &name, wanted).map(Wanted::Replicated);
         }
-        Resource::Loggers => return Err(no_log_levels()),
+        Resource::Loggers => {
+            let message = "log levels can be changed only with IncrementalAlterConfigs";
+            return Err(Failure::invalid_request(message));
+        }
     };
     let image = configs.metadata.image();
     let current = image.configs.of(&resource);
     let target = target(&resource);
     let mut stored = alter::replace(target, current, wanted, configs.config)
         .map_err(|error| refusal(target, error))?;
-    // Keep the mirror setting: a tool that only means to set the retention must not make a mirror
-    // topic writable.
+    // Keep `ottla.mirror.of` although the request omits it: a tool that only means to set the
+    // retention must not make a mirror topic writable.
     if let Some(mark @ None) = stored.get_mut(MIRROR_OF) {
         *mark = current.get(MIRROR_OF).map(ToString::to_string);
     }
@@ -280,16 +268,18 @@ fn alter(
         }
     }
     if alterations.is_empty() {
-        let outcomes = BTreeMap::new();
-        return Reply::Now(answers(entries, &outcomes, &Failure::unanswered()));
+        return Reply::Now(answers(entries, &Ok(BTreeMap::new())));
     }
     let command = Command::AlterConfigs {
         resources: alterations,
         validate_only,
     };
     ctx.submit(command, TIMEOUT_MS, move |reply| {
-        let (outcomes, otherwise) = outcomes(reply);
-        answers(entries, &outcomes, &otherwise)
+        let results = match reply {
+            Ok(CommandReply::ConfigsAltered(results)) => Ok(results.into_iter().collect()),
+            other => Err(failure_of(other)),
+        };
+        answers(entries, &results)
     })
 }
 
@@ -306,40 +296,19 @@ fn refuse_repeated(entries: &mut [Entry]) {
         .iter_mut()
         .filter(|entry| repeated.contains(&key(&entry.named)))
     {
-        entry.wanted = Err(invalid_request(
-            "each resource may appear once in a request",
+        entry.wanted = Err(Failure::invalid_request(
+            "a resource must not appear more than once in a request",
         ));
-    }
-}
-
-type Outcomes = BTreeMap<ConfigResource, Result<(), Failure>>;
-
-/// Returns the controller's result for each resource, and the failure to use for resources missing
-/// from its reply.
-fn outcomes(reply: Result<CommandReply, TimedOut>) -> (Outcomes, Failure) {
-    match reply {
-        Ok(CommandReply::ConfigsAltered(results)) => {
-            let results = results.into_iter();
-            let told = results.map(|(resource, result)| (resource, result.map_err(Failure::from)));
-            (told.collect(), Failure::unanswered())
-        }
-        Ok(CommandReply::Refused(refusal)) => (Outcomes::new(), refusal.into()),
-        Ok(other) => (Outcomes::new(), unexpected(&other)),
-        Err(timed_out) => (Outcomes::new(), timed_out.into()),
     }
 }
 
 fn answers(
     entries: Vec<Entry>,
-    outcomes: &Outcomes,
-    otherwise: &Failure,
+    results: &ItemResults<ConfigResource, (), AlterConfigsError>,
 ) -> Vec<(Named, Result<(), Failure>)> {
     let answer = |wanted: Result<Wanted, Failure>| match wanted? {
         Wanted::Loggers(_) => Ok(()),
-        Wanted::Replicated(alteration) => {
-            let outcome = outcomes.get(&alteration.resource).cloned();
-            outcome.unwrap_or_else(|| Err(otherwise.clone()))
-        }
+        Wanted::Replicated(alteration) => result_for(results, &alteration.resource),
     };
     entries
         .into_iter()

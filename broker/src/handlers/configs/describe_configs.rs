@@ -77,8 +77,12 @@ fn entries(
         ConfigResource::Topic(_) => Ok(topic_entries(configs, image, image.configs.of(&resource))),
         // Only the broker itself knows its static configuration file.
         ConfigResource::Broker(id) if *id != configs.node_id => {
-            let message = format!("this is broker {}; ask broker {id} itself", configs.node_id);
-            Err(Failure::new(ErrorCode::INVALID_REQUEST, message))
+            let message = format!(
+                "this is broker {}; send the request for the configs of broker \
+                 {id} to that broker",
+                configs.node_id
+            );
+            Err(Failure::invalid_request(message))
         }
         ConfigResource::Broker(_) => Ok(describe::describe_broker(broker, cluster, configs.config)),
         ConfigResource::BrokerDefault => Ok(describe::describe_broker_defaults(cluster)),

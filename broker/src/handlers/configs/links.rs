@@ -3,7 +3,6 @@
 use ottla_config::alter::Operation;
 use ottla_controller::MetadataImage;
 use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp};
-use ottla_protocol::error::ErrorCode;
 use ottla_protocol::link::{CLIENT_PREFIX, FROM, REPORT};
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResourceResult as Row;
 use ottla_protocol::messages::incremental_alter_configs_request::AlterableConfig;
@@ -14,8 +13,8 @@ use crate::errors::Failure;
 use crate::handlers::wire::{owned, text};
 use crate::links;
 
-/// Describes a link. A link that does not exist has no keys, but its report lists the topics that
-/// it left behind.
+/// Returns the config entries of a cluster link, or the names of all links if `name` is empty. A
+/// deleted link has no keys, but its status report lists the mirror topics that it left behind.
 pub(super) fn rows(configs: &Configs<'_>, image: &MetadataImage, name: &str) -> Vec<Row> {
     let row = |key: &str, value: &str| {
         let row = Row::default().with_name(text(key));
@@ -42,10 +41,10 @@ pub(super) fn create_or_delete(
     wanted: &[(&str, Option<&str>)],
 ) -> Result<ConfigAlteration, Failure> {
     if topic_name::validate(name).is_err() {
-        return refused("the name of a link consists of letters, digits, '.', '_' and '-'");
+        return refused("a link name may contain only letters, digits, '.', '_' and '-'");
     }
     if !wanted.is_empty() && links::keys(image, name).is_some() {
-        return refused("there is a link of this name already");
+        return refused("a link with this name already exists");
     }
     let pairs = wanted
         .iter()
@@ -62,7 +61,7 @@ pub(super) fn change(
     changes: &[AlterableConfig],
 ) -> Result<ConfigAlteration, Failure> {
     if links::keys(image, name).is_none() {
-        return refused("there is no link of this name");
+        return refused("no link with this name exists");
     }
     let ops = changes.iter().map(|change| {
         // Changing the address or disabling TLS could disclose the stored password to a third
@@ -75,7 +74,11 @@ pub(super) fn change(
         let op = match (Operation::from_code(change.config_operation), &change.value) {
             (Some(Operation::Set), Some(value)) => ConfigOp::Set(owned(value)),
             (Some(Operation::Delete), _) => ConfigOp::Delete,
-            _ => return refused("a key of a link is set to a value, or deleted"),
+            _ => {
+                return refused(
+                    "only SET (with a value) and DELETE are supported for link configs",
+                );
+            }
         };
         Ok((owned(&change.name), op))
     });
@@ -86,5 +89,5 @@ pub(super) fn change(
 }
 
 fn refused<T>(why: &str) -> Result<T, Failure> {
-    Err(Failure::new(ErrorCode::INVALID_REQUEST, why))
+    Err(Failure::invalid_request(why))
 }

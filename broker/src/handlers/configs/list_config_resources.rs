@@ -18,14 +18,6 @@ use crate::telemetry::subscription_name;
 /// The first version in which the client lists resource types. An empty list means all types.
 const TYPES_FROM: i16 = 1;
 
-const ALL: &[ResourceType] = &[
-    ResourceType::Topic,
-    ResourceType::Broker,
-    ResourceType::BrokerLogger,
-    ResourceType::ClientMetrics,
-    ResourceType::Group,
-];
-
 pub fn handle(
     configs: Configs<'_>,
     ctx: &RequestContext<'_>,
@@ -33,7 +25,7 @@ pub fn handle(
 ) -> Reply<ListConfigResourcesResponse> {
     let asked: Option<Vec<ResourceType>> = match request.resource_types.as_slice() {
         _ if ctx.version < TYPES_FROM => Some(vec![ResourceType::ClientMetrics]),
-        [] => Some(ALL.to_vec()),
+        [] => Some(ResourceType::ALL.to_vec()),
         types => types.iter().copied().map(ResourceType::from_wire).collect(),
     };
     let response = ListConfigResourcesResponse::default();
@@ -41,7 +33,7 @@ pub fn handle(
         return Reply::Now(response.with_error_code(ErrorCode::UNSUPPORTED_VERSION.0));
     };
     let image = configs.metadata.image();
-    let listed = ALL.iter().filter(|kind| asked.contains(kind));
+    let listed = ResourceType::ALL.iter().filter(|kind| asked.contains(kind));
     Reply::Now(
         response.with_config_resources(listed.flat_map(|kind| list(&image, *kind)).collect()),
     )
@@ -51,7 +43,7 @@ fn list(image: &MetadataImage, kind: ResourceType) -> Vec<ConfigResource> {
     let resource = |name: &dyn std::fmt::Display| {
         ConfigResource::default()
             .with_resource_name(text(name))
-            .with_resource_type(kind.to_wire())
+            .with_resource_type(kind as i8)
     };
     match kind {
         ResourceType::Topic => image
@@ -76,9 +68,7 @@ fn list(image: &MetadataImage, kind: ResourceType) -> Vec<ConfigResource> {
                 .filter(|configured| link_name(configured).is_none())
                 .filter_map(|configured| match configured {
                     OurResource::Group(name) => Some(resource(name)),
-                    OurResource::Topic(_) | OurResource::Broker(_) | OurResource::BrokerDefault => {
-                        None
-                    }
+                    _ => None,
                 });
             groups.collect()
         }

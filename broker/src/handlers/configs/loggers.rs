@@ -4,7 +4,6 @@
 
 use ottla_config::alter::Operation;
 use ottla_config::describe::{ConfigEntry, ConfigSource};
-use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 
 use crate::errors::Failure;
@@ -42,7 +41,7 @@ pub(super) fn changes(configs: &[AlterableConfig]) -> Result<Vec<LoggerChange>, 
     let mut seen = std::collections::BTreeSet::new();
     if let Some(twice) = configs.iter().find(|config| !seen.insert(&*config.name)) {
         let message = format!("logger {} is changed twice in one request", &*twice.name);
-        return Err(Failure::new(ErrorCode::INVALID_REQUEST, message));
+        return Err(Failure::invalid_request(message));
     }
     configs.iter().map(change).collect()
 }
@@ -63,12 +62,12 @@ fn change(config: &AlterableConfig) -> Result<LoggerChange, Failure> {
             Ok(LoggerChange::Unset { logger })
         }
         (Some(Operation::Set), None) => {
-            let message = format!("logger {logger} needs a level");
-            Err(Failure::new(ErrorCode::INVALID_REQUEST, message))
+            let message = format!("the level of logger {logger} must not be null");
+            Err(Failure::invalid_request(message))
         }
         (Some(Operation::Append | Operation::Subtract) | None, _) => {
-            let message = "the level of a logger can be set and deleted, nothing else";
-            Err(Failure::new(ErrorCode::INVALID_REQUEST, message))
+            let message = "only SET and DELETE are supported for log levels";
+            Err(Failure::invalid_request(message))
         }
     }
 }

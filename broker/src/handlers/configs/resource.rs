@@ -1,7 +1,6 @@
 //! Config resources, which requests identify by a type and a name.
 
 use ottla_controller::record::ConfigResource;
-use ottla_protocol::error::ErrorCode;
 use ottla_protocol::topic_name;
 use ottla_protocol::types::BrokerId;
 
@@ -13,33 +12,24 @@ use crate::telemetry;
 /// Kafka's config resource types.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum ResourceType {
-    Topic,
-    Broker,
-    BrokerLogger,
-    ClientMetrics,
-    Group,
+    Topic = 2,
+    Broker = 4,
+    BrokerLogger = 8,
+    ClientMetrics = 16,
+    Group = 32,
 }
 
 impl ResourceType {
-    pub(crate) fn from_wire(number: i8) -> Option<ResourceType> {
-        match number {
-            2 => Some(ResourceType::Topic),
-            4 => Some(ResourceType::Broker),
-            8 => Some(ResourceType::BrokerLogger),
-            16 => Some(ResourceType::ClientMetrics),
-            32 => Some(ResourceType::Group),
-            _ => None,
-        }
-    }
+    pub(super) const ALL: [ResourceType; 5] = [
+        ResourceType::Topic,
+        ResourceType::Broker,
+        ResourceType::BrokerLogger,
+        ResourceType::ClientMetrics,
+        ResourceType::Group,
+    ];
 
-    pub(super) fn to_wire(self) -> i8 {
-        match self {
-            ResourceType::Topic => 2,
-            ResourceType::Broker => 4,
-            ResourceType::BrokerLogger => 8,
-            ResourceType::ClientMetrics => 16,
-            ResourceType::Group => 32,
-        }
+    pub(crate) fn from_wire(number: i8) -> Option<ResourceType> {
+        Self::ALL.into_iter().find(|kind| *kind as i8 == number)
     }
 }
 
@@ -56,12 +46,12 @@ pub(super) enum Resource {
 
 impl Resource {
     pub(super) fn parse(number: i8, name: &str, node_id: BrokerId) -> Result<Resource, Failure> {
-        let invalid = |message: String| Err(Failure::new(ErrorCode::INVALID_REQUEST, message));
+        let invalid = |message: String| Err(Failure::invalid_request(message));
         if number == ottla_protocol::link::RESOURCE_TYPE {
             return Ok(Resource::Link(name.to_owned()));
         }
         let Some(kind) = ResourceType::from_wire(number) else {
-            return invalid(format!("configs have no resource type {number}"));
+            return invalid(format!("unknown config resource type {number}"));
         };
         match kind {
             ResourceType::Topic => {
@@ -77,7 +67,9 @@ impl Resource {
             }
             ResourceType::BrokerLogger => match broker_id(name)? {
                 id if id == node_id => Ok(Resource::Loggers),
-                other => invalid(format!("this is broker {node_id}, not {other}")),
+                other => invalid(format!(
+                    "this is broker {node_id}; it cannot access the log levels of broker {other}"
+                )),
             },
             ResourceType::ClientMetrics if name.is_empty() => {
                 invalid("the name of a client metrics subscription must not be empty".to_owned())
@@ -89,7 +81,10 @@ impl Resource {
             ResourceType::Group => {
                 let group = ConfigResource::Group(owned(name));
                 match telemetry::subscription_name(&group).or_else(|| link_name(&group)) {
-                    Some(_) => invalid("this name is reserved; give the group another".to_owned()),
+                    Some(_) => invalid(
+                        "this group name is reserved for internal use; choose another name"
+                            .to_owned(),
+                    ),
                     None => Ok(Resource::Replicated(group)),
                 }
             }
@@ -99,7 +94,7 @@ impl Resource {
 
 fn broker_id(name: &str) -> Result<BrokerId, Failure> {
     name.parse().map(BrokerId).map_err(|_| {
-        let message = format!("the id of a broker is a number, not '{name}'");
-        Failure::new(ErrorCode::INVALID_REQUEST, message)
+        let message = format!("a broker id must be an integer, not '{name}'");
+        Failure::invalid_request(message)
     })
 }

@@ -15,7 +15,7 @@ use crate::context::RequestContext;
 use crate::handlers::groups::{
     ALL_GROUP_OPERATIONS, Ends, group_id, serves_consumer_groups, when_committed,
 };
-use crate::handlers::wire::{OPERATIONS_NOT_ASKED, text, wire_name};
+use crate::handlers::wire::{authorized_operations, text, wire_name};
 use crate::reply::Reply;
 
 /// The member type, which is the group protocol that a member uses.
@@ -33,10 +33,8 @@ pub fn handle(
         let ids = request.group_ids.iter();
         return Reply::Now(answer(ids.map(|id| refused(&id.0)).collect()));
     }
-    let operations = match request.include_authorized_operations {
-        true => ALL_GROUP_OPERATIONS,
-        false => OPERATIONS_NOT_ASKED,
-    };
+    let operations =
+        authorized_operations(request.include_authorized_operations, ALL_GROUP_OPERATIONS);
     let mut ends: Ends = Vec::new();
     let described = request.group_ids.iter().map(|id| {
         let shard = match groups.coordinator.shard_for(&id.0) {

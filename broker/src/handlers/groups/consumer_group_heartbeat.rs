@@ -1,6 +1,6 @@
 //! ConsumerGroupHeartbeat: a member of a KIP-848 consumer group joins, heartbeats, acknowledges
 //! revoked partitions or leaves. The coordinator's state machine implements the rules. The response
-//! is sent once the records behind it are committed.
+//! is sent once the coordinator records that it depends on are committed.
 
 use ottla_coordinator::command::{ConsumerHeartbeat, ConsumerHeartbeatReply, TopicPartitions};
 use ottla_protocol::error::ErrorCode;

@@ -65,10 +65,10 @@ fn why(group: &str, error: ErrorCode) -> Option<String> {
         ErrorCode::NON_EMPTY_GROUP => {
             format!("group '{group}' has members; it can be deleted when they have left")
         }
-        ErrorCode::GROUP_ID_NOT_FOUND => format!("there is no group '{group}'"),
-        ErrorCode::INVALID_GROUP_ID => format!("no group can be called '{group}'"),
+        ErrorCode::GROUP_ID_NOT_FOUND => format!("group '{group}' does not exist"),
+        ErrorCode::INVALID_GROUP_ID => format!("'{group}' is not a valid group id"),
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => {
-            format!("group '{group}' is being read from the log; try again")
+            format!("the coordinator of group '{group}' is still loading; try again")
         }
         other => format!("group '{group}' could not be deleted: {other}"),
     })
@@ -95,8 +95,8 @@ mod tests {
             .map(|result| (result.error_code, result.error_message.as_deref()))
             .collect();
         let expected = [
-            (69, Some("there is no group ''")),
-            (69, Some("there is no group 'no'")),
+            (69, Some("group '' does not exist")),
+            (69, Some("group 'no' does not exist")),
         ];
         assert_eq!(told, expected);
         assert_eq!(why("g", ErrorCode::NONE), None);

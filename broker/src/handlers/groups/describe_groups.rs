@@ -8,7 +8,7 @@ use ottla_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use crate::broker::Groups;
 use crate::context::RequestContext;
 use crate::handlers::groups::{ALL_GROUP_OPERATIONS, Ends, group_id, when_committed};
-use crate::handlers::wire::{OPERATIONS_NOT_ASKED, text};
+use crate::handlers::wire::{authorized_operations, text};
 use crate::reply::Reply;
 
 /// The first version in which an unknown group is an error. Earlier versions report it in state
@@ -20,10 +20,8 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: DescribeGroupsRequest,
 ) -> Reply<DescribeGroupsResponse> {
-    let operations = match request.include_authorized_operations {
-        true => ALL_GROUP_OPERATIONS,
-        false => OPERATIONS_NOT_ASKED,
-    };
+    let operations =
+        authorized_operations(request.include_authorized_operations, ALL_GROUP_OPERATIONS);
     let mut ends: Ends = Vec::new();
     let described = request.groups.iter().map(|id| {
         let shard = match groups.coordinator.shard_for(&id.0) {
@@ -50,7 +48,7 @@ pub fn handle(
     })
 }
 
-fn failed(id: &str, error: ErrorCode) -> DescribedGroup {
+pub(crate) fn failed(id: &str, error: ErrorCode) -> DescribedGroup {
     DescribedGroup::default()
         .with_group_id(group_id(id))
         .with_error_code(error.0)

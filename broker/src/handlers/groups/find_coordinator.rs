@@ -11,7 +11,7 @@ use ottla_controller::command::{CreateTopics, NewTopic};
 use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::find_coordinator_response::Coordinator;
-use ottla_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
+use ottla_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, StrBytes};
 use ottla_protocol::types::BrokerId;
 
 use crate::broker::{Broker, Topics};
@@ -30,7 +30,7 @@ pub(crate) const BATCHED_FROM: i16 = 4;
 const SHARE_PARTITION_FROM: i16 = 6;
 const NO_PORT: i32 = -1;
 
-/// How long a client waits for the topic to be created.
+/// How long a request waits for the coordinator's internal topic to be created.
 const CREATION_TIMEOUT_MS: i32 = 5_000;
 
 pub fn handle(
@@ -38,9 +38,10 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: FindCoordinatorRequest,
 ) -> Reply<FindCoordinatorResponse> {
-    let (broker, listener) = (Arc::clone(ctx.broker), ctx.listener.clone());
+    let broker = Arc::clone(ctx.broker);
+    let listener = ctx.listener.clone();
     let version = ctx.version;
-    let no_place = topics.log_dirs.takes_more().is_err();
+    let no_place = topics.takes_more().is_err();
     let Some(topic) = topic_of(request.key_type) else {
         return Reply::Now(response(&broker, &listener, version, &request));
     };
@@ -98,9 +99,10 @@ fn new_topic(topics: &Topics<'_>, name: &str, wanted: &InternalTopic) -> NewTopi
     // In a new cluster some brokers may not have registered yet. Counting the voters makes topic
     // creation wait for them.
     let known = topics.metadata.image().brokers.iter().count();
-    let voters = match topics.config.replication.is_controller {
-        true => topics.config.replication.voters.len(),
-        false => 0,
+    let voters = if topics.config.replication.is_controller {
+        topics.config.replication.voters.len()
+    } else {
+        0
     };
     let brokers = known.max(voters);
     let brokers = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);
@@ -129,44 +131,49 @@ fn response(
     version: i16,
     request: &FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    let find = |key: &str| find(broker, listener, (version, request.key_type), key);
+    let key_type = request.key_type;
+    let coordinator = |key: &StrBytes| match find(broker, listener, version, key_type, key) {
+        Ok(address) => Coordinator::default()
+            .with_key(key.clone())
+            .with_error_message(None)
+            .with_node_id(address.id)
+            .with_host(address.host)
+            .with_port(address.port),
+        Err((code, message)) => failed(key, code).with_error_message(Some(text(message))),
+    };
     if version < BATCHED_FROM {
-        let response = FindCoordinatorResponse::default();
-        return match find(&request.key) {
-            Ok(address) => response
-                .with_error_message(Some(text("NONE")))
-                .with_node_id(address.id)
-                .with_host(address.host)
-                .with_port(address.port),
-            Err((code, message)) => response
-                .with_error_code(code.0)
-                .with_error_message(Some(text(message)))
-                .with_node_id(broker_id(BrokerId::NONE))
-                .with_port(NO_PORT),
-        };
+        let mut response = unbatched(coordinator(&request.key));
+        response.error_message.get_or_insert_with(|| text("NONE"));
+        return response;
     }
-    let coordinators = request.coordinator_keys.iter().map(|key| {
-        let coordinator = Coordinator::default().with_key(key.clone());
-        match find(key) {
-            Ok(address) => coordinator
-                .with_error_message(None)
-                .with_node_id(address.id)
-                .with_host(address.host)
-                .with_port(address.port),
-            Err((code, message)) => coordinator
-                .with_node_id(broker_id(BrokerId::NONE))
-                .with_port(NO_PORT)
-                .with_error_code(code.0)
-                .with_error_message(Some(text(message))),
-        }
-    });
+    let coordinators = request.coordinator_keys.iter().map(coordinator);
     FindCoordinatorResponse::default().with_coordinators(coordinators.collect())
+}
+
+pub(crate) fn failed(key: &StrBytes, error: ErrorCode) -> Coordinator {
+    Coordinator::default()
+        .with_key(key.clone())
+        .with_error_code(error.0)
+        .with_error_message(None)
+        .with_node_id(broker_id(BrokerId::NONE))
+        .with_port(NO_PORT)
+}
+
+/// Builds the response for the versions that look up a single key.
+pub(crate) fn unbatched(coordinator: Coordinator) -> FindCoordinatorResponse {
+    FindCoordinatorResponse::default()
+        .with_error_code(coordinator.error_code)
+        .with_error_message(coordinator.error_message)
+        .with_node_id(coordinator.node_id)
+        .with_host(coordinator.host)
+        .with_port(coordinator.port)
 }
 
 fn find(
     broker: &Broker,
     listener: &ListenerName,
-    (version, key_type): (i16, i8),
+    version: i16,
+    key_type: i8,
     key: &str,
 ) -> Result<Address, (ErrorCode, &'static str)> {
     let not_available = (
@@ -195,12 +202,9 @@ fn find(
         }
         SHARE_PARTITION if version >= SHARE_PARTITION_FROM => Err((
             ErrorCode::INVALID_REQUEST,
-            "the key is not group:topicId:partition",
+            "a share partition key must have the format group:topicId:partition",
         )),
-        _ => Err((
-            ErrorCode::INVALID_REQUEST,
-            "there is no coordinator of this type",
-        )),
+        _ => Err((ErrorCode::INVALID_REQUEST, "unknown coordinator type")),
     }
 }
 

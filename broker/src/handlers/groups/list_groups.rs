@@ -21,9 +21,10 @@ pub fn handle(
         types: request.types_filter.iter().map(owned_text).collect(),
     };
     let mut listed = Vec::new();
-    let mut error = match groups.coordinator.is_loading() {
-        true => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        false => ErrorCode::NONE,
+    let mut error = if groups.coordinator.is_loading() {
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+    } else {
+        ErrorCode::NONE
     };
     for shard in groups.coordinator.shards() {
         if !shard.is_responsive() {

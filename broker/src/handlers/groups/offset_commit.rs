@@ -4,6 +4,7 @@
 use ottla_controller::MetadataImage;
 use ottla_coordinator::command::{CommitOffsets, CommittedOffset, TopicPartitionId};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use ottla_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -30,14 +31,15 @@ pub fn handle(
     request: OffsetCommitRequest,
 ) -> Reply<OffsetCommitResponse> {
     let image = groups.metadata.image();
-    let mut sorted = Sorted::default();
+    let mut checked = CheckedOffsets::default();
     for topic in &request.topics {
         let id = (ctx.version >= TOPIC_IDS_FROM).then_some(TopicId(topic.topic_id));
         let known = named(groups.views, &image, &topic.name.0, id);
         for asked in &topic.partitions {
-            let position = (asked.committed_offset, asked.committed_leader_epoch);
+            let offset = asked.committed_offset;
+            let epoch = asked.committed_leader_epoch;
             let metadata = asked.committed_metadata.as_ref();
-            sorted.add(&known, asked.partition_index, position, metadata);
+            checked.add(&known, asked.partition_index, offset, epoch, metadata);
         }
     }
     let command = CommitOffsets {
@@ -49,7 +51,7 @@ pub fn handle(
         ),
         knows_member_epochs: ctx.version >= MEMBER_EPOCH_FROM,
         retention_ms: (request.retention_time_ms >= 0).then_some(request.retention_time_ms),
-        offsets: sorted.offsets,
+        offsets: checked.offsets,
     };
     match groups.coordinator.shard_for(&request.group_id.0) {
         Ok(shard) => groups.coordinator.commit_offsets(
@@ -57,26 +59,27 @@ pub fn handle(
             ctx.signal,
             ctx.now,
             command,
-            move |committed| response(&request, sorted.refused, committed),
+            move |committed| response(&request, checked.refused, committed),
         ),
-        Err(error) => Reply::Now(response(&request, sorted.refused, Err(error))),
+        Err(error) => Reply::Now(response(&request, checked.refused, Err(error))),
     }
 }
 
 /// The offsets of a transactional or non-transactional commit request, split into those passed to
 /// the coordinator and, in request order, the errors of the rejected ones.
 #[derive(Default)]
-pub(super) struct Sorted {
+pub(super) struct CheckedOffsets {
     pub(super) offsets: Vec<(TopicPartitionId, CommittedOffset)>,
     pub(super) refused: Vec<Option<ErrorCode>>,
 }
 
-impl Sorted {
+impl CheckedOffsets {
     pub(super) fn add(
         &mut self,
         topic: &Result<Named<'_>, ErrorCode>,
         index: i32,
-        (offset, leader_epoch): (i64, i32),
+        offset: i64,
+        leader_epoch: i32,
         metadata: Option<&StrBytes>,
     ) {
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
@@ -104,14 +107,16 @@ pub(super) fn results(
     refused: Vec<Option<ErrorCode>>,
     committed: Committed,
 ) -> impl FnMut() -> ErrorCode {
-    let (mut refused, mut committed) = (refused.into_iter(), committed.map(Vec::into_iter));
+    let mut refused = refused.into_iter();
+    let mut committed = committed.map(Vec::into_iter);
     move || match (refused.next().flatten(), &mut committed) {
         (Some(error), _) | (None, &mut Err(error)) => error,
         (None, Ok(each)) => each.next().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
     }
 }
 
-/// Resolves the topic or view that the request refers to.
+/// Resolves the name or id in the request to a topic, or to a view (a topic's state at a point in
+/// time).
 pub(super) fn named<'a>(
     views: &Views,
     image: &'a MetadataImage,
@@ -131,20 +136,23 @@ fn response(
     committed: Committed,
 ) -> OffsetCommitResponse {
     let mut result = results(refused, committed);
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in &request.topics {
-        let partitions = topic.partitions.iter().map(|asked| {
-            OffsetCommitResponsePartition::default()
-                .with_partition_index(asked.partition_index)
-                .with_error_code(result().0)
-        });
-        let partitions = partitions.collect();
-        topics.push(
-            OffsetCommitResponseTopic::default()
-                .with_name(wire_name(&topic.name.0))
-                .with_topic_id(topic.topic_id)
-                .with_partitions(partitions),
-        );
-    }
-    OffsetCommitResponse::default().with_topics(topics)
+    let topics = request.topics.iter();
+    let topics = topics.map(|topic| topic_response(topic, &mut result));
+    OffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+/// Builds the response for one topic, calling `result` once for each of its partitions.
+pub(crate) fn topic_response(
+    topic: &OffsetCommitRequestTopic,
+    mut result: impl FnMut() -> ErrorCode,
+) -> OffsetCommitResponseTopic {
+    let partitions = topic.partitions.iter().map(|asked| {
+        OffsetCommitResponsePartition::default()
+            .with_partition_index(asked.partition_index)
+            .with_error_code(result().0)
+    });
+    OffsetCommitResponseTopic::default()
+        .with_name(wire_name(&topic.name.0))
+        .with_topic_id(topic.topic_id)
+        .with_partitions(partitions.collect())
 }

@@ -1,6 +1,7 @@
 //! OffsetDelete: deletes a group's offsets for topics that it no longer subscribes to.
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
 use ottla_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
@@ -8,7 +9,7 @@ use ottla_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
-use crate::handlers::groups::{owned_text, when_committed, write};
+use crate::handlers::groups::{offset_commit, owned_text, when_committed, write};
 use crate::handlers::wire::wire_name;
 use crate::reply::Reply;
 
@@ -36,16 +37,11 @@ pub fn handle(
     let deleted = write(&groups, ctx, group, |machine, turn| {
         machine.delete_offsets(turn, group, &known)
     });
-    match deleted {
-        Ok((shard, written)) => match written.result {
-            Ok(results) => {
-                let response = response(&request, refused, results);
-                when_committed(ctx, vec![(shard, written.end)], response, |_, error| {
-                    failed(error)
-                })
-            }
-            Err(error) => Reply::Now(failed(error)),
-        },
+    match deleted.and_then(|(shard, written)| Ok((written.result?, shard, written.end))) {
+        Ok((results, shard, end)) => {
+            let response = response(&request, refused, results);
+            when_committed(ctx, vec![(shard, end)], response, |_, error| failed(error))
+        }
         Err(error) => Reply::Now(failed(error)),
     }
 }
@@ -59,24 +55,23 @@ fn response(
     refused: Vec<Option<ErrorCode>>,
     results: Vec<ErrorCode>,
 ) -> OffsetDeleteResponse {
-    let (mut refused, mut results) = (refused.into_iter(), results.into_iter());
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in &request.topics {
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
-            let result = refused.next().flatten().or_else(|| results.next());
-            let error = result.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
-            partitions.push(
-                OffsetDeleteResponsePartition::default()
-                    .with_partition_index(asked.partition_index)
-                    .with_error_code(error.0),
-            );
-        }
-        topics.push(
-            OffsetDeleteResponseTopic::default()
-                .with_name(wire_name(&topic.name.0))
-                .with_partitions(partitions),
-        );
-    }
-    OffsetDeleteResponse::default().with_topics(topics)
+    let mut result = offset_commit::results(refused, Ok(results));
+    let topics = request.topics.iter();
+    let topics = topics.map(|topic| topic_response(topic, &mut result));
+    OffsetDeleteResponse::default().with_topics(topics.collect())
+}
+
+/// Builds the response for one topic, calling `result` once for each of its partitions.
+pub(crate) fn topic_response(
+    topic: &OffsetDeleteRequestTopic,
+    mut result: impl FnMut() -> ErrorCode,
+) -> OffsetDeleteResponseTopic {
+    let partitions = topic.partitions.iter().map(|asked| {
+        OffsetDeleteResponsePartition::default()
+            .with_partition_index(asked.partition_index)
+            .with_error_code(result().0)
+    });
+    OffsetDeleteResponseTopic::default()
+        .with_name(wire_name(&topic.name.0))
+        .with_partitions(partitions.collect())
 }

@@ -1,7 +1,7 @@
 //! OffsetFetch: returns the committed offsets of one group or, from version 8 on, of several. The
-//! response is sent only when the records behind it are committed to the log, so a crash cannot
-//! undo them. From version 10 on, topics are identified by id, whereas the coordinators store them
-//! by name.
+//! response is sent only when the records that hold these offsets are committed to the log, so a
+//! crash cannot undo them. From version 10 on, topics are identified by id, whereas the
+//! coordinators store them by name.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ pub(crate) const GROUP_ERROR_FROM: i16 = 2;
 /// The first version that identifies topics by id instead of by name.
 const TOPIC_IDS_FROM: i16 = 10;
 
-struct Found {
+struct GroupOffsets {
     group: String,
     asked: Vec<(String, i32)>,
     read: Result<Vec<FetchedOffset>, ErrorCode>,
@@ -67,7 +67,7 @@ pub fn handle(
             }
             Err(error) => Err(error),
         };
-        found.push(Found {
+        found.push(GroupOffsets {
             group: wanted.group,
             asked: wanted.partitions.unwrap_or_default(),
             read,
@@ -82,7 +82,7 @@ pub fn handle(
         identify_topics(groups.views, &image, &mut answer, unknown);
     }
     when_committed(ctx, ends, answer, move |_, error| {
-        let lost = asked.into_iter().map(|(group, asked)| Found {
+        let lost = asked.into_iter().map(|(group, asked)| GroupOffsets {
             group,
             asked,
             read: Err(error),
@@ -154,12 +154,10 @@ fn wanted(version: i16, request: &OffsetFetchRequest) -> Vec<FetchOffsets> {
     if version >= GROUPS_FROM {
         let groups = request.groups.iter().map(|asked| {
             let partitions = asked.topics.as_ref().map(|topics| {
-                let all = topics.iter().flat_map(|topic| {
-                    let name = owned_text(&topic.name.0);
-                    let indexes = topic.partition_indexes.iter();
-                    indexes.map(move |index| (name.clone(), *index))
-                });
-                all.collect()
+                let topics = topics.iter();
+                topics
+                    .flat_map(|topic| partitions_of(&topic.name, &topic.partition_indexes))
+                    .collect()
             });
             FetchOffsets {
                 only_stable: request.require_stable,
@@ -176,12 +174,10 @@ fn wanted(version: i16, request: &OffsetFetchRequest) -> Vec<FetchOffsets> {
         topics => Some(topics.as_deref().unwrap_or_default()),
     };
     let partitions = topics.map(|topics| {
-        let all = topics.iter().flat_map(|topic| {
-            let name = owned_text(&topic.name.0);
-            let indexes = topic.partition_indexes.iter();
-            indexes.map(move |index| (name.clone(), *index))
-        });
-        all.collect()
+        let topics = topics.iter();
+        topics
+            .flat_map(|topic| partitions_of(&topic.name, &topic.partition_indexes))
+            .collect()
     });
     vec![FetchOffsets {
         only_stable: request.require_stable,
@@ -192,7 +188,11 @@ fn wanted(version: i16, request: &OffsetFetchRequest) -> Vec<FetchOffsets> {
     }]
 }
 
-fn response(version: i16, found: Vec<Found>) -> OffsetFetchResponse {
+fn partitions_of(topic: &str, indexes: &[i32]) -> impl Iterator<Item = (String, i32)> {
+    indexes.iter().map(|index| (topic.to_owned(), *index))
+}
+
+fn response(version: i16, found: Vec<GroupOffsets>) -> OffsetFetchResponse {
     if version >= GROUPS_FROM {
         let groups = found.into_iter().map(|found| {
             let group = group_id(&found.group);

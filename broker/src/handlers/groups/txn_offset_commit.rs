@@ -9,6 +9,7 @@ use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_coordinator::command::CommitOffsets;
 use ottla_coordinator::transactions::{Generation, Partitions, Producer};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
 use ottla_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
@@ -17,7 +18,7 @@ use ottla_protocol::types::ProducerId;
 use ottla_replica::partition::Guard;
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 
-use super::offset_commit::{Sorted, named, results};
+use super::offset_commit::{CheckedOffsets, named, results};
 use crate::broker::Groups;
 use crate::context::RequestContext;
 use crate::coordinators::groups::{Committed, GroupRuntime};
@@ -75,7 +76,7 @@ pub fn handle(
         Err(error) => Reply::Now(Err(error)),
     });
     committed.map(move |committed| {
-        let committed = committed.map_err(|error| told(error, version));
+        let committed = committed.map_err(|error| error_for_client(error, version));
         response(&request, refused, committed)
     })
 }
@@ -87,13 +88,14 @@ fn command(
     group: String,
 ) -> (Vec<Option<ErrorCode>>, CommitOffsets) {
     let image = groups.metadata.image();
-    let mut sorted = Sorted::default();
+    let mut checked = CheckedOffsets::default();
     for topic in &request.topics {
         let found = named(groups.views, &image, &topic.name.0, None);
         for asked in &topic.partitions {
-            let position = (asked.committed_offset, asked.committed_leader_epoch);
+            let offset = asked.committed_offset;
+            let epoch = asked.committed_leader_epoch;
             let metadata = asked.committed_metadata.as_ref();
-            sorted.add(&found, asked.partition_index, position, metadata);
+            checked.add(&found, asked.partition_index, offset, epoch, metadata);
         }
     }
     let instance = request.group_instance_id.as_ref();
@@ -102,9 +104,9 @@ fn command(
         member: member(&request.member_id, instance, request.generation_id),
         knows_member_epochs: true,
         retention_ms: None,
-        offsets: sorted.offsets,
+        offsets: checked.offsets,
     };
-    (sorted.refused, command)
+    (checked.refused, command)
 }
 
 fn commit(
@@ -125,7 +127,7 @@ fn commit(
     await_commits(signal, now, ends, written.result, lost)
 }
 
-fn told(error: ErrorCode, version: i16) -> ErrorCode {
+fn error_for_client(error: ErrorCode, version: i16) -> ErrorCode {
     match error {
         ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
         ErrorCode::TRANSACTION_ABORTABLE if version < ABORTABLE_FROM => {
@@ -146,19 +148,22 @@ fn response(
     committed: Committed,
 ) -> TxnOffsetCommitResponse {
     let mut result = results(refused, committed);
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in &request.topics {
-        let partitions = topic.partitions.iter().map(|asked| {
-            TxnOffsetCommitResponsePartition::default()
-                .with_partition_index(asked.partition_index)
-                .with_error_code(result().0)
-        });
-        let partitions = partitions.collect();
-        topics.push(
-            TxnOffsetCommitResponseTopic::default()
-                .with_name(topic.name.clone())
-                .with_partitions(partitions),
-        );
-    }
-    TxnOffsetCommitResponse::default().with_topics(topics)
+    let topics = request.topics.iter();
+    let topics = topics.map(|topic| topic_response(topic, &mut result));
+    TxnOffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+/// Builds the response for one topic, calling `result` once for each of its partitions.
+pub(crate) fn topic_response(
+    topic: &TxnOffsetCommitRequestTopic,
+    mut result: impl FnMut() -> ErrorCode,
+) -> TxnOffsetCommitResponseTopic {
+    let partitions = topic.partitions.iter().map(|asked| {
+        TxnOffsetCommitResponsePartition::default()
+            .with_partition_index(asked.partition_index)
+            .with_error_code(result().0)
+    });
+    TxnOffsetCommitResponseTopic::default()
+        .with_name(topic.name.clone())
+        .with_partitions(partitions.collect())
 }

@@ -74,9 +74,10 @@ impl Parked<DeleteRecordsResponse> for AwaitFiles {
         self.writing.waiter().rearm();
         let written = self.writing.outcome()?;
         let response = self.response.take()?;
-        Some(match written {
-            true => response,
-            false => not_deleted(response),
+        Some(if written {
+            response
+        } else {
+            not_deleted(response)
         })
     }
 }
@@ -89,7 +90,8 @@ fn delete_in(
     let key = TopicKey::Name(topic.name.0.as_str().into());
     let hosted = hosted::topic(logs, &key);
     let results = topic.partitions.iter().map(|asked| {
-        let (index, before) = (asked.partition_index, asked.offset);
+        let index = asked.partition_index;
+        let before = asked.offset;
         let result = DeleteRecordsPartitionResult::default().with_partition_index(index);
         match delete_before(logs, &key, hosted.as_deref(), index, before) {
             Ok((low_watermark, dir)) => {

@@ -19,7 +19,7 @@ use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
 use crate::reply::Reply;
 
-/// The transaction start offset of a producer without an open transaction.
+/// The transaction start offset that is reported for a producer without an open transaction.
 const NO_TRANSACTION: i64 = -1;
 
 pub fn handle(
@@ -29,11 +29,11 @@ pub fn handle(
 ) -> Reply<DescribeProducersResponse> {
     // Describe each partition only once, so that duplicates in the request cannot inflate the
     // response.
-    let mut told = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     let topics = request.topics.into_iter();
     let topics = topics.map(|topic| {
         let indexes = topic.partition_indexes.iter().copied();
-        let new = indexes.filter(|index| told.insert((topic.name.clone(), *index)));
+        let new = indexes.filter(|index| seen.insert((topic.name.clone(), *index)));
         let new = new.collect();
         describe_topic(&logs, topic, new)
     });

@@ -8,12 +8,11 @@ mod answer;
 mod long_poll;
 mod pass;
 mod prefetch;
-
-use std::sync::Arc;
+mod throttle;
 
 use bytes::BytesMut;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::fetch_view::{FetchRequest, FetchTopic};
+use ottla_protocol::fetch_view::FetchRequest;
 use ottla_protocol::types::{BrokerId, LeaderEpoch};
 use ottla_replica::isr_changes::handle_objection;
 use ottla_replica::metadata::TopicKey;
@@ -23,17 +22,21 @@ use rand::Rng;
 use crate::authorize::{self, Requester};
 use crate::context::RequestContext;
 use crate::fetch_session::Target;
+use crate::handlers::records::hosted;
+use crate::handlers::wire::is_reachable;
 use crate::reply::{Answer, CloseReason, Reply};
 use answer::Writer;
 use pass::FetchState;
+use throttle::FetchThrottle;
 
-/// The first version that identifies topics by id.
-const TOPIC_ID_FROM: i16 = 13;
 /// The upper limit on a request's `max_wait_ms`.
 const MAX_WAIT_MS_MAX: i32 = 10 * 60 * 1000;
 
+/// The first version in which a consumer names its rack and may read from a follower.
+const RACK_FROM: i16 = 11;
+
 /// Kafka's replica id for debugging tools, which may read from any replica.
-const COMPARES_REPLICAS: BrokerId = BrokerId(-2);
+const DEBUGGING_REPLICA_ID: BrokerId = BrokerId(-2);
 
 pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     let mut request = match FetchRequest::parse(&body, ctx.version) {
@@ -44,7 +47,7 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         }
     };
     let guard = Requester::of(ctx).map(|requester| {
-        let as_replica = request.replica_id.0 >= 0 || request.replica_id == COMPARES_REPLICAS;
+        let as_replica = request.replica_id.0 >= 0 || request.replica_id == DEBUGGING_REPLICA_ID;
         (
             authorize::records::fetch(&requester, &mut request, as_replica),
             requester,
@@ -59,6 +62,10 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         for objection in request.objections(&body) {
             handle_objection(&ctx.broker.replicas.partitions, follower.id, objection);
         }
+    }
+    let is_rack_aware = ctx.broker.config.replication.is_rack_aware;
+    if let Some(follower) = follower.filter(|_| is_rack_aware) {
+        note_log_starts(ctx, &request, &body, follower.id);
     }
     let (asked, forgotten) = translate(ctx, &request, &body);
     let logs = ctx.broker.logs();
@@ -75,10 +82,19 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     let isolation = match follower {
         Some(follower) => Isolation::Follower(follower),
         None if request.is_verbatim => Isolation::Verbatim,
-        None if request.replica_id == COMPARES_REPLICAS => Isolation::Copy,
-        None => isolation(request.isolation_level),
+        None if request.replica_id == DEBUGGING_REPLICA_ID => Isolation::Copy,
+        None => hosted::isolation(request.isolation_level),
     };
     let mut pass = FetchState::new(plan, max_bytes, isolation);
+    if let Some(follower) = follower {
+        pass.throttle = FetchThrottle::new(ctx.broker, follower.id);
+        pass.reports_commits = is_rack_aware && pass.plan.incremental;
+    } else if is_rack_aware && ctx.version >= RACK_FROM && request.replica_id == BrokerId::NONE {
+        pass.allows_follower = true;
+        if !request.is_verbatim {
+            pass.rack_brokers = brokers_in_rack(ctx, request.rack_id(&body));
+        }
+    }
     if let Some((readable, requester)) = guard {
         pass.refuse(authorize::records::unreadable(
             &requester, readable, &pass.plan,
@@ -86,11 +102,14 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     }
     let cold = pass.read_unread(&logs);
     let min_bytes = u64::from(limit(request.min_bytes).min(max_bytes));
-    let max_wait_ms = request.max_wait_ms.min(MAX_WAIT_MS_MAX);
+    let mut max_wait_ms = request.max_wait_ms.min(MAX_WAIT_MS_MAX);
+    if let Some(wait) = pass.throttle.as_ref().and_then(|throttle| throttle.wait) {
+        max_wait_ms = max_wait_ms.min(wait.as_millis() as i32);
+    }
     if cold.is_none() && (max_wait_ms <= 0 || pass.is_complete(min_bytes)) {
         return Reply::Now(writer.write(pass));
     }
-    long_poll::park(ctx, (pass, cold), writer, min_bytes, max_wait_ms)
+    long_poll::park(ctx, pass, cold, writer, min_bytes, max_wait_ms)
 }
 
 /// Identifies the follower that sent a replica fetch. It must be another broker of this cluster and
@@ -108,13 +127,47 @@ fn follower(
     let Some(known) = known else {
         return Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     };
-    match known.epoch.0 == request.replica_epoch {
-        true => Ok(Some(Follower {
+    if known.epoch.0 == request.replica_epoch {
+        Ok(Some(Follower {
             id: known.id,
             epoch: known.epoch,
             asked_at: ctx.now,
-        })),
-        false => Err(ErrorCode::STALE_BROKER_EPOCH),
+        }))
+    } else {
+        Err(ErrorCode::STALE_BROKER_EPOCH)
+    }
+}
+
+/// Returns the brokers that may serve a consumer in `rack` instead of this broker.
+fn brokers_in_rack(ctx: &RequestContext<'_>, rack: &str) -> Vec<BrokerId> {
+    if rack.is_empty() || ctx.broker.config.broker_rack.as_deref() == Some(rack) {
+        return Vec::new();
+    }
+    let image = ctx.broker.metadata.image();
+    let in_rack = image
+        .brokers
+        .iter()
+        .filter(|broker| broker.rack.as_deref() == Some(rack));
+    let may_serve =
+        |id: &BrokerId| is_reachable(&image, *id, ctx.listener) && !image.nodes.of(*id).is_drained;
+    in_rack.map(|broker| broker.id).filter(may_serve).collect()
+}
+
+/// Records the log start offsets in a follower's fetch, so that no consumer is sent to it for
+/// records that it has deleted.
+fn note_log_starts(
+    ctx: &RequestContext<'_>,
+    request: &FetchRequest,
+    body: &[u8],
+    follower: BrokerId,
+) {
+    for topic in request.topics() {
+        let hosted = hosted::topic(&ctx.broker.logs(), &hosted::topic_key(ctx, topic, body));
+        for asked in request.partitions(topic) {
+            if let Some(partition) = hosted.as_ref().and_then(|it| it.partition(asked.partition)) {
+                partition.note_follower_start(follower, asked.log_start_offset);
+            }
+        }
     }
 }
 
@@ -125,7 +178,7 @@ fn translate(
 ) -> (Vec<Target>, Vec<(TopicKey, i32)>) {
     let mut asked = Vec::new();
     for topic in request.topics() {
-        let key = topic_key(ctx, topic, body);
+        let key = hosted::topic_key(ctx, topic, body);
         for partition in request.partitions(topic) {
             let max_bytes = limit(partition.partition_max_bytes);
             let mut target = Target::new(
@@ -142,33 +195,14 @@ fn translate(
     }
     let mut forgotten = Vec::new();
     for topic in request.forgotten() {
-        let key = topic_key(ctx, topic, body);
+        let key = hosted::topic_key(ctx, topic, body);
         let partitions = request.forgotten_partitions(topic);
         forgotten.extend(partitions.iter().map(|&partition| (key.clone(), partition)));
     }
     (asked, forgotten)
 }
 
-fn topic_key(ctx: &RequestContext<'_>, topic: &FetchTopic, body: &[u8]) -> TopicKey {
-    if ctx.version >= TOPIC_ID_FROM {
-        return TopicKey::Id(topic.topic_id);
-    }
-    let name = topic.name(body);
-    match ctx.broker.replicas.partitions.topic(name) {
-        Some(hosted) => TopicKey::Name(Arc::clone(&hosted.name)),
-        None => TopicKey::Name(Arc::from(name)),
-    }
-}
-
 /// Converts a byte limit, treating negative values as 0.
 fn limit(bytes: i32) -> u32 {
     u32::try_from(bytes).unwrap_or(0)
-}
-
-fn isolation(level: i8) -> Isolation {
-    if level == 1 {
-        Isolation::ReadCommitted
-    } else {
-        Isolation::ReadUncommitted
-    }
 }

@@ -7,21 +7,57 @@ use ottla_config::ListenerName;
 use ottla_controller::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::leader_hint::{CurrentLeader, NodeEndpoint};
+use ottla_protocol::request_topics::RequestTopic;
 use ottla_replica::metadata::{TopicKey, leader_hint};
-use ottla_replica::partition::Partition;
 use ottla_replica::partition::map::HostedTopic;
+use ottla_replica::partition::{Isolation, Partition};
 
 use crate::broker::{Broker, Logs};
 use crate::context::RequestContext;
 use crate::reply::Reply;
 use crate::views::{REFUSED, View};
 
+/// The first version of Produce and of Fetch that identifies topics by id.
+const TOPIC_ID_FROM: i16 = 13;
+
+/// Returns the name or id of a topic in a Produce or Fetch request.
+pub(super) fn topic_key(ctx: &RequestContext<'_>, topic: &RequestTopic, body: &[u8]) -> TopicKey {
+    if ctx.version >= TOPIC_ID_FROM {
+        return TopicKey::Id(topic.topic_id);
+    }
+    // Reuse the interned name of a hosted topic, and copy any other name.
+    let name = topic.name(body);
+    match ctx.broker.replicas.partitions.topic(name) {
+        Some(hosted) => TopicKey::Name(Arc::clone(&hosted.name)),
+        None => TopicKey::Name(Arc::from(name)),
+    }
+}
+
+/// Converts the `isolation_level` of a request.
+pub(super) fn isolation(level: i8) -> Isolation {
+    if level == 1 {
+        Isolation::ReadCommitted
+    } else {
+        Isolation::ReadUncommitted
+    }
+}
+
 /// Returns the topic if this broker hosts any of its partitions.
 pub(super) fn topic(logs: &Logs<'_>, key: &TopicKey) -> Option<Arc<HostedTopic>> {
-    match key {
+    topic_for(logs, key, false)
+}
+
+/// Like [`topic`], but a follower also finds a hidden topic, which it still replicates.
+pub(super) fn topic_for(
+    logs: &Logs<'_>,
+    key: &TopicKey,
+    is_follower: bool,
+) -> Option<Arc<HostedTopic>> {
+    let topic = match key {
         TopicKey::Name(name) => logs.partitions.topic(name),
         TopicKey::Id(id) => logs.partitions.topic_by_id(*id),
-    }
+    };
+    topic.filter(|topic| is_follower || !topic.is_hidden())
 }
 
 /// Returns the local partition, or an error code and the current leader.
@@ -35,7 +71,7 @@ pub(super) fn partition(
         return Ok(Arc::clone(partition));
     }
     match view(logs, key) {
-        // A view has no log to append to or delete from.
+        // A view (a topic's state at a point in time) has no log to append to or delete from.
         Some(_) => Err((REFUSED, None)),
         None => Err(missing(&logs.metadata.image(), key, index)),
     }
@@ -45,7 +81,7 @@ pub(super) fn view(logs: &Logs<'_>, key: &TopicKey) -> Option<Arc<View>> {
     logs.broker.views.named(&logs.metadata.image(), key)?.view
 }
 
-/// Returns the topic partition that backs a view's partition.
+/// Returns the local partition of the topic whose state the view shows.
 pub(super) fn behind(
     logs: &Logs<'_>,
     view: &View,
@@ -55,14 +91,15 @@ pub(super) fn behind(
     partition(logs, &key, topic(logs, &key).as_deref(), index)
 }
 
-/// Completes when the end offsets of the views among `topics` are known. Each topic comes with its
-/// number of requested partitions. An entry without partitions is only another broker announcing
-/// the view's name, and is not waited for.
+/// Waits up to `CHECK_WAIT` for the end offsets of those `topics` that are views (a topic's state
+/// at a point in time). Each item is a name and its number of requested partitions. Items without
+/// partitions are not waited for: other brokers send them only to announce that the view exists.
 pub(super) fn when_views_end<'a>(
     ctx: &RequestContext<'_>,
     topics: impl Iterator<Item = (&'a str, usize)>,
 ) -> Reply<()> {
-    let (views, image) = (&ctx.broker.views, ctx.broker.metadata.image());
+    let views = &ctx.broker.views;
+    let image = ctx.broker.metadata.image();
     let unknown = topics.filter_map(|(name, partitions)| {
         let view = views.by_name(&image, name)?.view?;
         (partitions > 0 && view.end(0).is_err()).then_some(view)
@@ -77,7 +114,7 @@ fn missing(
 ) -> (ErrorCode, Option<CurrentLeader>) {
     let topic = match key {
         TopicKey::Name(name) => image.topics.by_name(name),
-        TopicKey::Id(id) => image.topics.by_id(*id),
+        TopicKey::Id(id) => image.topics.visible_by_id(*id),
     };
     match (topic, key) {
         (None, TopicKey::Id(_)) => (ErrorCode::UNKNOWN_TOPIC_ID, None),

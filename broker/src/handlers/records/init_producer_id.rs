@@ -20,7 +20,8 @@ use crate::errors::TimedOut;
 use crate::errors::ToErrorCode;
 use crate::reply::Reply;
 
-/// The request has no timeout field for this.
+/// How long to wait for the controller to allocate a block of producer ids. The request has no
+/// timeout field for the allocation.
 const ALLOCATE_TIMEOUT_MS: i32 = 10_000;
 /// The first version whose clients understand PRODUCER_FENCED.
 const FENCED_FROM: i16 = 4;
@@ -68,9 +69,13 @@ fn transactional(
     let version = ctx.version;
     let started = with_ids(producers, ctx, move |now| {
         let id = Arc::from(&*wanted.transactional_id);
-        transactions.submit(&waiter, now, id, Until::Committed, move |machine, scene| {
-            machine.init_producer(scene, &wanted)
-        })
+        transactions.submit(
+            &waiter,
+            now,
+            id,
+            Until::Committed,
+            move |machine, context| machine.init_producer(context, &wanted),
+        )
     });
     started.map(move |started| match started {
         Err(ErrorCode::PRODUCER_FENCED) if version < FENCED_FROM => {
@@ -134,7 +139,7 @@ fn allocated(producer: Producer) -> InitProducerIdResponse {
         .with_producer_epoch(producer.epoch)
 }
 
-fn failed(error: ErrorCode) -> InitProducerIdResponse {
+pub(crate) fn failed(error: ErrorCode) -> InitProducerIdResponse {
     InitProducerIdResponse::default()
         .with_error_code(error.code())
         .with_producer_id((-1).into())

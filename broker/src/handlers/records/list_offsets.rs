@@ -4,8 +4,7 @@
 //! read thread, without holding any partition's lock (`ottla_replica::cold_reads`). The same
 //! applies to another broker's query for the lag of its groups ([`leaders`]).
 
-use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -18,15 +17,15 @@ use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::{Isolation, Partition, PartitionError};
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 use ottla_storage::log::ByTime;
-use parking_lot::Mutex;
 
 use crate::broker::{Broker, Logs};
 use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
+use crate::handlers::records::result_slot::ResultSlot;
 use crate::metadata_history;
 use crate::observe::leaders;
-use crate::reply::{Parked, Reply};
+use crate::reply::Reply;
 use crate::views::View;
 
 const LATEST: i64 = -1;
@@ -62,7 +61,9 @@ pub fn handle(
     }
     let named = request.topics.iter();
     let named = named.map(|topic| (topic.name.0.as_str(), topic.partitions.len()));
-    let (broker, signal, version) = (Arc::clone(ctx.broker), Arc::clone(ctx.signal), ctx.version);
+    let broker = Arc::clone(ctx.broker);
+    let signal = Arc::clone(ctx.signal);
+    let version = ctx.version;
     hosted::when_views_end(ctx, named).then(ctx.now, move |(), _| {
         reply(&broker, &signal, version, request)
     })
@@ -79,21 +80,21 @@ fn reply(
     if !logs.cold_reads.is_served() || !(is_search || leaders::is_question(&request)) {
         return Reply::Now(answer(&logs, version, request));
     }
-    let search = Arc::new(Search {
-        waiter: Waiter::new(signal),
-        answer: Mutex::new(None),
-    });
+    let search = ResultSlot::new(Waiter::new(signal));
     let wanted = Arc::downgrade(&search);
     let broker = Arc::clone(broker);
     let began = broker.clock.now();
     logs.cold_reads.push(line(&logs, &request), move || {
-        carry_out(&wanted, &broker, version, request);
+        // The slot is gone if the connection was closed.
+        if let Some(search) = wanted.upgrade() {
+            search.fill(lost(&request), || answer(&broker.logs(), version, request));
+        }
         let waited = broker.clock.now().saturating_duration_since(began);
         if is_search {
             broker.metrics.cold_read(waited, 0);
         }
     });
-    Reply::Parked(Box::new(Await(search)))
+    Reply::Parked(Box::new(search))
 }
 
 fn asks_by_time(request: &ListOffsetsRequest) -> bool {
@@ -102,8 +103,8 @@ fn asks_by_time(request: &ListOffsetsRequest) -> bool {
     timestamps.any(|timestamp| timestamp >= 0 || timestamp == MAX_TIMESTAMP)
 }
 
-/// Chooses the cold read queue for a request: that of its log directory, or the shared queue if it
-/// spans several directories.
+/// Chooses the disk read queue for a request: the queue of its partitions' log directory, or the
+/// shared queue if the request spans several directories.
 fn line(logs: &Logs<'_>, request: &ListOffsetsRequest) -> usize {
     let of_topic = |topic: &ListOffsetsTopic| logs.partitions.topic(&topic.name.0);
     let dirs = request.topics.iter().flat_map(|topic| {
@@ -116,32 +117,11 @@ fn line(logs: &Logs<'_>, request: &ListOffsetsRequest) -> usize {
     let mut lines = dirs.map(|dir| logs.flush.line_of(&dir));
     let several = logs.flush.lines() - 1;
     let first = lines.next().unwrap_or(several);
-    match lines.all(|line| line == first) {
-        true => first,
-        false => several,
+    if lines.all(|line| line == first) {
+        first
+    } else {
+        several
     }
-}
-
-/// A response that is being built on a thread that may block on the disk.
-struct Search {
-    waiter: Arc<Waiter>,
-    answer: Mutex<Option<ListOffsetsResponse>>,
-}
-
-fn carry_out(
-    wanted: &Weak<Search>,
-    broker: &Arc<Broker>,
-    version: i16,
-    request: ListOffsetsRequest,
-) {
-    let Some(search) = wanted.upgrade() else {
-        return; // the connection was closed
-    };
-    let mut notifier = NotifyOnDrop {
-        answer: Some(lost(&request)),
-        search,
-    };
-    notifier.answer = Some(answer(&broker.logs(), version, request));
 }
 
 /// Builds the response that is sent if the lookup panics.
@@ -156,51 +136,16 @@ fn lost(request: &ListOffsetsRequest) -> ListOffsetsResponse {
     ListOffsetsResponse::default().with_topics(topics.collect())
 }
 
-/// Stores the response and wakes the request when dropped, so that the request also completes if
-/// the lookup panics.
-struct NotifyOnDrop {
-    search: Arc<Search>,
-    answer: Option<ListOffsetsResponse>,
-}
-
-impl Drop for NotifyOnDrop {
-    fn drop(&mut self) {
-        *self.search.answer.lock() = self.answer.take();
-        self.search.waiter.fire();
-    }
-}
-
-struct Await(Arc<Search>);
-
-impl Parked<ListOffsetsResponse> for Await {
-    fn waiter(&self) -> &Arc<Waiter> {
-        &self.0.waiter
-    }
-
-    /// There is no timeout: the request waits as long as the read takes.
-    fn deadline(&self) -> Option<Instant> {
-        None
-    }
-
-    fn resume(&mut self, _now: Instant) -> Option<ListOffsetsResponse> {
-        self.0.waiter.rearm();
-        self.0.answer.lock().take()
-    }
-}
-
 fn answer(logs: &Logs<'_>, version: i16, request: ListOffsetsRequest) -> ListOffsetsResponse {
     if let Some(lag) = leaders::answer(logs.broker, &request) {
         return lag;
     }
-    let isolation = if request.isolation_level == 1 {
-        Isolation::ReadCommitted
-    } else {
-        Isolation::ReadUncommitted
-    };
+    let isolation = hosted::isolation(request.isolation_level);
+    let is_follower = request.replica_id.0 >= 0;
     let topics = request
         .topics
         .into_iter()
-        .map(|topic| answer_topic(logs, version, topic, isolation))
+        .map(|topic| answer_topic(logs, version, topic, isolation, is_follower))
         .collect();
     ListOffsetsResponse::default().with_topics(topics)
 }
@@ -210,9 +155,10 @@ fn answer_topic(
     version: i16,
     topic: ListOffsetsTopic,
     isolation: Isolation,
+    is_follower: bool,
 ) -> ListOffsetsTopicResponse {
     let key = TopicKey::Name(topic.name.0.as_str().into());
-    let hosted = hosted::topic(logs, &key);
+    let hosted = hosted::topic_for(logs, &key, is_follower);
     let view = hosted::view(logs, &key);
     let mut named = Vec::with_capacity(topic.partitions.len());
     named.extend(topic.partitions.iter().map(|asked| asked.partition_index));
@@ -246,24 +192,24 @@ fn answer_topic(
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Unknown {
+enum LookupError {
     #[error(transparent)]
     Partition(#[from] PartitionError),
     #[error("the high watermark has not reached the start of this leader epoch yet")]
     NotAvailableYet,
-    #[error("no such special timestamp in this version")]
+    #[error("this request version does not support the special timestamp")]
     Timestamp,
 }
 
-impl Unknown {
+impl LookupError {
     fn code(&self, version: i16) -> ErrorCode {
         match self {
-            Unknown::Partition(error) => error.error_code(),
-            Unknown::NotAvailableYet if version >= OFFSET_NOT_AVAILABLE_FROM => {
+            LookupError::Partition(error) => error.error_code(),
+            LookupError::NotAvailableYet if version >= OFFSET_NOT_AVAILABLE_FROM => {
                 ErrorCode::OFFSET_NOT_AVAILABLE
             }
-            Unknown::NotAvailableYet => ErrorCode::LEADER_NOT_AVAILABLE,
-            Unknown::Timestamp => ErrorCode::UNSUPPORTED_VERSION,
+            LookupError::NotAvailableYet => ErrorCode::LEADER_NOT_AVAILABLE,
+            LookupError::Timestamp => ErrorCode::UNSUPPORTED_VERSION,
         }
     }
 }
@@ -273,32 +219,35 @@ fn look_up(
     version: i16,
     asked: &ListOffsetsPartition,
     isolation: Isolation,
-) -> Result<ListOffsetsPartitionResponse, Unknown> {
+) -> Result<ListOffsetsPartitionResponse, LookupError> {
     let marks = partition.offsets_at_epoch(LeaderEpoch(asked.current_leader_epoch))?;
+    let start = marks.log_start_offset;
     let end_is_known = marks.high_watermark >= marks.epoch_start_offset;
     let (timestamp, offset, epoch) = match asked.timestamp {
-        LATEST if !end_is_known => return Err(Unknown::NotAvailableYet),
+        LATEST if !end_is_known => return Err(LookupError::NotAvailableYet),
         LATEST => (-1, marks.upper(isolation).0, marks.leader_epoch),
-        EARLIEST => earliest(partition, marks.log_start_offset)?,
+        EARLIEST => (-1, start.0, partition.epoch_at(start)?),
         EARLIEST_LOCAL if version >= EARLIEST_LOCAL_FROM => {
-            earliest(partition, marks.log_start_offset)?
+            (-1, start.0, partition.epoch_at(start)?)
         }
         // There is no tiered storage, so no offset is tiered or pending upload.
         LATEST_TIERED if version >= LATEST_TIERED_FROM => NOTHING,
         EARLIEST_PENDING_UPLOAD if version >= EARLIEST_PENDING_UPLOAD_FROM => NOTHING,
         timestamp if timestamp >= 0 || timestamp == MAX_TIMESTAMP => {
             let found = match timestamp {
-                MAX_TIMESTAMP if version < MAX_TIMESTAMP_FROM => return Err(Unknown::Timestamp),
+                MAX_TIMESTAMP if version < MAX_TIMESTAMP_FROM => {
+                    return Err(LookupError::Timestamp);
+                }
                 MAX_TIMESTAMP => partition.find_by_time(ByTime::Youngest, isolation)?,
                 timestamp => partition.find_by_time(ByTime::AtLeast(timestamp), isolation)?,
             };
             match found {
                 Some(found) => (found.timestamp, found.offset.0, found.leader_epoch),
-                None if !end_is_known => return Err(Unknown::NotAvailableYet),
+                None if !end_is_known => return Err(LookupError::NotAvailableYet),
                 None => NOTHING,
             }
         }
-        _ => return Err(Unknown::Timestamp),
+        _ => return Err(LookupError::Timestamp),
     };
     let epoch = if version >= LEADER_EPOCH_FROM {
         epoch
@@ -312,9 +261,10 @@ fn look_up(
         .with_leader_epoch(epoch.0))
 }
 
-/// Looks up an offset in a view, which starts at offset 0 and ends at its cut. A timestamp is
-/// looked up in the underlying topic. The resulting offset may be a gap in the view, but all
-/// earlier records of the view are older than the timestamp.
+/// Looks up an offset in a view (a topic's state at a point in time), which starts at offset 0 and
+/// ends at the offset of that point. A timestamp is looked up in the underlying topic. The
+/// resulting offset may be a gap in the view, but all earlier records of the view are older than
+/// the timestamp.
 fn look_up_in_view(
     logs: &Logs<'_>,
     view: &View,
@@ -329,8 +279,9 @@ fn look_up_in_view(
     let found = match asked.timestamp {
         LATEST => found.with_offset(end),
         EARLIEST | EARLIEST_LOCAL => found.with_offset(0),
-        // Unsupported, because it would require reading the whole view.
-        MAX_TIMESTAMP => return Err(Unknown::Timestamp.code(version)),
+        // The maximum timestamp is not supported for a view, because finding it would require
+        // reading the whole view.
+        MAX_TIMESTAMP => return Err(LookupError::Timestamp.code(version)),
         _ if found.offset >= end => found.with_offset(-1).with_timestamp(-1),
         _ => found,
     };
@@ -339,17 +290,6 @@ fn look_up_in_view(
 
 /// The result when no offset matches. This is not an error.
 const NOTHING: (i64, i64, LeaderEpoch) = (-1, -1, LeaderEpoch::NONE);
-
-fn earliest(
-    partition: &Partition,
-    log_start_offset: ottla_protocol::types::Offset,
-) -> Result<(i64, i64, LeaderEpoch), Unknown> {
-    Ok((
-        -1,
-        log_start_offset.0,
-        partition.epoch_at(log_start_offset)?,
-    ))
-}
 
 fn failed(asked: &ListOffsetsPartition, error: ErrorCode) -> ListOffsetsPartitionResponse {
     ListOffsetsPartitionResponse::default()

@@ -52,7 +52,8 @@ fn answer_topic(logs: &Logs<'_>, topic: OffsetForLeaderTopic) -> OffsetForLeader
                 let found = partition.end_offset_for_epoch(current, epoch);
                 let found = found.map_err(|error| error.error_code())?;
                 match &view {
-                    // A view is the same on every leader, so it is never truncated.
+                    // A view (a topic's state at a point in time) is the same on every leader, so
+                    // it is never truncated.
                     Some(view) => Ok(Some((epoch, view.end(asked.partition)?))),
                     None => Ok(found),
                 }

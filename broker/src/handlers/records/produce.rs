@@ -25,7 +25,7 @@ use ottla_protocol::leader_hint::CurrentLeader;
 use ottla_protocol::mirror::MIRROR_ACKS;
 use ottla_protocol::produce_view::{PRODUCE_KEY, ProducePartition, ProduceView};
 use ottla_protocol::produce_writer::{ProducePartitionResponse, ProduceWriter};
-use ottla_protocol::types::{Offset, TopicId};
+use ottla_protocol::types::Offset;
 use ottla_replica::flusher::Job;
 use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::map::HostedTopic;
@@ -46,9 +46,6 @@ use crate::traces::trace::Trace;
 use transaction::TransactionStart;
 use validation::{ParkedProduce, Validation};
 
-/// The first version that identifies topics by id.
-const TOPIC_ID_FROM: i16 = 13;
-
 /// The `acks` value (acks=all) that waits for all replicas in the ISR.
 const ALL_IN_SYNC: i16 = -1;
 
@@ -68,12 +65,13 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
     }
     let mut waits = Waits {
         commits: LazyWait::new(ctx.signal).for_leader_only(view.acks != ALL_IN_SYNC),
-        opens: LazyWait::new(ctx.signal),
+        validations: LazyWait::new(ctx.signal),
     };
     let produce = append_all(ctx, &view, body, &mut waits);
-    if let Some(opened) = waits.opens.finish() {
+    if let Some(validated) = waits.validations.finish() {
         let _ = waits.commits.finish();
-        return ParkedProduce::validation(produce, opened, view.timeout_ms).begin(ctx.now);
+        let parked = ParkedProduce::validation(produce, validated, view.timeout_ms);
+        return Reply::now_or_parked(parked, ctx.now);
     }
     reply(produce, waits.commits, ctx.now, view.timeout_ms)
 }
@@ -95,7 +93,7 @@ fn reply(produce: Produce, commits: LazyWait<'_>, now: Instant, timeout_ms: i32)
 struct Waits<'a> {
     commits: LazyWait<'a>,
     /// Waits for batches that are being validated on the validation pool.
-    opens: LazyWait<'a>,
+    validations: LazyWait<'a>,
 }
 
 /// A Produce request in progress: its topics and the outcome so far for each partition.
@@ -127,8 +125,8 @@ struct Outcome {
     current_leader: Option<CurrentLeader>,
     /// The commit condition that must be met before the batch is acknowledged.
     awaits: Option<(Arc<Partition>, CommitCondition)>,
-    /// Set if the batch was appended while the disk's dirty-bytes budget was exhausted: the offset
-    /// that must be flushed before responding.
+    /// Set if the batch was appended while its disk had too many unflushed bytes: the offset that
+    /// must be flushed before responding.
     slowed: Option<(Arc<Partition>, Offset)>,
     /// Set while the batch is being validated and has not been appended yet.
     validation: Option<Arc<Validation>>,
@@ -141,11 +139,11 @@ enum Refused {
     RequiredAcks,
     #[error("a partition of the request has no records")]
     NoRecords,
-    #[error("the batch is not one whole batch of magic 2: {0}")]
+    #[error("the records must be exactly one complete batch with magic 2: {0}")]
     Batch(#[from] BatchError),
-    #[error("a transactional batch came without a transactional id")]
+    #[error("a transactional batch requires a transactional id in the request")]
     NoTransactionalId,
-    #[error("the checksum of the batch does not match its bytes")]
+    #[error("the batch is corrupt: its CRC does not match its contents")]
     Checksum,
     #[error("the partition cannot be added to the transaction now ({0:?})")]
     Transaction(ErrorCode),
@@ -195,7 +193,7 @@ fn append_all(
         .topics()
         .iter()
         .map(|topic| {
-            let key = topic_key(ctx, topic.topic_id, topic.name(&body));
+            let key = hosted::topic_key(ctx, topic, &body);
             let hosted = hosted::topic(&logs, &key);
             (key, hosted)
         })
@@ -221,24 +219,13 @@ fn append_all(
                     let batch = records.take(asked, view);
                     produce.take(&partition, asked.index, batch, (ctx.now, now_ms), waits)
                 }
-                Err(missing) => Outcome::turned_away(ctx, asked.index, missing),
+                Err((error, leader)) => Outcome::not_hosted(ctx, asked.index, error, leader),
             };
             produce.partitions.push(outcome);
         }
         produce.topics.push((key, topic.partition_count()));
     }
     produce
-}
-
-fn topic_key(ctx: &RequestContext<'_>, id: TopicId, name: &str) -> TopicKey {
-    if ctx.version >= TOPIC_ID_FROM {
-        return TopicKey::Id(id);
-    }
-    // Reuse the interned name of a hosted topic, and copy any other name.
-    match ctx.broker.replicas.partitions.topic(name) {
-        Some(hosted) => TopicKey::Name(Arc::clone(&hosted.name)),
-        None => TopicKey::Name(Arc::from(name)),
-    }
 }
 
 fn sender(ctx: &RequestContext<'_>) -> Sender {
@@ -319,25 +306,22 @@ impl Produce {
             Err(refused) => return self.refused(partition, index, &refused),
         };
         self.link(&batch);
-        let beginning = TransactionStart::of(partition, batch.header());
+        let txn_start = TransactionStart::of(partition, batch.header());
         let work = partition.record_validator();
         let is_long = work.is_long(batch.header(), self.sender)
             || !self.broker.schemas.passes_at_once(partition, &batch);
-        if !is_long && beginning.is_none() {
-            let opened = work.run(batch, self.sender, times.1).map_err(Refused::from);
-            return self.append_validated(partition, index, opened, times, &mut waits.commits);
+        if !is_long && txn_start.is_none() {
+            let validated = work.run(batch, self.sender, times.1).map_err(Refused::from);
+            return self.append_validated(partition, index, validated, times, &mut waits.commits);
         }
-        let wait = waits.opens.add_one();
-        let place = (partition, beginning);
+        let wait = waits.validations.add_one();
         let validation = if is_long {
             let work = Guard::into_inner(work);
-            Validation::begin(self, place, (work, batch), times.1, wait)
+            Validation::begin(self, partition, txn_start, work, batch, times.1, wait)
         } else {
             wait.complete_one();
-            Validation::done(
-                place,
-                work.run(batch, self.sender, times.1).map_err(Refused::from),
-            )
+            let validated = work.run(batch, self.sender, times.1).map_err(Refused::from);
+            Validation::done(partition, txn_start, validated)
         };
         Outcome {
             validation: Some(validation),
@@ -356,12 +340,12 @@ impl Produce {
         &self,
         partition: &Arc<Partition>,
         index: i32,
-        opened: Result<RecordBatch, Refused>,
+        validated: Result<RecordBatch, Refused>,
         times: (Instant, i64),
         wait: &mut LazyWait<'_>,
     ) -> Outcome {
         let commit = (self.acks != 0).then_some(&mut *wait);
-        let appended = match (opened, self.expected_end) {
+        let appended = match (validated, self.expected_end) {
             (Err(refused), _) => return self.refused(partition, index, &refused),
             (Ok(batch), None) => partition.append(batch, times, commit),
             (Ok(batch), Some(end)) => partition.append_at_end(end, batch, times, commit),
@@ -387,9 +371,9 @@ impl Produce {
         // this request's log context.
         let _entered = self.id.map(RequestId::enter);
         let code = match refused.error_code() {
-            // The previous batch was rejected because it arrived just before the log was opened.
-            // Avoid a sequence error: librdkafka reacts to it by bumping its epoch and resending
-            // batches that other partitions have already stored.
+            // The previous batch on this connection was rejected because it arrived just before the
+            // partition's log was opened. Do not return a sequence error: librdkafka reacts to it
+            // by bumping its epoch and resending batches that other partitions have already stored.
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if self.follows_refusal => {
                 ErrorCode::NOT_LEADER_OR_FOLLOWER
             }
@@ -398,8 +382,8 @@ impl Produce {
         // Log invalid records as a rate-limited warning, because the producer keeps losing them
         // until an operator notices.
         let invalid = matches!(code, ErrorCode::INVALID_RECORD | ErrorCode::CORRUPT_MESSAGE);
-        let seldom = || self.broker.refused.admit(self.broker.clock.now());
-        match invalid.then(seldom).flatten() {
+        let admit_log_line = || self.broker.refused.admit(self.broker.clock.now());
+        match invalid.then(admit_log_line).flatten() {
             Some(left_out) => {
                 tracing::warn!(?partition, peer = %self.peer, error = %refused, left_out,
                     "refused the records of a producer");
@@ -521,10 +505,11 @@ impl Outcome {
         }
     }
 
-    fn turned_away(
+    fn not_hosted(
         ctx: &RequestContext<'_>,
         index: i32,
-        (error, current_leader): (ErrorCode, Option<CurrentLeader>),
+        error: ErrorCode,
+        current_leader: Option<CurrentLeader>,
     ) -> Outcome {
         if error == ErrorCode::NOT_LEADER_OR_FOLLOWER {
             ctx.client.note_turned_away(ctx.now);

@@ -1,5 +1,6 @@
-//! A state query, which arrives in a tagged field of ListOffsets. It is answered when its job is
-//! done, or after a short wait with a ticket to poll again.
+//! Handles a query about a topic's state (its latest value for each key), which arrives in a tagged
+//! field of ListOffsets. It is answered when its job is done, or after a short wait with a ticket
+//! that the client uses to poll for the result.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,10 +34,7 @@ pub(crate) fn handle(
         })
     });
     Some(match parked {
-        Ok(mut parked) => match parked.resume(ctx.now) {
-            Some(response) => Reply::Now(response),
-            None => Reply::Parked(Box::new(parked)),
-        },
+        Ok(parked) => Reply::now_or_parked(parked, ctx.now),
         Err(refusal) => Reply::Now(query::Reply::Refused(refusal).to_wire()),
     })
 }
@@ -57,8 +55,8 @@ impl Parked<ListOffsetsResponse> for Await {
         Some(self.deadline)
     }
 
-    /// Allow only one such large response at a time, in case the client does not read its
-    /// responses.
+    /// State responses can be large, so the connection starts no other request meanwhile. This
+    /// bounds the memory if the client does not read its responses.
     fn holds_back(&self) -> bool {
         true
     }

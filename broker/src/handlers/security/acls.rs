@@ -18,11 +18,11 @@ use ottla_security::Principal;
 use ottla_security::acl::{Acl, CLUSTER, Operation, PatternType, Permission, ResourceType};
 use ottla_security::filter::{ANY, AclFilter, MATCH, Patterns, can_match};
 
-use super::change::{code_and_message, invalid, storable, submit};
+use super::change::{storable, submit};
 use crate::broker::Cluster;
 use crate::context::RequestContext;
 use crate::errors::Failure;
-use crate::handlers::wire::{owned, text};
+use crate::handlers::wire::{code_and_message, owned, text};
 use crate::reply::Reply;
 
 pub fn describe(
@@ -121,7 +121,8 @@ fn needs_authorizer(cluster: Cluster<'_>) -> Result<(), Failure> {
 }
 
 fn one<T>(what: &str, code: i8, from_code: fn(i8) -> Option<T>) -> Result<T, Failure> {
-    from_code(code).ok_or_else(|| invalid(format!("{code} is no {what} of an ACL")))
+    from_code(code)
+        .ok_or_else(|| Failure::invalid_request(format!("{code} is not a valid ACL {what}")))
 }
 
 fn any<T>(what: &str, code: i8, from_code: fn(i8) -> Option<T>) -> Result<Option<T>, Failure> {
@@ -150,20 +151,24 @@ fn acl(cluster: Cluster<'_>, asked: &AclCreation) -> Result<Acl, Failure> {
         permission: one("permission", asked.permission_type, Permission::from_code)?,
     };
     if acl.name.is_empty() {
-        return Err(invalid(
-            "the name of a resource must not be empty; * means all",
+        return Err(Failure::invalid_request(
+            "the resource name must not be empty; use * for all resources",
         ));
     }
     if acl.resource_type == ResourceType::Cluster && *acl.name != *CLUSTER {
-        return Err(invalid(format!("in ACLs the cluster is called {CLUSTER}")));
+        return Err(Failure::invalid_request(format!(
+            "the name of the cluster resource must be {CLUSTER}"
+        )));
     }
     if !acl.principal.0.contains(':') {
-        return Err(invalid(
-            "a principal has a type and a name, as in User:billing",
+        return Err(Failure::invalid_request(
+            "a principal must have a type and a name, as in User:billing",
         ));
     }
     if acl.host.contains('/') && !can_match(&acl.host) {
-        return Err(invalid("a network is written as 10.0.0.0/8"));
+        return Err(Failure::invalid_request(
+            "a host that contains '/' must be a network in CIDR notation, such as 10.0.0.0/8",
+        ));
     }
     Ok(acl)
 }

@@ -2,15 +2,13 @@
 
 use ottla_controller::command::{SecurityChange, SecurityChanged};
 use ottla_controller::{Command, CommandReply};
-use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::StrBytes;
 
 use crate::context::RequestContext;
 use crate::errors::Failure;
-use crate::handlers::wire::unexpected;
+use crate::handlers::wire::failure_of;
 use crate::reply::Reply;
 
-/// These requests have no timeout field.
+/// How long to wait for the controller. These requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 /// A longer name cannot be encoded in older API versions, which would break listings for older
 /// clients.
@@ -34,9 +32,7 @@ pub(super) fn submit(
     ctx.submit(Command::AlterSecurity { changes }, TIMEOUT_MS, |reply| {
         let (decided, otherwise) = match reply {
             Ok(CommandReply::SecurityAltered(decided)) => (decided, Failure::unanswered()),
-            Ok(CommandReply::Refused(refusal)) => (Vec::new(), refusal.into()),
-            Ok(other) => (Vec::new(), unexpected(&other)),
-            Err(timed_out) => (Vec::new(), timed_out.into()),
+            other => (Vec::new(), failure_of(other)),
         };
         let mut decided = decided.into_iter();
         let outcomes = refusals.into_iter().map(|refusal| match refusal {
@@ -47,22 +43,11 @@ pub(super) fn submit(
     })
 }
 
-pub(super) fn code_and_message<T>(outcome: &Result<T, Failure>) -> (i16, Option<StrBytes>) {
-    match outcome {
-        Ok(_) => (ErrorCode::NONE.0, None),
-        Err(failure) => (failure.code.0, Some(failure.message.clone())),
-    }
-}
-
-pub(super) fn invalid(message: impl Into<String>) -> Failure {
-    Failure::new(ErrorCode::INVALID_REQUEST, message)
-}
-
 pub(super) fn storable(name: &str) -> Result<&str, Failure> {
     match name.len() {
         ..=NAME_BYTES_MAX => Ok(name),
-        _ => Err(invalid(format!(
-            "a name has at most {NAME_BYTES_MAX} bytes"
+        _ => Err(Failure::invalid_request(format!(
+            "a name must not be longer than {NAME_BYTES_MAX} bytes"
         ))),
     }
 }

@@ -13,11 +13,11 @@ use ottla_protocol::messages::{
 };
 use ottla_security::quota::{Entity, Kind, QuotaError, Rate};
 
-use super::change::{code_and_message, invalid, storable, submit};
+use super::change::{storable, submit};
 use crate::broker::Cluster;
 use crate::context::RequestContext;
 use crate::errors::Failure;
-use crate::handlers::wire::text;
+use crate::handlers::wire::{code_and_message, text};
 use crate::reply::Reply;
 
 const MATCH_NAME: i8 = 0;
@@ -55,7 +55,10 @@ fn check_components(components: &[ComponentData]) -> Result<(), Failure> {
         .iter()
         .try_for_each(|one| match (one.match_type, &one._match) {
             (MATCH_NAME, Some(_)) | (MATCH_DEFAULT | MATCH_ANY, None) => Ok(()),
-            _ => Err(invalid("match type 0 needs a name, 1 and 2 take none")),
+            _ => Err(Failure::invalid_request(
+                "match type 0 (exact) requires a name; match types 1 (default) and 2 \
+                 (any) must not have one",
+            )),
         })
 }
 
@@ -91,9 +94,10 @@ pub fn alter(
 ) -> Reply<AlterClientQuotasResponse> {
     let mut seen = BTreeSet::new();
     let checked = request.entries.iter().map(|asked| change(asked, &mut seen));
-    let told: Reply<Vec<_>> = match request.validate_only {
-        true => Reply::Now(checked.map(|one| code_and_message(&one)).collect()),
-        false => submit(ctx, checked).map(|all| all.iter().map(code_and_message).collect()),
+    let told: Reply<Vec<_>> = if request.validate_only {
+        Reply::Now(checked.map(|one| code_and_message(&one)).collect())
+    } else {
+        submit(ctx, checked).map(|all| all.iter().map(code_and_message).collect())
     };
     told.map(|told| {
         let entries = request
@@ -123,7 +127,9 @@ fn change(asked: &EntryData, seen: &mut BTreeSet<Entity>) -> Result<SecurityChan
         storable(name)?;
     }
     if !seen.insert(entity.clone()) {
-        return Err(invalid("the entity is named twice in the request"));
+        return Err(Failure::invalid_request(
+            "the quota entity appears more than once in the request",
+        ));
     }
     let mut rates = BTreeMap::new();
     for op in &asked.ops {
@@ -134,7 +140,10 @@ fn change(asked: &EntryData, seen: &mut BTreeSet<Entity>) -> Result<SecurityChan
         };
         let rate = (!op.remove).then(|| kind.rate(op.value)).transpose()?;
         if rates.insert(kind, rate).is_some() {
-            return Err(invalid(format!("{} is named twice", kind.key())));
+            return Err(Failure::invalid_request(format!(
+                "quota key {} appears more than once for the entity",
+                kind.key()
+            )));
         }
     }
     let rates = rates.into_iter().collect();

@@ -57,7 +57,7 @@ fn type_and_name(principal: &Principal) -> (StrBytes, StrBytes) {
     (text(principal_type), text(name))
 }
 
-/// Caps a requested duration at `max_ms`. A request for no positive duration gets the maximum.
+/// Caps a requested duration at `max_ms`. A duration of zero or less means the maximum.
 fn at_most(asked_ms: i64, max_ms: i64) -> i64 {
     if asked_ms > 0 {
         asked_ms.min(max_ms)
@@ -96,18 +96,18 @@ pub fn create(
     // command-line flag.
     let random = ctx.broker.rng.lock().random::<u128>() >> 1;
     let id: Arc<str> = BASE64_URL_SAFE_NO_PAD.encode(random.to_be_bytes()).into();
-    let told = described(key, &id, &token, ctx.version);
+    let info = described(key, &id, &token, ctx.version);
     submit_one(ctx, SecurityChange::CreateToken { id, token }).map(move |(code, _)| match code {
         ErrorCode::NONE => CreateDelegationTokenResponse::default()
-            .with_principal_type(told.principal_type)
-            .with_principal_name(told.principal_name)
-            .with_token_requester_principal_type(told.token_requester_principal_type)
-            .with_token_requester_principal_name(told.token_requester_principal_name)
-            .with_issue_timestamp_ms(told.issue_timestamp)
-            .with_expiry_timestamp_ms(told.expiry_timestamp)
-            .with_max_timestamp_ms(told.max_timestamp)
-            .with_token_id(told.token_id)
-            .with_hmac(told.hmac),
+            .with_principal_type(info.principal_type)
+            .with_principal_name(info.principal_name)
+            .with_token_requester_principal_type(info.token_requester_principal_type)
+            .with_token_requester_principal_name(info.token_requester_principal_name)
+            .with_issue_timestamp_ms(info.issue_timestamp)
+            .with_expiry_timestamp_ms(info.expiry_timestamp)
+            .with_max_timestamp_ms(info.max_timestamp)
+            .with_token_id(info.token_id)
+            .with_hmac(info.hmac),
         code => refused(code),
     })
 }
@@ -116,7 +116,8 @@ fn new_token(
     ctx: &RequestContext<'_>,
     request: &CreateDelegationTokenRequest,
 ) -> Result<DelegationToken, ErrorCode> {
-    let (identity, config) = (ctx.client.identity(), &ctx.broker.config.tokens);
+    let identity = ctx.client.identity();
+    let config = &ctx.broker.config.tokens;
     let owner = match request.owner_principal_name.as_deref() {
         None | Some("") => identity.principal.clone(),
         Some(name) => user(request.owner_principal_type.as_deref().unwrap_or(""), name)?,
@@ -173,7 +174,8 @@ pub fn expire(
 fn end_after(ctx: &RequestContext<'_>, hmac: &[u8], period_ms: i64) -> Reply<(ErrorCode, i64)> {
     let by = ctx.client.identity().principal.clone();
     let found = secret_key(ctx).and_then(|key| {
-        let (image, given) = (ctx.broker.metadata.image(), Secret::new(hmac));
+        let image = ctx.broker.metadata.image();
+        let given = Secret::new(hmac);
         let mut ids = image.credentials.tokens.keys();
         // Compare the lengths first, because comparing secrets hashes everything that the client
         // sent.
@@ -212,7 +214,8 @@ pub fn describe(
             .as_ref()
             .is_none_or(|owners| named.any(|one| owners.contains(one)))
     };
-    let (image, now_ms) = (cluster.metadata.image(), ctx.broker.clock.wall_ms());
+    let image = cluster.metadata.image();
+    let now_ms = ctx.broker.clock.wall_ms();
     let tokens = image
         .credentials
         .tokens
@@ -229,23 +232,23 @@ fn described(
     version: i16,
 ) -> DescribedDelegationToken {
     let renewers = token.renewers.iter().map(|renewer| {
-        let mut told = DescribedDelegationTokenRenewer::default();
-        (told.principal_type, told.principal_name) = type_and_name(renewer);
-        told
+        let mut info = DescribedDelegationTokenRenewer::default();
+        (info.principal_type, info.principal_name) = type_and_name(renewer);
+        info
     });
-    let mut told = DescribedDelegationToken::default()
+    let mut info = DescribedDelegationToken::default()
         .with_issue_timestamp(token.issued_ms)
         .with_expiry_timestamp(token.expiry_ms)
         .with_max_timestamp(token.max_ms)
         .with_token_id(text(id))
         .with_hmac(Bytes::copy_from_slice(token_hmac(key, id).expose()))
         .with_renewers(renewers.collect());
-    (told.principal_type, told.principal_name) = type_and_name(&token.owner);
+    (info.principal_type, info.principal_name) = type_and_name(&token.owner);
     if version >= REQUESTER_FROM {
         (
-            told.token_requester_principal_type,
-            told.token_requester_principal_name,
+            info.token_requester_principal_type,
+            info.token_requester_principal_name,
         ) = type_and_name(&token.requester);
     }
-    told
+    info
 }

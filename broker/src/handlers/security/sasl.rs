@@ -31,7 +31,8 @@ pub fn authenticate(
     _ctx: &RequestContext<'_>,
     _request: SaslAuthenticateRequest,
 ) -> Reply<SaslAuthenticateResponse> {
-    let why = "this listener has no SASL; set security.protocol to PLAINTEXT or SSL in the client";
+    let why =
+        "this listener does not use SASL; set security.protocol to PLAINTEXT or SSL in the client";
     Reply::Now(
         SaslAuthenticateResponse::default()
             .with_error_code(CODE)

@@ -16,14 +16,14 @@ use ottla_protocol::messages::{
 use ottla_protocol::private_tags::KEYS_TAG;
 use ottla_security::credential::{ITERATIONS, ScramCredential, ScramMechanism};
 
-use super::change::{code_and_message, storable, submit};
+use super::change::{storable, submit};
 use crate::broker::Cluster;
 use crate::context::RequestContext;
 use crate::errors::Failure;
-use crate::handlers::wire::text;
+use crate::handlers::wire::{code_and_message, text};
 use crate::reply::Reply;
 
-/// The salt is limited because it is sent to any client that claims the user's name.
+/// The salt's size is limited because the salt is sent to any client that claims the user's name.
 const SALT_BYTES_MAX: usize = 1024;
 
 /// Collects one result per user. A user that is listed twice gets an error.
@@ -32,7 +32,7 @@ fn by_user<'a, T>(
 ) -> BTreeMap<&'a str, Result<T, Failure>> {
     let twice = Failure::new(
         ErrorCode::DUPLICATE_RESOURCE,
-        "the user is named twice in the request",
+        "the user appears more than once in the request",
     );
     let mut users = BTreeMap::new();
     for (user, result) in all {
@@ -48,7 +48,8 @@ fn by_user<'a, T>(
 /// Without one, any client can obtain a delegation token for a super user or act on behalf of one,
 /// so only a super user's own login qualifies.
 fn may_read_keys(ctx: &RequestContext<'_>) -> bool {
-    let (rights, who) = (&ctx.broker.config.rights, ctx.client.identity());
+    let rights = &ctx.broker.config.rights;
+    let who = ctx.client.identity();
     rights.has_authorizer || (!who.by_token && rights.policy.super_users.contains(&who.principal))
 }
 
@@ -57,7 +58,7 @@ pub fn describe(
     ctx: &RequestContext<'_>,
     request: DescribeUserScramCredentialsRequest,
 ) -> Reply<DescribeUserScramCredentialsResponse> {
-    let tells_keys = request.unknown_tagged_fields.contains_key(&KEYS_TAG) && may_read_keys(ctx);
+    let includes_keys = request.unknown_tagged_fields.contains_key(&KEYS_TAG) && may_read_keys(ctx);
     let image = cluster.metadata.image();
     let known = &image.credentials.scram;
     let mut names = Vec::from_iter(request.users.iter().flatten().map(|user| &*user.name));
@@ -75,7 +76,7 @@ pub fn describe(
         (result.error_code, result.error_message) = code_and_message(&found);
         let infos = found.into_iter().flatten().map(|(mechanism, credential)| {
             let mut info = described::CredentialInfo::default();
-            if tells_keys {
+            if includes_keys {
                 info = info.with_unknown_tagged_field(KEYS_TAG, credential.keys().into());
             }
             info.with_mechanism(*mechanism as i8)
@@ -127,7 +128,7 @@ fn change(
         return Err(unacceptable("the name of a user must not be empty"));
     }
     let mechanism = ScramMechanism::from_code(mechanism).ok_or_else(|| {
-        let message = "the mechanism is neither SCRAM-SHA-256 nor SCRAM-SHA-512";
+        let message = "the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512";
         Failure::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, message)
     })?;
     Ok(SecurityChange::Scram {
@@ -141,7 +142,8 @@ fn credential(
     mechanism: ScramMechanism,
     given: &ScramCredentialUpsertion,
 ) -> Result<ScramCredential, Failure> {
-    let (salt, salted) = (&given.salt, &given.salted_password);
+    let salt = &given.salt;
+    let salted = &given.salted_password;
     let keys = given.unknown_tagged_fields.get(&KEYS_TAG);
     // When stored keys are sent, the iteration count is negated, so that brokers that do not know
     // the tag reject the request.
@@ -151,17 +153,21 @@ fn credential(
     };
     if !ITERATIONS.contains(&iterations) {
         let (min, max) = ITERATIONS.into_inner();
-        return Err(unacceptable(format!("iterations are from {min} to {max}")));
+        return Err(unacceptable(format!(
+            "the iteration count must be between {min} and {max}"
+        )));
     }
     if let Some(keys) = keys {
         return ScramCredential::from_keys(mechanism, keys, iterations)
             .filter(|stored| (1..=SALT_BYTES_MAX).contains(&stored.salt.len()))
-            .ok_or_else(|| unacceptable("a stored credential has two keys and a salt"));
+            .ok_or_else(|| {
+                unacceptable("a stored credential must consist of two keys and a salt")
+            });
     }
     // An empty salted password would let any client log in.
     if salted.is_empty() || !(1..=SALT_BYTES_MAX).contains(&salt.len()) {
         return Err(unacceptable(format!(
-            "a credential has a salted password, and a salt of 1 to {SALT_BYTES_MAX} bytes"
+            "a credential must have a salted password, and a salt of 1 to {SALT_BYTES_MAX} bytes"
         )));
     }
     Ok(ScramCredential::from_salted(

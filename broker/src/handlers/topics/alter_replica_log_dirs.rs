@@ -1,6 +1,6 @@
 //! AlterReplicaLogDirs: moves replicas between this broker's log directories. The response only
 //! confirms that the move has started; DescribeLogDirs shows its progress. A private tagged field
-//! lists stray folders to remove.
+//! lists stray folders (logs that belong to no replica) to remove.
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
@@ -63,7 +63,7 @@ fn decide(logs: &Logs<'_>, dir: &AlterReplicaLogDir, topic: &str, partition: i32
     }
     match logs.mover.ask(&partition, dir) {
         Ok(()) => ErrorCode::NONE,
-        // Kafka returns this error code for this API.
+        // Kafka returns REPLICA_NOT_AVAILABLE for this API, not NOT_LEADER_OR_FOLLOWER.
         Err(PartitionError::NotHosted | PartitionError::Moving) => ErrorCode::REPLICA_NOT_AVAILABLE,
         Err(error) => error.error_code(),
     }

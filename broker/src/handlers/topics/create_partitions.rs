@@ -1,6 +1,6 @@
 //! CreatePartitions: adds partitions to existing topics. The requested count is the new total.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_controller::command::MorePartitions;
@@ -8,13 +8,13 @@ use ottla_controller::{Command, CommandReply};
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use ottla_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
-use ottla_replica::log_dirs::NoRoom;
 
 use crate::broker::Topics;
 use crate::context::RequestContext;
 use crate::errors::Failure;
-use crate::errors::TimedOut;
-use crate::handlers::wire::{our_broker_ids, owned, unexpected, wire_name};
+use crate::handlers::wire::{
+    code_and_message, distinct_names, failure_of, our_broker_ids, owned, result_for, wire_name,
+};
 use crate::reply::Reply;
 
 pub fn handle(
@@ -22,23 +22,31 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: CreatePartitionsRequest,
 ) -> Reply<CreatePartitionsResponse> {
-    let names = names_in_order(&request.topics);
+    let names = distinct_names(request.topics.iter().map(|topic| &topic.name));
     if names.is_empty() {
         return Reply::Now(CreatePartitionsResponse::default());
     }
     if let Err(no_room) = topics.log_dirs.room_for_more() {
-        return Reply::Now(refused(&names, &no_room.into()));
+        return Reply::Now(response(&names, |_| Err(no_room.clone().into())));
     }
-    let cordoned = topics.log_dirs.takes_more().err();
+    let cordoned = topics.takes_more().err();
     let needs_place = |topic: &&CreatePartitionsTopic| cordoned.is_some() && grows(&topics, topic);
     let (placeless, placed): (Vec<_>, Vec<_>) = request.topics.iter().partition(needs_place);
-    let placeless = placeless.iter().map(|topic| owned(&topic.name.0)).collect();
+    let placeless: BTreeSet<_> = placeless.iter().map(|topic| owned(&topic.name.0)).collect();
     let command = Command::CreatePartitions {
         topics: placed.into_iter().map(more_partitions).collect(),
         validate_only: request.validate_only,
     };
     ctx.mutate(command, request.timeout_ms, move |reply| {
-        response(&names, reply, &placeless, cordoned)
+        let results = match reply {
+            Ok(CommandReply::PartitionsCreated(results)) => Ok(results.into_iter().collect()),
+            other => Err(failure_of(other)),
+        };
+        response(&names, |name| match &cordoned {
+            // The topic was not submitted, because no log directory accepts new partitions.
+            Some(no_room) if placeless.contains(name) => Err(no_room.clone().into()),
+            _ => result_for(&results, name),
+        })
     })
 }
 
@@ -51,20 +59,6 @@ fn grows(topics: &Topics<'_>, topic: &CreatePartitionsTopic) -> bool {
         .map(|t| t.partitions.len());
     let more = has.is_some_and(|has| usize::try_from(topic.count).is_ok_and(|count| count > has));
     more && topic.assignments.as_ref().is_none_or(Vec::is_empty)
-}
-
-fn refused(names: &[Arc<str>], failure: &Failure) -> CreatePartitionsResponse {
-    let results = names.iter().map(|name| {
-        let result = CreatePartitionsTopicResult::default().with_name(wire_name(name));
-        failed(result, failure)
-    });
-    CreatePartitionsResponse::default().with_results(results.collect())
-}
-
-fn names_in_order(topics: &[CreatePartitionsTopic]) -> Vec<Arc<str>> {
-    let mut seen = BTreeSet::new();
-    let names = topics.iter().map(|topic| owned(&topic.name.0));
-    names.filter(|name| seen.insert(name.clone())).collect()
 }
 
 fn more_partitions(topic: &CreatePartitionsTopic) -> MorePartitions {
@@ -85,45 +79,17 @@ fn more_partitions(topic: &CreatePartitionsTopic) -> MorePartitions {
     }
 }
 
-/// Builds the response. `placeless` holds the topics that were not submitted because no log
-/// directory accepts new partitions.
+/// Builds the response from the outcome for each topic.
 fn response(
     names: &[Arc<str>],
-    reply: Result<CommandReply, TimedOut>,
-    placeless: &BTreeSet<Arc<str>>,
-    cordoned: Option<NoRoom>,
+    outcome: impl Fn(&Arc<str>) -> Result<(), Failure>,
 ) -> CreatePartitionsResponse {
-    let cordoned = cordoned.map(Failure::from);
-    let (outcomes, otherwise) = match reply {
-        Ok(CommandReply::PartitionsCreated(results)) => {
-            let results = results.into_iter();
-            let outcomes: BTreeMap<Arc<str>, Result<(), Failure>> = results
-                .map(|(name, result)| (name, result.map_err(Failure::from)))
-                .collect();
-            (outcomes, Failure::unanswered())
-        }
-        Ok(CommandReply::Refused(refusal)) => (BTreeMap::new(), Failure::from(refusal)),
-        Ok(other) => (BTreeMap::new(), unexpected(&other)),
-        Err(timed_out) => (BTreeMap::new(), Failure::from(timed_out)),
-    };
     let results = names.iter().map(|name| {
-        let result = CreatePartitionsTopicResult::default().with_name(wire_name(name));
-        if let Some(failure) = cordoned.as_ref().filter(|_| placeless.contains(name)) {
-            return failed(result, failure);
-        }
-        match outcomes.get(name) {
-            Some(Ok(())) => result.with_error_message(None),
-            Some(Err(failure)) => failed(result, failure),
-            None => failed(result, &otherwise),
-        }
+        let mut result = CreatePartitionsTopicResult::default().with_name(wire_name(name));
+        (result.error_code, result.error_message) = code_and_message(&outcome(name));
+        result
     });
     CreatePartitionsResponse::default().with_results(results.collect())
-}
-
-fn failed(result: CreatePartitionsTopicResult, failure: &Failure) -> CreatePartitionsTopicResult {
-    result
-        .with_error_code(failure.code.0)
-        .with_error_message(Some(failure.message.clone()))
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
 //! CreateTopics: submits all topics in one controller command, in which each is created or rejected
 //! independently. Responds when the topics are durable and visible on this broker, or when the
-//! request times out.
+//! request times out. With a private tag, it undeletes a topic instead.
 
+use ottla_protocol::private_tags::UNDELETE_TAG;
+use ottla_protocol::types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use uuid::Uuid;
 
 use ottla_config::alter::{self, AlterError};
 use ottla_controller::command::{CreateTopicError, CreateTopics, CreatedTopic, NewTopic};
@@ -18,11 +21,11 @@ use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use crate::broker::{Broker, Topics};
 use crate::context::RequestContext;
 use crate::errors::Failure;
-use crate::errors::TimedOut;
 use crate::handlers::configs::describe_configs::topic_entries;
 use crate::handlers::topics::metadata::default_shape;
 use crate::handlers::wire::{
-    CLUSTER_METADATA_TOPIC, our_broker_ids, owned, text, unexpected, wire_name,
+    CLUSTER_METADATA_TOPIC, ItemResults, distinct_names, failure_of, our_broker_ids, owned,
+    result_for, text, wire_name,
 };
 use crate::reply::Reply;
 
@@ -30,51 +33,62 @@ use crate::reply::Reply;
 /// replication factor.
 const CONFIGS_FROM: i16 = 5;
 
-type Outcome = Result<CreatedTopic, Failure>;
-
 pub fn handle(
     topics: Topics<'_>,
     ctx: &RequestContext<'_>,
     request: CreateTopicsRequest,
 ) -> Reply<CreateTopicsResponse> {
-    let order = names_in_order(&request.topics);
+    let order = distinct_names(request.topics.iter().map(|topic| &topic.name));
     let repeated = repeated_names(&request.topics);
-    let mut outcomes = BTreeMap::<Arc<str>, Outcome>::new();
+    let mut rejected = BTreeMap::new();
     let mut accepted = Vec::new();
-    for topic in &request.topics {
+    let undelete = undelete_command(&request);
+    for topic in request.topics.iter().filter(|_| undelete.is_none()) {
         let name = owned(&topic.name.0);
-        let checked = match repeated.contains(&name) {
-            true => Err(CreateTopicError::DuplicateInRequest { name: name.clone() }.into()),
-            false => new_topic(&topics, topic),
+        let checked = if repeated.contains(&name) {
+            Err(CreateTopicError::DuplicateInRequest { name: name.clone() }.into())
+        } else {
+            new_topic(&topics, topic)
         };
         match checked {
             Ok(topic) => accepted.push(topic),
             Err(failure) => {
-                outcomes.insert(name, Err(failure));
+                rejected.insert(name, failure);
             }
         }
     }
     let broker = Arc::clone(ctx.broker);
     let version = ctx.version;
-    if accepted.is_empty() {
-        return Reply::Now(response(&broker, version, &order, outcomes));
+    if accepted.is_empty() && undelete.is_none() {
+        let results = Ok(BTreeMap::new());
+        return Reply::Now(response(&broker, version, &order, rejected, &results));
     }
-    let command = Command::CreateTopics(CreateTopics {
-        topics: accepted,
-        defaults: default_shape(&topics),
-        validate_only: request.validate_only,
+    let command = undelete.unwrap_or_else(|| {
+        Command::CreateTopics(CreateTopics {
+            topics: accepted,
+            defaults: default_shape(&topics),
+            validate_only: request.validate_only,
+        })
     });
     ctx.mutate(command, request.timeout_ms, move |reply| {
-        merge(&mut outcomes, &order, reply);
-        response(&broker, version, &order, outcomes)
+        let results = match reply {
+            Ok(CommandReply::TopicsCreated(results)) => Ok(results.into_iter().collect()),
+            other => Err(failure_of(other)),
+        };
+        response(&broker, version, &order, rejected, &results)
     })
 }
 
-/// Returns the topic names in request order, without duplicates.
-fn names_in_order(topics: &[CreatableTopic]) -> Vec<Arc<str>> {
-    let mut seen = BTreeSet::new();
-    let names = topics.iter().map(|topic| owned(&topic.name.0));
-    names.filter(|name| seen.insert(name.clone())).collect()
+fn undelete_command(request: &CreateTopicsRequest) -> Option<Command> {
+    let [topic] = &request.topics[..] else {
+        return None;
+    };
+    let id = Uuid::from_slice(topic.unknown_tagged_fields.get(&UNDELETE_TAG)?).ok()?;
+    Some(Command::UndeleteTopic {
+        name: owned(&topic.name.0),
+        topic_id: Some(TopicId(id)).filter(|id| !id.is_zero()),
+        validate_only: request.validate_only,
+    })
 }
 
 fn repeated_names(topics: &[CreatableTopic]) -> BTreeSet<Arc<str>> {
@@ -87,12 +101,12 @@ fn new_topic(topics: &Topics<'_>, topic: &CreatableTopic) -> Result<NewTopic, Fa
     let name = owned(&topic.name.0);
     if &*name == CLUSTER_METADATA_TOPIC {
         let message = format!("the name {CLUSTER_METADATA_TOPIC} is reserved");
-        return Err(Failure::new(ErrorCode::INVALID_REQUEST, message));
+        return Err(Failure::invalid_request(message));
     }
     // Skip the capacity checks for an existing topic, so that it is rejected as already existing.
     if topics.metadata.image().topics.by_name(&name).is_none() {
         if topic.assignments.is_empty() {
-            topics.log_dirs.takes_more()?;
+            topics.takes_more()?;
         }
         topics.log_dirs.room_for_more()?;
     }
@@ -134,43 +148,25 @@ fn configs(
     }
 }
 
-fn merge(
-    outcomes: &mut BTreeMap<Arc<str>, Outcome>,
-    order: &[Arc<str>],
-    reply: Result<CommandReply, TimedOut>,
-) {
-    let failure = match reply {
-        Ok(CommandReply::TopicsCreated(results)) => {
-            let results = results.into_iter();
-            outcomes.extend(results.map(|(name, result)| (name, result.map_err(Failure::from))));
-            return;
-        }
-        Ok(CommandReply::Refused(refusal)) => Failure::from(refusal),
-        Ok(other) => unexpected(&other),
-        Err(timed_out) => Failure::from(timed_out),
-    };
-    for name in order {
-        outcomes
-            .entry(name.clone())
-            .or_insert_with(|| Err(failure.clone()));
-    }
-}
-
 fn response(
     broker: &Broker,
     version: i16,
     order: &[Arc<str>],
-    mut outcomes: BTreeMap<Arc<str>, Outcome>,
+    mut rejected: BTreeMap<Arc<str>, Failure>,
+    results: &ItemResults<Arc<str>, CreatedTopic, CreateTopicError>,
 ) -> CreateTopicsResponse {
     let results = order.iter().map(|name| {
         let result = CreatableTopicResult::default().with_name(wire_name(name));
-        match outcomes
+        let outcome = rejected
             .remove(name)
-            .unwrap_or_else(|| Err(Failure::unanswered()))
-        {
-            Ok(created) if version >= CONFIGS_FROM => {
-                described(result, created_configs(broker, &created), &created)
-            }
+            .map_or_else(|| result_for(results, name), Err);
+        match outcome {
+            Ok(created) if version >= CONFIGS_FROM => result
+                .with_topic_id(created.topic_id.0)
+                .with_error_message(None)
+                .with_num_partitions(created.partitions)
+                .with_replication_factor(created.replication_factor)
+                .with_configs(Some(created_configs(broker, &created))),
             Ok(created) => result
                 .with_topic_id(created.topic_id.0)
                 .with_error_message(None),
@@ -181,19 +177,6 @@ fn response(
         }
     });
     CreateTopicsResponse::default().with_topics(results.collect())
-}
-
-fn described(
-    result: CreatableTopicResult,
-    configs: Vec<CreatableTopicConfigs>,
-    created: &CreatedTopic,
-) -> CreatableTopicResult {
-    result
-        .with_topic_id(created.topic_id.0)
-        .with_error_message(None)
-        .with_num_partitions(created.partitions)
-        .with_replication_factor(created.replication_factor)
-        .with_configs(Some(configs))
 }
 
 /// Returns the topic's effective configuration, including defaults.

@@ -1,21 +1,23 @@
 //! DeleteTopics: deletes topics by name or, from version 6 on, by id. Responds once the deletion is
-//! visible on this broker. The files are removed afterwards.
+//! visible on this broker. The files are removed afterwards. With
+//! `ottla.deleted.topics.retention.ms`, the topics are only hidden for that long.
 
+use ottla_controller::version::Level;
+use ottla_protocol::private_tags::PURGE_TAG;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_controller::command::{DeletedTopic, TopicRef};
+use ottla_controller::command::{DeleteTopicError, DeletedTopic, TopicRef};
 use ottla_controller::{Command, CommandReply, MetadataImage};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_topics_response::DeletableTopicResult;
-use ottla_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
+use ottla_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use ottla_protocol::types::TopicId;
 
 use crate::broker::Topics;
 use crate::context::RequestContext;
 use crate::errors::Failure;
-use crate::errors::TimedOut;
-use crate::handlers::wire::{owned, text, unexpected, wire_name};
+use crate::handlers::wire::{ItemResults, failure_of, owned, result_for, wire_name};
 use crate::reply::Reply;
 
 /// The first version in which topics may be identified by id.
@@ -45,59 +47,57 @@ pub fn handle(
         .filter_map(|entry| entry.target.as_ref().ok().cloned())
         .collect();
     if targets.is_empty() {
-        return Reply::Now(response(&entries, &BTreeMap::new()));
+        return Reply::Now(response(&entries, &Ok(BTreeMap::new())));
     }
-    let asked = targets.clone();
-    ctx.mutate(
-        Command::DeleteTopics { topics: targets },
-        request.timeout_ms,
-        move |reply| response(&entries, &outcomes(&asked, reply)),
-    )
+    let purge = request.unknown_tagged_fields.get(&PURGE_TAG);
+    let retention_ms = ctx
+        .broker
+        .replicas
+        .live_config
+        .get()
+        .deleted_topics_retention_ms;
+    let can_hide = Level::of(&topics.metadata.image()) >= Level::OPERATIONS;
+    let command = match (purge.map(|value| &value[..]), &targets[..]) {
+        (Some([1]), &[TopicRef::Id(topic_id)]) => Command::PurgeTopic {
+            topic_id,
+            only_due: false,
+        },
+        (None, _) if retention_ms > 0 && can_hide => Command::HideTopics {
+            topics: targets,
+            retention_ms,
+        },
+        _ => Command::DeleteTopics { topics: targets },
+    };
+    ctx.mutate(command, request.timeout_ms, move |reply| {
+        let results = match reply {
+            Ok(CommandReply::TopicsDeleted(results)) => Ok(results.into_iter().collect()),
+            other => Err(failure_of(other)),
+        };
+        response(&entries, &results)
+    })
 }
 
 fn entries(request: &DeleteTopicsRequest, version: i16) -> Vec<Entry> {
     if version < TOPIC_IDS_FROM {
-        let names = request.topic_names.iter().map(|name| owned(&name.0));
-        return names.map(named).collect();
+        let names = request.topic_names.iter();
+        return names.map(|name| entry(Some(name), TopicId::ZERO)).collect();
     }
-    let entries = request.topics.iter().map(|topic| {
-        let name = topic.name.as_ref().map(|name| owned(&name.0));
-        let id = TopicId(topic.topic_id);
-        match name {
-            Some(name) if id == TopicId::ZERO => named(name),
-            Some(name) => {
-                let message = "a topic is named by its name or by its id, not by both";
-                let target = Err(Failure::new(ErrorCode::INVALID_REQUEST, message));
-                Entry {
-                    name: Some(name),
-                    id,
-                    target,
-                }
-            }
-            None if id == TopicId::ZERO => {
-                let message = "neither a name nor an id";
-                Entry {
-                    name,
-                    id,
-                    target: Err(Failure::new(ErrorCode::INVALID_REQUEST, message)),
-                }
-            }
-            None => Entry {
-                name,
-                id,
-                target: Ok(TopicRef::Id(id)),
-            },
-        }
-    });
-    entries.collect()
+    let topics = request.topics.iter();
+    topics
+        .map(|topic| entry(topic.name.as_ref(), TopicId(topic.topic_id)))
+        .collect()
 }
 
-fn named(name: Arc<str>) -> Entry {
-    Entry {
-        name: Some(name.clone()),
-        id: TopicId::ZERO,
-        target: Ok(TopicRef::Name(name)),
-    }
+fn entry(name: Option<&TopicName>, id: TopicId) -> Entry {
+    let name = name.map(|name| owned(name));
+    let target = match (&name, id) {
+        (Some(name), TopicId::ZERO) => Ok(TopicRef::Name(name.clone())),
+        (Some(_), _) => Err("a topic must be identified by its name or by its id, not by both"),
+        (None, TopicId::ZERO) => Err("a topic must be identified by its name or by its id"),
+        (None, id) => Ok(TopicRef::Id(id)),
+    };
+    let target = target.map_err(Failure::invalid_request);
+    Entry { name, id, target }
 }
 
 fn refuse_all(entries: &mut [Entry], version: i16) {
@@ -106,7 +106,10 @@ fn refuse_all(entries: &mut [Entry], version: i16) {
         _ => ErrorCode::INVALID_REQUEST,
     };
     for entry in entries {
-        entry.target = Err(Failure::new(code, "delete.topic.enable is false"));
+        entry.target = Err(Failure::new(
+            code,
+            "topic deletion is disabled: delete.topic.enable is false",
+        ));
     }
 }
 
@@ -129,10 +132,10 @@ fn refuse_repeated(entries: &mut Vec<Entry>, image: &MetadataImage) {
         };
         match first.get(&target) {
             Some(&index) => {
-                let message = "the topic is named twice in the request";
+                let message = "the topic appears more than once in the request";
                 let first = &mut kept[index];
                 first.name = first.name.take().or(entry.name);
-                first.target = Err(Failure::new(ErrorCode::INVALID_REQUEST, message));
+                first.target = Err(Failure::invalid_request(message));
             }
             None => {
                 first.insert(target, kept.len());
@@ -143,51 +146,26 @@ fn refuse_repeated(entries: &mut Vec<Entry>, image: &MetadataImage) {
     *entries = kept;
 }
 
-type Outcomes = BTreeMap<TopicRef, Result<DeletedTopic, Failure>>;
-
-fn outcomes(asked: &[TopicRef], reply: Result<CommandReply, TimedOut>) -> Outcomes {
-    let failure = match reply {
-        Ok(CommandReply::TopicsDeleted(results)) => {
-            let results = results.into_iter();
-            return results
-                .map(|(topic, result)| (topic, result.map_err(Failure::from)))
-                .collect();
-        }
-        Ok(CommandReply::Refused(refusal)) => Failure::from(refusal),
-        Ok(other) => unexpected(&other),
-        Err(timed_out) => Failure::from(timed_out),
-    };
-    asked
-        .iter()
-        .map(|topic| (topic.clone(), Err(failure.clone())))
-        .collect()
-}
-
-fn response(entries: &[Entry], outcomes: &Outcomes) -> DeleteTopicsResponse {
+fn response(
+    entries: &[Entry],
+    results: &ItemResults<TopicRef, DeletedTopic, DeleteTopicError>,
+) -> DeleteTopicsResponse {
     let results = entries.iter().map(|entry| {
         let result = DeletableTopicResult::default()
             .with_name(entry.name.as_deref().map(wire_name))
             .with_topic_id(entry.id.0)
             .with_error_message(None);
-        let outcome = match &entry.target {
-            Ok(target) => outcomes.get(target).cloned(),
-            Err(failure) => Some(Err(failure.clone())),
-        };
-        match outcome {
-            Some(Ok(deleted)) => result
+        let target = entry.target.clone();
+        match target.and_then(|target| result_for(results, &target)) {
+            Ok(deleted) => result
                 .with_name(Some(wire_name(&deleted.name)))
                 .with_topic_id(deleted.topic_id.0),
-            Some(Err(failure)) => failed(result, failure),
-            None => failed(result, Failure::unanswered()),
+            Err(failure) => result
+                .with_error_code(failure.code.0)
+                .with_error_message(Some(failure.message)),
         }
     });
     DeleteTopicsResponse::default().with_responses(results.collect())
-}
-
-fn failed(result: DeletableTopicResult, failure: Failure) -> DeletableTopicResult {
-    result
-        .with_error_code(failure.code.0)
-        .with_error_message(Some(text(&failure.message)))
 }
 
 #[cfg(test)]

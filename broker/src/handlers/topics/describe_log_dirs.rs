@@ -37,36 +37,41 @@ pub fn handle(
     });
     let hosted = logs.partitions.topics();
     let results = logs.log_dirs.iter().map(|dir| {
-        let topics = hosted.iter().filter_map(|topic| told(dir, topic, &asked));
+        let topics = hosted
+            .iter()
+            .filter_map(|topic| describe_topic(dir, topic, &asked));
         result(dir, topics.collect())
     });
     Reply::Now(DescribeLogDirsResponse::default().with_results(results.collect()))
 }
 
 fn result(dir: &LogDir, topics: Vec<DescribeLogDirsTopic>) -> DescribeLogDirsResult {
-    let result = DescribeLogDirsResult::default()
-        .with_log_dir(text(&dir.path))
-        .with_is_cordoned(dir.is_cordoned())
-        .with_topics(topics);
+    let result = DescribeLogDirsResult::default().with_log_dir(text(&dir.path));
     if !dir.is_online() {
         // As in Kafka, an offline directory is reported with only its path and an error.
-        return DescribeLogDirsResult::default()
-            .with_log_dir(text(&dir.path))
-            .with_error_code(ErrorCode::KAFKA_STORAGE_ERROR.0);
+        return result.with_error_code(ErrorCode::KAFKA_STORAGE_ERROR.0);
     }
+    let result = result
+        .with_is_cordoned(dir.is_cordoned())
+        .with_topics(topics);
     let bytes = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
     match (dir.disk.total_bytes(), dir.disk.free_bytes()) {
         (Ok(total), Ok(free)) => result
             .with_total_bytes(bytes(total))
             .with_usable_bytes(bytes(free)),
         (Err(error), _) | (_, Err(error)) => {
-            tracing::warn!(log_dir = %dir.path, %error, "the log directory cannot be examined");
+            tracing::warn!(log_dir = %dir.path, %error,
+                "could not read the total and free space of the log directory");
             result.with_error_code(ErrorCode::KAFKA_STORAGE_ERROR.0)
         }
     }
 }
 
-fn told(dir: &Arc<LogDir>, topic: &HostedTopic, asked: &Asked) -> Option<DescribeLogDirsTopic> {
+fn describe_topic(
+    dir: &Arc<LogDir>,
+    topic: &HostedTopic,
+    asked: &Asked,
+) -> Option<DescribeLogDirsTopic> {
     let wanted = match asked {
         Some(asked) => Some(asked.get(&*topic.name)?),
         None => None,
@@ -89,14 +94,15 @@ fn describe_partition(
     partition: &Partition,
 ) -> Option<DescribeLogDirsPartition> {
     let size = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
-    let told = DescribeLogDirsPartition::default().with_partition_index(partition.index);
+    let described = DescribeLogDirsPartition::default().with_partition_index(partition.index);
     if partition.is_in(dir) {
-        let told = told.with_partition_size(size(partition.size_bytes()));
-        return Some(told.with_offset_lag(partition.behind()));
+        let described = described.with_partition_size(size(partition.size_bytes()));
+        return Some(described.with_offset_lag(partition.behind()));
     }
     let future = partition.future_in(dir)?;
     Some(
-        told.with_partition_size(size(future.size_bytes))
+        described
+            .with_partition_size(size(future.size_bytes))
             .with_offset_lag(future.lag)
             .with_is_future_key(true),
     )

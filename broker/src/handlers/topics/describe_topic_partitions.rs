@@ -24,7 +24,7 @@ use crate::handlers::wire::{
 use crate::reply::Reply;
 use crate::views::{Named, Views};
 
-/// A Metadata version that supports every error code used here.
+/// Partition error codes are chosen as for this version of Metadata, which supports all of them.
 const LIKE_METADATA_VERSION: i16 = 12;
 
 pub fn handle(
@@ -124,26 +124,26 @@ impl Page<'_> {
     /// Adds topics until the page has `limit` partitions. A topic that contributes no partitions
     /// does not count towards the limit.
     fn fill(&self, names: BTreeSet<Arc<str>>, limit: usize) -> DescribeTopicPartitionsResponse {
-        let mut told = Vec::new();
+        let mut described = Vec::new();
         let mut left = limit;
         for name in names {
             if left == 0 {
-                return answer(told, Some(cursor(&name, 0)));
+                return answer(described, Some(cursor(&name, 0)));
             }
             let Some(named) = self.views.by_name(self.image, &name) else {
-                told.push(missing(&name));
+                described.push(missing(&name));
                 continue;
             };
             let topic = named.topic;
             let first = self.start.partition_of(&name);
             let after = topic.partitions.len().min(first.saturating_add(left));
-            told.push(self.topic(&named, first, after));
+            described.push(self.topic(&named, first, after));
             left -= after.saturating_sub(first);
             if after < topic.partitions.len() {
-                return answer(told, Some(cursor(&name, after)));
+                return answer(described, Some(cursor(&name, after)));
             }
         }
-        answer(told, None)
+        answer(described, None)
     }
 
     /// Describes a topic's partitions in the range `first..after`.

@@ -5,8 +5,9 @@
 //! topics, so that the client usually gets them in the first response. If creation takes too long,
 //! the client gets a retriable error.
 //!
-//! A view is returned only to a client that requests it explicitly, and only after its cut has been
-//! checked, because clients treat an error in this response as final.
+//! A view (a topic's state at a point in time) is returned only to a client that requests it
+//! explicitly, and only after checking that the state at that point can be read, because clients
+//! treat an error in this response as final.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use crate::context::RequestContext;
 use crate::errors::TimedOut;
 use crate::errors::ToErrorCode;
 use crate::handlers::wire::{
-    ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, OPERATIONS_NOT_ASKED, address, broker_id,
+    ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, address, authorized_operations, broker_id,
     broker_ids, is_internal, is_reachable, text, wire_name,
 };
 use crate::reply::Reply;
@@ -124,16 +125,33 @@ pub fn handle(
 }
 
 impl Asked {
+    /// Returns the topics that the request lists, which are none if it asks for all topics.
+    fn listed(&self) -> &[TopicKey] {
+        match self {
+            Asked::All => &[],
+            Asked::These(wanted) => wanted,
+        }
+    }
+
+    /// Returns the listed names that may be auto-created. Internal topics are excluded, because
+    /// their owners create them with their own settings.
+    fn creatable_names(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.listed().iter().filter_map(|wanted| match wanted {
+            TopicKey::Name(name) if topic_name::validate(name).is_ok() && !is_internal(name) => {
+                Some(name)
+            }
+            _ => None,
+        })
+    }
+
     fn by_name_or_id<'a>(
         &self,
         views: &Views,
         image: &'a MetadataImage,
     ) -> impl Iterator<Item = Named<'a>> {
-        let wanted = match self {
-            Asked::All => &[][..],
-            Asked::These(wanted) => wanted,
-        };
-        wanted.iter().filter_map(|key| views.named(image, key))
+        self.listed()
+            .iter()
+            .filter_map(|key| views.named(image, key))
     }
 }
 
@@ -188,26 +206,16 @@ fn asked(request: &MetadataView<'_>, version: i16) -> Asked {
     Asked::These(wanted)
 }
 
-/// Returns the requested names that may be auto-created. Internal topics are excluded, because
-/// their owners create them with their own settings.
+/// Returns the requested topics that do not exist and may be auto-created.
 fn creatable(topics: &Topics<'_>, asked: &Asked, image: &MetadataImage) -> Vec<Arc<str>> {
     // While no log directory accepts new partitions, the topic stays unknown and the client
     // retries.
-    let dirs = topics.log_dirs;
-    if dirs.room_for_more().is_err() || dirs.takes_more().is_err() {
+    if topics.log_dirs.room_for_more().is_err() || topics.takes_more().is_err() {
         return Vec::new();
     }
-    let Asked::These(wanted) = asked else {
-        return Vec::new();
-    };
-    let missing = wanted.iter().filter_map(|wanted| match wanted {
-        TopicKey::Name(name) if image.topics.by_name(name).is_none() => Some(name),
-        _ => None,
-    });
-    missing
-        .filter(|name| topic_name::validate(name).is_ok() && !is_internal(name))
-        .cloned()
-        .collect()
+    let names = asked.creatable_names();
+    let missing = names.filter(|name| image.topics.by_name(name).is_none());
+    missing.cloned().collect()
 }
 
 pub fn creation(topics: &Topics<'_>, names: Vec<Arc<str>>) -> Command {
@@ -253,22 +261,10 @@ fn reasons(
                 Err(error) => (name, error.error_code()),
             })
             .collect(),
-        Ok(_) | Err(TimedOut) => {
-            let Asked::These(wanted) = asked else {
-                return BTreeMap::new();
-            };
-            let names = wanted.iter().filter_map(|wanted| match wanted {
-                TopicKey::Name(name)
-                    if topic_name::validate(name).is_ok() && !is_internal(name) =>
-                {
-                    Some(name)
-                }
-                _ => None,
-            });
-            names
-                .map(|name| (Arc::clone(name), ErrorCode::LEADER_NOT_AVAILABLE))
-                .collect()
-        }
+        Ok(_) | Err(TimedOut) => asked
+            .creatable_names()
+            .map(|name| (Arc::clone(name), ErrorCode::LEADER_NOT_AVAILABLE))
+            .collect(),
     }
 }
 
@@ -278,15 +274,14 @@ impl ResponseBuilder {
         ctx: &RequestContext<'_>,
         request: &MetadataView<'_>,
     ) -> ResponseBuilder {
-        let asked = |flag: bool, all: i32| if flag { all } else { OPERATIONS_NOT_ASKED };
         ResponseBuilder {
             version: ctx.version,
             listener: ctx.listener.clone(),
-            topic_operations: asked(
+            topic_operations: authorized_operations(
                 ctx.version >= TOPIC_OPERATIONS_FROM && request.include_topic_authorized_operations,
                 ALL_TOPIC_OPERATIONS,
             ),
-            cluster_operations: asked(
+            cluster_operations: authorized_operations(
                 CLUSTER_OPERATIONS.contains(&ctx.version)
                     && request.include_cluster_authorized_operations,
                 ALL_CLUSTER_OPERATIONS,

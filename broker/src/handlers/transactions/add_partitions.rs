@@ -16,7 +16,7 @@ use ottla_protocol::messages::add_partitions_to_txn_response::{
 use ottla_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use ottla_replica::purgatory::Waiter;
 
-use super::{producer, told};
+use super::{error_for_version, producer};
 use crate::broker::Cluster;
 use crate::context::RequestContext;
 use crate::coordinators::transactions::command::Until;
@@ -32,7 +32,8 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: AddPartitionsToTxnRequest,
 ) -> Reply<AddPartitionsToTxnResponse> {
-    let (version, image) = (ctx.version, cluster.metadata.image());
+    let version = ctx.version;
+    let image = cluster.metadata.image();
     if version >= BATCHED_FROM {
         return batched(ctx, &image, request);
     }
@@ -43,31 +44,33 @@ pub fn handle(
             .with_results_by_topic_v3_and_below(results(topics, of))
     };
     if topics.iter().any(|topic| !exists_whole(&image, topic)) {
-        return Reply::Now(response(
-            &topics,
-            &|topic, index| match exists(&image, topic, index) {
-                true => ErrorCode::OPERATION_NOT_ATTEMPTED,
-                false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            },
-        ));
+        return Reply::Now(response(&topics, &|topic, index| {
+            if exists(&image, topic, index) {
+                ErrorCode::OPERATION_NOT_ATTEMPTED
+            } else {
+                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+            }
+        }));
     }
-    let id = request.v3_and_below_transactional_id.0.to_string();
+    let id = &request.v3_and_below_transactional_id;
     let producer = producer(
         request.v3_and_below_producer_id,
         request.v3_and_below_producer_epoch,
     );
-    let wanted = (id, producer, Generation::Explicit);
+    let wanted = partitions(&topics);
     let waiter = Waiter::new(ctx.signal);
-    add(ctx, &waiter, wanted, partitions(&topics)).map(move |added| {
-        let error = told(added.err().unwrap_or(ErrorCode::NONE), version);
+    add(ctx, &waiter, id, producer, Generation::Explicit, wanted).map(move |added| {
+        let error = error_for_version(added.err().unwrap_or(ErrorCode::NONE), version);
         response(&topics, &|_, _| error)
     })
 }
 
-fn add(
+pub(super) fn add(
     ctx: &RequestContext<'_>,
     waiter: &Arc<Waiter>,
-    (id, producer, generation): (String, Producer, Generation),
+    id: &str,
+    producer: Producer,
+    generation: Generation,
     partitions: Partitions,
 ) -> Reply<Added> {
     let id: Arc<str> = Arc::from(id);
@@ -78,11 +81,11 @@ fn add(
         ctx.now,
         Arc::clone(&id),
         Until::Committed,
-        move |machine, scene| {
+        move |machine, context| {
             if generation == Generation::Explicit {
                 machine.check_connection(&id, producer, connection)?;
             }
-            machine.add_partitions(scene, &id, producer, (generation, &partitions))
+            machine.add_partitions(context, &id, producer, generation, &partitions)
         },
     )
 }
@@ -124,7 +127,7 @@ pub(crate) fn results(
 }
 
 /// One transaction of a batched request, with its completed or pending result.
-struct One {
+struct BatchEntry {
     transaction: AddPartitionsToTxnTransaction,
     reply: Result<Added, Box<dyn Parked<Added>>>,
 }
@@ -140,25 +143,23 @@ fn batched(
             .topics
             .iter()
             .all(|topic| exists_whole(image, topic));
-        let reply = match is_known {
-            true => ask(ctx, &waiter, &transaction),
-            false => Reply::Now(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
+        let reply = if is_known {
+            ask(ctx, &waiter, &transaction)
+        } else {
+            Reply::Now(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
         };
         let reply = match reply {
             Reply::Now(added) => Ok(added),
             Reply::Parked(waits) => Err(waits),
             Reply::NoReply | Reply::Close(_) => Ok(Err(ErrorCode::UNKNOWN_SERVER_ERROR)),
         };
-        One { transaction, reply }
+        BatchEntry { transaction, reply }
     });
-    let mut all = All {
+    let all = ParkedBatch {
         all: all.collect(),
         waiter,
     };
-    match all.resume(ctx.now) {
-        Some(response) => Reply::Now(response),
-        None => Reply::Parked(Box::new(all)),
-    }
+    Reply::now_or_parked(all, ctx.now)
 }
 
 fn ask(
@@ -166,12 +167,11 @@ fn ask(
     waiter: &Arc<Waiter>,
     transaction: &AddPartitionsToTxnTransaction,
 ) -> Reply<Added> {
-    let id = transaction.transactional_id.0.to_string();
+    let id = transaction.transactional_id.as_str();
     let producer = producer(transaction.producer_id, transaction.producer_epoch);
     let partitions = partitions(&transaction.topics);
     if !transaction.verify_only {
-        let wanted = (id, producer, Generation::Implicit);
-        return add(ctx, waiter, wanted, partitions);
+        return add(ctx, waiter, id, producer, Generation::Implicit, partitions);
     }
     let id: Arc<str> = Arc::from(id);
     let transactions = &ctx.broker.coordinators.transactions;
@@ -184,12 +184,12 @@ fn ask(
     )
 }
 
-struct All {
-    all: Vec<One>,
+struct ParkedBatch {
+    all: Vec<BatchEntry>,
     waiter: Arc<Waiter>,
 }
 
-impl Parked<AddPartitionsToTxnResponse> for All {
+impl Parked<AddPartitionsToTxnResponse> for ParkedBatch {
     fn waiter(&self) -> &Arc<Waiter> {
         &self.waiter
     }

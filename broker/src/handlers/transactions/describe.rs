@@ -41,7 +41,8 @@ pub fn list(
     let transactions = &ctx.broker.coordinators.transactions;
     let now_ms = transactions.now_ms(ctx.now);
     let is_wanted = |id: &str, value: &TransactionValue| {
-        let (states, ids) = (&request.state_filters, &request.producer_id_filters);
+        let states = &request.state_filters;
+        let ids = &request.producer_id_filters;
         let runs_ms = match value.state {
             State::Ongoing => now_ms.saturating_sub(value.started_ms),
             _ => 0,
@@ -94,9 +95,10 @@ fn described(state: TransactionState, value: &TransactionValue) -> TransactionSt
             .with_topic(wire_name(topic))
             .with_partitions(partitions.iter().copied().collect())
     });
-    let started_ms = match value.state.is_at_rest() {
-        true => -1,
-        false => value.started_ms,
+    let started_ms = if value.state.is_at_rest() {
+        -1
+    } else {
+        value.started_ms
     };
     state
         .with_transaction_state(text(value.state.name()))

@@ -8,7 +8,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId as WireProducerId};
 use ottla_replica::purgatory::Waiter;
 
-use super::{producer, told};
+use super::{error_for_version, producer};
 use crate::broker::Producers;
 use crate::context::RequestContext;
 use crate::coordinators::transactions::command::Until;
@@ -44,9 +44,9 @@ pub fn handle(
             now,
             id,
             Until::MarkersWritten,
-            move |machine, scene| {
+            move |machine, context| {
                 machine.check_connection_to_end(&wanted, connection)?;
-                machine.end(scene, &wanted)
+                machine.end(context, &wanted)
             },
         )
     });
@@ -60,6 +60,6 @@ fn response(ended: Result<Producer, ErrorCode>, version: i16) -> EndTxnResponse 
             .with_producer_id(WireProducerId(next.id.0))
             .with_producer_epoch(next.epoch),
         Ok(_) => response,
-        Err(error) => response.with_error_code(told(error, version).0),
+        Err(error) => response.with_error_code(error_for_version(error, version).0),
     }
 }

@@ -103,10 +103,9 @@ fn partitions_name_the_brokers_that_they_wait_for() {
     assert_eq!(with(-1, &[2], &[3], &[]), expected);
     let expected = ["partitions_comparing_logs: t-0 waits for brokers 2/3/4"];
     assert_eq!(with(-1, &[], &[3], &[]), expected);
-    let expected = [
-        "under_replicated: t-0 waits for broker 4",
-        "reassignment_waiting: t-0 waits for broker 4",
-    ];
+    let expected = ["under_replicated: t-0 waits for broker 4"];
+    assert_eq!(with(2, &[2, 3], &[], &[]), expected);
+    let expected = ["reassignment_waiting: t-0 waits for broker 4"];
     assert_eq!(with(2, &[2, 3], &[], &[4]), expected);
 }
 

@@ -1,10 +1,16 @@
 //! Tests with three voters and one non-voting broker, whose heartbeats are delivered manually.
 
+use ottla_replica::testing;
+
 use super::*;
 
 /// With this session timeout, a lease lasts 1,400 ms.
 const SESSION: Duration = Duration::from_millis(1_600);
 const ALL: [i32; 4] = [1, 2, 3, 4];
+
+fn disks() -> DiskHealth {
+    DiskHealth::new(testing::log_dirs(&testing::disks(1)))
+}
 
 struct Nodes {
     start: Instant,
@@ -15,7 +21,7 @@ impl Nodes {
     /// Creates the nodes with node 1 as the leader.
     fn new() -> Nodes {
         let start = Instant::now();
-        let node = |id| Heartbeats::new(BrokerId(id), Uuid::from_u128(1), SESSION, start);
+        let node = |id| Heartbeats::new(BrokerId(id), Uuid::from_u128(1), SESSION, disks(), start);
         let nodes = Nodes {
             start,
             nodes: ALL.map(node).into(),
@@ -48,7 +54,7 @@ impl Nodes {
         let sender = self.node(from);
         let said = sender.heartbeat(Some(BrokerId(to)), self.at(sent_ms));
         self.node(to)
-            .heard((sender.me, sender.incarnation), said, self.at(heard_ms));
+            .heard(sender.me, sender.incarnation, said, self.at(heard_ms));
     }
 
     /// Sends a heartbeat to each of `voters` and delivers their replies.
@@ -118,7 +124,7 @@ fn a_broker_gets_no_lease_from_the_proposal_to_fence_it_until_it_is_let_back_in(
     nodes
         .node(1)
         .update_quorum_view(quorum_view, nodes.at(2_004));
-    nodes.node(1).judged(BrokerId(2));
+    nodes.node(1).end_fencing(BrokerId(2));
     nodes.beat(2, &[1], 2_005);
     assert!(!nodes.holds(2, 2_006));
     nodes.elect(&[1], (1, 1), 2_007);
@@ -130,7 +136,13 @@ fn a_broker_gets_no_lease_from_the_proposal_to_fence_it_until_it_is_let_back_in(
 fn an_answer_to_an_earlier_process_is_no_lease() {
     let mut nodes = Nodes::new();
     nodes.carry(2, 1, (900, 900));
-    nodes.nodes[1] = Heartbeats::new(BrokerId(2), Uuid::from_u128(2), SESSION, nodes.at(1_000));
+    nodes.nodes[1] = Heartbeats::new(
+        BrokerId(2),
+        Uuid::from_u128(2),
+        SESSION,
+        disks(),
+        nodes.at(1_000),
+    );
     nodes.elect(&[2], (1, 1), 1_000);
     nodes.carry(1, 2, (1_100, 1_100));
     assert!(!nodes.holds(2, 1_100));

@@ -49,9 +49,10 @@ fn parse(text: &str) -> Result<Vec<Topic>, String> {
     let document: Document = serde_norway::from_str(text).map_err(|error| error.to_string())?;
     let mut seen = BTreeSet::new();
     let topics = document.topics.iter().map(|written| {
-        let topic = match seen.insert(&written.name) {
-            true => checked(written),
-            false => Err("it is listed twice".to_owned()),
+        let topic = if seen.insert(&written.name) {
+            checked(written)
+        } else {
+            Err("the topic is listed twice".to_owned())
         };
         topic.map_err(|why| format!("topic \"{}\": {why}", written.name))
     });
@@ -65,7 +66,7 @@ fn checked(written: &Written) -> Result<Topic, String> {
     if partitions.is_some_and(|count| count < 1)
         || replication_factor.is_some_and(|count| count < 1)
     {
-        return Err("partitions and replication_factor are at least 1, or left out".to_owned());
+        return Err("partitions and replication_factor must be at least 1, or omitted".to_owned());
     }
     let mut config = Changed::new();
     for (key, value) in &written.config {
@@ -93,7 +94,7 @@ fn number<T: FromStr>(name: &str, value: Option<&Value>) -> Result<Option<T>, St
     let parse = |value| {
         let text = as_text(value).unwrap_or_default();
         let number = text.trim().parse();
-        number.map_err(|_| format!("{name} needs a whole number, not \"{text}\""))
+        number.map_err(|_| format!("{name} must be an integer, not \"{text}\""))
     };
     value.map(parse).transpose()
 }

@@ -4,36 +4,28 @@ use clap::Args;
 use ottla_archive::backup::{self, Created, Progress, is_archived};
 use ottla_archive::catalog::Catalog;
 use ottla_client::cluster::name_of;
-use ottla_client::values::size_bytes;
 use ottla_state::time_text;
-use serde_json::json;
 
-use super::{Location, chosen, size_text};
+use super::{Location, chosen};
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::commands::produce::counted;
+use crate::commands::rate;
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, Table, log_notice, put};
+use crate::output::{OutputFormat, Table, cells, log_notice, put, size_text};
 use crate::progress::Meter;
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
     #[command(flatten)]
     location: Location,
-    /// Only topics whose whole name matches a regular expression; omits users, ACLs and quotas
+    /// Back up only the topics whose whole name matches a regular expression; users, ACLs and
+    /// quotas are then omitted
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
     topics: Vec<String>,
     /// Limit reading to this many bytes per second, such as 50MiB
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     rate: Option<u64>,
-}
-
-fn rate(text: &str) -> Result<u64, &'static str> {
-    let size = text.strip_suffix("/s").unwrap_or(text);
-    let bytes = size.parse().ok().or_else(|| size_bytes(size));
-    bytes
-        .filter(|bytes| *bytes >= 1024)
-        .ok_or("write a whole size of at least 1KiB, such as 50MiB")
 }
 
 pub(super) fn run(args: &CreateArgs, client: &ClientArgs) -> Outcome {
@@ -54,22 +46,26 @@ pub(super) fn run(args: &CreateArgs, client: &ClientArgs) -> Outcome {
     let catalog = Catalog::open_for(store, metadata.cluster_id.as_deref().unwrap_or_default())?;
     let meter = Meter::new();
     let mut watcher = |now: &Progress| {
-        meter.show(
-            &format!("{} copied", size_text(now.size_bytes)),
-            now.done,
-            now.total,
-        );
+        let label = format!("{} copied", size_text(now.size_bytes));
+        meter.show(&label, now.done, now.total);
         true
     };
-    let scope = (&wanted as _, args.topics.is_empty());
-    let created = backup::create(&mut cluster, &catalog, scope, args.rate, &mut watcher)?;
+    let whole = args.topics.is_empty();
+    let created = backup::create(
+        &mut cluster,
+        &catalog,
+        &wanted,
+        whole,
+        args.rate,
+        &mut watcher,
+    )?;
     drop(meter);
     let topics = created.manifest.topics.len();
     if topics > 0 {
         report(&created, catalog.url(), client.output);
     }
-    let total = topics + created.faults.len();
-    first_of(created.faults, total)
+    let total = topics + created.errors.len();
+    first_of(created.errors, total)
 }
 
 fn report(created: &Created, url: &str, format: OutputFormat) {
@@ -89,7 +85,8 @@ fn report(created: &Created, url: &str, format: OutputFormat) {
         .chain(&manifest.settings.lacks)
         .cloned();
     let lacks = Vec::from_iter(holes.chain(lacks));
-    let (time, topics) = (time_text(manifest.time_ms), manifest.topics.len());
+    let time = time_text(manifest.time_ms);
+    let topics = manifest.topics.len();
     if format == OutputFormat::Table {
         lacks.iter().for_each(|line| log_notice(line));
         put(&format!(
@@ -101,12 +98,6 @@ fn report(created: &Created, url: &str, format: OutputFormat) {
         return;
     }
     let mut table = Table::new(&["time", "topics", "new_objects", "new_bytes", "lacks"]);
-    table.row(vec![
-        json!(time),
-        json!(topics),
-        json!(objects),
-        json!(size_bytes),
-        json!(lacks),
-    ]);
+    table.row(cells![time, topics, objects, size_bytes, lacks]);
     table.print(format);
 }

@@ -5,19 +5,19 @@ use ottla_archive::catalog::{Catalog, Cause, Part};
 use ottla_archive::format::Manifest;
 use ottla_client::error::Reason;
 use ottla_state::time_text;
-use serde_json::json;
 
 use super::{Location, chosen};
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::fault::Outcome;
-use crate::output::{Table, log_notice};
+use crate::output::{Table, cells, notice};
 
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
     #[command(flatten)]
     location: Location,
-    /// List the topics, including deleted ones, whose whole name matches; '.*' lists all
+    /// List the archived topics whose whole name matches, including deleted ones, instead of the
+    /// backups; '.*' lists all
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
     topics: Vec<String>,
     /// Show the newest N backups
@@ -51,10 +51,10 @@ pub(super) fn run(args: &ListArgs, client: &ClientArgs) -> Outcome {
     }
     table.print(client.output);
     if let Some(oldest) = all.next() {
-        log_notice(&format!(
+        notice!(
             "older backups go back to {}; --last shows more",
             time_text(oldest?)
-        ));
+        );
     }
     first_of(damaged, times.len())
 }
@@ -62,19 +62,19 @@ pub(super) fn run(args: &ListArgs, client: &ClientArgs) -> Outcome {
 fn cells(manifest: &Manifest) -> Vec<serde_json::Value> {
     let partitions: usize = manifest.current().map(|topic| topic.partitions.len()).sum();
     let lacks = manifest.lacks.iter().chain(&manifest.settings.lacks);
-    vec![
-        json!(time_text(manifest.time_ms)),
-        json!(manifest.current().count()),
-        json!(partitions),
-        json!(manifest.settings.groups.len()),
-        lacks
-            .map(|line| line.replace(char::is_control, " "))
-            .collect(),
+    let lacks = lacks.map(|line| line.replace(char::is_control, " "));
+    cells![
+        time_text(manifest.time_ms),
+        manifest.current().count(),
+        partitions,
+        manifest.settings.groups.len(),
+        Vec::from_iter(lacks)
     ]
 }
 
 fn topics(catalog: &Catalog, expressions: &[String]) -> Outcome<Table> {
-    let (all, is_pruned) = (catalog.newest()?.topics, catalog.pruned()?.before_ms > 0);
+    let all = catalog.newest()?.topics;
+    let is_pruned = catalog.pruned()?.before_ms > 0;
     let wanted = chosen(
         expressions,
         &Vec::from_iter(all.iter().map(|topic| &*topic.name)),
@@ -88,10 +88,12 @@ fn topics(catalog: &Catalog, expressions: &[String]) -> Outcome<Table> {
         "holes",
     ]);
     for topic in all.iter().filter(|topic| wanted(&topic.name)) {
-        let (mut size_bytes, mut holes) = (0, Vec::new());
+        let mut size_bytes = 0;
+        let mut holes = Vec::new();
         for partition in 0..topic.partitions.len() as i32 {
             for part in catalog.parts(topic, partition)? {
-                let (first, last) = (part.offsets().start, part.offsets().end - 1);
+                let first = part.offsets().start;
+                let last = part.offsets().end - 1;
                 match part {
                     Part::Object(object) => size_bytes += object.size_bytes,
                     Part::Hole(hole) if is_pruned && first == 0 && hole.cause == Cause::Removed => {
@@ -100,13 +102,13 @@ fn topics(catalog: &Catalog, expressions: &[String]) -> Outcome<Table> {
                 }
             }
         }
-        table.row(vec![
-            json!(topic.name),
-            json!(topic.id.to_string()),
-            json!(time_text(topic.since_ms)),
-            json!(time_text(topic.until_ms)),
-            json!(size_bytes),
-            json!(holes),
+        table.row(cells![
+            topic.name,
+            topic.id.to_string(),
+            time_text(topic.since_ms),
+            time_text(topic.until_ms),
+            size_bytes,
+            holes
         ]);
     }
     Ok(table)

@@ -8,19 +8,18 @@ use ottla_archive::prune::prune;
 use ottla_client::cut;
 use ottla_client::values::epoch_ms;
 use ottla_state::{At, time_text};
-use serde_json::json;
 
-use super::{Location, size_text};
+use super::Location;
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Fault, Outcome};
-use crate::output::{OutputFormat, Table, put};
+use crate::output::{OutputFormat, Table, cells, put, size_text};
 
 #[derive(Debug, Args)]
 pub(crate) struct PruneArgs {
     #[command(flatten)]
     location: Location,
-    /// The oldest point that must stay restorable: an age (30d) or a time (2026-12-01)
+    /// The oldest point in time that must stay restorable: an age (30d) or a time (2026-12-01)
     #[arg(long, value_name = "AGE", allow_hyphen_values = true)]
     keep: String,
     /// Count what would be removed, and change nothing
@@ -34,9 +33,7 @@ pub(super) fn run(args: &PruneArgs, client: &ClientArgs) -> Outcome {
         At::Age(age_ms) => now_ms.saturating_sub(age_ms).max(0),
         At::Time(time_ms) if time_ms <= now_ms => time_ms,
         _ => {
-            return Err(Fault::usage(
-                "--keep takes an age, or a time that has passed",
-            ));
+            return Err(Fault::usage("--keep must be an age, or a time in the past"));
         }
     };
     let catalog = Catalog::open(args.location.store(client)?)?;
@@ -61,11 +58,11 @@ pub(super) fn run(args: &PruneArgs, client: &ClientArgs) -> Outcome {
         return Ok(());
     }
     let mut table = Table::new(&["backups", "objects", "bytes", "kept_from"]);
-    table.row(vec![
-        json!(report.backups),
-        json!(report.objects),
-        json!(report.size_bytes),
-        json!(kept_from),
+    table.row(cells![
+        report.backups,
+        report.objects,
+        report.size_bytes,
+        kept_from
     ]);
     table.print(client.output);
     Ok(())

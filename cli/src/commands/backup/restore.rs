@@ -13,21 +13,21 @@ use ottla_archive::restore::{self, Event, Matcher, RestoreRequest};
 use ottla_client::cut;
 use ottla_client::values::{epoch_ms, key_value};
 use ottla_state::{At, time_text};
-use serde_json::json;
 
-use super::{Location, size_text};
+use super::Location;
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::commands::{first_of, whole_names};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
-use crate::progress::{Meter, clear_progress};
+use crate::output::{OutputFormat, log_notice, notice, size_text, table};
+use crate::progress::Meter;
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     location: Location,
-    /// A time (2026-12-18T03:00:00Z) or an age (2h); latest is the last backup of the topics
+    /// The point in time to restore: a time (2026-12-18T03:00:00Z), an age (2h), or latest for the
+    /// last backup of the topics
     #[arg(
         long,
         value_name = "TIME",
@@ -35,7 +35,8 @@ pub(crate) struct RestoreArgs {
         allow_hyphen_values = true
     )]
     at: String,
-    /// Only topics whose whole name matches a regular expression; omits users, ACLs and quotas
+    /// Restore only the topics whose whole name matches a regular expression; users, ACLs and
+    /// quotas are then omitted
     #[arg(long, value_name = "REGEX", value_delimiter = ',')]
     topics: Vec<String>,
     /// Skip these topics; '.*' restores only cluster settings, users, ACLs and quotas
@@ -44,10 +45,10 @@ pub(crate) struct RestoreArgs {
     /// Restore this topic under another name; other topics are restored only if --topics names them
     #[arg(long, value_name = "OLD=NEW", value_delimiter = ',')]
     rename: Vec<String>,
-    /// Append this to each topic name; omits users, ACLs and quotas
+    /// Append this suffix to each topic name; users, ACLs and quotas are then omitted
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = suffix)]
     suffix: Option<String>,
-    /// Append this to each group name
+    /// Append this suffix to each group name
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = suffix)]
     group_suffix: Option<String>,
     /// Do not restore the committed offsets of groups
@@ -56,7 +57,7 @@ pub(crate) struct RestoreArgs {
     /// Replicas per partition [default: as in the backup, at most the number of brokers]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// Also restore archived records that had already been deleted at that time
+    /// Also restore archived records that had already been deleted at the time given with --at
     #[arg(long)]
     all_records: bool,
     /// Keep the retention limits even if they delete restored records immediately
@@ -77,9 +78,10 @@ pub(crate) struct RestoreArgs {
 /// Validates a suffix. If the value was forgotten, `--dry-run` must not be taken as the suffix, and
 /// an empty suffix must not start a restore of the whole cluster.
 fn suffix(text: &str) -> Result<String, &'static str> {
-    match text.is_empty() || text.starts_with("--") {
-        true => Err("write a suffix, such as -restored"),
-        false => Ok(text.to_owned()),
+    if text.is_empty() || text.starts_with("--") {
+        Err("expected a suffix, such as -restored")
+    } else {
+        Ok(text.to_owned())
     }
 }
 
@@ -92,7 +94,11 @@ impl RestoreArgs {
                 At::Latest => None,
                 At::Time(time_ms) => Some(time_ms),
                 At::Age(age_ms) => Some(now_ms.saturating_sub(age_ms)),
-                At::Offsets(_) => return Err(Fault::usage("--at takes a time here, not offsets")),
+                At::Offsets(_) => {
+                    return Err(Fault::usage(
+                        "--at must be a time for this command, not offsets",
+                    ));
+                }
             },
             topics: self.topics.iter().map(named).collect::<Outcome<_>>()?,
             exclude: Some(matcher(&self.exclude)?),
@@ -114,17 +120,19 @@ impl RestoreArgs {
 }
 
 pub(super) fn run(args: &RestoreArgs, client: &ClientArgs) -> Outcome {
-    let (began, now_ms) = (Instant::now(), epoch_ms(SystemTime::now()));
+    let began = Instant::now();
+    let now_ms = epoch_ms(SystemTime::now());
     let request = args.request(now_ms)?;
     let catalog = Catalog::open(args.location.store(client)?)?;
     let plan = restore::prepare(&catalog, &mut client.connect()?, &request, now_ms)?;
     show(&plan, client.output);
     first_of(plan.obstacles.clone(), 0)?;
     if args.dry_run {
-        log_notice(&format!("would restore {}", summary(&plan)));
+        notice!("would restore {}", summary(&plan));
         return Ok(());
     }
-    let (options, (sender, events)) = (client.options()?, mpsc::channel());
+    let options = client.options()?;
+    let (sender, events) = mpsc::channel();
     let mut missing = BTreeSet::from_iter(plan.missing.iter().cloned());
     let outcome = std::thread::scope(|scope| {
         scope.spawn(|| follow(&plan, events, &mut missing));
@@ -133,22 +141,18 @@ pub(super) fn run(args: &RestoreArgs, client: &ClientArgs) -> Outcome {
     });
     let time = time_text(plan.time_ms);
     outcome.inspect_err(|_| {
-        log_notice(&format!(
-            "not finished: the same command with --at {time} resumes the restore"
-        ))
+        notice!("not finished: the same command with --at {time} resumes the restore")
     })?;
-    log_notice(&format!(
+    notice!(
         "restored {} in {:.1} s",
         summary(&plan),
         began.elapsed().as_secs_f64()
-    ));
-    match missing.is_empty() {
-        true => Ok(()),
-        false => Err(Fault::new(
-            "E2070",
-            Exit::Partial,
-            "the data reported as missing is not restored",
-        )),
+    );
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        let what = "the restore skipped the data reported as missing";
+        Err(Fault::new("E2070", Exit::Partial, what))
     }
 }
 
@@ -159,67 +163,51 @@ fn follow(plan: &Plan, events: mpsc::Receiver<Event>, missing: &mut BTreeSet<Str
         .flat_map(|topic| &topic.source.logs)
         .map(Log::size_bytes)
         .sum();
-    let (meter, mut done) = (Meter::new(), 0);
+    let meter = Meter::new();
+    let mut done = 0;
     for event in events {
         match event {
             Event::Copied(size_bytes) => done += size_bytes,
             Event::Missing(what) if missing.insert(what.clone()) => {
-                clear_progress();
-                log_notice(&format!("missing: {what}"));
+                notice!("missing: {what}");
             }
             Event::Missing(_) => {}
         }
-        meter.show(
-            &format!("{} of {}", size_text(done), size_text(total)),
-            done,
-            total,
-        );
+        let label = format!("{} of {}", size_text(done), size_text(total));
+        meter.show(&label, done, total);
     }
 }
 
 fn show(plan: &Plan, output: OutputFormat) {
-    let mut table = Table::new(&[
-        "topic",
-        "from",
-        "partitions",
-        "replicas",
-        "offsets",
-        "bytes",
-        "settings_of",
-        "action",
-    ]);
-    for topic in &plan.topics {
+    let table = table! {
+        for topic in &plan.topics;
         let logs = &topic.source.logs;
-        table.row(vec![
-            json!(topic.name),
-            json!(topic.source.name),
-            json!(logs.len()),
-            json!(topic.replication_factor),
-            json!(
-                logs.iter()
-                    .map(|log| log.offsets.end - log.offsets.start)
-                    .fold(0, i64::saturating_add)
-            ),
-            json!(logs.iter().map(Log::size_bytes).sum::<u64>()),
-            json!(time_text(topic.source.settings_ms)),
-            json!(match topic.stage {
-                Stage::New => "create",
-                Stage::Begun | Stage::Filled => "resume",
-                Stage::InTheWay => "refuse",
-            }),
-        ]);
-    }
+        let offsets = logs.iter().map(|log| log.offsets.end - log.offsets.start);
+        let action = match topic.stage {
+            Stage::New => "create",
+            Stage::Begun | Stage::Filled => "resume",
+            Stage::InTheWay => "refuse",
+        };
+        "topic" => topic.name,
+        "from" => topic.source.name,
+        "partitions" => logs.len(),
+        "replicas" => topic.replication_factor,
+        "offsets" => offsets.fold(0, i64::saturating_add),
+        "bytes" => logs.iter().map(Log::size_bytes).sum::<u64>(),
+        "settings_of" => time_text(topic.source.settings_ms),
+        "action" => action,
+    };
     table.print(output);
     for (group, positions) in &plan.groups {
-        log_notice(&format!(
+        notice!(
             "group \"{group}\" gets {}",
             counted(positions.len() as u64, "position")
-        ));
+        );
     }
     plan.notes.iter().for_each(|note| log_notice(note));
     plan.missing
         .iter()
-        .for_each(|what| log_notice(&format!("missing: {what}")));
+        .for_each(|what| notice!("missing: {what}"));
 }
 
 fn summary(plan: &Plan) -> String {

@@ -4,13 +4,12 @@ use clap::Args;
 use ottla_archive::catalog::{Catalog, Cause};
 use ottla_archive::verify::{Finding, verify};
 use ottla_client::error::{Error, Reason};
-use serde_json::json;
 
-use super::{Location, chosen, size_text};
+use super::{Location, chosen};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, Table, notice, size_text, table};
 use crate::progress::Meter;
 
 #[derive(Debug, Args)]
@@ -24,9 +23,10 @@ pub(crate) struct VerifyArgs {
 
 pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
     let catalog = Catalog::open(args.location.store(client)?)?;
-    let known = match args.topics.is_empty() {
-        true => Vec::new(),
-        false => catalog.newest()?.topics,
+    let known = if args.topics.is_empty() {
+        Vec::new()
+    } else {
+        catalog.newest()?.topics
     };
     let wanted = chosen(
         &args.topics,
@@ -42,9 +42,7 @@ pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
     }
     if let Some(Error { what, why, .. }) = report.unnoted {
         let why = why.unwrap_or_default();
-        log_notice(&format!(
-            "the next backup will not know of this result: {what}: {why}"
-        ));
+        notice!("could not save this result for the next backup: {what}: {why}");
     }
     let read = format!(
         "{}, {}, {}",
@@ -61,29 +59,27 @@ pub(super) fn run(args: &VerifyArgs, client: &ClientArgs) -> Outcome {
         );
         return Err(
             Fault::new(Reason::ArchiveDamaged.id(), Exit::Unhealthy, what)
-                .why(format!("all was read: {read}")),
+                .why(format!("the whole archive was read: {read}")),
         );
     }
-    log_notice(&format!("{} is sound: {read}", catalog.url()));
+    notice!("{} is sound: {read}", catalog.url());
     Ok(())
 }
 
 fn table(findings: &[Finding]) -> Table {
-    let mut table = Table::new(&["topic", "partition", "first", "last", "problem", "detail"]);
-    for finding in findings {
+    table! {
+        for finding in findings;
         let place = finding.place.as_ref();
-        table.row(vec![
-            json!(place.map(|(topic, ..)| topic)),
-            json!(place.map(|(_, partition, _)| partition)),
-            json!(place.map(|(.., offsets)| offsets.start)),
-            json!(place.map(|(.., offsets)| offsets.end - 1)),
-            json!(match finding.cause {
-                Cause::Removed => "removed",
-                Cause::Missing => "missing",
-                Cause::Damaged => "damaged",
-            }),
-            json!(finding.detail),
-        ]);
+        let problem = match finding.cause {
+            Cause::Removed => "removed",
+            Cause::Missing => "missing",
+            Cause::Damaged => "damaged",
+        };
+        "topic" => place.map(|(topic, ..)| topic),
+        "partition" => place.map(|(_, partition, _)| partition),
+        "first" => place.map(|(.., offsets)| offsets.start),
+        "last" => place.map(|(.., offsets)| offsets.end - 1),
+        "problem" => problem,
+        "detail" => finding.detail,
     }
-    table
 }

@@ -30,7 +30,7 @@ const RECORD_OVERHEAD_BYTES: usize = 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct LoadArgs {
-    /// Name of the topic; the records are not deleted afterwards
+    /// Name of the topic; the produced records are not deleted afterwards
     pub(super) topic: String,
     /// Records per second, over all producers [default: no limit; for e2e 1000]
     #[arg(short, long, value_parser = value_parser!(u32).range(1..))]
@@ -38,14 +38,14 @@ pub(crate) struct LoadArgs {
     /// Size of each value, for example 100 or 1KiB
     #[arg(short, long, default_value = "100", value_parser = size)]
     pub(super) size: usize,
-    /// Which acknowledgements to wait for
+    /// Which acknowledgements to wait for (the producer's acks setting)
     #[arg(short, long, value_enum, default_value = "all")]
     acks: Acks,
     /// Number of parallel producers, each with one request in flight
     #[arg(short, long, visible_alias = "parallel", value_name = "N", default_value_t = 1,
           value_parser = value_parser!(u16).range(1..=256))]
     producers: u16,
-    /// Maximum number of bytes sent together
+    /// Maximum size of the records that a producer sends at once
     #[arg(long, value_name = "SIZE", default_value = "256KiB", value_parser = size)]
     batch_size: usize,
     /// Compression of the batches; values are random letters and digits
@@ -65,7 +65,7 @@ fn size(text: &str) -> Result<usize, &'static str> {
         .and_then(|bytes| bytes.parse().ok());
     bytes
         .filter(|bytes| *bytes <= SIZE_BYTES_MAX)
-        .ok_or("write bytes or a size such as 1KiB, up to 64MiB")
+        .ok_or("expected a number of bytes or a size such as 1KiB, up to 64MiB")
 }
 
 impl LoadArgs {
@@ -91,7 +91,7 @@ pub(super) struct Load<'a> {
     args: &'a LoadArgs,
     rate: Option<u32>,
     /// The key of the header that carries a record's scheduled send time. It is unique to this run.
-    stamp: Option<Vec<u8>>,
+    header_key: Option<Vec<u8>>,
     text: Vec<u8>,
     began: Instant,
     /// The number of the first record that no producer has claimed yet.
@@ -99,13 +99,13 @@ pub(super) struct Load<'a> {
 }
 
 impl<'a> Load<'a> {
-    pub(super) fn begin(args: &'a LoadArgs, rate: Option<u32>, stamp: Option<String>) -> Self {
+    pub(super) fn begin(args: &'a LoadArgs, rate: Option<u32>, header_key: Option<String>) -> Self {
         let letters = StdRng::from_os_rng().sample_iter(Alphanumeric);
         let text = letters.take(TEXT_BYTES + args.size).collect();
         Self {
             args,
             rate,
-            stamp: stamp.map(String::into_bytes),
+            header_key: header_key.map(String::into_bytes),
             text,
             began: Instant::now(),
             next: AtomicU64::new(0),
@@ -121,8 +121,8 @@ impl<'a> Load<'a> {
             duration,
             ..
         } = *self.args;
-        let unless_told = records.map_or(DURATION, |_| Duration::MAX);
-        let duration = duration.unwrap_or(unless_told);
+        let default_duration = records.map_or(DURATION, |_| Duration::MAX);
+        let duration = duration.unwrap_or(default_duration);
         let records = records.unwrap_or(u64::MAX);
         // Send a single record first, so that a rejection is reported once and not for a whole
         // batch.
@@ -166,18 +166,12 @@ impl<'a> Load<'a> {
 
     fn record(&self, number: u64, due: Duration) -> Record {
         let from = (number as usize).wrapping_mul(self.args.size) % TEXT_BYTES;
-        let stamp = |key: &Vec<u8>| {
-            (
-                key.clone(),
-                Some((due.as_micros() as u64).to_be_bytes().into()),
-            )
-        };
+        let value = self.text[from..][..self.args.size].to_vec();
+        let due_us = (due.as_micros() as u64).to_be_bytes();
+        let header = |key: &Vec<u8>| (key.clone(), Some(due_us.into()));
         Record {
-            partition: -1,
-            timestamp_ms: -1,
-            value: Some(self.text[from..][..self.args.size].to_vec()),
-            headers: self.stamp.iter().map(stamp).collect(),
-            ..Record::default()
+            headers: self.header_key.iter().map(header).collect(),
+            ..Record::new(None, Some(value))
         }
     }
 
@@ -187,7 +181,7 @@ impl<'a> Load<'a> {
         let (_, due) = record
             .headers
             .first()
-            .filter(|(key, _)| Some(key) == self.stamp.as_ref())?;
+            .filter(|(key, _)| Some(key) == self.header_key.as_ref())?;
         let due = u64::from_be_bytes(due.as_deref()?.try_into().ok()?);
         self.began.elapsed().checked_sub(Duration::from_micros(due))
     }

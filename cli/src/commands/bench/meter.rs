@@ -10,7 +10,7 @@ use hdrhistogram::Histogram;
 use serde_json::json;
 
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, Table, cells, log_notice};
 
 /// The interval at which waiting threads check whether the run has ended.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -25,8 +25,8 @@ struct Counts {
 
 impl Counts {
     fn new() -> Self {
-        let latencies_us =
-            Histogram::new_with_max(LATENCY_MAX_US, 3).expect("the bounds are valid");
+        let latencies_us = Histogram::new_with_max(LATENCY_MAX_US, 3)
+            .expect("the histogram bounds are valid constants");
         Self {
             records: 0,
             value_bytes: 0,
@@ -125,7 +125,8 @@ impl Meter {
     ) -> Outcome {
         let outcome = std::thread::scope(|scope| {
             let work = scope.spawn(work);
-            let (mut shown, mut next) = (Duration::ZERO, PROGRESS_INTERVAL);
+            let mut shown = Duration::ZERO;
+            let mut next = PROGRESS_INTERVAL;
             while !work.is_finished() {
                 std::thread::sleep(POLL_INTERVAL);
                 let now = self.elapsed();
@@ -142,7 +143,8 @@ impl Meter {
 
     fn progress(&self, now: Duration, interval: Duration) -> String {
         let recent = std::mem::replace(&mut self.state().recent, Counts::new());
-        let (seconds, (records, megabytes)) = (now.as_secs(), recent.rates(interval));
+        let seconds = now.as_secs();
+        let (records, megabytes) = recent.rates(interval);
         let mut line = format!("{seconds:>4} s {records:>9} records/s {megabytes:>8.2} MB/s");
         for (name, quantile) in [("p50", 0.5), ("p99", 0.99)] {
             line.extend(
@@ -158,11 +160,11 @@ impl Meter {
         let State { all, time, .. } = &*self.state();
         let (records, megabytes) = all.rates(*time);
         let mut columns = vec!["records", "seconds", "records_per_s", "mb_per_s"];
-        let mut cells = vec![
-            json!(all.records),
-            json!(time.as_millis() as f64 / 1000.0),
-            json!(records),
-            json!(megabytes),
+        let mut cells = cells![
+            all.records,
+            time.as_millis() as f64 / 1000.0,
+            records,
+            megabytes
         ];
         for (column, quantile) in [
             ("p50_ms", 0.5),

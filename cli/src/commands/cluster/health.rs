@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, Table, log_notice, notice};
 
 /// The maximum number of partitions listed for each kind of problem.
 const NAMED_MAX: usize = 5;
@@ -33,7 +33,7 @@ pub(super) fn run(_args: &HealthArgs, client: &ClientArgs) -> Outcome {
             log_notice("healthy: every partition has a leader and all replicas in sync");
             return Ok(());
         }
-        Some(Severity::Unknown) => "cannot tell whether the cluster is healthy",
+        Some(Severity::Unknown) => "cannot determine whether the cluster is healthy",
         Some(_) => "the cluster is not healthy",
     };
     Err(Fault::new("E1217", Exit::Unhealthy, what).hint(HINT))
@@ -45,11 +45,11 @@ pub(super) fn can_stop(args: &CanStopArgs, client: &ClientArgs) -> Outcome {
     print(&findings, client);
     let what = match findings.worst() {
         None => {
-            log_notice(&format!("broker {id} can be stopped"));
+            notice!("broker {id} can be stopped");
             return Ok(());
         }
-        Some(Severity::Unknown) => format!("cannot tell whether broker {id} can be stopped"),
-        Some(_) => format!("broker {id} cannot be stopped without harm"),
+        Some(Severity::Unknown) => format!("cannot determine whether broker {id} can be stopped"),
+        Some(_) => format!("broker {id} cannot be stopped safely"),
     };
     Err(Fault::new("E1218", Exit::Unhealthy, what).hint(HINT))
 }
@@ -78,11 +78,11 @@ fn print(findings: &Findings, client: &ClientArgs) {
     for problem in findings.problems.iter().filter(|_| is_for_people) {
         if !reported.contains(&&problem.id) {
             reported.push(&problem.id);
-            log_notice(&format!("next ({}): {}", problem.id, problem.next));
+            notice!("next ({}): {}", problem.id, problem.next);
         }
     }
     for remark in &findings.remarks {
         let summary = remark.summary(NAMED_MAX);
-        log_notice(&format!("remark: {summary}\n  next: {}", remark.next));
+        notice!("remark: {summary}\n  next: {}", remark.next);
     }
 }

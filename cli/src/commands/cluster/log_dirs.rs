@@ -4,27 +4,26 @@
 //! those cells stay empty.
 
 use clap::Args;
-use ottla_client::cluster::Cluster;
+use ottla_client::cluster::{Cluster, accepted};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
-use serde_json::{Value, json};
 
 use super::strays;
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
-use crate::fault::{Fault, Outcome};
-use crate::output::Table;
+use crate::fault::Outcome;
+use crate::output::{Table, table};
 
 #[derive(Debug, Args)]
 pub(crate) struct LogDirsArgs {
-    /// One line per partition, the largest first
+    /// Show one line per partition, largest first
     #[arg(long)]
     partitions: bool,
-    /// One line per stray folder: a log that belongs to no replica of its broker
+    /// Show one line per stray folder: a log on disk that belongs to none of the broker's replicas
     #[arg(long, conflicts_with = "partitions")]
     strays: bool,
-    /// Remove these stray folders with their records; without names, all of them
+    /// Delete these stray folders and their records; without names, delete all stray folders
     #[arg(long, value_name = "FOLDER", num_args = 0..)]
     #[arg(conflicts_with_all = ["partitions", "strays"])]
     remove_strays: Option<Vec<String>>,
@@ -50,21 +49,23 @@ pub(super) fn run(args: &LogDirsArgs, client: &ClientArgs) -> Outcome {
         args.broker.clone()
     };
     if let Some(names) = &args.remove_strays {
-        return strays::remove(&mut cluster, &brokers, (names, args.yes), client.output);
+        return strays::remove(&mut cluster, &brokers, names, args.yes, client.output);
     }
     if args.strays {
         return strays::list(&mut cluster, &brokers, client.output);
     }
-    let (mut described, mut failures) = (Vec::new(), Vec::new());
+    let mut described = Vec::new();
+    let mut failures = Vec::new();
     for broker in &brokers {
         match ask(&mut cluster, *broker) {
             Ok(dirs) => described.extend(dirs.into_iter().map(|dir| (*broker, dir))),
             Err(fault) => failures.push(fault),
         }
     }
-    let table = match args.partitions {
-        true => partitions(&described),
-        false => directories(&described),
+    let table = if args.partitions {
+        partitions(&described)
+    } else {
+        directories(&described)
     };
     table.print(client.output);
     let mut answered: Vec<i32> = described.iter().map(|(broker, _)| *broker).collect();
@@ -78,14 +79,9 @@ pub(crate) fn ask(cluster: &mut Cluster, broker: i32) -> Outcome<Vec<DescribeLog
     let response = cluster.on_broker(broker, i16::MAX, |_version| {
         api::DescribeLogDirsRequest::default().with_topics(None)
     })?;
-    match response.error_code {
-        0 => Ok(response.results),
-        code => Err(Fault::broker(
-            &format!("asking broker {broker}"),
-            code,
-            None,
-        )),
-    }
+    let doing = format!("describing the log directories of broker {broker}");
+    accepted(&doing, response.error_code, None)?;
+    Ok(response.results)
 }
 
 fn state(dir: &DescribeLogDirsResult) -> String {
@@ -97,50 +93,25 @@ fn state(dir: &DescribeLogDirsResult) -> String {
     }
 }
 
-/// Converts a size to a cell. -1 means that the broker did not report the size.
-fn bytes(reported: i64) -> Value {
-    if reported < 0 {
-        Value::Null
-    } else {
-        json!(reported)
-    }
+/// Returns `None` for -1, which means that the broker did not report the size.
+fn bytes(reported: i64) -> Option<i64> {
+    (reported >= 0).then_some(reported)
 }
 
 fn directories(described: &[(i32, DescribeLogDirsResult)]) -> Table {
-    let mut table = Table::new(&[
-        "broker",
-        "log_dir",
-        "state",
-        "partitions",
-        "log_bytes",
-        "free_bytes",
-        "total_bytes",
-    ]);
-    for (broker, dir) in described {
+    table! {
+        for (broker, dir) in described;
         let all = || dir.topics.iter().flat_map(|topic| &topic.partitions);
-        let log_bytes: i64 = all()
-            .map(|one| one.partition_size)
-            .fold(0, i64::saturating_add);
-        let unknown = dir.error_code != 0;
-        table.row(vec![
-            json!(broker),
-            json!(dir.log_dir.as_str()),
-            json!(state(dir)),
-            if unknown {
-                Value::Null
-            } else {
-                json!(all().count())
-            },
-            if unknown {
-                Value::Null
-            } else {
-                json!(log_bytes)
-            },
-            bytes(dir.usable_bytes),
-            bytes(dir.total_bytes),
-        ]);
+        let sizes = all().map(|one| one.partition_size);
+        let is_known = dir.error_code == 0;
+        "broker" => broker,
+        "log_dir" => dir.log_dir.as_str(),
+        "state" => state(dir),
+        "partitions" => is_known.then(|| all().count()),
+        "log_bytes" => is_known.then(|| sizes.fold(0, i64::saturating_add)),
+        "free_bytes" => bytes(dir.usable_bytes),
+        "total_bytes" => bytes(dir.total_bytes),
     }
-    table
 }
 
 fn partitions(described: &[(i32, DescribeLogDirsResult)]) -> Table {
@@ -159,25 +130,14 @@ fn partitions(described: &[(i32, DescribeLogDirsResult)]) -> Table {
             **broker,
         )
     });
-    let mut table = Table::new(&[
-        "topic",
-        "partition",
-        "broker",
-        "log_dir",
-        "log_bytes",
-        "moving_here",
-        "offset_lag",
-    ]);
-    for (broker, dir, topic, one) in rows {
-        table.row(vec![
-            json!(topic.name.0.as_str()),
-            json!(one.partition_index),
-            json!(broker),
-            json!(dir.log_dir.as_str()),
-            json!(one.partition_size),
-            json!(one.is_future_key),
-            json!(one.offset_lag),
-        ]);
+    table! {
+        for (broker, dir, topic, one) in rows;
+        "topic" => topic.name.0.as_str(),
+        "partition" => one.partition_index,
+        "broker" => broker,
+        "log_dir" => dir.log_dir.as_str(),
+        "log_bytes" => one.partition_size,
+        "moving_here" => one.is_future_key,
+        "offset_lag" => one.offset_lag,
     }
-    table
 }

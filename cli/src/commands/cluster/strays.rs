@@ -4,11 +4,10 @@
 use ottla_client::cluster::Cluster;
 use ottla_client::health::strays;
 use ottla_protocol::health::StrayFolder;
-use serde_json::json;
 
 use crate::commands::first_of;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, confirmed, log_notice, put};
+use crate::output::{OutputFormat, Table, cells, confirmed, notice, put};
 
 /// The stray folders of each broker that has any.
 type Found = Vec<(i32, Vec<StrayFolder>)>;
@@ -16,15 +15,16 @@ type Found = Vec<(i32, Vec<StrayFolder>)>;
 /// Lists the stray folders of `brokers`. A broker that does not report them counts as a failure
 /// only if `must_list` is set.
 fn find(cluster: &mut Cluster, brokers: &[i32], must_list: bool) -> (Found, Vec<Fault>) {
-    let (mut found, mut failures) = (Found::new(), Vec::new());
+    let mut found = Found::new();
+    let mut failures = Vec::new();
     for broker in brokers {
         let known = cluster.existing_broker(*broker);
         match known.and_then(|()| strays::list(cluster, *broker)) {
             Ok(Some(folders)) if !folders.is_empty() => found.push((*broker, folders)),
             Ok(None) if must_list => {
                 let what = format!("broker {broker} does not list its stray folders");
-                let why = "it is Apache Kafka or an earlier release, or this user lacks DESCRIBE \
-                           on the cluster";
+                let why = "the broker is Apache Kafka or an earlier Ottla release, or this user \
+                     lacks DESCRIBE on the cluster";
                 failures.push(Fault::new("E1103", Exit::Failed, what).why(why));
             }
             Ok(_) => {}
@@ -38,12 +38,12 @@ fn table(found: &Found) -> Table {
     let mut table = Table::new(&["broker", "log_dir", "stray_folder", "bytes", "kept_because"]);
     for (broker, folders) in found {
         for stray in folders {
-            table.row(vec![
-                json!(broker),
-                json!(stray.log_dir),
-                json!(stray.folder),
-                json!(stray.size_bytes),
-                json!(stray.reason),
+            table.row(cells![
+                broker,
+                stray.log_dir,
+                stray.folder,
+                stray.size_bytes,
+                stray.reason
             ]);
         }
     }
@@ -62,11 +62,11 @@ pub(super) fn mention(cluster: &mut Cluster, brokers: &[i32], format: OutputForm
         if format == OutputFormat::Table {
             put(&format!("\n{}", table(&found).text(format)));
         }
-        log_notice(&format!(
+        notice!(
             "{} stray folder(s): `ottla cluster logdirs --strays` lists them, and `ottla cluster \
              logdirs --remove-strays` removes them",
             count(&found)
-        ));
+        );
     }
     failures
 }
@@ -81,7 +81,8 @@ pub(super) fn list(cluster: &mut Cluster, brokers: &[i32], format: OutputFormat)
 pub(super) fn remove(
     cluster: &mut Cluster,
     brokers: &[i32],
-    (names, is_confirmed): (&[String], bool),
+    names: &[String],
+    is_confirmed: bool,
     format: OutputFormat,
 ) -> Outcome {
     let (mut found, mut failures) = find(cluster, brokers, true);
@@ -105,10 +106,7 @@ pub(super) fn remove(
     }
     for (broker, folders) in &found {
         match strays::remove(cluster, *broker, folders) {
-            Ok(()) => log_notice(&format!(
-                "broker {broker} removed {} folder(s)",
-                folders.len()
-            )),
+            Ok(()) => notice!("broker {broker} removed {} folder(s)", folders.len()),
             Err(fault) => failures.push(fault.into()),
         }
     }

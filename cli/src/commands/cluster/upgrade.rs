@@ -18,11 +18,12 @@ use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice, put};
+use crate::output::{OutputFormat, log_notice, notice, table};
 
 #[derive(Debug, Args)]
 pub(crate) struct UpgradeArgs {
-    /// Raise the level to the newest one; afterwards no node can go back to an older release
+    /// Raise the ottla.version feature level to the newest one; afterwards no node can be
+    /// downgraded
     #[arg(long)]
     finalize: bool,
 }
@@ -36,7 +37,8 @@ struct Status {
 pub(super) fn run(args: &UpgradeArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
     let mut status = Status::collect(&mut cluster)?;
-    let (target, waiting) = (status.target(), status.waiting().join(", "));
+    let target = status.target();
+    let waiting = status.waiting().join(", ");
     let is_due = target > status.finalized;
     if args.finalize && is_due && waiting.is_empty() {
         finalize(&mut cluster, target)?;
@@ -44,16 +46,16 @@ pub(super) fn run(args: &UpgradeArgs, client: &ClientArgs) -> Outcome {
     }
     status.print(client.output);
     if status.finalized == target {
-        log_notice(&format!("{OTTLA_VERSION} {target} is finalised"));
+        notice!("{OTTLA_VERSION} {target} is finalised");
     } else if waiting.is_empty() {
         log_notice("all nodes are ready: `ottla cluster upgrade --finalize` raises the level");
     } else if args.finalize {
         let what = format!("{OTTLA_VERSION} {target} cannot be finalised yet");
         return Err(Fault::new("E1230", Exit::Conflict, what)
-            .why(format!("it waits for node {waiting}"))
+            .why(format!("the upgrade waits for node {waiting}"))
             .hint("start every node with the new release, then try again"));
     } else {
-        log_notice(&format!("level {target} waits for node {waiting}"));
+        notice!("level {target} waits for node {waiting}");
     }
     Ok(())
 }
@@ -79,7 +81,7 @@ fn ask(cluster: &mut Cluster, broker: i32) -> Outcome<Option<ClusterVersions>> {
         .with_unknown_tagged_field(VERSIONS_TAG, bytes::Bytes::new());
     let response = cluster.on_broker(broker, i16::MAX, |_| request)?;
     accepted(
-        "asking for versions",
+        "requesting the node versions",
         response.error_code,
         response.error_message,
     )?;
@@ -87,7 +89,7 @@ fn ask(cluster: &mut Cluster, broker: i32) -> Outcome<Option<ClusterVersions>> {
         return Ok(None);
     };
     serde_json::from_slice(report).map(Some).map_err(|error| {
-        let what = format!("the versions that broker {broker} reports cannot be read");
+        let what = format!("cannot parse the node versions reported by broker {broker}");
         Fault::new("E1200", Exit::Failed, what).why(error.to_string())
     })
 }
@@ -98,7 +100,8 @@ impl Status {
             finalized: Level::BASE,
             nodes: BTreeMap::new(),
         };
-        let (mut has_report, mut failure) = (false, None);
+        let mut has_report = false;
+        let mut failure = None;
         for broker in cluster.metadata(Some(&[]), false)?.brokers {
             let node = broker.node_id.0;
             match ask(cluster, node) {
@@ -121,7 +124,9 @@ impl Status {
         if let Some(fault) = failure.filter(|_| !status.nodes.values().any(|n| n.is_running)) {
             return Err(fault);
         }
-        log_notice("no broker announces a version: they run Ottla 46b5426, or are not Ottla");
+        log_notice(
+            "no broker reports its version: the brokers run Ottla 46b5426, or are not Ottla",
+        );
         let voters = quorum(cluster).into_iter().flat_map(|q| q.current_voters);
         let voters = voters.map(|voter| voter.replica_id.0);
         for node in voters.chain(fenced(cluster)?) {
@@ -165,36 +170,28 @@ impl Status {
     }
 
     fn print(&self, format: OutputFormat) {
-        let (finalized, target) = (self.finalized, self.target());
-        let mut table = Table::new(&["node", "release", "max_level", "status"]);
-        for node in self.nodes.values() {
+        let finalized = self.finalized;
+        let target = self.target();
+        let table = table! {
+            for node in self.nodes.values();
             let status = match node.is_running {
                 false => "not heard",
                 true if node.is_ready_for(target) => "ready",
                 true => "needs the new release",
             };
             let version = node.version.as_ref();
-            table.row(vec![
-                json!(node.node),
-                json!(version.map(|version| &*version.release)),
-                json!(version.map(|version| version.max)),
-                json!(status),
-            ]);
-        }
+            "node" => node.node,
+            "release" => version.map(|version| &*version.release),
+            "max_level" => version.map(|version| version.max),
+            "status" => status,
+        };
         let document = json!({
             "finalized_level": finalized,
             "newest_level": target,
             "can_finalize": target > finalized && self.waiting().is_empty(),
             "nodes": table.objects().collect::<Vec<Value>>(),
         });
-        put(&match format {
-            OutputFormat::Table => {
-                let headline = format!("FINALIZED LEVEL {finalized}  NEWEST LEVEL {target}");
-                format!("{headline}\n{}", table.text(format))
-            }
-            OutputFormat::Json => format!("{document:#}\n"),
-            OutputFormat::Ndjson => format!("{document}\n"),
-            OutputFormat::Csv => table.text(format),
-        });
+        let headline = format!("FINALIZED LEVEL {finalized}  NEWEST LEVEL {target}");
+        table.print_below(&headline, &document, format);
     }
 }

@@ -17,8 +17,9 @@ use ottla_registry::codec::Decoder;
 
 use super::filter::Filter;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::log_notice;
+use crate::output::notice;
 
+#[derive(Default)]
 pub(crate) struct Feed {
     pub(crate) topics: Vec<String>,
     /// Empty means all partitions.
@@ -34,23 +35,6 @@ pub(crate) struct Feed {
     pub(crate) filter: Filter,
     /// Records are decoded before filtering, so the filter also matches decoded content.
     pub(crate) decoder: Decoder,
-}
-
-impl Default for Feed {
-    fn default() -> Self {
-        Self {
-            topics: Vec::new(),
-            partitions: Vec::new(),
-            start: ReadPosition::Start,
-            until: None,
-            only_existing: false,
-            group: None,
-            read_committed: false,
-            count: None,
-            filter: Filter::default(),
-            decoder: Decoder::default(),
-        }
-    }
 }
 
 pub(crate) enum Step {
@@ -71,7 +55,7 @@ pub(crate) struct OpenFeed {
     member: Option<Member>,
     /// An error if unreadable partitions were skipped. It is returned after the others have been
     /// read.
-    whole: Outcome,
+    skipped_partitions: Outcome,
 }
 
 impl Feed {
@@ -83,7 +67,7 @@ impl Feed {
             lost: self.group.is_some().then_some(self.start),
         };
         let mut reader = Reader::new(cluster, reading);
-        let (member, whole) = match &self.group {
+        let (member, skipped_partitions) = match &self.group {
             None => (None, choose(&self, &mut reader)?),
             Some(group) => {
                 reader.cluster.existing_topics(&self.topics)?;
@@ -97,7 +81,7 @@ impl Feed {
             feed: self,
             reader,
             member,
-            whole,
+            skipped_partitions,
         })
     }
 
@@ -108,7 +92,7 @@ impl Feed {
         partitions: &BTreeSet<At>,
     ) -> Outcome<BTreeMap<At, i64>> {
         match self.until {
-            None => Ok(partitions.iter().map(|at| (at.clone(), i64::MAX)).collect()),
+            None => Ok(ReadPosition::NEVER.offsets(cluster, leaders, partitions)?),
             Some(ReadPosition::Offset(offset)) if self.only_existing => {
                 let ends = ReadPosition::End
                     .offsets(cluster, leaders, partitions)?
@@ -129,7 +113,7 @@ impl OpenFeed {
     ) -> Outcome {
         let read = self.read(stopped, &mut take);
         let Some(member) = &mut self.member else {
-            return read.and(self.whole);
+            return read.and(self.skipped_partitions);
         };
         let settled = member.settle(&mut self.reader.cluster);
         member.leave(&mut self.reader.cluster);
@@ -209,20 +193,18 @@ fn choose(feed: &Feed, reader: &mut Reader) -> Outcome<Outcome> {
     };
     partitions.retain(|at| !spans.contains_key(at));
     for (topic, index) in &partitions {
-        log_notice(&format!(
-            "partition {index} of \"{topic}\" cannot be read now; left out"
-        ));
+        notice!("skipping partition {index} of \"{topic}\": it cannot be read now");
     }
     if spans.is_empty() {
         let what = "no partition can be read now";
         return Err(Fault::new("E1301", Exit::Unreachable, what));
     }
     reader.assign(spans, leaders);
-    Ok(match partitions.is_empty() {
-        true => Ok(()),
-        false => {
-            let what = "not all partitions were read";
-            Err(Fault::new("E1301", Exit::Partial, what).why("no leader answers for the others"))
-        }
+    Ok(if partitions.is_empty() {
+        Ok(())
+    } else {
+        let what = "not all partitions were read";
+        Err(Fault::new("E1301", Exit::Partial, what)
+            .why("the leaders of the skipped partitions are unavailable"))
     })
 }

@@ -72,7 +72,7 @@ impl Printer {
     /// Called when a fetch returned no records.
     pub(super) fn idle(&mut self) -> Outcome {
         if std::mem::take(&mut self.shows_idle_notice) {
-            log_notice("waiting for more records; Ctrl-C ends");
+            log_notice("waiting for more records; press Ctrl-C to stop");
         }
         self.check_output_open()
     }
@@ -83,24 +83,29 @@ impl Printer {
         let stdout = io::stdout();
         let mut asked = [PollFd::new(&stdout, PollFlags::empty())];
         let at_once = Timespec::default();
-        let told = poll(&mut asked, Some(&at_once));
-        match told.is_ok() && asked[0].revents().contains(PollFlags::ERR) {
-            true => Err(lost(&io::ErrorKind::BrokenPipe.into())),
-            false => Ok(()),
+        let polled = poll(&mut asked, Some(&at_once));
+        if polled.is_ok() && asked[0].revents().contains(PollFlags::ERR) {
+            Err(lost(&io::ErrorKind::BrokenPipe.into()))
+        } else {
+            Ok(())
         }
     }
 }
 
 fn csv_line(record: &Record, into: &mut Vec<u8>) {
     csv::put_cell(record.topic.as_bytes(), into);
-    let (partition, offset, time) = (record.partition, record.offset, record.timestamp_ms);
+    let partition = record.partition;
+    let offset = record.offset;
+    let time = record.timestamp_ms;
     into.extend_from_slice(format!(",{partition},{offset},{time},").as_bytes());
-    let (pairs, mut headers) = (record.headers.iter(), Vec::new());
+    let pairs = record.headers.iter();
+    let mut headers = Vec::new();
     put_headers(
         pairs.map(|(key, value)| (&key[..], value.as_deref())),
         &mut headers,
     );
-    let (key, value) = (record.shown_key().text(), record.shown_value().text());
+    let key = record.shown_key().text();
+    let value = record.shown_value().text();
     csv::put_line(&[key, value, Some(&headers)], into);
 }
 

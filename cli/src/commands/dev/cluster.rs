@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use ottla_config::load::read_properties;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
-use super::{DevArgs, name_registry};
+use super::{DevArgs, demo, name_registry};
 use crate::commands::server::signals;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::log_notice;
+use crate::output::{log_notice, notice};
 use crate::tips::program;
 
 const KAFKA_PORT: u16 = 9092;
@@ -30,9 +30,7 @@ const READY_MAX: Duration = Duration::from_secs(60);
 /// Requests SIGTERM when the parent process dies, so that no orphaned broker keeps running.
 pub(super) fn end_with_parent() {
     if let Err(error) = set_parent_process_death_signal(Some(Signal::TERM)) {
-        log_notice(&format!(
-            "this broker will keep running if its parent process is killed: {error}"
-        ));
+        notice!("this broker will keep running if its parent process is killed: {error}");
     }
 }
 
@@ -102,7 +100,8 @@ impl Plan<'_> {
     fn keys(&self, number: u16) -> Vec<String> {
         let voter = |n: u16| format!("{n}@localhost:{}", self.kafka(n) + 1);
         let voters: Vec<_> = (1..=self.brokers).map(voter).collect();
-        let (port, copies) = (self.kafka(number), self.brokers.min(3));
+        let port = self.kafka(number);
+        let copies = self.brokers.min(3);
         let client = format!("PLAINTEXT://localhost:{port}");
         let mut keys = vec![
             format!("node.id={number}"),
@@ -113,6 +112,7 @@ impl Plan<'_> {
             format!("default.replication.factor={copies}"),
             format!("min.insync.replicas={}", copies.min(2)),
         ];
+        keys.extend(self.args.demo_key());
         keys.extend(self.args.overrides.iter().cloned());
         keys
     }
@@ -126,9 +126,10 @@ impl Plan<'_> {
         let http = self.http(number).to_string();
         command.args(["dev", "--member", "--http-port", &http]);
         command.args(["--registry-port", &self.registry(number).to_string()]);
-        match self.args.memory {
-            true => command.arg("--memory"),
-            false => command.args(["--data", &data(self.args, number)]),
+        if self.args.memory {
+            command.arg("--memory")
+        } else {
+            command.args(["--data", &data(self.args, number)])
         };
         for key in self.keys(number) {
             command.args(["--override", &key]);
@@ -157,13 +158,11 @@ impl Plan<'_> {
         let Some(died_at) = member.died_at else {
             if let Ok(Some(status)) = member.child.try_wait() {
                 let how = match status.signal() {
-                    Some(signal) => format!("was ended by signal {signal}"),
-                    None => format!("has ended: {status}"),
+                    Some(signal) => format!("was killed by signal {signal}"),
+                    None => format!("has exited: {status}"),
                 };
                 let seconds = RESTART_AFTER.as_secs();
-                log_notice(&format!(
-                    "  Broker {number} {how}; it is started again in {seconds} s"
-                ));
+                notice!("  Broker {number} {how}; restarting it in {seconds} s");
                 member.died_at = Some(now);
             }
             return;
@@ -174,9 +173,7 @@ impl Plan<'_> {
         match self.start(number) {
             Ok(again) => {
                 let process = again.child.id();
-                log_notice(&format!(
-                    "  Broker {number} is started again: process {process}"
-                ));
+                notice!("  Broker {number} was restarted: process {process}");
                 *member = again;
             }
             Err(_) => member.died_at = Some(now),
@@ -204,6 +201,14 @@ pub(super) fn run(args: &DevArgs, brokers: u16) -> Outcome {
     let outcome = started.and_then(|()| wait_ready(&ready_events, brokers, &mut stop));
     if let Ok(registries) = &outcome {
         print_banner(&plan, &members, registries, began.elapsed().as_millis());
+        if args.demo {
+            let bootstrap = (1..=brokers).map(|number| format!("localhost:{}", plan.kafka(number)));
+            demo::start(
+                bootstrap.collect(),
+                registries,
+                brokers.min(3).cast_signed(),
+            );
+        }
         while !stop.wait_for(POLL_INTERVAL) {
             members
                 .iter_mut()
@@ -233,11 +238,8 @@ fn wait_ready(
             #[allow(clippy::disallowed_methods)]
             Err(RecvTimeoutError::Timeout) if Instant::now() < give_up_at => {
                 if stop.wait_for(Duration::ZERO) {
-                    return Err(Fault::new(
-                        "E1410",
-                        Exit::Failed,
-                        "stopped before it was ready",
-                    ));
+                    let what = "interrupted before the cluster was ready";
+                    return Err(Fault::new("E1410", Exit::Failed, what));
                 }
             }
             Err(_) => {
@@ -266,32 +268,30 @@ fn end(mut members: Vec<Member>) {
 
 /// Prints the banner: the brokers' addresses and commands to try.
 fn print_banner(plan: &Plan<'_>, members: &[Member], registries: &[String], ready_ms: u128) {
-    let kept = match plan.args.memory {
-        true => "data in memory (gone at the end)".to_owned(),
-        false => format!("data in {} (kept)", data(plan.args, 1)),
+    let kept = if plan.args.memory {
+        "data in memory (gone at the end)".to_owned()
+    } else {
+        format!("data in {} (kept)", data(plan.args, 1))
     };
-    let (version, brokers) = (env!("CARGO_PKG_VERSION"), members.len());
-    log_notice(&format!(
-        "  ottla {version}  {brokers} brokers, {kept}, {ready_ms} ms to ready"
-    ));
+    let version = env!("CARGO_PKG_VERSION");
+    let brokers = members.len();
+    notice!("  ottla {version}  {brokers} brokers, {kept}, {ready_ms} ms to ready");
     let mut addresses = Vec::new();
     for member in members {
-        let (number, process) = (member.number, member.child.id());
-        let (kafka, http) = (plan.kafka(number), plan.http(number));
-        log_notice(&format!(
-            "  Broker {number}  localhost:{kafka}  http://127.0.0.1:{http}  process {process}"
-        ));
+        let number = member.number;
+        let process = member.child.id();
+        let kafka = plan.kafka(number);
+        let http = plan.http(number);
+        notice!("  Broker {number}  localhost:{kafka}  http://127.0.0.1:{http}  process {process}");
         addresses.push(format!("localhost:{kafka}"));
     }
     log_notice("  Console  at each of these HTTP addresses, in a browser");
     name_registry(registries);
     let client = format!("{} -b {}", program(), addresses.join(","));
-    log_notice(&format!(
-        "  Try:     echo hello | {client} produce greetings"
-    ));
+    notice!("  Try:     echo hello | {client} produce greetings");
     if let Some(member) = members.last() {
-        log_notice(&format!("           kill -9 {}", member.child.id()));
+        notice!("           kill -9 {}", member.child.id());
     }
-    log_notice(&format!("           {client} topic describe greetings"));
+    notice!("           {client} topic describe greetings");
     log_notice("  Ctrl-C stops them cleanly");
 }

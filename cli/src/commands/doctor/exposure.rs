@@ -13,14 +13,14 @@ pub(super) fn open_listeners(cluster: &mut Cluster, broker: i32) -> Outcome<Vec<
     cluster.metadata(Some(&[]), false)?;
     let described = describe(&Resource::Broker(broker), cluster)?;
     let keys = described.iter().flat_map(|result| &result.configs);
-    Ok(open_among(
+    Ok(find_open_listeners(
         &keys
             .filter_map(|one| Some((one.name.as_str(), one.value.as_deref()?)))
             .collect(),
     ))
 }
 
-fn open_among(keys: &BTreeMap<&str, &str>) -> Vec<String> {
+fn find_open_listeners(keys: &BTreeMap<&str, &str>) -> Vec<String> {
     let list = |key: &str| {
         keys.get(key)
             .into_iter()
@@ -50,12 +50,12 @@ fn open_among(keys: &BTreeMap<&str, &str>) -> Vec<String> {
         open.extend(list("ottla.schema.registry.listeners"));
     }
     open.into_iter()
-        .filter(|one| is_for_others(one))
+        .filter(|one| is_remotely_reachable(one))
         .map(str::to_owned)
         .collect()
 }
 
-fn is_for_others(listener: &str) -> bool {
+fn is_remotely_reachable(listener: &str) -> bool {
     let address = listener
         .split_once("://")
         .and_then(|(_, rest)| rest.rsplit_once(':'));
@@ -82,8 +82,11 @@ mod tests {
             ("listener.name.in.ssl.client.auth", "required"),
             ("ottla.http.listeners", "http://0.0.0.0:80"),
         ]);
-        assert_eq!(open_among(&keys), ["SSL://db:2"]);
+        assert_eq!(find_open_listeners(&keys), ["SSL://db:2"]);
         keys.insert("listeners", "PLAINTEXT://:1");
-        assert_eq!(open_among(&keys), ["PLAINTEXT://:1", "http://0.0.0.0:80"]);
+        assert_eq!(
+            find_open_listeners(&keys),
+            ["PLAINTEXT://:1", "http://0.0.0.0:80"]
+        );
     }
 }

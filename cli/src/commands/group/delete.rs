@@ -1,19 +1,15 @@
 //! `ottla group delete` and `ottla group offset-delete`.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
-use ottla_client::cluster::offsets::At;
-use ottla_client::cluster::{Cluster, str_bytes, topic_name};
+use ottla_admin::groups::{ask_to_delete, delete_one};
+use ottla_client::cluster::Cluster;
 use ottla_client::group::view::GroupView;
-use ottla_protocol::messages as api;
-use serde_json::json;
 
 use super::{refused, resolve};
 use crate::arguments::ClientArgs;
-use crate::commands::{first_of, scope};
+use crate::commands::{change_status, first_of, may_delete, scope};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{Table, confirmed};
+use crate::output::{Table, cells};
 
 const NON_EMPTY_GROUP: i16 = 68;
 
@@ -22,7 +18,7 @@ pub(crate) struct DeleteArgs {
     /// Names of the groups
     #[arg(required = true)]
     groups: Vec<String>,
-    /// The names are regular expressions
+    /// Treat the names as regular expressions
     #[arg(short = 'e', long)]
     regex: bool,
     /// Show what would be deleted
@@ -51,24 +47,18 @@ pub(crate) struct OffsetDeleteArgs {
 pub(super) fn delete(args: &DeleteArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
     let names = resolve(&mut cluster, &args.groups, args.regex)?;
-    let question = format!("Delete group {} with its offsets?", names.join(", "));
-    if !args.dry_run && !args.yes && !confirmed(&question) {
-        return Err(Fault::usage("nothing was deleted").hint("add --yes to delete without asking"));
-    }
+    let what = format!("group {} with its offsets", names.join(", "));
+    may_delete(&what, args.yes || args.dry_run)?;
     let mut table = Table::new(&["group", "status"]);
     let mut failures = Vec::new();
     for name in &names {
         let outcome = if args.dry_run {
             may_be_deleted(&mut cluster, name)
         } else {
-            delete_one(&mut cluster, name)
+            delete_one(&mut cluster, name).map_err(Fault::from)
         };
-        let status = match (&outcome, args.dry_run) {
-            (Ok(()), true) => "WOULD BE DELETED",
-            (Ok(()), false) => "DELETED",
-            (Err(_), _) => "FAILED",
-        };
-        table.row(vec![json!(name), json!(status)]);
+        let status = change_status("DELETED", outcome.is_ok(), args.dry_run);
+        table.row(cells![name, status]);
         failures.extend(outcome.err());
     }
     table.print(client.output);
@@ -77,31 +67,10 @@ pub(super) fn delete(args: &DeleteArgs, client: &ClientArgs) -> Outcome {
 
 fn may_be_deleted(cluster: &mut Cluster, group: &str) -> Outcome {
     let view = GroupView::of(cluster, group)?;
-    match view.members.is_empty() {
-        true => Ok(()),
-        false => Err(refused(cluster, group, "deletion", NON_EMPTY_GROUP).into()),
-    }
-}
-
-pub(crate) fn delete_one(cluster: &mut Cluster, group: &str) -> Outcome {
-    let error = |response: &api::DeleteGroupsResponse| {
-        response
-            .results
-            .first()
-            .map_or(0, |result| result.error_code)
-    };
-    let response = cluster.on_coordinator(
-        group,
-        i16::MAX,
-        |_version| {
-            let names = vec![api::GroupId(str_bytes(group))];
-            api::DeleteGroupsRequest::default().with_groups_names(names)
-        },
-        error,
-    )?;
-    match error(&response) {
-        0 => Ok(()),
-        code => Err(refused(cluster, group, "deletion", code).into()),
+    if view.members.is_empty() {
+        Ok(())
+    } else {
+        Err(refused(cluster, group, "deletion", NON_EMPTY_GROUP).into())
     }
 }
 
@@ -117,94 +86,29 @@ pub(super) fn delete_offsets(args: &OffsetDeleteArgs, client: &ClientArgs) -> Ou
         None => false,
     });
     if offsets.is_empty() {
-        let what = format!("group \"{group}\" has no such offset");
+        let what = format!("group \"{group}\" has no committed offset for these partitions");
         return Err(Fault::new("E1213", Exit::NotFound, what).hint(format!(
-            "`ottla group lag {group}` shows what it has committed"
+            "`ottla group lag {group}` shows its committed offsets"
         )));
     }
-    let question = format!("Delete {} offsets of group {group}?", offsets.len());
-    if !args.dry_run && !args.yes && !confirmed(&question) {
-        return Err(Fault::usage("nothing was deleted").hint("add --yes to delete without asking"));
-    }
+    let what = format!("{} offsets of group {group}", offsets.len());
+    may_delete(&what, args.yes || args.dry_run)?;
     let codes = if args.dry_run {
         offsets.keys().map(|at| (at.clone(), 0)).collect()
     } else {
-        ask_to_delete(
-            &mut cluster,
-            group,
-            &Vec::from_iter(offsets.keys().cloned()),
-        )?
-    };
-    let done = if args.dry_run {
-        "WOULD BE DELETED"
-    } else {
-        "DELETED"
+        ask_to_delete(&mut cluster, group, &offsets.keys().cloned().collect())?
     };
     let mut table = Table::new(&["group", "topic", "partition", "offset", "status"]);
     let mut failures = Vec::new();
     for (at, offset) in &offsets {
         let code = codes.get(at).copied().unwrap_or_default();
-        let status = if code == 0 { done } else { "FAILED" };
+        let status = change_status("DELETED", code == 0, args.dry_run);
         let (topic, partition) = at;
-        table.row(vec![
-            json!(group),
-            json!(topic),
-            json!(partition),
-            json!(offset),
-            json!(status),
-        ]);
+        table.row(cells![group, topic, partition, offset, status]);
         if code != 0 {
             failures.push(refused(&mut cluster, group, "deleting offsets", code));
         }
     }
     table.print(client.output);
     first_of(failures, offsets.len())
-}
-
-/// Sends OffsetDelete and returns the error code of each partition.
-pub(crate) fn ask_to_delete(
-    cluster: &mut Cluster,
-    group: &str,
-    partitions: &[At],
-) -> Outcome<BTreeMap<At, i16>> {
-    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (topic, partition) in partitions {
-        topics.entry(topic).or_default().push(*partition);
-    }
-    let response = cluster.on_coordinator(
-        group,
-        i16::MAX,
-        |_version| {
-            let topics = topics.iter().map(|(name, partitions)| {
-                let mut topic = api::offset_delete_request::OffsetDeleteRequestTopic::default();
-                topic.name = topic_name(name);
-                topic.partitions = partitions
-                    .iter()
-                    .map(|index| {
-                        let mut p =
-                            api::offset_delete_request::OffsetDeleteRequestPartition::default();
-                        p.partition_index = *index;
-                        p
-                    })
-                    .collect();
-                topic
-            });
-            let mut request = api::OffsetDeleteRequest::default();
-            request.group_id = api::GroupId(str_bytes(group));
-            request.topics = topics.collect();
-            request
-        },
-        |response: &api::OffsetDeleteResponse| response.error_code,
-    )?;
-    if response.error_code != 0 {
-        return Err(refused(cluster, group, "deleting offsets", response.error_code).into());
-    }
-    let mut codes = BTreeMap::new();
-    for topic in &response.topics {
-        for partition in &topic.partitions {
-            let at = (topic.name.0.to_string(), partition.partition_index);
-            codes.insert(at, partition.error_code);
-        }
-    }
-    Ok(codes)
 }

@@ -1,6 +1,7 @@
 //! `ottla group describe`, `lag` and `members`. With `-w`, the output is refreshed periodically.
 
 use std::io::IsTerminal;
+use std::iter::repeat;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -16,14 +17,14 @@ use super::{past, resolve};
 use crate::arguments::ClientArgs;
 use crate::commands::first_of;
 use crate::fault::Outcome;
-use crate::output::{CLEAR_SCREEN, OutputFormat, Table, put};
+use crate::output::{CLEAR_SCREEN, OutputFormat, Table, put, table};
 
 #[derive(Debug, Args)]
 pub(crate) struct GroupNames {
     /// Names of the groups
     #[arg(required = true)]
     groups: Vec<String>,
-    /// The names are regular expressions
+    /// Treat the names as regular expressions
     #[arg(short = 'e', long)]
     regex: bool,
 }
@@ -67,7 +68,7 @@ pub(crate) struct DescribeArgs {
 pub(crate) struct LagArgs {
     /// Names of the groups [default: all]
     groups: Vec<String>,
-    /// The names are regular expressions
+    /// Treat the names as regular expressions
     #[arg(short = 'e', long, requires = "groups")]
     regex: bool,
     #[command(flatten)]
@@ -147,14 +148,15 @@ fn watch_groups(
     let mut before: Vec<(String, i64, Instant)> = Vec::new();
     let mut looks = 0;
     loop {
-        let groups = match names.groups.is_empty() {
-            true => Vec::from_iter(
+        let groups = if names.groups.is_empty() {
+            Vec::from_iter(
                 cluster
                     .list_groups(&[], &[])?
                     .into_iter()
                     .map(|it| it.group),
-            ),
-            false => resolve(&mut cluster, &names.groups, names.regex)?,
+            )
+        } else {
+            resolve(&mut cluster, &names.groups, names.regex)?
         };
         let mut seen = Vec::new();
         let mut failures = Vec::new();
@@ -226,7 +228,9 @@ fn sample_group(
 /// `GROUP billing  STATE Stable  MEMBERS 3  TOTAL LAG 12480 (41.2 s behind, draining 310/s)`
 fn headline(seen: &GroupSample) -> String {
     let view = &seen.view;
-    let (group, state, members) = (&view.group, &view.state, view.members.len());
+    let group = &view.group;
+    let state = &view.state;
+    let members = view.members.len();
     format!(
         "GROUP {group}  STATE {state}  MEMBERS {members}  TOTAL LAG {}",
         total_text(seen)
@@ -300,36 +304,21 @@ fn described(seen: &GroupSample) -> String {
 }
 
 fn lag_table(seen: &[GroupSample]) -> Table {
-    let mut table = Table::new(&[
-        "group",
-        "topic",
-        "partition",
-        "committed",
-        "end",
-        "lag",
-        "lag_seconds",
-        "member_id",
-        "host",
-        "client_id",
-    ]);
-    for one in seen {
-        for row in &one.rows {
-            let owner = one.view.owner(&row.topic, row.partition);
-            table.row(vec![
-                json!(one.view.group),
-                json!(row.topic),
-                json!(row.partition),
-                json!(row.committed),
-                json!(row.end),
-                json!(row.lag),
-                json!(row.lag_seconds),
-                json!(owner.map(|member| &member.member_id)),
-                json!(owner.map(|member| &member.host)),
-                json!(owner.map(|member| &member.client_id)),
-            ]);
-        }
+    let rows = seen.iter().flat_map(|one| repeat(one).zip(&one.rows));
+    table! {
+        for (one, row) in rows;
+        let owner = one.view.owner(&row.topic, row.partition);
+        "group" => one.view.group,
+        "topic" => row.topic,
+        "partition" => row.partition,
+        "committed" => row.committed,
+        "end" => row.end,
+        "lag" => row.lag,
+        "lag_seconds" => row.lag_seconds,
+        "member_id" => owner.map(|member| &member.member_id),
+        "host" => owner.map(|member| &member.host),
+        "client_id" => owner.map(|member| &member.client_id),
     }
-    table
 }
 
 pub(super) fn members(args: &MembersArgs, client: &ClientArgs) -> Outcome {
@@ -350,35 +339,23 @@ pub(super) fn members(args: &MembersArgs, client: &ClientArgs) -> Outcome {
 }
 
 fn members_table(views: &[GroupView]) -> Table {
-    let mut table = Table::new(&[
-        "group",
-        "member_id",
-        "instance_id",
-        "client_id",
-        "host",
-        "protocol",
-        "epoch",
-        "partitions",
-        "assignment",
-    ]);
-    for view in views {
-        for member in &view.members {
-            let assigned = member.assigned.as_ref();
-            let partitions = |all: &Assignment| all.values().map(|one| one.len()).sum::<usize>();
-            table.row(vec![
-                json!(view.group),
-                json!(member.member_id),
-                json!(member.instance_id),
-                json!(member.client_id),
-                json!(member.host),
-                json!(member.protocol),
-                json!(member.epoch),
-                json!(assigned.map(partitions)),
-                assigned.map_or(Value::Null, names),
-            ]);
-        }
+    let members = views
+        .iter()
+        .flat_map(|view| repeat(view).zip(&view.members));
+    table! {
+        for (view, member) in members;
+        let assigned = member.assigned.as_ref();
+        let partitions = |all: &Assignment| all.values().map(|one| one.len()).sum::<usize>();
+        "group" => view.group,
+        "member_id" => member.member_id,
+        "instance_id" => member.instance_id,
+        "client_id" => member.client_id,
+        "host" => member.host,
+        "protocol" => member.protocol,
+        "epoch" => member.epoch,
+        "partitions" => assigned.map(partitions),
+        "assignment" => assigned.map_or(Value::Null, names),
     }
-    table
 }
 
 /// Formats an assignment as one entry per topic, such as `orders:0,2`.

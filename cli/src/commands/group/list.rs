@@ -1,12 +1,11 @@
 //! `ottla group list`.
 
 use clap::Args;
-use serde_json::json;
 
 use crate::arguments::ClientArgs;
-use crate::commands::spelled;
+use crate::commands::canonical_names;
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::table;
 
 /// The group states in the brokers' spelling. Brokers compare them case-sensitively.
 pub(crate) const STATES: [&str; 8] = [
@@ -39,24 +38,22 @@ pub(crate) struct ListArgs {
 
 pub(super) fn run(args: &ListArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
-    let (states, types) = (spelled(&args.state, &STATES), spelled(&args.kind, &TYPES));
+    let states = canonical_names(&args.state, &STATES);
+    let types = canonical_names(&args.kind, &TYPES);
     let groups = cluster.list_groups(&states, &types)?;
-    let mut table = Table::new(&["group", "state", "type", "protocol_type", "coordinator"]);
-    for listed in &groups {
-        table.row(vec![
-            json!(listed.group),
-            json!(listed.state),
-            json!(listed.kind),
-            json!(listed.protocol_type),
-            json!(listed.coordinator),
-        ]);
-    }
-    table.print(client.output);
-    if groups.is_empty() && client.output == OutputFormat::Table {
-        log_notice(match states.is_empty() && types.is_empty() {
-            true => "no groups yet; `ottla consume TOPIC --group NAME` makes one",
-            false => "no group matches",
-        });
-    }
+    let table = table! {
+        for listed in &groups;
+        "group" => listed.group,
+        "state" => listed.state,
+        "type" => listed.kind,
+        "protocol_type" => listed.protocol_type,
+        "coordinator" => listed.coordinator,
+    };
+    let if_empty = if states.is_empty() && types.is_empty() {
+        "no groups yet; `ottla consume TOPIC --group NAME` creates one"
+    } else {
+        "no group matches"
+    };
+    table.print_or(client.output, if_empty);
     Ok(())
 }

@@ -14,11 +14,10 @@ use ottla_coordinator::records::{Decoded, GroupRecord, OffsetValue};
 use ottla_protocol::types::TopicId;
 use ottla_state::topic::ResolvedCut;
 use ottla_state::{StateError, time_text};
-use serde_json::json;
 
 use crate::commands::first_of;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, Table, cells, log_notice, notice};
 
 type Committed = BTreeMap<PartitionKey, OffsetValue>;
 
@@ -46,13 +45,13 @@ pub(super) fn describe(
         }
         let now = cluster.committed(group)?;
         for (place, value) in &then {
-            table.row(vec![
-                json!(group),
-                json!(place.0),
-                json!(place.1),
-                json!(value.offset.0),
-                json!(show_time(value.commit_timestamp_ms)),
-                json!(now.get(place)),
+            table.row(cells![
+                group,
+                place.0,
+                place.1,
+                value.offset.0,
+                show_time(value.commit_timestamp_ms),
+                now.get(place)
             ]);
         }
     }
@@ -76,22 +75,21 @@ pub(super) fn offsets(
     }
     let now = cluster.committed(group)?;
     for (topic, partition) in now.keys().filter(|place| !then.contains_key(place)) {
-        log_notice(&format!(
-            "{topic} partition {partition} is not moved: nothing was committed for it then"
-        ));
+        notice!(
+            "{topic} partition {partition} is not reset: it had no committed offset at that time"
+        );
     }
     let mut names: Vec<String> = then.keys().map(|place| place.0.clone()).collect();
     names.dedup();
     for topic in cluster.metadata(Some(&names), false)?.topics {
-        let (name, before) = (name_of(&topic), then.len());
+        let name = name_of(&topic);
+        let before = then.len();
         // An offset of a deleted topic is meaningless in a new topic of the same name.
         let counts =
             |value: &OffsetValue| topic.error_code == 0 && value.is_of(TopicId(topic.topic_id));
         then.retain(|place, value| place.0 != name || counts(value));
         if then.len() < before {
-            log_notice(&format!(
-                "{name} is not moved: the topic of that time is gone"
-            ));
+            notice!("{name} is not reset: the topic has been deleted since that time");
         }
     }
     Ok(then
@@ -104,7 +102,7 @@ fn moment(cluster: &mut Cluster, at: &str) -> Outcome<ResolvedCut> {
     let at = cut::parse(at)?;
     let moment = ResolvedCut::at(&mut Remote::new(cluster), OFFSETS_TOPIC, &at).map_err(fault)?;
     if moment.is_archived {
-        log_notice("the commits of that time are read from the archive");
+        log_notice("reading the committed offsets of that time from the archive");
     }
     if moment.by_timestamps {
         log_notice(
@@ -147,13 +145,15 @@ fn nothing(group: &str, moment: &ResolvedCut) -> Fault {
 fn fault(error: StateError) -> Fault {
     let fault = Fault::from(error);
     match fault.id {
-        "E1204" => Fault::new(
-            "E1209",
-            Exit::NotFound,
-            "no group has committed an offset yet",
-        ),
+        "E1204" => {
+            let what = "no group has committed an offset yet";
+            Fault::new("E1209", Exit::NotFound, what)
+        }
         "E1701" => fault
-            .why("there were no groups yet, or compaction has removed the commits of that time")
+            .why(
+                "no group existed at that time, or compaction has removed the commits of that \
+                 time",
+            )
             .hint(format!(
                 "`ottla topic config {OFFSETS_TOPIC} --set ottla.state.window.ms=7d` keeps future \
                  commits for a week"

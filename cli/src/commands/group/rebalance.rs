@@ -45,14 +45,16 @@ pub(super) fn last(
         let site = HttpClient::new(Address::named(address)?, &properties, client.timeout)?;
         let address = &site.address.url;
         return ask(cluster, view, &site).map_err(|why| {
-            let what = format!("{address} does not report on group \"{}\"", view.group);
+            let what = format!(
+                "cannot get the last rebalance of group \"{}\" from {address}",
+                view.group
+            );
             Fault::new("E1107", Exit::Unreachable, what)
                 .why(why)
                 .hint("--http needs the HTTP listener of an Ottla broker")
         });
     }
-    let coordinator = (view.coordinator, view.coordinator_address.as_str());
-    let Some(address) = Address::of_broker(cluster, coordinator, &properties)? else {
+    let Some(address) = Address::of_broker(cluster, view.coordinator, &properties)? else {
         return Ok(None);
     };
     let site = HttpClient::new(address, &properties, HTTP_TIMEOUT).ok();
@@ -68,14 +70,14 @@ fn ask(
     let (status, body) = site.json("GET", &path)?;
     if status != 200 {
         let detail = body["detail"].as_str().unwrap_or("no reason given");
-        return Err(format!("it answered {status}: {detail}"));
+        return Err(format!("the server returned status {status}: {detail}"));
     }
     // Another cluster may have a group of the same name.
     let ours = cluster.metadata(Some(&[]), false).ok();
     let ours = ours.and_then(|metadata| metadata.cluster_id);
     let theirs = body["cluster_id"].as_str();
     if ours.as_ref().map(|id| id.as_str()) != theirs {
-        return Err("it belongs to another cluster".to_owned());
+        return Err("the server belongs to another cluster".to_owned());
     }
     let last = &body["last_rebalance"];
     Ok(last["at_ms"].as_i64().map(|at_ms| LastRebalance {

@@ -2,15 +2,14 @@
 //! static members. KIP-848 members are removed only when their session expires.
 
 use clap::{ArgGroup, Args};
-use ottla_client::cluster::str_bytes;
+use ottla_client::cluster::{accepted, group_id, str_bytes};
 use ottla_client::group::view::{GroupView, MemberView};
 use ottla_protocol::messages as api;
-use serde_json::json;
 
 use crate::arguments::ClientArgs;
-use crate::commands::first_of;
+use crate::commands::{change_status, first_of};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::Table;
+use crate::output::{Table, cells};
 
 const UNKNOWN_MEMBER_ID: i16 = 25;
 /// The first LeaveGroup version that takes a list of members.
@@ -21,13 +20,13 @@ const MEMBERS_FROM: i16 = 3;
 pub(crate) struct RemoveMemberArgs {
     /// Name of the group
     group: String,
-    /// All members
+    /// Remove all members
     #[arg(long, conflicts_with_all = ["member", "instance"])]
     all: bool,
-    /// The member with this id; may be repeated
+    /// Remove the member with this id; may be repeated
     #[arg(long, value_name = "MEMBER-ID")]
     member: Vec<String>,
-    /// The static member with this group.instance.id; may be repeated
+    /// Remove the static member with this group.instance.id; may be repeated
     #[arg(long, value_name = "INSTANCE-ID")]
     instance: Vec<String>,
     /// The reason to record in the broker's log
@@ -48,21 +47,16 @@ pub(super) fn run(args: &RemoveMemberArgs, client: &ClientArgs) -> Outcome {
         .connection(id)?
         .version_of::<api::LeaveGroupRequest>(i16::MAX)?;
     if version < MEMBERS_FROM {
-        let what = format!("broker {id} is too old to have members removed from outside");
+        let what = format!("broker {id} is too old to let an admin client remove group members");
         return Err(Fault::new("E1103", Exit::Failed, what));
     }
     let mut codes = vec![0; leaving.len()];
     if !args.dry_run && !leaving.is_empty() {
-        let response = cluster.on_coordinator(
-            group,
-            i16::MAX,
-            |version| request(args, &leaving, version),
-            |response: &api::LeaveGroupResponse| response.error_code,
-        )?;
-        if response.error_code != 0 {
-            let doing = format!("removing members of group \"{group}\"");
-            return Err(Fault::broker(&doing, response.error_code, None));
-        }
+        let build = |version| request(args, &leaving, version);
+        let error = |response: &api::LeaveGroupResponse| response.error_code;
+        let response = cluster.on_coordinator(group, i16::MAX, build, error)?;
+        let doing = format!("removing members of group \"{group}\"");
+        accepted(&doing, response.error_code, None)?;
         let answered = response.members.iter().map(|member| member.error_code);
         codes = answered
             .chain(std::iter::repeat(0))
@@ -72,17 +66,13 @@ pub(super) fn run(args: &RemoveMemberArgs, client: &ClientArgs) -> Outcome {
     let mut table = Table::new(&["group", "member_id", "instance_id", "host", "status"]);
     let mut failures = Vec::new();
     for (member, code) in leaving.iter().zip(codes) {
-        let status = match (code, args.dry_run) {
-            (0, true) => "WOULD BE REMOVED",
-            (0, false) => "REMOVED",
-            _ => "FAILED",
-        };
-        table.row(vec![
-            json!(group),
-            json!(member.member_id),
-            json!(member.instance_id),
-            json!(member.host),
-            json!(status),
+        let status = change_status("REMOVED", code == 0, args.dry_run);
+        table.row(cells![
+            group,
+            member.member_id,
+            member.instance_id,
+            member.host,
+            status
         ]);
         if code != 0 {
             failures.push(not_removed(member, code));
@@ -95,9 +85,10 @@ pub(super) fn run(args: &RemoveMemberArgs, client: &ClientArgs) -> Outcome {
 fn not_removed(member: &MemberView, code: i16) -> Fault {
     let fault = Fault::broker(&format!("removing {}", member.member_id), code, None);
     match (code, member.protocol) {
-        (UNKNOWN_MEMBER_ID, Some("consumer")) => {
-            fault.hint("a member of this protocol cannot be removed; its session ends by itself")
-        }
+        (UNKNOWN_MEMBER_ID, Some("consumer")) => fault.hint(
+            "a member that uses the consumer protocol cannot be removed; wait for its \
+                 session to time out",
+        ),
         _ => fault,
     }
 }
@@ -112,8 +103,10 @@ fn chosen<'a>(args: &RemoveMemberArgs, view: &'a GroupView) -> Outcome<Vec<&'a M
             .find(|member| is(member))
             .ok_or_else(|| {
                 let what = format!("group \"{}\" has no {what} \"{id}\"", view.group);
-                Fault::new("E1209", Exit::NotFound, what)
-                    .hint(format!("`ottla group members {}` shows them", view.group))
+                Fault::new("E1209", Exit::NotFound, what).hint(format!(
+                    "`ottla group members {}` lists the members",
+                    view.group
+                ))
             })
     };
     let mut chosen = Vec::new();
@@ -132,17 +125,13 @@ fn request(
     leaving: &[&MemberView],
     version: i16,
 ) -> api::LeaveGroupRequest {
-    let mut request = api::LeaveGroupRequest::default();
-    request.group_id = api::GroupId(str_bytes(&args.group));
     let members = leaving.iter().map(|member| {
-        let mut leaving = api::leave_group_request::MemberIdentity::default();
-        leaving.member_id = str_bytes(&member.member_id);
-        leaving.group_instance_id = member.instance_id.as_deref().map(str_bytes);
-        if version >= 5 {
-            leaving.reason = Some(str_bytes(&args.reason));
-        }
-        leaving
+        api::leave_group_request::MemberIdentity::default()
+            .with_member_id(str_bytes(&member.member_id))
+            .with_group_instance_id(member.instance_id.as_deref().map(str_bytes))
+            .with_reason((version >= 5).then(|| str_bytes(&args.reason)))
     });
-    request.members = members.collect();
-    request
+    api::LeaveGroupRequest::default()
+        .with_group_id(group_id(&args.group))
+        .with_members(members.collect())
 }

@@ -13,14 +13,13 @@ use ottla_client::group::plan::{Move, Target, from_csv};
 use ottla_client::group::seek::{commit, parse_to, plan};
 use ottla_client::group::view::GroupView;
 use ottla_client::values::epoch_ms;
-use serde_json::json;
 
 use super::{announce_if_new, past, refused};
 use crate::arguments::ClientArgs;
 use crate::commands::scope;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::files::read_text;
-use crate::output::{OutputFormat, Table, log_notice, log_parsed_time};
+use crate::output::{OutputFormat, log_notice, log_parsed_time, table};
 
 /// Kafka's error for a group that has members.
 const NON_EMPTY_GROUP: i16 = 68;
@@ -93,7 +92,7 @@ pub(crate) fn planned(
     let names_partitions = !scope.is_empty() || matches!(target, Target::Each(_));
     match GroupView::of(cluster, group) {
         Ok(view) if view.members.is_empty() => {}
-        Ok(_) => return Err(refused(cluster, group, "moving offsets", NON_EMPTY_GROUP).into()),
+        Ok(_) => return Err(refused(cluster, group, "resetting offsets", NON_EMPTY_GROUP).into()),
         // Treat a missing group as empty, so that its initial offsets can be set before it starts.
         Err(fault) if fault.reason == Reason::UnknownGroup && names_partitions => {}
         Err(fault) => return Err(fault.into()),
@@ -110,10 +109,10 @@ pub(crate) fn planned(
         (_, false) => scope::partitions(cluster, scope)?,
     };
     if partitions.is_empty() {
-        let what = format!("group \"{group}\" has nothing to move");
+        let what = format!("group \"{group}\" has no offsets to reset");
         return Err(Fault::new("E1213", Exit::NotFound, what)
-            .why("no offset is committed, and no topic was named")
-            .hint("name topics with --topic"));
+            .why("the group has no committed offsets, and no topic was specified")
+            .hint("specify the topics with --topic"));
     }
     Ok(plan(cluster, target, &partitions, &current)?)
 }
@@ -142,24 +141,19 @@ fn target(args: &SeekArgs, client: &ClientArgs) -> Outcome<Target> {
 }
 
 fn show(args: &SeekArgs, output: OutputFormat, moves: &BTreeMap<At, Move>) {
-    let mut table = Table::new(&[
-        "group",
-        "topic",
-        "partition",
-        "current_offset",
-        "new_offset",
-    ]);
-    for ((topic, partition), planned) in moves {
-        table.row(vec![
-            json!(args.group),
-            json!(topic),
-            json!(partition),
-            json!(planned.from),
-            json!(planned.to),
-        ]);
-    }
+    let table = table! {
+        for ((topic, partition), planned) in moves;
+        "group" => args.group,
+        "topic" => topic,
+        "partition" => partition,
+        "current_offset" => planned.from,
+        "new_offset" => planned.to,
+    };
     table.print(output);
     if args.dry_run && output == OutputFormat::Table {
-        log_notice("nothing was moved; with -o csv this plan can be kept and given to --from-file");
+        log_notice(
+            "no offsets were changed; save this plan with -o csv to apply it later with \
+             --from-file",
+        );
     }
 }

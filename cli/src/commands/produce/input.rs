@@ -16,9 +16,9 @@ use crate::output::log_notice;
 /// Longer lines are rejected. They could not be produced with the default limits anyway.
 pub(super) const LINE_SIZE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Lines are passed to the sender in chunks of about this size.
-const PIECE_SIZE_BYTES: usize = 256 * 1024;
+const CHUNK_SIZE_BYTES: usize = 256 * 1024;
 /// The number of chunks to read ahead of the sender.
-const PIECES_AHEAD: usize = 4;
+const CHUNKS_AHEAD: usize = 4;
 
 /// A line without its line ending, or the reason why it cannot be read. Lines are numbered from 1.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(in crate::commands) struct Line {
 
 /// The line endings to recognize.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ends {
+pub(in crate::commands) enum LineEndings {
     /// LF or CR LF. A lone CR is part of the value, as in HL7 messages.
     Lf,
     /// LF or CR LF, and also CR if the input contains no LF.
@@ -40,15 +40,15 @@ pub(super) enum Ends {
 
 /// Starts a thread that reads standard input and sends the lines to the returned channel. The
 /// channel closes at the end of the input, or after a read error has been sent.
-pub(super) fn lines_of_stdin(ends: Ends) -> Receiver<Outcome<Vec<Line>>> {
-    let (sender, receiver) = sync_channel(PIECES_AHEAD);
+pub(super) fn lines_of_stdin(ends: LineEndings) -> Receiver<Outcome<Vec<Line>>> {
+    let (sender, receiver) = sync_channel(CHUNKS_AHEAD);
     std::thread::spawn(move || {
-        let input = BufReader::with_capacity(PIECE_SIZE_BYTES, io::stdin().lock());
+        let input = BufReader::with_capacity(CHUNK_SIZE_BYTES, io::stdin().lock());
         let mut lines = Lines::new(input);
         lines.ends = ends;
         loop {
-            let (piece, end) = lines.piece();
-            let is_wanted = piece.is_empty() || sender.send(Ok(piece)).is_ok();
+            let (chunk, end) = lines.chunk();
+            let is_wanted = chunk.is_empty() || sender.send(Ok(chunk)).is_ok();
             match end {
                 None if is_wanted => {}
                 Some(End::Failed(fault)) => return drop(sender.send(Err(fault))),
@@ -70,7 +70,7 @@ pub(in crate::commands) struct Lines<R> {
     /// Detected from the first line.
     encoding: Option<Encoding>,
     read: u64,
-    ends: Ends,
+    ends: LineEndings,
     /// The remaining input, if its lines end with a lone CR.
     waiting: VecDeque<u8>,
 }
@@ -81,15 +81,16 @@ impl<R: Read> Lines<R> {
             input,
             encoding: None,
             read: 0,
-            ends: Ends::Any,
+            ends: LineEndings::Any,
             waiting: VecDeque::new(),
         }
     }
 
-    /// Returns the next lines that can be read without blocking, up to about `PIECE_SIZE_BYTES`.
-    fn piece(&mut self) -> (Vec<Line>, Option<End>) {
-        let (mut lines, mut size_bytes) = (Vec::new(), 0);
-        while size_bytes < PIECE_SIZE_BYTES {
+    /// Returns the next lines that can be read without blocking, up to about `CHUNK_SIZE_BYTES`.
+    fn chunk(&mut self) -> (Vec<Line>, Option<End>) {
+        let mut lines = Vec::new();
+        let mut size_bytes = 0;
+        while size_bytes < CHUNK_SIZE_BYTES {
             match self.next() {
                 Ok(None) => return (lines, Some(End::OfInput)),
                 Err(fault) => return (lines, Some(End::Failed(fault))),
@@ -110,10 +111,12 @@ impl<R: Read> Lines<R> {
             return Ok(Some(self.next_waiting()));
         }
         let mut line = Vec::new();
-        let (mut begun, mut too_long, mut ended) = (false, false, false);
+        let mut begun = false;
+        let mut too_long = false;
+        let mut ended = false;
         while !ended {
-            let mut piece = (&mut self.input).take(PIECE_SIZE_BYTES as u64);
-            if piece.read_until(b'\n', &mut line).map_err(not_read)? == 0 {
+            let mut chunk = (&mut self.input).take(CHUNK_SIZE_BYTES as u64);
+            if chunk.read_until(b'\n', &mut line).map_err(not_read)? == 0 {
                 break;
             }
             begun = true;
@@ -134,12 +137,12 @@ impl<R: Read> Lines<R> {
         }
         let encoding = self.encoding.unwrap_or(Encoding::Bytes);
         let content = match (too_long, encoding.decode(line)) {
-            (true, _) => Err("it is longer than 64 MiB".to_owned()),
+            (true, _) => Err("the line is longer than 64 MiB".to_owned()),
             (false, Ok(line)) if self.read == 0 && !ended && has_cr_ends(&line) => {
-                if self.ends == Ends::Lf {
+                if self.ends == LineEndings::Lf {
                     log_notice(
-                        "warning: the input has CR and no LF as line ends, and is one record; \
-                         tr '\\r' '\\n' splits it",
+                        "warning: the input uses CR line endings without LF, so it is produced as \
+                         one record; pipe it through tr '\\r' '\\n' to split it",
                     );
                     self.read = 1;
                     let content = Ok(line);
@@ -148,7 +151,7 @@ impl<R: Read> Lines<R> {
                 self.waiting = line.into();
                 return Ok(Some(self.next_waiting()));
             }
-            (false, Ok(line)) if self.ends == Ends::Kept => Ok(line),
+            (false, Ok(line)) if self.ends == LineEndings::Kept => Ok(line),
             (false, Ok(line)) => Ok(without_line_end(line)),
             (false, Err(why)) => Err(why.to_string()),
         };
@@ -197,11 +200,11 @@ fn not_read(error: io::Error) -> Fault {
 
 fn unreadable(why: Unreadable) -> Fault {
     let encoding = why.encoding;
-    let what = format!("the input cannot be read: it is {encoding}");
+    let what = format!("cannot read the input: its encoding is {encoding}");
     Fault::new("E1303", Exit::Failed, what)
         .why("only UTF-8 and UTF-16 are supported")
         .hint(format!(
-            "save it as UTF-8, or send it through iconv -f {encoding} -t UTF-8"
+            "save the input as UTF-8, or pipe it through iconv -f {encoding} -t UTF-8"
         ))
 }
 
@@ -225,8 +228,8 @@ mod tests {
             let mut lines = Lines::new(BufReader::with_capacity(capacity, input));
             let mut all = Vec::new();
             loop {
-                let (piece, end) = lines.piece();
-                all.extend(piece);
+                let (chunk, end) = lines.chunk();
+                all.extend(chunk);
                 match end {
                     None => {}
                     Some(End::OfInput) => return all,
@@ -281,14 +284,14 @@ mod tests {
         assert_eq!((&read[0], &read[2]), (&Ok(b"a".into()), &Ok(b"c".into())));
         assert!(read[1].as_ref().unwrap_err().contains("UTF-16LE"));
         let wide = b"\xff\xfe\0\0a\0\0\0";
-        let (read, end) = Lines::new(BufReader::new(&wide[..])).piece();
+        let (read, end) = Lines::new(BufReader::new(&wide[..])).chunk();
         assert!(read.is_empty());
         assert!(matches!(end, Some(End::Failed(fault)) if fault.what.contains("UTF-32LE")));
     }
 
     #[test]
     fn a_line_that_is_too_long_is_refused_alone() {
-        let mut input = vec![b'x'; LINE_SIZE_BYTES_MAX + PIECE_SIZE_BYTES];
+        let mut input = vec![b'x'; LINE_SIZE_BYTES_MAX + CHUNK_SIZE_BYTES];
         input.extend_from_slice(b"\nnext\n");
         let mut all = Lines::new(BufReader::new(&input[..]));
         assert!(all.next().unwrap().unwrap().content.is_err());
@@ -304,7 +307,7 @@ mod tests {
             }
         }
         let mut lines = Lines::new(BufReader::new(b"a\nb\nc".chain(Broken)));
-        let (read, end) = lines.piece();
+        let (read, end) = lines.chunk();
         assert!(read.len() == 2 && matches!(end, None | Some(End::Failed(_))));
     }
 }

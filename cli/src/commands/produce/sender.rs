@@ -1,5 +1,5 @@
-//! Collects the numbered lines of a command's input per partition, hands them to the producer, and
-//! reports each line that does not arrive.
+//! Buffers a command's input records per partition, sends them with the producer, and reports the
+//! line number of each record that could not be produced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -20,7 +20,7 @@ use rand::{Rng, SeedableRng};
 use super::tally::Tally;
 use super::{Acks, Codec};
 use crate::fault::Outcome;
-use crate::output::log_notice;
+use crate::output::notice;
 
 const BATCH_HEADER_BYTES: usize = 61;
 const INIT_PRODUCER_ID: i16 = 22;
@@ -77,13 +77,13 @@ pub(in crate::commands) struct Sender {
     producer: Producer,
     topic: String,
     partition_count: i32,
-    /// A partition's records are sent when they take this many bytes.
+    /// The batch size: a partition's buffered records are sent when they reach this many bytes.
     batch_size_bytes: usize,
     pending: BTreeMap<i32, Pending>,
     /// The partition that receives records without a key, until its batch is sent.
     sticky_partition: i32,
     /// Partitions that stayed unavailable until the timeout. They are not waited for again.
-    away: BTreeSet<i32>,
+    unavailable: BTreeSet<i32>,
     written: BTreeMap<i32, Written>,
     /// The total size of the keys, values and headers sent.
     payload_bytes: u64,
@@ -136,7 +136,7 @@ impl Sender {
                 .min(BATCH_SIZE_BYTES),
             pending: BTreeMap::new(),
             sticky_partition: StdRng::from_os_rng().random_range(0..partition_count),
-            away: BTreeSet::new(),
+            unavailable: BTreeSet::new(),
             written: BTreeMap::new(),
             payload_bytes: 0,
             tally,
@@ -201,7 +201,8 @@ impl Sender {
         if partition < self.partition_count {
             return Ok(());
         }
-        let (topic, count) = (&self.topic, self.partition_count);
+        let topic = &self.topic;
+        let count = self.partition_count;
         Err(format!(
             "topic \"{topic}\" has no partition {partition}: it has {count}, numbered from 0"
         ))
@@ -247,7 +248,7 @@ impl Sender {
         let mut attempts = Attempts {
             tally: &mut self.tally,
             lines: &pending.lines,
-            was_away: self.away.contains(&partition),
+            was_unavailable: self.unavailable.contains(&partition),
             rejected: BTreeSet::new(),
             may_be_written: false,
             is_announced: false,
@@ -288,7 +289,7 @@ impl Sender {
         let mut movable = Vec::new();
         match last_error.filter(|_| !unsent.records.is_empty()) {
             None => {
-                self.away.remove(&partition);
+                self.unavailable.remove(&partition);
             }
             Some(error) if may_be_written => {
                 self.pending.insert(partition, unsent);
@@ -302,14 +303,14 @@ impl Sender {
                 return Err(error.into());
             }
             Some(error) => {
-                self.away.insert(partition);
-                movable = self.leave(unsent, &error.why.unwrap_or(error.what));
+                self.unavailable.insert(partition);
+                movable = self.reroute(unsent, &error.why.unwrap_or(error.what));
             }
         }
         if partition == self.sticky_partition {
             let next = (1..self.partition_count).map(|step| partition + step);
             let mut next = next.map(|next| next % self.partition_count);
-            let next = next.find(|next| !self.away.contains(next));
+            let next = next.find(|next| !self.unavailable.contains(next));
             self.sticky_partition = next.unwrap_or(partition);
         }
         self.payload_bytes += payload_bytes as u64;
@@ -321,8 +322,8 @@ impl Sender {
 
     /// Returns those records of an unavailable partition that may go to any other one, and reports
     /// the rest as not produced.
-    fn leave(&mut self, unsent: Pending, why: &str) -> Vec<(u64, Record)> {
-        let is_any_left = (0..self.partition_count).any(|one| !self.away.contains(&one));
+    fn reroute(&mut self, unsent: Pending, why: &str) -> Vec<(u64, Record)> {
+        let is_any_left = (0..self.partition_count).any(|one| !self.unavailable.contains(&one));
         let mut movable = Vec::new();
         for (number, record) in unsent.lines.into_iter().zip(unsent.records) {
             if is_any_left && record.key.is_none() && record.partition < 0 {
@@ -352,14 +353,15 @@ impl Pending {
     }
 }
 
-/// Follows the attempts to send the pending records of one partition.
+/// Observes the producer's attempts to send the pending records of one partition.
 struct Attempts<'a> {
     tally: &'a mut Tally,
     lines: &'a [u64],
-    /// An earlier send has waited for this partition in vain.
-    was_away: bool,
+    /// An earlier send to this partition timed out because the partition was unavailable.
+    was_unavailable: bool,
     rejected: BTreeSet<usize>,
-    /// An attempt failed for another reason than that the partition is unavailable.
+    /// The records may have been written: an attempt failed with an error other than
+    /// `UNAVAILABLE_ERRORS` or a missing leader.
     may_be_written: bool,
     is_announced: bool,
     last_error: Option<Error>,
@@ -372,24 +374,24 @@ impl DeliveryListener for Attempts<'_> {
     }
 
     fn on_failure(&mut self, error: &Error) -> bool {
-        let is_away = error.reason == Reason::NoLeader
+        let is_partition_unavailable = error.reason == Reason::NoLeader
             || error
                 .code
                 .is_some_and(|code| UNAVAILABLE_ERRORS.contains(&code));
-        self.may_be_written |= !is_away;
+        self.may_be_written |= !is_partition_unavailable;
         self.last_error = Some(error.clone());
-        let retries = can_resend(error) && (self.may_be_written || !self.was_away);
+        let retries = can_resend(error) && (self.may_be_written || !self.was_unavailable);
         if retries && error.is_unavailable() && !self.is_announced {
             self.tally.clear();
-            log_notice(&format!("{}; trying again", error.what));
+            notice!("{}; trying again", error.what);
             self.is_announced = true;
         }
         retries
     }
 }
 
-/// Returns the topic's number of partitions. A topic that is created on the way is announced,
-/// because its name may be a typing mistake.
+/// Returns the topic's number of partitions. If the topic has to be auto-created, prints a notice,
+/// because its name may be a typo.
 fn find_topic(producer: &mut Producer, name: &str) -> Outcome<i32> {
     let is_missing = |error: &Error| error.reason == Reason::UnknownTopicOrPartition;
     let suggestion = |error: &Error| {
@@ -407,13 +409,13 @@ fn find_topic(producer: &mut Producer, name: &str) -> Outcome<i32> {
     let operation = if missing.is_some() { "CREATE" } else { "WRITE" };
     let partition_count = producer.wait_for_leaders(name).map_err(|error| {
         if is_missing(&error) && suggestion(&error).is_none() {
-            return error.hint(format!("`ottla topic create {name}` makes it"));
+            return error.hint(format!("`ottla topic create {name}` creates it"));
         }
         producer.cluster.lacking(error, operation, name)
     })?;
     if let Some(error) = missing {
         let meant = suggestion(&error).map_or_else(String::new, |hint| format!("; {hint}"));
-        log_notice(&format!("topic \"{name}\" is new{meant}"));
+        notice!("topic \"{name}\" is new{meant}");
     }
     Ok(partition_count)
 }

@@ -24,7 +24,7 @@ const FIELDS: [&str; 8] = [
     "since",
 ];
 /// Additional JSON fields that `consume` and `state` write for a record decoded with a schema.
-const MARKS: [&str; 3] = ["key_schema_id", "value_schema_id", "key_bytes"];
+const SCHEMA_FIELDS: [&str; 3] = ["key_schema_id", "value_schema_id", "key_bytes"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Form {
@@ -49,7 +49,7 @@ pub(super) struct InputArgs {
     /// The CSV column that contains the values [default: a JSON object of all columns]
     #[arg(long, value_name = "NAME", requires = "input")]
     value_column: Option<String>,
-    /// Columns to embed in that object as JSON, such as numbers, instead of as strings
+    /// CSV columns that contain JSON, such as numbers, and are embedded in the value unquoted
     #[arg(long, value_name = "NAMES", requires = "input", value_delimiter = ',')]
     json_columns: Vec<String>,
     /// Use the current time instead of the timestamps in the input
@@ -61,7 +61,7 @@ fn separator(text: &str) -> Result<u8, &'static str> {
     match text.as_bytes() {
         b"\\t" | b"tab" => Ok(b'\t'),
         [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
-        _ => Err("a separator is one ASCII character, or \\t"),
+        _ => Err("the separator must be one ASCII character, or \\t"),
     }
 }
 
@@ -110,27 +110,28 @@ impl<'a> Structured<'a> {
 
     /// Called at the end of the input. Fails if a quoted CSV cell is still open.
     pub(super) fn finish(&self) -> Outcome {
-        match self.reader.as_ref().is_some_and(csv::Reader::is_in_quotes) {
-            true => Err(unreadable(self.row_line, "its quotes are not closed")),
-            false => Ok(()),
+        if self.reader.as_ref().is_some_and(csv::Reader::is_in_quotes) {
+            Err(unreadable(self.row_line, "a quoted cell is not closed"))
+        } else {
+            Ok(())
         }
     }
 
     fn json(&self, line: &[u8]) -> Result<Record, String> {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(line).map_err(|why| {
-            format!("it is not a JSON object ({why}); `jq -c` writes one object a line")
+            format!("the line is not a JSON object ({why}); `jq -c` writes one object per line")
         })?;
-        let is_known = |name: &str| FIELDS.contains(&name) || MARKS.contains(&name);
+        let is_known = |name: &str| FIELDS.contains(&name) || SCHEMA_FIELDS.contains(&name);
         if let Some(name) = fields.keys().find(|name| !is_known(name)) {
             return Err(format!(
-                "a record has no field {name:?}; without --input each line is a value"
+                "unknown record field {name:?}; without --input, each line is produced as a value"
             ));
         }
         let get = |name: &str| fields.get(name).copied();
-        get("value").ok_or("it has no field \"value\"; null is a tombstone")?;
+        get("value").ok_or("the field \"value\" is missing; use null for a tombstone")?;
         let part = |name: &str, is_encoded: bool| match get(&format!("{name}_schema_id")) {
             Some(id) if !is_encoded => Err(format!(
-                "its {name} was decoded with schema {id}; --{name}-schema encodes it again"
+                "the {name} was decoded with schema {id}; use --{name}-schema to encode it again"
             )),
             Some(_) => Ok(get(name).map(|json| json.get().into())),
             None => from_json::bytes(get(name)),
@@ -155,18 +156,18 @@ impl<'a> Structured<'a> {
         let partition = get("partition").filter(|_| is_here).unwrap_or("-1");
         let timestamp = get("timestamp").filter(|_| !self.args.new_timestamps);
         let timestamp = timestamp.unwrap_or("-1");
-        let remedy = "--new-timestamps leaves it out";
+        let remedy = "use --new-timestamps to ignore it";
         let timestamp_ms = timestamp.parse::<i64>();
         let timestamp_ms = timestamp_ms
             .map_err(|_| format!("{timestamp:?} is not a time in milliseconds; {remedy}"))?;
         if timestamp_ms >= 0 && Some(timestamp_ms) < self.oldest_ms {
             let time = show_time(timestamp_ms);
             return Err(format!(
-                "its timestamp, {time}, is older than the topic's retention; {remedy}"
+                "the timestamp {time} is older than the topic's retention; {remedy}"
             ));
         }
         let headers = serde_json::from_str(headers.unwrap_or("null"));
-        let headers: Option<&RawValue> = headers.map_err(|_| "its headers are not JSON")?;
+        let headers: Option<&RawValue> = headers.map_err(|_| "the headers are not valid JSON")?;
         Ok(Record {
             partition: partition
                 .parse()
@@ -197,13 +198,14 @@ impl<'a> Structured<'a> {
         }
         self.row_bytes += line.len();
         if self.row_bytes > LINE_SIZE_BYTES_MAX {
-            let why = "its quotes are not closed within 64 MiB";
+            let why = "a quoted cell is not closed within 64 MiB";
             return Err(unreadable(self.row_line, why));
         }
         line.extend((line.last() != Some(&b'\n')).then_some(b'\n'));
-        let (rows, mut all) = (reader.read(&line), Vec::new());
+        let rows = reader.read(&line);
+        let mut all = Vec::new();
         if rows.len() > 1 && !self.names.is_empty() {
-            let why = "it has a CR outside of quotes, where other lines end with LF";
+            let why = "the row has a CR outside of quotes, but other lines end with LF";
             return Ok(vec![(self.row_line, Err(why.to_owned()))]);
         }
         for row in rows {
@@ -224,21 +226,21 @@ impl<'a> Structured<'a> {
         while self.names.pop_if(|name| name.is_empty()).is_some() {}
         let mut seen = std::collections::BTreeSet::new();
         if let Some(name) = self.names.iter().find(|name| !seen.insert(*name)) {
-            let why = format!("it names the column {name:?} twice");
+            let why = format!("the header has the column {name:?} twice");
             return Err(unreadable(self.row_line, &why));
         }
         let args = self.args;
         let other = self.names.iter().find(|name| !is_field(name));
         if let Some(name) = other.filter(|_| self.has_records() && args.value_column.is_none()) {
-            return Err(Fault::usage(format!("a record has no field {name:?}"))
-                .why("the other columns are those of exported records")
-                .hint("--value-column value ignores it"));
+            return Err(Fault::usage(format!("unknown record field {name:?}"))
+                .why("the other columns indicate that the file contains exported records")
+                .hint("add --value-column value to ignore that column"));
         }
         let named = args.key_column.iter().chain(&args.value_column);
         let mut named = named.chain(&args.json_columns);
         match named.find(|name| self.column(name).is_none()) {
             Some(name) => Err(Fault::usage(format!("the input has no column {name:?}"))
-                .why(format!("its first line names {:?}", self.names))),
+                .why(format!("the header line has the columns {:?}", self.names))),
             None => Ok(()),
         }
     }
@@ -260,9 +262,13 @@ impl<'a> Structured<'a> {
     }
 
     fn row(&self, row: Row) -> Result<Record, String> {
-        let (cells, count) = (texts(row)?, self.names.len());
+        let cells = texts(row)?;
+        let count = self.names.len();
         if cells.len() < count || cells[count..].iter().any(Option::is_some) {
-            return Err(format!("it has {} cells, the header {count}", cells.len()));
+            return Err(format!(
+                "the row has {} cells, but the header has {count}",
+                cells.len()
+            ));
         }
         let get = |name: &str| cells[self.column(name)?].as_deref();
         if self.has_records() {
@@ -315,7 +321,7 @@ fn is_field(name: &str) -> bool {
 fn texts(row: Row) -> Result<Vec<Option<String>>, String> {
     let text = |cell: Option<Vec<u8>>| cell.map(String::from_utf8).transpose();
     let all: Result<_, _> = row.into_iter().map(text).collect();
-    all.map_err(|_| "it is not UTF-8; save the file as CSV in UTF-8".to_owned())
+    all.map_err(|_| "the row is not UTF-8; save the file as CSV in UTF-8".to_owned())
 }
 
 fn unreadable(line: u64, why: &str) -> Fault {

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::counted;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, log_notice, log_verbatim};
+use crate::output::{OutputFormat, log_verbatim, notice};
 
 /// The minimum time between two progress updates.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -61,7 +61,7 @@ impl Tally {
                 log_verbatim(&json!({ self.unit: number, "refused": why }).to_string());
             }
             OutputFormat::Table | OutputFormat::Csv => {
-                log_notice(&format!("{} {number} was not produced: {why}", self.unit));
+                notice!("{} {number} was not produced: {why}", self.unit);
             }
         }
     }
@@ -71,10 +71,10 @@ impl Tally {
     pub(in crate::commands) fn lost(&mut self, partition: i32, next: i64, last: i64) {
         self.has_lost = true;
         self.clear();
-        log_notice(&format!(
+        notice!(
             "partition {partition} had reached offset {last} and continues at {next}: the records \
              acknowledged in between are lost"
-        ));
+        );
     }
 
     /// Counts line `number` as skipped: it is blank, and the format needs more than a value, so no
@@ -91,7 +91,8 @@ impl Tally {
             && shown.elapsed() >= PROGRESS_INTERVAL
         {
             *shown = Instant::now();
-            let (refused, mib) = (self.refused, payload_bytes >> 20);
+            let refused = self.refused;
+            let mib = payload_bytes >> 20;
             let line = format!("\r{produced} records, {mib} MiB, {refused} not produced ");
             let _write_error = io::stderr().write_all(line.as_bytes());
         }
@@ -108,10 +109,9 @@ impl Tally {
     pub(in crate::commands) fn outcome(&self, produced: u64) -> Outcome {
         let unit = self.unit;
         if self.blank > 0 && self.output == OutputFormat::Table {
-            let (blank, first) = (self.blank, self.first_blank);
-            log_notice(&format!(
-                "{blank} blank lines skipped, the first is line {first}"
-            ));
+            let blank = self.blank;
+            let first = self.first_blank;
+            notice!("{blank} blank lines skipped, the first is line {first}");
         }
         if self.refused == 0 && self.has_lost {
             let what = "acknowledged records were lost";
@@ -126,7 +126,10 @@ impl Tally {
             _ => Exit::Partial,
         };
         let refused = self.refused;
-        let what = format!("{} produced, {refused} not", counted(produced, "record"));
-        Err(Fault::new("E1302", exit, what).why(format!("each {unit} is named above")))
+        let what = format!(
+            "{} produced, {refused} not produced",
+            counted(produced, "record")
+        );
+        Err(Fault::new("E1302", exit, what).why(format!("each rejected {unit} is reported above")))
     }
 }

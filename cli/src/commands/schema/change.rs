@@ -11,7 +11,7 @@ use super::file::FileArgs;
 use super::show::{level, put_document};
 use crate::commands::may_delete;
 use crate::fault::{Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice, put};
+use crate::output::{OutputFormat, notice, put, table};
 use crate::registry::named::Subject;
 use crate::registry::{Registry, incompatible, optional};
 
@@ -35,7 +35,8 @@ pub(crate) struct CreateArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// SUBJECT to check against the versions that its level requires, or SUBJECT:VERSION for one
+    /// SUBJECT, to check against the versions that its compatibility level requires, or
+    /// SUBJECT:VERSION, to check against one version
     subject: Subject,
     /// The schema file; - reads standard input
     file: PathBuf,
@@ -64,9 +65,10 @@ fn level_named(text: &str) -> Result<Level, String> {
 pub(super) fn create(args: &CreateArgs, registry: &Registry, output: OutputFormat) -> Outcome {
     let subject = &args.subject;
     if subject.version.is_some() {
-        return Err(
-            Fault::usage("the registry numbers the versions").hint("name the subject alone")
-        );
+        return Err(Fault::usage(
+            "a version cannot be specified: the registry assigns version numbers",
+        )
+        .hint("pass the subject name without a version"));
     }
     let content = args
         .file
@@ -83,22 +85,14 @@ pub(super) fn create(args: &CreateArgs, registry: &Registry, output: OutputForma
         Some(level) => with_level(subject, level, registry, work)?,
         None => work()?,
     };
-    let mut table = Table::new(&[
-        "subject",
-        "version",
-        "id",
-        "type",
-        "compatibility",
-        "status",
-    ]);
-    table.row(vec![
-        json!(subject.name),
-        json!(made.as_ref().map(|(one, _)| one.version)),
-        json!(made.as_ref().map(|(one, _)| one.id)),
-        json!(content.map(|content| content.schema_type)),
-        json!(level(subject, registry)),
-        json!(made.map_or("CONFIGURED", |(_, status)| status)),
-    ]);
+    let table = table! {
+        "subject" => subject.name,
+        "version" => made.as_ref().map(|(one, _)| one.version),
+        "id" => made.as_ref().map(|(one, _)| one.id),
+        "type" => content.map(|content| content.schema_type),
+        "compatibility" => level(subject, registry),
+        "status" => made.map_or("CONFIGURED", |(_, status)| status),
+    };
     table.print(output);
     Ok(())
 }
@@ -144,9 +138,7 @@ fn with_level<T>(
             None => registry.ask::<Value>("DELETE", &path, None).is_ok(),
         };
         if !is_undone {
-            log_notice(&format!(
-                "the subject's level could not be restored and is still {level}"
-            ));
+            notice!("the subject's compatibility level could not be restored and is still {level}");
         }
     })
 }
@@ -165,20 +157,21 @@ pub(super) fn check(args: &CheckArgs, registry: &Registry, output: OutputFormat)
     let Verdict {
         is_compatible,
         messages,
-    } = match is_first {
-        true => Verdict {
+    } = if is_first {
+        Verdict {
             is_compatible: true,
             messages: None,
-        },
-        false => registry.ask(
+        }
+    } else {
+        registry.ask(
             "POST",
             &format!("/compatibility{path}?verbose=true"),
             Some(&json!(content)),
-        )?,
+        )?
     };
     let reasons = messages.unwrap_or_default();
     let warnings = old
-        .map(|old| misreadings(&schema, &old, registry))
+        .map(|old| decoding_warnings(&schema, &old, registry))
         .unwrap_or_default();
     if output != OutputFormat::Table {
         let verdict = json!({
@@ -192,7 +185,7 @@ pub(super) fn check(args: &CheckArgs, registry: &Registry, output: OutputFormat)
         put("compatible\n");
     }
     for warning in &warnings {
-        log_notice(&format!("warning: values may be misread: {warning}"));
+        notice!("warning: values may be misread: {warning}");
     }
     match is_compatible {
         true => Ok(()),
@@ -203,14 +196,15 @@ pub(super) fn check(args: &CheckArgs, registry: &Registry, output: OutputFormat)
 
 /// Returns warnings about changes that the registry accepts as compatible but that alter decoded
 /// values, in the directions that the subject's level covers.
-fn misreadings(new: &Schema, old: &Registered, registry: &Registry) -> Vec<String> {
+fn decoding_warnings(new: &Schema, old: &Registered, registry: &Registry) -> Vec<String> {
     // Another registry may hold a schema that Ottla cannot parse. Its compatibility result is still
     // valid.
     let Ok(parsed) = registry.parsed(&old.content, &old.subject) else {
         return Vec::new();
     };
     let name = format!("version {}", old.version);
-    let (new, earlier) = ((new, "the new schema"), (&parsed, name.as_str()));
+    let new = (new, "the new schema");
+    let earlier = (&parsed, name.as_str());
     let pairs = match level(&Subject::whole(&old.subject), registry) {
         Some(Level::Forward | Level::ForwardTransitive) => vec![(earlier, new)],
         Some(Level::Full | Level::FullTransitive) => vec![(new, earlier), (earlier, new)],
@@ -247,12 +241,11 @@ pub(super) fn delete(args: &DeleteArgs, registry: &Registry, output: OutputForma
         deleted = registry.ask("DELETE", &(path + "?permanent=true"), None);
     }
     let deleted = deleted?;
-    let mut table = Table::new(&["subject", "versions", "status"]);
-    table.row(vec![
-        json!(name),
-        number.map_or(deleted, |number| json!([number])),
-        json!(format!("deleted{how}").to_uppercase()),
-    ]);
+    let table = table! {
+        "subject" => name,
+        "versions" => number.map_or(deleted, |number| json!([number])),
+        "status" => format!("deleted{how}").to_uppercase(),
+    };
     table.print(output);
     Ok(())
 }

@@ -9,7 +9,7 @@ use ottla_schema::Schema;
 use serde_json::json;
 
 use super::file::FileArgs;
-use super::lines::{difference, laid_out};
+use super::lines::{difference, pretty_print};
 use super::show::put_document;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, put};
@@ -38,7 +38,7 @@ struct Side {
 impl Side {
     fn of(one: &Registered, file: Option<&str>, registry: &Registry) -> Outcome<Side> {
         let schema = registry.parsed(&one.content, &one.subject)?;
-        let mut text = laid_out(schema.format(), &schema.canonical());
+        let mut text = pretty_print(schema.format(), &schema.canonical());
         for used in &one.content.references {
             text += &format!(
                 "reference {}={}:{}\n",
@@ -98,10 +98,8 @@ pub(super) fn run(args: &DiffArgs, registry: &Registry, output: OutputFormat) ->
         ),
         (None, None) => (before(&first, registry)?, first),
     };
-    let (old, new) = (
-        Side::of(&old, None, registry)?,
-        Side::of(&new, file, registry)?,
-    );
+    let old = Side::of(&old, None, registry)?;
+    let new = Side::of(&new, file, registry)?;
     let lines = difference(&old.text, &new.text);
     if output != OutputFormat::Table {
         let document = json!({
@@ -122,9 +120,10 @@ pub(super) fn run(args: &DiffArgs, registry: &Registry, output: OutputFormat) ->
             put_compatibility(way, reader, writer);
         }
     }
-    match args.exit_code && !lines.is_empty() {
-        true => Err(Fault::new("E1909", Exit::Unhealthy, "the schemas differ")),
-        false => Ok(()),
+    if args.exit_code && !lines.is_empty() {
+        Err(Fault::new("E1909", Exit::Unhealthy, "the schemas differ"))
+    } else {
+        Ok(())
     }
 }
 
@@ -139,9 +138,11 @@ fn before(one: &Registered, registry: &Registry) -> Outcome<Registered> {
         .max()
     {
         Some(version) => registry.version(&Subject::at(&one.subject, version)),
-        None => Err(
-            Fault::new(ABSENT, Exit::NotFound, "there is no version before it")
-                .hint("name a second schema, or a file"),
-        ),
+        None => Err(Fault::new(
+            ABSENT,
+            Exit::NotFound,
+            "the schema has no previous version to compare with",
+        )
+        .hint("pass a second schema, or a file")),
     }
 }

@@ -31,7 +31,7 @@ fn format_named(text: &str) -> Result<Format, &'static str> {
     let found = Format::ALL
         .into_iter()
         .find(|one| one.name().eq_ignore_ascii_case(text));
-    found.ok_or("write avro, protobuf or json")
+    found.ok_or("expected avro, protobuf or json")
 }
 
 /// Parses `NAME=SUBJECT[:VERSION]`. `NAME=` is optional, because serializers register an import
@@ -51,13 +51,14 @@ impl FileArgs {
         // Normalize line endings, or a Windows checkout of the same file would register a new
         // version.
         let text = read_text(path)?.replace("\r\n", "\n").replace('\r', "\n");
-        let unusable =
-            |why| Err(Fault::usage(format!("{} has no schema", path.display())).why(why));
+        let unusable = |why| {
+            Err(Fault::usage(format!("{} does not contain a schema", path.display())).why(why))
+        };
         if text.trim().is_empty() {
-            return unusable("it is empty");
+            return unusable("the file is empty");
         }
         if text.contains('\0') {
-            return unusable("it is binary, or UTF-16 without a byte-order mark");
+            return unusable("the file is binary, or UTF-16 without a byte-order mark");
         }
         let mut references = Vec::new();
         for (name, used) in &self.reference {

@@ -19,7 +19,7 @@ const PAIRS_MAX: usize = 16 << 20;
 
 /// Pretty-prints a schema. For JSON, the order of properties and the digits of numbers are
 /// preserved.
-pub(super) fn laid_out(format: Format, text: &str) -> String {
+pub(super) fn pretty_print(format: Format, text: &str) -> String {
     match format {
         Format::Protobuf => format!("{}\n", text.trim_end()),
         Format::Avro | Format::Json => indented(text.trim(), 0) + "\n",
@@ -47,9 +47,10 @@ fn indented(json: &str, depth: usize) -> String {
         format!("{margin}  {name}{}", indented(value.get(), depth + 1))
     };
     let lines = Vec::from_iter(members.into_iter().map(line)).join(",\n");
-    match json.starts_with('[') {
-        true => format!("[\n{lines}\n{margin}]"),
-        false => format!("{{\n{lines}\n{margin}}}"),
+    if json.starts_with('[') {
+        format!("[\n{lines}\n{margin}]")
+    } else {
+        format!("{{\n{lines}\n{margin}}}")
     }
 }
 
@@ -76,7 +77,8 @@ impl<'a> Visitor<'a> for Members {
 /// omitted lines.
 pub(super) fn difference(old: &str, new: &str) -> Vec<String> {
     let all = marked(&Vec::from_iter(old.lines()), &Vec::from_iter(new.lines()));
-    let (mut shown, mut last) = (Vec::new(), None);
+    let mut shown = Vec::new();
+    let mut last = None;
     for (index, (mark, line)) in all.iter().enumerate() {
         let near = index.saturating_sub(CONTEXT_LINES)..all.len().min(index + CONTEXT_LINES + 1);
         if all[near].iter().any(|(mark, _)| *mark != ' ') {
@@ -101,16 +103,19 @@ fn marked<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<(char, &'a str)> {
     let backwards = old[head..].iter().rev().zip(new[head..].iter().rev());
     let tail = backwards.take_while(|(a, b)| same(a, b)).count();
     let mut all = Vec::from_iter(new[..head].iter().map(|line| (' ', *line)));
-    let (gone, come) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);
-    let (mut a, mut b) = (0, 0);
+    let gone = &old[head..old.len() - tail];
+    let come = &new[head..new.len() - tail];
+    let mut a = 0;
+    let mut b = 0;
     if gone.len().saturating_mul(come.len()) <= PAIRS_MAX {
         // `common[a][b]` is the length of the LCS of `gone[a..]` and `come[b..]`.
         let mut common = vec![vec![0_u16; come.len() + 1]; gone.len() + 1];
         for a in (0..gone.len()).rev() {
             for b in (0..come.len()).rev() {
-                common[a][b] = match same(gone[a], come[b]) {
-                    true => common[a + 1][b + 1] + 1,
-                    false => common[a + 1][b].max(common[a][b + 1]),
+                common[a][b] = if same(gone[a], come[b]) {
+                    common[a + 1][b + 1] + 1
+                } else {
+                    common[a + 1][b].max(common[a][b + 1])
                 };
             }
         }

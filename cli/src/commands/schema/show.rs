@@ -3,9 +3,9 @@
 use ottla_registry::bodies::{Config, Level};
 use serde_json::{Value, json};
 
-use super::lines::laid_out;
+use super::lines::pretty_print;
 use crate::fault::{Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice, put};
+use crate::output::{OutputFormat, Table, cells, notice, put};
 use crate::registry::named::{Named, Subject};
 use crate::registry::{FORBIDDEN, Registry, optional};
 
@@ -33,18 +33,16 @@ pub(super) fn list(subject: Option<&str>, registry: &Registry, output: OutputFor
             Err(fault) if fault.id == FORBIDDEN => None,
             one => one?,
         };
-        table.row(vec![
-            json!(subject.name),
-            json!(one.as_ref().map(|one| one.version)),
-            json!(one.as_ref().map(|one| one.id)),
-            json!(one.map(|one| one.content.schema_type)),
-            json!(of_all.unwrap_or_else(|| level(&subject, registry))),
+        table.row(cells![
+            subject.name,
+            one.as_ref().map(|one| one.version),
+            one.as_ref().map(|one| one.id),
+            one.map(|one| one.content.schema_type),
+            of_all.unwrap_or_else(|| level(&subject, registry))
         ]);
     }
-    table.print(output);
-    if table.is_empty() && output == OutputFormat::Table {
-        log_notice("no subjects yet; `ottla schema create TOPIC-value FILE` makes one");
-    }
+    let if_empty = "no subjects yet; `ottla schema create TOPIC-value FILE` creates one";
+    table.print_or(output, if_empty);
     Ok(())
 }
 
@@ -57,14 +55,17 @@ pub(super) fn level(subject: &Subject, registry: &Registry) -> Option<Level> {
 
 pub(super) fn get(named: &Named, registry: &Registry, output: OutputFormat) -> Outcome {
     let one = registry.named(named)?;
-    let (content, has_subject) = (&one.content, matches!(named, Named::Subject(_)));
+    let content = &one.content;
+    let has_subject = matches!(named, Named::Subject(_));
     if output == OutputFormat::Table {
-        put(&laid_out(content.schema_type, &content.schema));
+        put(&pretty_print(content.schema_type, &content.schema));
         for used in &content.references {
-            log_notice(&format!(
+            notice!(
                 "with --reference {}={}:{}",
-                used.name, used.subject, used.version
-            ));
+                used.name,
+                used.subject,
+                used.version
+            );
         }
         return Ok(());
     }
@@ -82,7 +83,7 @@ pub(super) fn get(named: &Named, registry: &Registry, output: OutputFormat) -> O
 pub(super) fn put_document(document: &Value, output: OutputFormat) -> Outcome {
     match output {
         OutputFormat::Csv => {
-            return Err(Fault::usage("this output is not a table").hint("use -o json"));
+            return Err(Fault::usage("this output cannot be shown as CSV").hint("use -o json"));
         }
         OutputFormat::Ndjson => put(&format!("{document}\n")),
         OutputFormat::Json | OutputFormat::Table => put(&format!("{document:#}\n")),

@@ -34,7 +34,7 @@ pub(super) struct AclsArgs {
     /// A group; * means all groups
     #[arg(long)]
     group: Vec<String>,
-    /// The cluster; a name is ignored
+    /// The cluster resource; a name given here is ignored
     #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = CLUSTER)]
     cluster: Option<String>,
     /// A transactional id; * means all ids
@@ -82,13 +82,13 @@ pub(super) struct AclsArgs {
     /// List only the ACLs of this principal
     #[arg(long, value_parser = principal, conflicts_with_all = ["add", "remove"])]
     principal: Vec<Principal>,
-    /// The operations that a producer needs on topics and transactional ids
+    /// Use the operations that a producer needs on topics and transactional ids
     #[arg(long, group = "role")]
     producer: bool,
     /// With --producer: also IdempotentWrite on the cluster
     #[arg(long)]
     idempotent: bool,
-    /// The operations that a consumer needs on topics and groups
+    /// Use the operations that a consumer needs on topics and groups
     #[arg(long, group = "role", requires = "group")]
     consumer: bool,
     /// Do not ask for confirmation
@@ -112,9 +112,10 @@ fn operation(typed: &str) -> Result<Operation, &'static str> {
 }
 
 fn principal(typed: &str) -> Result<Principal, &'static str> {
-    match typed.contains(':') {
-        true => Ok(Principal(typed.trim().into())),
-        false => Err("a principal has a type and a name, as in User:billing"),
+    if typed.contains(':') {
+        Ok(Principal(typed.trim().into()))
+    } else {
+        Err("a principal must have a type and a name, as in User:billing")
     }
 }
 
@@ -252,17 +253,22 @@ impl AclsArgs {
     fn changes(&self) -> Outcome<Vec<(Resource<'_>, BTreeSet<Acl>)>> {
         let names_more = self.cluster.is_some() || !self.transactional_id.is_empty();
         if self.consumer && !self.producer && names_more {
-            let what = "--cluster and --transactional-id do not go with --consumer alone";
+            let what = "--cluster and --transactional-id cannot be used with --consumer unless \
+                 --producer is given too";
             return Err(Fault::usage(what));
         }
         let mut changes = Vec::new();
         for resource @ (resource_type, _) in self.resources() {
-            let (acls, known) = (self.acls(resource), operations_of(resource_type));
+            let acls = self.acls(resource);
+            let known = operations_of(resource_type);
             let fits =
                 |acl: &Acl| acl.operation == Operation::All || known.contains(&acl.operation);
             if !acls.iter().all(fits) {
                 let known = commas(known.iter().map(|one| one.name()));
-                let what = format!("a {} has only ALL,{known}", resource_type.name());
+                let what = format!(
+                    "resource type {} supports only the operations ALL,{known}",
+                    resource_type.name()
+                );
                 return Err(Fault::usage(what));
             }
             if !self.operations(resource_type).is_empty() {
@@ -270,7 +276,7 @@ impl AclsArgs {
             }
         }
         if changes.is_empty() {
-            return Err(Fault::usage("no resource is named")
+            return Err(Fault::usage("no resource was specified")
                 .hint("add --topic, --group, --transactional-id or --cluster"));
         }
         Ok(changes)
@@ -291,7 +297,7 @@ pub(super) fn run(args: &AclsArgs) -> Outcome {
 fn add(args: &AclsArgs) -> Outcome {
     if matches!(args.resource_pattern_type, Pattern::Any | Pattern::Match) {
         return Err(Fault::usage(
-            "the pattern of a new ACL is literal or prefixed",
+            "the pattern type of a new ACL must be literal or prefixed",
         ));
     }
     if args.allow_principal.is_empty() && args.deny_principal.is_empty() {
@@ -299,19 +305,22 @@ fn add(args: &AclsArgs) -> Outcome {
             "--add needs --allow-principal or --deny-principal",
         ));
     }
-    let (changes, cluster) = (args.changes()?, &mut args.connect.open()?);
+    let changes = args.changes()?;
+    let cluster = &mut args.connect.open()?;
     let existing = acls::describe(cluster)?;
     for (_, wanted) in changes {
         let (old, new): (Vec<_>, Vec<_>) =
             wanted.into_iter().partition(|acl| existing.contains(acl));
         for acl in &old {
-            let (pattern, entry) = (pattern_text(acl), entry_text(acl));
+            let pattern = pattern_text(acl);
+            let entry = entry_text(acl);
             put(&format!(
                 "Acl (pattern={pattern}, entry={entry}) already exists.\n"
             ));
         }
         if let Some(first) = new.first() {
-            let (pattern, entries) = (pattern_text(first), entry_lines(&new));
+            let pattern = pattern_text(first);
+            let entries = entry_lines(&new);
             put(&format!(
                 "Adding ACLs for resource `{pattern}`: \n {entries}\n"
             ));
@@ -322,7 +331,8 @@ fn add(args: &AclsArgs) -> Outcome {
 }
 
 fn remove(args: &AclsArgs) -> Outcome {
-    let (changes, cluster) = (args.changes()?, &mut args.connect.open()?);
+    let changes = args.changes()?;
+    let cluster = &mut args.connect.open()?;
     let mut found = acls::describe(cluster)?;
     found.retain(|acl| {
         changes.iter().any(|(resource, named)| {

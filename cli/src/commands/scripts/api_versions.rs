@@ -16,7 +16,8 @@ pub(super) fn run(connect: &Connect) -> Outcome {
     let mut brokers = cluster.metadata(Some(&[]), false)?.brokers;
     brokers.sort_by_key(|broker| broker.node_id);
     for broker in brokers {
-        let (id, rack) = (broker.node_id.0, broker.rack.as_deref().unwrap_or("null"));
+        let id = broker.node_id.0;
+        let rack = broker.rack.as_deref().unwrap_or("null");
         // As in Kafka, another broker being offline does not fail the check of the bootstrap
         // broker.
         let served = match cluster.on_broker(id, 2, |_version| ApiVersionsRequest::default()) {
@@ -38,7 +39,9 @@ pub(super) fn run(connect: &Connect) -> Outcome {
 }
 
 fn line(api: &ApiVersion) -> Option<String> {
-    let (ours, min, max) = (facts(api.api_key)?, api.min_version, api.max_version);
+    let ours = facts(api.api_key)?;
+    let min = api.min_version;
+    let max = api.max_version;
     let versions = if min == max {
         min.to_string()
     } else {

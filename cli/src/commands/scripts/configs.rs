@@ -12,6 +12,7 @@ use crate::arguments::properties;
 use crate::commands::configure::entries;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::put;
+use crate::tips;
 
 /// The names of the config sources, indexed by their protocol values.
 const SOURCES: [&str; 6] = [
@@ -40,7 +41,7 @@ pub(super) struct ConfigsArgs {
     /// Show every key
     #[arg(long)]
     all: bool,
-    /// topics or brokers
+    /// The entity type: topics or brokers
     #[arg(long, group = "entity")]
     entity_type: Option<String>,
     /// Name of the topic, or id of the broker
@@ -73,7 +74,7 @@ pub(super) fn run(args: &ConfigsArgs) -> Outcome {
     let of_topics = match args.entity_type.as_deref() {
         None => args.topic.is_some(),
         Some("topics") if args.entity_default => {
-            return Err(unsupported("--entity-default of topics"));
+            return Err(unsupported("--entity-default for topics"));
         }
         Some("topics") => true,
         Some("brokers") => false,
@@ -83,8 +84,10 @@ pub(super) fn run(args: &ConfigsArgs) -> Outcome {
         .into_iter()
         .flatten()
         .next();
-    let (changed, cluster) = (changed(args)?, &mut args.connect.open()?);
-    let (brokers, topics) = (cluster.broker_ids()?, topics_like(cluster, ".*", true)?);
+    let changed = changed(args)?;
+    let cluster = &mut args.connect.open()?;
+    let brokers = cluster.broker_ids()?;
+    let topics = topics_like(cluster, ".*", true)?;
     let resources = match (of_topics, name) {
         (true, Some(name)) => vec![Resource::Topic(name)],
         (true, None) => topics
@@ -117,14 +120,14 @@ pub(super) fn run(args: &ConfigsArgs) -> Outcome {
             };
             put(&format!(
                 "Completed updating {default}config for {}.\n",
-                whose(resource)
+                resource_name(resource)
             ));
         }
     }
     Ok(())
 }
 
-fn whose(resource: &Resource<'_>) -> String {
+fn resource_name(resource: &Resource<'_>) -> String {
     match resource {
         Resource::Topic(name) => format!("topic {name}"),
         Resource::Broker(id) => format!("broker {id}"),
@@ -133,7 +136,8 @@ fn whose(resource: &Resource<'_>) -> String {
 }
 
 fn changed(args: &ConfigsArgs) -> Outcome<Changed> {
-    let mut set = properties(args.add_config_file.as_deref(), &[], ("", &[]))?;
+    let file = args.add_config_file.as_deref();
+    let mut set = properties(file, &[], "", &[], tips::use_file)?;
     let mut is_in_list = false;
     let is_between_pairs = |letter| {
         is_in_list = letter == '[' || is_in_list && letter != ']';
@@ -173,7 +177,7 @@ fn described(cluster: &mut Cluster, resource: &Resource<'_>, all: bool) -> Outco
         _ if all => "All",
         _ => "Dynamic",
     };
-    let mut text = format!("{which} configs for {} are:\n", whose(resource));
+    let mut text = format!("{which} configs for {} are:\n", resource_name(resource));
     for entry in entries {
         let synonyms = entry.synonyms.iter().map(|one| {
             let source = SOURCES.get(one.source as usize).unwrap_or(&SOURCES[0]);
@@ -183,10 +187,8 @@ fn described(cluster: &mut Cluster, resource: &Resource<'_>, all: bool) -> Outco
                 one.value.as_deref().unwrap_or("null")
             )
         });
-        let (value, synonyms) = (
-            entry.value.as_deref().unwrap_or("null"),
-            Vec::from_iter(synonyms).join(", "),
-        );
+        let value = entry.value.as_deref().unwrap_or("null");
+        let synonyms = Vec::from_iter(synonyms).join(", ");
         text.push_str(&format!(
             "  {}={value} sensitive={} synonyms={{{synonyms}}}\n",
             entry.name, entry.is_sensitive

@@ -18,7 +18,7 @@ use crate::commands::consume::Isolation;
 use crate::commands::consume::feed::{Feed, Step};
 use crate::fault::Outcome;
 use crate::interrupt::stop_signal;
-use crate::output::{log_notice, not_written, put_bytes};
+use crate::output::{log_notice, not_written, notice, put_bytes};
 
 const AS_TEXT: &str = "org.apache.kafka.common.serialization.StringDeserializer";
 const FORMATTER: [(&str, &str); 12] = [
@@ -71,14 +71,14 @@ pub(super) struct ConsumerArgs {
     /// Exit if no record arrives for this many milliseconds
     #[arg(long)]
     timeout_ms: Option<u64>,
-    /// read_uncommitted or read_committed
+    /// The isolation level: read_uncommitted or read_committed
     #[arg(long)]
     isolation_level: Option<String>,
-    /// print.timestamp, print.partition, print.offset, print.headers, print.key, print.value,
-    /// key.separator, line.separator, headers.separator, null.literal
+    /// A formatter property: print.timestamp, print.partition, print.offset, print.headers,
+    /// print.key, print.value, key.separator, line.separator, headers.separator or null.literal
     #[arg(long, visible_alias = "property", value_name = "KEY=VALUE")]
     formatter_property: Vec<String>,
-    /// group.id, auto.offset.reset, isolation.level, client.id
+    /// A consumer property: group.id, auto.offset.reset, isolation.level or client.id
     #[arg(long, visible_alias = "consumer-property", value_name = "KEY=VALUE")]
     command_property: Vec<String>,
 }
@@ -89,7 +89,8 @@ pub(super) fn run(args: &ConsumerArgs) -> Outcome {
     let mut feed = feed(args, &client)?;
     let mut cluster = open(&client, API_TIMEOUT_MS)?;
     let idle_timeout = args.timeout_ms.map_or(Duration::MAX, Duration::from_millis);
-    let (mut last_at, mut count) = (Instant::now(), 0);
+    let mut last_at = Instant::now();
+    let mut count = 0;
     feed.topics = topics(args, &mut cluster)?;
     if feed.topics.is_empty() {
         log_notice("there is no such topic yet; waiting for it");
@@ -105,13 +106,14 @@ pub(super) fn run(args: &ConsumerArgs) -> Outcome {
     let mut outcome = Ok(());
     if !feed.topics.is_empty() {
         form.time_kinds = cluster.topics_config(&feed.topics, "message.timestamp.type");
-        let (feed, stopped) = (feed.open(cluster)?, stop_signal("ending")?);
+        let feed = feed.open(cluster)?;
+        let stopped = stop_signal("ending")?;
         outcome = feed.run(&stopped, |step| {
             if let Step::Records(records) = step {
                 if !put_bytes(&Vec::from_iter(
                     records.iter().flat_map(|record| form.line(record)),
                 )) {
-                    return Err(not_written("it is closed or full"));
+                    return Err(not_written("the pipe is closed, or the disk is full"));
                 }
                 (last_at, count) = (Instant::now(), count + records.len());
             } else if !matches!(step, Step::Asking) && last_at.elapsed() >= idle_timeout {
@@ -120,7 +122,7 @@ pub(super) fn run(args: &ConsumerArgs) -> Outcome {
             Ok(())
         });
     }
-    log_notice(&format!("Processed a total of {count} messages"));
+    notice!("Processed a total of {count} messages");
     outcome
 }
 
@@ -172,31 +174,32 @@ fn topics(args: &ConsumerArgs, cluster: &mut Cluster) -> Outcome<Vec<String>> {
 struct Form {
     /// The enabled `print.` properties, in output order.
     fields: Vec<&'static str>,
-    marks: Properties,
+    properties: Properties,
     /// CreateTime or LogAppendTime, by topic.
     time_kinds: BTreeMap<String, String>,
 }
 
 impl Form {
     fn of(pairs: &[String]) -> Outcome<Self> {
-        let (marks, mut fields) = (line_properties(pairs, &FORMATTER)?, Vec::new());
+        let properties = line_properties(pairs, &FORMATTER)?;
+        let mut fields = Vec::new();
         for (key, default) in FORMATTER {
-            if default == AS_TEXT && marks[key] != AS_TEXT {
-                return Err(unsupported(&format!("{key}={}", marks[key])));
+            if default == AS_TEXT && properties[key] != AS_TEXT {
+                return Err(unsupported(&format!("{key}={}", properties[key])));
             }
-            if key.starts_with("print.") && value(&marks, key, false)? {
+            if key.starts_with("print.") && value(&properties, key, false)? {
                 fields.push(key);
             }
         }
         Ok(Self {
             fields,
-            marks,
+            properties,
             time_kinds: BTreeMap::new(),
         })
     }
 
     fn line(&self, record: &Record) -> Vec<u8> {
-        let mark = |key: &str| self.marks[key].as_bytes();
+        let mark = |key: &str| self.properties[key].as_bytes();
         let or_null =
             |bytes: &Option<Vec<u8>>| bytes.clone().unwrap_or_else(|| mark("null.literal").into());
         let fields = self.fields.iter().map(|field| match *field {

@@ -6,9 +6,10 @@ use ottla_client::record::Record;
 
 use super::{API_TIMEOUT_MS, Connect, line_properties, open, unsupported, value};
 use crate::access::Properties;
+use crate::commands::produce::input::LineEndings;
 use crate::commands::produce::sender::{Sender, SenderOptions};
 use crate::commands::produce::tally::Tally;
-use crate::commands::produce::{Acks, Codec, from_input};
+use crate::commands::produce::{Acks, Codec, from_lines};
 use crate::fault::{Fault, Outcome};
 use crate::output::OutputFormat;
 
@@ -31,17 +32,17 @@ pub(super) struct ProducerArgs {
     /// Name of the topic
     #[arg(long)]
     topic: String,
-    /// parse.key, key.separator, parse.headers, headers.delimiter, headers.separator,
-    /// headers.key.separator, null.marker, ignore.error
+    /// A line reader property: parse.key, key.separator, parse.headers, headers.delimiter,
+    /// headers.separator, headers.key.separator, null.marker or ignore.error
     #[arg(long, visible_alias = "property", value_name = "KEY=VALUE")]
     reader_property: Vec<String>,
-    /// acks, compression.type, client.id
+    /// A producer property: acks, compression.type or client.id
     #[arg(long, visible_alias = "producer-property", value_name = "KEY=VALUE")]
     command_property: Vec<String>,
-    /// none, gzip, snappy, lz4 or zstd
+    /// The compression codec: none, gzip, snappy, lz4 or zstd
     #[arg(long, num_args = 0..=1, default_missing_value = "gzip")]
     compression_codec: Option<String>,
-    /// 0, 1, or all or -1
+    /// The producer's acks setting: 0, 1, all or -1
     #[arg(long, allow_hyphen_values = true)]
     request_required_acks: Option<String>,
     /// Wait for the acknowledgement of each line before sending the next
@@ -74,12 +75,15 @@ pub(super) fn run(args: &ProducerArgs) -> Outcome {
     };
     let tally = Tally::new(OutputFormat::Table, "line").with_progress(false);
     let mut sender = Sender::start(open(&client, API_TIMEOUT_MS)?, options, tally)?;
-    from_input(&mut sender, |sender, line| {
+    from_lines(&mut sender, LineEndings::Any, |sender, line| {
         match line.content.and_then(|content| lines.record(&content)) {
             Ok(record) => sender.add(line.number, record)?,
             Err(why) => {
                 sender.flush()?;
-                let what = format!("line {} and those behind it were not produced", line.number);
+                let what = format!(
+                    "line {} and the following lines were not produced",
+                    line.number
+                );
                 return Err(Fault::usage(what)
                     .why(why)
                     .hint("correct the line, or add --reader-property ignore.error=true"));
@@ -96,29 +100,25 @@ struct Lines {
     has_headers: bool,
     has_key: bool,
     is_lenient: bool,
-    marks: Properties,
+    properties: Properties,
 }
 
 impl Lines {
     fn of(pairs: &[String]) -> Outcome<Self> {
-        let marks = line_properties(pairs, &READER)?;
-        if marks["headers.separator"].is_empty() {
+        let properties = line_properties(pairs, &READER)?;
+        if properties["headers.separator"].is_empty() {
             return Err(unsupported("an empty headers.separator"));
         }
         Ok(Self {
-            has_headers: value(&marks, "parse.headers", false)?,
-            has_key: value(&marks, "parse.key", false)?,
-            is_lenient: value(&marks, "ignore.error", false)?,
-            marks,
+            has_headers: value(&properties, "parse.headers", false)?,
+            has_key: value(&properties, "parse.key", false)?,
+            is_lenient: value(&properties, "ignore.error", false)?,
+            properties,
         })
     }
 
     fn record(&self, mut rest: &[u8]) -> Result<Record, String> {
-        let mut record = Record {
-            partition: -1,
-            timestamp_ms: -1,
-            ..Record::default()
-        };
+        let mut record = Record::new(None, None);
         if self.has_headers
             && let Some(all) = self.field(&mut rest, "headers.delimiter")?
         {
@@ -145,7 +145,7 @@ impl Lines {
     /// Returns the bytes before the separator that the property `mark` defines, and advances `rest`
     /// past the separator.
     fn cut<'a>(&self, rest: &mut &'a [u8], mark: &str) -> Option<&'a [u8]> {
-        let mark = self.marks[mark].as_bytes();
+        let mark = self.properties[mark].as_bytes();
         let (before, behind) = rest.split_at(memmem::find(rest, mark)?);
         *rest = &behind[mark.len()..];
         Some(before)
@@ -153,13 +153,16 @@ impl Lines {
 
     fn field(&self, rest: &mut &[u8], mark: &str) -> Result<Option<Vec<u8>>, String> {
         match self.cut(rest, mark) {
-            None if !self.is_lenient => Err(format!("it has no {mark} {:?}", self.marks[mark])),
+            None if !self.is_lenient => Err(format!(
+                "the line does not contain the {mark} {:?}",
+                self.properties[mark]
+            )),
             field => Ok(field.and_then(|field| self.nullable(field))),
         }
     }
 
     fn nullable(&self, field: &[u8]) -> Option<Vec<u8>> {
-        (field != self.marks["null.marker"].as_bytes()).then(|| field.to_vec())
+        (field != self.properties["null.marker"].as_bytes()).then(|| field.to_vec())
     }
 }
 

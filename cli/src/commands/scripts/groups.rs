@@ -4,17 +4,17 @@ mod reset;
 mod tables;
 
 use clap::{ArgGroup, Args};
+use ottla_admin::groups::{ask_to_delete, delete_one};
 use ottla_client::cluster::{Cluster, ListedGroup};
 use ottla_client::group::view::GroupView;
 use ottla_client::group::{lag, refused};
 use ottla_protocol::error::ErrorCode;
 
 use super::{API_TIMEOUT_MS, Connect, open, unsupported};
-use crate::commands::group::delete::{ask_to_delete, delete_one};
 use crate::commands::group::list::STATES;
-use crate::commands::{first_of, scope, spelled};
-use crate::fault::Outcome;
-use crate::output::{log_notice, put};
+use crate::commands::{canonical_names, first_of, scope};
+use crate::fault::{Fault, Outcome};
+use crate::output::{notice, put};
 use tables::Columns;
 
 const TYPES: [&str; 2] = ["Classic", "Consumer"];
@@ -61,7 +61,7 @@ pub(super) struct GroupsArgs {
     #[arg(long, group = "view", num_args = 0..=1, value_delimiter = ',',
           value_parser = STATES, ignore_case = true)]
     state: Option<Vec<String>>,
-    /// List the type; with values, only groups of these types
+    /// Show the group type; with values, list only groups of these types
     #[arg(long = "type", num_args = 0..=1, value_delimiter = ',',
           value_parser = TYPES, ignore_case = true)]
     kind: Option<Vec<String>>,
@@ -101,10 +101,13 @@ pub(super) fn run(args: &GroupsArgs) -> Outcome {
     if args.reset_offsets {
         return reset::run(args, cluster, &groups);
     }
-    let (mut failures, mut deleted) = (Vec::new(), Vec::new());
+    let mut failures = Vec::new();
+    let mut deleted = Vec::new();
     for group in &groups {
         let outcome = match (args.delete, args.delete_offsets) {
-            (true, _) => delete_one(cluster, group).map(|()| deleted.push(format!("'{group}'"))),
+            (true, _) => delete_one(cluster, group)
+                .map(|()| deleted.push(format!("'{group}'")))
+                .map_err(Fault::from),
             (_, true) => delete_offsets(cluster, group, &args.topic),
             _ => describe(args, cluster, group),
         };
@@ -125,7 +128,7 @@ fn of_consumers(
     states: &[String],
     types: &[String],
 ) -> Outcome<Vec<ListedGroup>> {
-    let mut groups = cluster.list_groups(&spelled(states, &STATES), types)?;
+    let mut groups = cluster.list_groups(&canonical_names(states, &STATES), types)?;
     groups.retain(|listed| ["", "consumer"].contains(&listed.protocol_type.as_str()));
     Ok(groups)
 }
@@ -145,7 +148,9 @@ fn list(args: &GroupsArgs, cluster: &mut Cluster) -> Outcome {
         .fold(15, usize::max);
     let mut table = Columns::of(&groups).with("GROUP", longest + 10, |it| Some(&it.group));
     if args.kind.is_some() {
-        table = table.with("TYPE", 20, |it| spelled(it.kind.as_slice(), &TYPES).pop());
+        table = table.with("TYPE", 20, |it| {
+            canonical_names(it.kind.as_slice(), &TYPES).pop()
+        });
     }
     if args.state.is_some() {
         table = table.with("STATE", 20, |it| it.state.as_ref());
@@ -158,12 +163,8 @@ fn describe(args: &GroupsArgs, cluster: &mut Cluster, group: &str) -> Outcome {
     let view = GroupView::of(cluster, group)?;
     match view.state.as_str() {
         "Stable" => {}
-        "Empty" => log_notice(&format!(
-            "\nConsumer group '{group}' has no active members."
-        )),
-        _ => log_notice(&format!(
-            "\nWarning: Consumer group '{group}' is rebalancing."
-        )),
+        "Empty" => notice!("\nConsumer group '{group}' has no active members."),
+        _ => notice!("\nWarning: Consumer group '{group}' is rebalancing."),
     }
     let table = match (args.members, &args.state) {
         (true, _) => tables::members(&view, args.verbose),
@@ -175,7 +176,7 @@ fn describe(args: &GroupsArgs, cluster: &mut Cluster, group: &str) -> Outcome {
 }
 
 fn delete_offsets(cluster: &mut Cluster, group: &str, topics: &[String]) -> Outcome {
-    let partitions = Vec::from_iter(scope::partitions(cluster, &scope::parse(topics)?)?);
+    let partitions = scope::partitions(cluster, &scope::parse(topics)?)?;
     let codes = Vec::from_iter(ask_to_delete(cluster, group, &partitions)?);
     let refusal = codes.iter().map(|(_, code)| *code).find(|code| *code != 0);
     if refusal.is_none() {

@@ -27,7 +27,8 @@ pub(super) struct OffsetsArgs {
     /// Topics, each with an optional partition or range (end exclusive): a:0,b.*:2-5,c
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["topic", "partitions"])]
     topic_partitions: Vec<String>,
-    /// latest or -1, earliest or -2, max-timestamp or -3, or milliseconds since 1970
+    /// The offset to print: latest or -1, earliest or -2, max-timestamp or -3, or a timestamp in
+    /// milliseconds since 1970
     #[arg(long, default_value = "latest", allow_hyphen_values = true)]
     time: String,
     /// Omit the internal topics of groups and transactions
@@ -40,8 +41,11 @@ pub(super) fn run(args: &OffsetsArgs) -> Outcome {
     let mut rules = Vec::new();
     for rule in &args.topic_partitions {
         let (topic, numbers) = rule.split_once(':').unwrap_or((rule, ""));
-        let numbers = range(numbers)
-            .ok_or_else(|| Fault::usage(format!("\"{rule}\" does not name partitions")))?;
+        let numbers = range(numbers).ok_or_else(|| {
+            Fault::usage(format!(
+                "\"{rule}\" has an invalid partition or partition range"
+            ))
+        })?;
         rules.push((
             whole_names(&[if topic.is_empty() { ".*" } else { topic }.to_owned()])?,
             numbers,
@@ -83,11 +87,8 @@ pub(super) fn run(args: &OffsetsArgs) -> Outcome {
         .iter()
         .filter(|at| !found.contains_key(at))
         .map(|(topic, index)| {
-            Fault::new(
-                "E1301",
-                Exit::Unreachable,
-                format!("no leader answers for {topic}:{index}"),
-            )
+            let what = format!("the leader of {topic}:{index} is unavailable");
+            Fault::new("E1301", Exit::Unreachable, what)
         });
     first_of(silent.collect(), wanted.len())
 }

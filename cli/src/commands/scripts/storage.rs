@@ -80,7 +80,7 @@ fn format(
     {
         return Err(
             Fault::usage(format!("\"{cluster_id}\" is not a valid cluster id"))
-                .hint("kafka-storage random-uuid makes one"),
+                .hint("generate one with kafka-storage random-uuid"),
         );
     }
     // Skip the check for unauthenticated listeners: formatting opens none, and the broker checks at
@@ -120,11 +120,12 @@ fn format(
                 .hint(format!("empty {shown} and format it again"))
         })?;
     } else if !users.is_empty() {
-        log_notice("--add-scram changes nothing in a directory that is formatted");
+        log_notice("--add-scram has no effect on a directory that is already formatted");
     }
-    put(&match opened.fresh {
-        true => format!("Formatting metadata directory {shown}.\n"),
-        false => "All of the log directories are already formatted.\n".to_owned(),
+    put(&if opened.fresh {
+        format!("Formatting metadata directory {shown}.\n")
+    } else {
+        "All of the log directories are already formatted.\n".to_owned()
     });
     Ok(())
 }
@@ -135,9 +136,10 @@ fn not_formatted(error: &OpenError) -> Fault {
         LayoutError::KafkaDirectory => {
             fault("E1507").hint(format!("`ottla storage adopt {}`", error.path.display()))
         }
-        LayoutError::OtherCluster { .. } | LayoutError::OtherNode { .. } => {
-            fault("E1507").hint("use the ids that it has, or another directory")
-        }
+        LayoutError::OtherCluster { .. } | LayoutError::OtherNode { .. } => fault("E1507").hint(
+            "use the cluster id and node id that the directory already has, \
+                 or another directory",
+        ),
         LayoutError::Locked(_) => fault("E1502"),
         _ => fault("E1503"),
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, notice, table};
 
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
@@ -28,27 +28,25 @@ pub(super) fn run(args: &ClusterArgs, client: &ClientArgs) -> Outcome {
         At::Age(age_ms) => When::AgeMs(age_ms),
         At::Time(time_ms) => When::TimeMs(time_ms),
         At::Offsets(_) => {
-            return Err(
-                Fault::usage("offsets define a cut of a topic, not of the cluster")
-                    .hint("write a time or an age"),
-            );
+            return Err(Fault::usage(
+                "--at cannot be offsets for the cluster: offsets apply only to a topic",
+            )
+            .hint("use a time or an age"));
         }
     };
     let response = client.connect()?.any(|_| cluster::question(when))?;
     let then = cluster::answered(&response)?.map_err(fault)?;
-    let mut table = Table::new(&["kind", "name", "partitions", "replicas", "configs"]);
-    for one in &then.resources {
-        table.row(vec![
-            json!(one.kind),
-            json!(one.name),
-            json!(one.partitions),
-            json!(one.replicas),
-            configs(one, client.output),
-        ]);
-    }
+    let table = table! {
+        for one in &then.resources;
+        "kind" => one.kind,
+        "name" => one.name,
+        "partitions" => one.partitions,
+        "replicas" => one.replicas,
+        "configs" => configs(one, client.output),
+    };
     table.print(client.output);
     if client.output == OutputFormat::Table {
-        log_notice(&format!("the cluster at {}", time_text(then.time_ms)));
+        notice!("the cluster at {}", time_text(then.time_ms));
     }
     Ok(())
 }
@@ -64,16 +62,18 @@ fn configs(resource: &Resource, output: OutputFormat) -> Value {
     }
 }
 
-fn fault(untold: HistoryError) -> Fault {
-    match untold {
+fn fault(error: HistoryError) -> Fault {
+    match error {
         HistoryError::Forgotten { oldest_ms } => {
             let oldest = oldest_ms.map_or_else(|| "latest".to_owned(), time_text);
-            let what =
-                format!("this state of the cluster cannot be rebuilt: the oldest is {oldest}");
+            let what = format!(
+                "the cluster's metadata at that time is no longer available: the oldest \
+                     is {oldest}"
+            );
             Fault::new("E1701", Exit::NotFound, what)
-                .why("the metadata log that this broker keeps begins there")
+                .why("this broker's metadata log begins at that time")
                 .hint(format!(
-                    "`ottla state cluster --at {oldest}` shows that one"
+                    "`ottla state cluster --at {oldest}` shows the oldest available metadata"
                 ))
         }
         HistoryError::Future { time_ms, now_ms } => StateError::Future { time_ms, now_ms }.into(),

@@ -1,6 +1,7 @@
 //! `ottla state copy`: creates a topic that starts with a state. Each record keeps its partition,
 //! timestamp and headers. With `--follow`, the records committed after the cut are copied too.
 
+use ottla_admin::writer::Writer;
 use std::collections::BTreeMap;
 use std::slice;
 use std::time::{Duration, Instant};
@@ -19,16 +20,17 @@ use ottla_client::values::{config_value, key_value};
 use ottla_state::Cut;
 use ottla_state::topic::{ResolvedCut, State};
 
-use super::session::{Session, needs_logs, print_notice, print_skipped, shown};
-use super::writer::{WriteArgs, Writer};
+use super::WriteArgs;
+use super::session::{Session, needs_logs, print_skipped, shown};
 use super::{PrefixArgs, StateArgs};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::Outcome;
+use crate::output::{log_notice, notice};
 
 /// Settings of the new topic. Records keep their original timestamps, so the topic must accept any
 /// timestamp and must not expire old records.
-const KEEPING: [(&str, &str); 5] = [
+const TARGET_CONFIG: [(&str, &str); 5] = [
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
     ("message.timestamp.type", "CreateTime"),
@@ -47,7 +49,7 @@ pub(crate) struct CopyArgs {
     into: String,
     #[command(flatten)]
     prefix: PrefixArgs,
-    /// Keep copying the records committed after the cut, until Ctrl-C
+    /// Keep copying the records committed after --at, until Ctrl-C is pressed
     #[arg(long)]
     follow: bool,
     /// Configuration of the new topic, for example -c cleanup.policy=compact
@@ -58,49 +60,50 @@ pub(crate) struct CopyArgs {
 }
 
 pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
-    let (prefix, into) = (args.prefix.bytes()?, &args.into);
+    let prefix = args.prefix.bytes()?;
+    let into = &args.into;
     let (mut session, moment) = Session::at(&args.state, client)?;
     if args.follow {
         needs_logs("--follow", &moment)?;
     }
-    let mut writer = Writer::new(Producer::new(client.connect()?), into, &args.write);
+    let mut writer = args.write.writer(Producer::new(client.connect()?), into);
     session.catch_interrupt()?;
     create_like(session.cluster(client)?, &moment, args)?;
     let copied = session.state(&moment, &prefix).and_then(|state| {
         session.each(state.records(), |partition, record| {
             writer.stored.clear();
-            writer.add(row::of_page(partition, record).into_record())
+            Ok(writer.add(row::of_page(partition, record).into_record())?)
         })?;
-        writer.flush().map(|()| state)
+        writer.flush()?;
+        Ok(state)
     });
     // Delete the topic on failure: a partial state could be mistaken for a complete one.
     let state = copied.inspect_err(|_| {
         let delete = |cluster| Ok(delete_all(cluster, slice::from_ref(into))?);
         match session.cluster(client).and_then(delete).as_deref() {
             Ok([(_, Ok(()))]) => {
-                print_notice(&format!("the unfinished topic \"{into}\" is deleted again"))
+                notice!("the unfinished topic \"{into}\" was deleted")
             }
-            _ => print_notice(&format!(
-                "\"{into}\" is unfinished: `ottla topic delete {into}` removes it"
-            )),
+            _ => notice!("\"{into}\" is unfinished: `ottla topic delete {into}` removes it"),
         }
     })?;
-    print_notice(&format!(
+    notice!(
         "{} at {} copied into {into}",
         counted(state.keys(), "key"),
         shown(&moment)
-    ));
+    );
     print_skipped(&state);
     writer.stored.clear();
     if args.follow && state.shadowed > 0 {
-        print_notice(
+        log_notice(
             "if a key is again written to several partitions, the copy may keep a different \
              record of it",
         );
     }
-    match args.follow {
-        true => follow(args, client, &session, &state, writer),
-        false => Ok(()),
+    if args.follow {
+        follow(args, client, &session, &state, writer)
+    } else {
+        Ok(())
     }
 }
 
@@ -110,19 +113,20 @@ fn create_like(cluster: &mut Cluster, source: &ResolvedCut, args: &CopyArgs) -> 
     let own = own.filter(|one| one.config_source == SOURCE_TOPIC && one.name.as_str() != MIRROR_OF);
     let own = own.filter_map(|one| Some((one.name.as_str(), one.value.as_deref()?)));
     let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-    let mut configs = BTreeMap::from_iter(own.chain(KEEPING).map(owned));
+    let mut configs = BTreeMap::from_iter(own.chain(TARGET_CONFIG).map(owned));
     for pair in &args.config {
         let (key, value) = key_value(pair)?;
         configs.insert(key.clone(), config_value(&key, &value)?);
     }
-    let told = cluster.existing_topics(slice::from_ref(&source.topic))?;
-    let partitions = told.iter().flat_map(|topic| &topic.partitions);
+    let described = cluster.existing_topics(slice::from_ref(&source.topic))?;
+    let partitions = described.iter().flat_map(|topic| &topic.partitions);
     let replicas = partitions.map(|one| one.replica_nodes.len() as i16).min();
-    let (count, configs) = (source.cut().0.len() as i32, Vec::from_iter(configs));
+    let count = source.cut().0.len() as i32;
+    let configs = Vec::from_iter(configs);
     let topic = new_topic(&args.into, count, replicas.unwrap_or(-1), &configs);
     create(cluster, topic, false).map_err(|fault| match fault.kind {
         ErrorKind::Conflict => fault
-            .hint("a copy creates its topic: choose a name that does not exist yet")
+            .hint("this command creates the target topic: choose a name that does not exist yet")
             .into(),
         _ => fault.into(),
     })
@@ -135,7 +139,8 @@ fn follow<'a>(
     state: &State,
     mut writer: Writer<'a>,
 ) -> Outcome {
-    let (topic, prefix) = (&args.state.topic, args.prefix.bytes()?);
+    let topic = &args.state.topic;
+    let prefix = args.prefix.bytes()?;
     let reading = ReaderOptions {
         read_committed: true,
         has_end: false,
@@ -147,10 +152,12 @@ fn follow<'a>(
         next_offset,
         stop_offset: i64::MAX,
     };
-    let (cut, mut next) = (state.moment.cut().0, state.resume().0);
+    let cut = state.moment.cut().0;
+    let mut next = state.resume().0;
     reader.assign_topic(topic, next.iter().copied().map(onwards))?;
-    print_notice(&format!("following {topic}; Ctrl-C ends"));
-    let (mut late, mut looked, mut count) = (BTreeMap::<i32, Late>::new(), Instant::now(), 0);
+    notice!("following {topic}; press Ctrl-C to stop");
+    let (mut late, mut looked, mut count) =
+        (BTreeMap::<i32, LateRecords>::new(), Instant::now(), 0);
     while !session.is_stopped() {
         let mut records = reader.poll()?;
         records.retain(|one| one.key.as_deref().unwrap_or_default().starts_with(&prefix));
@@ -171,30 +178,36 @@ fn follow<'a>(
         if looked.elapsed() >= NEW_PARTITIONS_INTERVAL {
             looked = Instant::now();
             // Ignore errors here: the reader handles an unreachable cluster.
-            let told = reader.cluster.existing_topics(slice::from_ref(topic));
-            let partitions = told.iter().flatten().map(|one| one.partitions.len()).sum();
+            let described = reader.cluster.existing_topics(slice::from_ref(topic));
+            let partitions = described
+                .iter()
+                .flatten()
+                .map(|one| one.partitions.len())
+                .sum();
             if partitions > next.len() {
                 add_partitions(&mut reader.cluster, &args.into, partitions as i32, false)?;
-                writer = Writer::new(Producer::new(client.connect()?), &args.into, &args.write);
+                writer = args
+                    .write
+                    .writer(Producer::new(client.connect()?), &args.into);
                 next.resize(partitions, 0);
                 reader.assign_topic(topic, next.iter().copied().map(onwards))?;
             }
         }
     }
-    print_notice(&format!(
+    notice!(
         "{} followed, up to offsets {}",
         counted(count, "record"),
         Cut(next)
-    ));
+    );
     Ok(())
 }
 
 /// The records of one partition that lie below the cut but whose transaction committed after it, by
 /// key.
 #[derive(Default)]
-struct Late(BTreeMap<Option<Vec<u8>>, Vec<Record>>);
+struct LateRecords(BTreeMap<Option<Vec<u8>>, Vec<Record>>);
 
-impl Late {
+impl LateRecords {
     /// Collects a late record, or drops the late records that `record` supersedes. In the copy,
     /// late records follow the state and must not overwrite a newer record of their key.
     fn see(&mut self, record: Record, is_late: bool) {

@@ -6,25 +6,24 @@ use ottla_client::record::decoded::Decoded;
 use ottla_client::row;
 use ottla_registry::codec::Decoder;
 use ottla_state::topic::{Change, Diff, State};
-use serde_json::json;
 
 use super::printer::Printer;
-use super::session::{Session, print_notice, print_skipped, shown};
+use super::session::{Session, print_skipped, shown};
 use super::{ArchiveArgs, PrefixArgs};
 use crate::arguments::ClientArgs;
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, Table};
+use crate::output::{OutputFormat, Table, cells, notice};
 use crate::registry::decoding::DecodeArgs;
 
 #[derive(Debug, Args)]
 pub(crate) struct DiffArgs {
     /// Name of the topic
     topic: String,
-    /// A time (2026-12-18T03:00:00Z; UTC without a zone), an age (15m), or an offset for each
-    /// partition (0:120,1:98)
+    /// The first state to compare: a time (2026-12-18T03:00:00Z; UTC if no zone is given), an age
+    /// (15m), or an offset for each partition (0:120,1:98)
     #[arg(long, value_name = "CUT", allow_hyphen_values = true)]
     from: String,
-    /// The cut to compare it with
+    /// The second state to compare, in the same syntax as --from
     #[arg(
         long,
         value_name = "CUT",
@@ -34,31 +33,31 @@ pub(crate) struct DiffArgs {
     to: String,
     #[command(flatten)]
     prefix: PrefixArgs,
-    /// Print only the counts
+    /// Print only the numbers of added, changed and removed keys
     #[arg(long)]
     count: bool,
     #[command(flatten)]
     decode: DecodeArgs,
     #[command(flatten)]
     archive: ArchiveArgs,
-    /// Take only --from from the archive, and --to from the cluster
+    /// Read only the --from state from the archive, and the --to state from the cluster
     #[arg(long, requires = "archive")]
     live: bool,
 }
 
 pub(super) fn run(args: &DiffArgs, client: &ClientArgs) -> Outcome {
-    let (from, to, prefix) = (
-        cut::parse(&args.from)?,
-        cut::parse(&args.to)?,
-        args.prefix.bytes()?,
-    );
+    let from = cut::parse(&args.from)?;
+    let to = cut::parse(&args.to)?;
+    let prefix = args.prefix.bytes()?;
     let mut session = Session::reading(&args.archive, client)?;
     let from = session.moment(&args.topic, &from)?;
-    let to = match args.live {
-        true => session.live_moment(&args.topic, &to, client)?,
-        false => session.moment(&args.topic, &to)?,
+    let to = if args.live {
+        session.live_moment(&args.topic, &to, client)?
+    } else {
+        session.moment(&args.topic, &to)?
     };
-    let (from, to) = (session.state(&from, &prefix)?, session.state(&to, &prefix)?);
+    let from = session.state(&from, &prefix)?;
+    let to = session.state(&to, &prefix)?;
     let diff = between(&mut session, &from, &to)?;
     if !args.count {
         let decoder = || {
@@ -73,14 +72,10 @@ pub(super) fn run(args: &DiffArgs, client: &ClientArgs) -> Outcome {
                 decoder()
             },
         ]);
-        return print(&mut session, diff, (&args.topic, decoders), client.output);
+        return print(&mut session, diff, &args.topic, decoders, client.output);
     }
     let mut table = Table::new(&["added", "changed", "removed"]);
-    table.row(vec![
-        json!(diff.added),
-        json!(diff.changed),
-        json!(diff.removed),
-    ]);
+    table.row(cells![diff.added, diff.changed, diff.removed]);
     table.print(client.output);
     Ok(())
 }
@@ -90,7 +85,8 @@ pub(super) struct Decoders(pub(super) [Decoder; 2]);
 
 impl Decoders {
     pub(super) fn sides(&mut self, topic: &str, change: &Change) -> [Decoded; 2] {
-        let ([before, after], [old, new]) = (row::of_change(change), &mut self.0);
+        let [before, after] = row::of_change(change);
+        let [old, new] = &mut self.0;
         let ([before, _], [_, after]) = (
             old.sides(topic, [before, None]),
             new.sides(topic, [None, after]),
@@ -110,9 +106,7 @@ pub(super) fn between(session: &mut Session, from: &State, to: &State) -> Outcom
         ..
     } = diff;
     let cuts = format!("from {} to {}", shown(&from.moment), shown(&to.moment));
-    print_notice(&format!(
-        "{added} added, {changed} changed, {removed} removed {cuts}"
-    ));
+    notice!("{added} added, {changed} changed, {removed} removed {cuts}");
     print_skipped(to);
     Ok(diff)
 }
@@ -120,7 +114,8 @@ pub(super) fn between(session: &mut Session, from: &State, to: &State) -> Outcom
 pub(super) fn print(
     session: &mut Session,
     mut diff: Diff,
-    (topic, mut decoders): (&str, Decoders),
+    topic: &str,
+    mut decoders: Decoders,
     output: OutputFormat,
 ) -> Outcome {
     let mut printer = Printer::of_changes(output);

@@ -10,11 +10,11 @@ use ottla_state::topic::ResolvedCut;
 use serde_json::{Value, json};
 
 use super::file::StateFile;
-use super::session::{Session, clear_progress, print_notice, shown};
+use super::session::{Session, clear_progress, shown};
 use super::{ArchiveArgs, AtArgs};
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::Table;
+use crate::output::{Table, log_notice};
 
 #[derive(Debug, Args)]
 pub(crate) struct DigestArgs {
@@ -47,9 +47,10 @@ pub(super) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
             of.without_headers
         }
     };
-    let mut table = Table::new(match args.partitions {
-        true => &["partition", "offset", "keys", "digest"],
-        false => &["of", "cut", "keys", "digest"],
+    let mut table = Table::new(if args.partitions {
+        &["partition", "offset", "keys", "digest"]
+    } else {
+        &["of", "cut", "keys", "digest"]
     });
     let mut add = |of: Value, cut: Value, digest: &Digest| {
         table.row(vec![
@@ -68,10 +69,8 @@ pub(super) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
     };
     let mut session = Session::reading(&args.archive, client)?;
     let moment = session.moment(topic, &at)?;
-    let (digests, mut all) = (
-        session.ask(|brokers| moment.digest(brokers))?,
-        Digest::default(),
-    );
+    let digests = session.ask(|brokers| moment.digest(brokers))?;
+    let mut all = Digest::default();
     for (partition, (offset, digest)) in moment.cut().0.into_iter().zip(digests).enumerate() {
         all += digest;
         if args.partitions {
@@ -87,7 +86,7 @@ pub(super) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
     if (all.keys, sum(&all)) != (file.digest.keys, sum(&file.digest)) {
         return fail_at_first_difference(&mut session, &moment, file, with_headers);
     }
-    print_notice(if with_headers {
+    log_notice(if with_headers {
         "equal in keys, values and headers"
     } else {
         "equal in keys and values"
@@ -102,7 +101,7 @@ fn fail_at_first_difference(
     with_headers: bool,
 ) -> Outcome {
     let what = format!(
-        "the file is not the state of \"{}\" at {}",
+        "the file differs from the state of \"{}\" at {}",
         moment.topic,
         shown(moment)
     );
@@ -110,11 +109,11 @@ fn fail_at_first_difference(
     file.has_headers = with_headers;
     let pages = session.state(moment, &[])?.records();
     session.each(pages, |partition, record| {
-        file.cross_off(row::of_page(partition, record))
+        file.check_and_remove(row::of_page(partition, record))
             .map_err(|why| fault.clone().why(why))
     })?;
     fault.why = file
-        .left_over()
-        .map(|line| format!("the key of line {line} is not in that state"));
+        .first_unmatched_line()
+        .map(|line| format!("the key on line {line} of the file is not in the topic's state"));
     Err(fault)
 }

@@ -40,9 +40,10 @@ fn compare(path: String, both: [Option<&RawValue>; 2], depth: usize, into: &mut 
     if let [Ok(old), Ok(new)] = texts.map(serde_json::from_str::<BTreeMap<String, &RawValue>>) {
         for name in BTreeSet::from_iter(old.keys().chain(new.keys())) {
             let is_word = name.chars().all(|c| c.is_alphanumeric() || c == '_');
-            let path = match is_word && !name.is_empty() {
-                true => format!("{path}.{name}"),
-                false => format!("{path}.{}", serde_json::json!(name)),
+            let path = if is_word && !name.is_empty() {
+                format!("{path}.{name}")
+            } else {
+                format!("{path}.{}", serde_json::json!(name))
             };
             compare(
                 path,

@@ -2,6 +2,7 @@
 //! application. Only hashes are kept per key, which suffices to detect duplicate keys and
 //! differences from a topic.
 
+use ottla_client::record::brief::quoted;
 use std::collections::HashMap;
 use std::hash::{Hash as _, Hasher as _};
 use std::io::BufReader;
@@ -14,7 +15,6 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use twox_hash::{XxHash3_64, XxHash3_128};
 
-use super::cells::quoted;
 use crate::commands::produce::input::{Line, Lines};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::files;
@@ -53,7 +53,7 @@ impl StateFile {
                 .and_then(|line| file.add(number, line.trim_ascii()))
                 .map_err(|why| {
                     let what = format!(
-                        "line {number} of {} is not a record of a state",
+                        "line {number} of {} is not a valid state record",
                         path.display()
                     );
                     Fault::new("E1722", Exit::Usage, what).why(why)
@@ -66,14 +66,18 @@ impl StateFile {
         let line = match std::str::from_utf8(line) {
             Ok("") => return Ok(()),
             Ok(line) if !line.contains('\0') => line,
-            _ => return Err("it is neither UTF-8, nor UTF-16 with a byte-order mark".to_owned()),
+            _ => {
+                return Err(
+                    "the line is neither UTF-8, nor UTF-16 with a byte-order mark".to_owned(),
+                );
+            }
         };
         if !line.starts_with('{') {
-            return Err("it is not a JSON object; a dump needs -o ndjson".to_owned());
+            return Err("the line is not a JSON object; write a dump with -o ndjson".to_owned());
         }
         let written: Written<'_> = serde_json::from_str(line)
             .map_err(|why| why.to_string().replace(" line 1 column", " column"))?;
-        let key = from_json::bytes(Some(written.key))?.ok_or("its key is null")?;
+        let key = from_json::bytes(Some(written.key))?.ok_or("the key must not be null")?;
         let value = from_json::bytes(Some(written.value))?;
         let headers = written.headers.map(from_json::headers).transpose()?;
         self.has_headers |= headers.is_some();
@@ -97,7 +101,10 @@ impl StateFile {
 
     /// Removes the key of a topic's record from the file's keys. Returns an error that describes
     /// the difference if the file does not match the record.
-    pub(super) fn cross_off<'a>(&mut self, row: Row<'a, impl Headers<'a>>) -> Result<(), String> {
+    pub(super) fn check_and_remove<'a>(
+        &mut self,
+        row: Row<'a, impl Headers<'a>>,
+    ) -> Result<(), String> {
         let how = match self.keys.remove(&XxHash3_128::oneshot(row.key)) {
             None => "is missing in the file".to_owned(),
             Some(seen) if seen.value != row.value.map(XxHash3_64::oneshot) => {
@@ -111,8 +118,8 @@ impl StateFile {
         Err(format!("key {} {how}", quoted(row.key)))
     }
 
-    /// Returns the first line that has a value and whose key `cross_off` has not removed.
-    pub(super) fn left_over(&self) -> Option<u64> {
+    /// Returns the first line that has a value and whose key `check_and_remove` has not removed.
+    pub(super) fn first_unmatched_line(&self) -> Option<u64> {
         self.keys
             .values()
             .filter_map(|seen| seen.value.and(Some(seen.line)))

@@ -1,5 +1,6 @@
 //! Streams records and changes to standard output in the requested format, in bounded memory.
 
+use ottla_client::record::brief::brief;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use ottla_client::csv;
@@ -10,7 +11,7 @@ use ottla_client::values::show_time;
 use ottla_state::topic::{Change, Entry};
 use serde::Serialize;
 
-use super::cells::{Columns, brief};
+use super::columns::Columns;
 use super::fields::{self, Field};
 use super::session::clear_progress;
 use crate::fault::Outcome;

@@ -1,5 +1,7 @@
 //! `ottla state get`, `dump` and `history`.
 
+use ottla_client::record::brief::quoted;
+use ottla_registry::encoder::Encoder;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -10,16 +12,15 @@ use ottla_client::row::{self, Headers, Row};
 use ottla_registry::codec::Decoder;
 use ottla_state::topic::{RecordPosition, ResolvedCut};
 
-use super::cells::quoted;
 use super::printer::Printer;
-use super::session::{Session, clear_progress, print_notice, print_skipped, shown};
+use super::session::{Session, clear_progress, print_skipped, shown};
 use super::{ArchiveArgs, PrefixArgs, StateArgs, sqlite};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::put_bytes;
+use crate::output::{OutputFormat, notice, put_bytes};
 use crate::registry::decoding::DecodeArgs;
-use crate::registry::encoding::{Encoder, KeySchemaArgs};
+use crate::registry::encoding::KeySchemaArgs;
 
 #[derive(Debug, Args)]
 struct KeyArgs {
@@ -148,24 +149,23 @@ impl Destination {
 
     fn write<T>(
         &self,
-        (session, client): (&mut Session, &ClientArgs),
-        (table, moment): (&str, &ResolvedCut),
+        session: &mut Session,
+        output: OutputFormat,
+        table: &str,
+        moment: &ResolvedCut,
         fill: impl FnOnce(&mut Session, Sink<'_>) -> Outcome<T>,
     ) -> Outcome<T> {
         let has_since = table == "history";
         let Some(path) = &self.to else {
-            let mut printer = Printer::of_records(client.output, has_since);
+            let mut printer = Printer::of_records(output, has_since);
             let filled = fill(session, Sink::Printed(&mut printer))?;
             return printer.finish().map(|()| filled);
         };
         session.catch_interrupt()?;
-        let filled = sqlite::write(path, (table, has_since), moment, |rows| {
+        let filled = sqlite::write(path, table, has_since, moment, |rows| {
             fill(session, Sink::Table(rows))
         })?;
-        print_notice(&format!(
-            "wrote the table \"{table}\" to {}",
-            path.display()
-        ));
+        notice!("wrote the table \"{table}\" to {}", path.display());
         Ok(filled)
     }
 }
@@ -183,26 +183,27 @@ pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
     let (mut session, moment, keys) = args.of.open(client)?;
     let found = session.ask(|brokers| moment.get(brokers, &slices(&keys)))?;
     for (at, RecordPosition { partition, offset }) in (1..).zip(&found.others) {
-        let which = match found.is_tied && at == found.others.len() {
-            true => "a record of the same millisecond, which may be the later one,",
-            false => "an earlier record",
+        let which = if found.is_tied && at == found.others.len() {
+            "a record of the same millisecond, which may be the later one,"
+        } else {
+            "an earlier record"
         };
-        print_notice(&format!(
-            "the key also has {which} in partition {partition}, offset {offset}"
-        ));
+        notice!("the key also has {which} in partition {partition}, offset {offset}");
     }
     let Some(entry) = found.entry else {
         let typed = decoded(&args.of.key, args.of.base64)?;
-        let (key, topic, at) = (quoted(&typed), &moment.topic, shown(&moment));
+        let key = quoted(&typed);
+        let topic = &moment.topic;
+        let at = shown(&moment);
         let what = format!("\"{topic}\" has no key {key} at {at}");
         return Err(Fault::new("E1721", Exit::NotFound, what));
     };
-    let mut decoder = match args.raw {
-        true => args
-            .destination
+    let mut decoder = if args.raw {
+        args.destination
             .decode
-            .decoder_with(true, client, || session.schemas(client)),
-        false => args.destination.decoder(&session, client),
+            .decoder_with(true, client, || session.schemas(client))
+    } else {
+        args.destination.decoder(&session, client)
     };
     let row = decoder.row(&moment.topic, || row::of_entry(&entry));
     if args.raw {
@@ -211,10 +212,13 @@ pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
         put_bytes(value.text().unwrap_or_default());
         return Ok(());
     }
-    args.destination
-        .write((&mut session, client), ("state", &moment), |_, mut sink| {
-            sink.add(row)
-        })
+    args.destination.write(
+        &mut session,
+        client.output,
+        "state",
+        &moment,
+        |_, mut sink| sink.add(row),
+    )
 }
 
 pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
@@ -232,14 +236,14 @@ pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
     };
     let state = args
         .destination
-        .write((&mut session, client), ("state", &moment), fill)?;
+        .write(&mut session, client.output, "state", &moment, fill)?;
     let some = args.limit.filter(|limit| (1..state.keys()).contains(limit));
     let some = some.map(|limit| format!("{limit} of ")).unwrap_or_default();
-    print_notice(&format!(
+    notice!(
         "{some}{} at {}",
         counted(state.keys(), "key"),
         shown(&moment)
-    ));
+    );
     print_skipped(&state);
     Ok(())
 }
@@ -248,10 +252,8 @@ pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
     let (mut session, moment, keys) = args.of.open(client)?;
     let mut decoder = args.destination.decoder(&session, client);
     let fill = |session: &mut Session, mut sink: Sink<'_>| {
-        let (mut entries, mut count) = (
-            session.ask(|brokers| moment.history(brokers, &slices(&keys)))?,
-            0,
-        );
+        let mut entries = session.ask(|brokers| moment.history(brokers, &slices(&keys)))?;
+        let mut count = 0;
         while let Some(entry) = session.ask(|brokers| entries.next(brokers))? {
             sink.add(decoder.row(&moment.topic, || row::of_history(&entry)))?;
             count += 1;
@@ -260,21 +262,16 @@ pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
     };
     let count = args
         .destination
-        .write((&mut session, client), ("history", &moment), fill)?;
-    print_notice(&format!(
-        "{} up to {}",
-        counted(count, "record"),
-        shown(&moment)
-    ));
-    let from = match moment.is_archived {
-        true => moment.complete_from,
+        .write(&mut session, client.output, "history", &moment, fill)?;
+    notice!("{} up to {}", counted(count, "record"), shown(&moment));
+    let from = if moment.is_archived {
+        moment.complete_from
+    } else {
         // Fetch the window again, because compaction may have run in the meantime.
-        false => session.window(&moment.topic)?.from,
+        session.window(&moment.topic)?.from
     };
     if from.0.iter().any(|offset| *offset > 0) {
-        print_notice(&format!(
-            "before offsets {from}, records may have been removed"
-        ));
+        notice!("before offsets {from}, records may have been removed");
     }
     Ok(())
 }

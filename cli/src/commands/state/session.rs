@@ -20,7 +20,7 @@ use crate::commands::backup::open_store;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::interrupt::stop_signal;
-use crate::output::log_notice;
+use crate::output::{log_notice, notice};
 use crate::progress::Meter;
 pub(super) use crate::progress::clear_progress;
 use crate::registry::archived::Schemas;
@@ -83,7 +83,7 @@ impl Session {
     /// Makes Ctrl-C fail the following queries instead of ending the process, so that the command
     /// can clean up.
     pub(super) fn catch_interrupt(&mut self) -> Outcome {
-        self.stopped = stop_signal("tidying up")?;
+        self.stopped = stop_signal("cleaning up")?;
         Ok(())
     }
 
@@ -108,11 +108,8 @@ impl Session {
             (None, None) => unreachable!("a session always has a cluster or an archive"),
         };
         if self.is_stopped() {
-            return Err(Fault::new(
-                "E1727",
-                Exit::Failed,
-                "interrupted; nothing was kept",
-            ));
+            let what = "interrupted; nothing was kept";
+            return Err(Fault::new("E1727", Exit::Failed, what));
         }
         Ok(outcome?)
     }
@@ -145,15 +142,16 @@ impl Session {
             .ask(|brokers| cut(brokers, topic, at))
             .inspect(print_cut_caveats)?;
         if moment.is_partial() {
-            print_notice(&format!(
+            notice!(
                 "this state is partial: records before offsets {} may have been removed, so keys \
                  may be missing, deleted ones may be back, and values may be older",
                 moment.complete_from
-            ));
+            );
         }
         if moment.is_archived {
-            print_notice(
-                "this cut lies before the window of the logs: it is read from the archive",
+            log_notice(
+                "this cut is older than the state window of the brokers' logs, so it is read from \
+                 the archive",
             );
         }
         Ok(moment)
@@ -170,7 +168,7 @@ impl Session {
         }
     }
 
-    pub(super) fn is_of_other_cluster(&mut self, client: &ClientArgs) -> Outcome<bool> {
+    pub(super) fn is_from_other_cluster(&mut self, client: &ClientArgs) -> Outcome<bool> {
         let ours = self.cluster(client)?.metadata(Some(&[]), false)?.cluster_id;
         Ok(self
             .archive
@@ -213,39 +211,37 @@ impl Session {
     }
 }
 
-pub(super) fn print_notice(text: &str) {
-    clear_progress();
-    log_notice(text);
-}
-
 fn print_cut_caveats(moment: &ResolvedCut) {
     if moment.needs_time() {
         let time = cut::name(moment);
-        print_notice(&format!(
-            "a commit was in progress: --at {time} identifies this state, but its offsets do not"
-        ));
+        notice!(
+            "a transaction was being committed at this cut: use --at {time} to get this state \
+             again, because its offsets alone do not identify it"
+        );
     }
     if moment.may_have_expired {
-        print_notice(
-            "retention ran between the backups around this time: the state may have old records \
-             that were gone by then. The time of a backup is exact",
+        log_notice(
+            "retention ran between the backups around this time, so the state may include old \
+             records that had already been deleted. Use the time of a backup for an exact \
+             state",
         );
     }
     if moment.by_timestamps {
-        print_notice(&format!(
-            "the append times of these records are not known: the cut is by their timestamps, at \
-             {}",
+        notice!(
+            "the append times of these records are not known, so the cut is based on their \
+             timestamps, at {}",
             cut::name(moment)
-        ));
+        );
     }
 }
 
 /// Fails if the cut is only in the archive. For operations that need the brokers' logs.
 pub(super) fn needs_logs(work: &str, moment: &ResolvedCut) -> Outcome {
     let what = format!("{work} needs a cut that the brokers' logs still have");
-    match moment.is_archived {
-        true => Err(Fault::new("E2092", Exit::NotFound, what)),
-        false => Ok(()),
+    if moment.is_archived {
+        Err(Fault::new("E2092", Exit::NotFound, what))
+    } else {
+        Ok(())
     }
 }
 
@@ -260,21 +256,17 @@ pub(super) fn shown(moment: &ResolvedCut) -> String {
 pub(super) fn print_skipped(state: &State) {
     if state.keyless > 0 {
         let records = counted(state.keyless, "record");
-        print_notice(&format!(
-            "left out: {records} without a key, which `ottla consume` shows"
-        ));
+        notice!("left out: {records} without a key, which `ottla consume` shows");
     }
     if state.shadowed > 0 {
         let records = counted(state.shadowed, "record");
-        print_notice(&format!(
-            "left out: {records} whose key was written later in another partition"
-        ));
+        notice!("left out: {records} whose key was written later in another partition");
     }
     if state.tied > 0 {
-        print_notice(&format!(
-            "{} written in two partitions in one millisecond: the higher partition counts, and \
-             `ottla state history` shows both",
+        notice!(
+            "{} written to two partitions in the same millisecond: the higher partition wins, and \
+             `ottla state history` shows both records",
             counted(state.tied, "key")
-        ));
+        );
     }
 }

@@ -18,7 +18,10 @@ use crate::files::not_made;
 /// Parses the value of `--to`.
 pub(super) fn destination(text: &str) -> Result<PathBuf, String> {
     let file = text.strip_prefix("sqlite:").filter(|file| !file.is_empty());
-    let file = file.ok_or("write sqlite:FILE; for other files, -o ndjson or -o csv and > FILE")?;
+    let file = file.ok_or(
+        "expected sqlite:FILE; for other formats, redirect the output of -o \
+         ndjson or -o csv to a file",
+    )?;
     // Expand `~/` here, because shells do not expand a tilde in the middle of a word.
     Ok(match (file.strip_prefix("~/"), std::env::home_dir()) {
         (Some(below), Some(home)) => home.join(below),
@@ -36,11 +39,13 @@ pub(super) struct Rows<'a> {
 /// and the cut.
 pub(super) fn write<T>(
     path: &Path,
-    (table, has_since): (&str, bool),
+    table: &str,
+    has_since: bool,
     moment: &ResolvedCut,
     fill: impl FnOnce(Rows<'_>) -> Outcome<T>,
 ) -> Outcome<T> {
-    let (of_file, of_sql) = (|error| not_made(path, &error), |error| failed(path, error));
+    let of_file = |error| not_made(path, &error);
+    let of_sql = |error| failed(path, error);
     if path.symlink_metadata().is_ok() {
         return Err(of_file(io::ErrorKind::AlreadyExists.into()));
     }
@@ -50,7 +55,7 @@ pub(super) fn write<T>(
         .tempfile_in(path.parent().unwrap_or(path));
     // The original error message would name the temporary file.
     let draft = draft.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => of_file(error).why("its folder does not exist"),
+        io::ErrorKind::NotFound => of_file(error).why("the parent directory does not exist"),
         kind => of_file(kind.into()),
     })?;
     let database = Connection::open(draft.path()).map_err(of_sql)?;

@@ -2,18 +2,18 @@
 //! rebuild a topic's states.
 
 use clap::Args;
+use ottla_client::record::brief::brief;
 use ottla_state::query::Via;
 use ottla_state::time_text;
 use ottla_state::topic::{self, Check, CheckResult};
 use serde_json::json;
 
-use super::cells::brief;
-use super::session::{Session, clear_progress, needs_logs, print_notice, shown};
+use super::session::{Session, clear_progress, needs_logs, shown};
 use super::{ArchiveArgs, StateArgs};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::Table;
+use crate::output::{Table, log_notice, notice, table};
 
 #[derive(Debug, Args)]
 pub(crate) struct WindowArgs {
@@ -37,16 +37,15 @@ pub(crate) struct SnapshotArgs {
 
 pub(super) fn window(args: &WindowArgs, client: &ClientArgs) -> Outcome {
     let window = Session::reading(&args.archive, client)?.window(&args.topic)?;
-    let mut table = Table::new(&["from_time", "to_time", "from", "to"]);
-    table.row(vec![
-        json!(time_text(window.from_ms)),
-        json!(time_text(window.to_ms)),
-        json!(window.from.to_string()),
-        json!(window.to.to_string()),
-    ]);
+    let table = table! {
+        "from_time" => time_text(window.from_ms),
+        "to_time" => time_text(window.to_ms),
+        "from" => window.from.to_string(),
+        "to" => window.to.to_string(),
+    };
     table.print(client.output);
     if window.has_archive {
-        print_notice("older cuts are looked for in the archive of the cluster");
+        log_notice("older cuts are read from the cluster's archive, if it has them");
     }
     Ok(())
 }
@@ -59,26 +58,17 @@ pub(super) fn snapshot(args: &SnapshotArgs, client: &ClientArgs) -> Outcome {
             _ => (topic::take_snapshots(brokers, &args.topic)?, " taken"),
         })
     })?;
-    let mut table = Table::new(&[
-        "partition",
-        "offset",
-        "broker",
-        "taken",
-        "keys",
-        "size_bytes",
-    ]);
-    for one in &all {
-        table.row(vec![
-            json!(one.partition),
-            json!(one.snapshot.offset),
-            json!(one.broker.0),
-            json!(time_text(one.snapshot.taken_ms)),
-            json!(one.snapshot.digest.keys),
-            json!(one.snapshot.size_bytes),
-        ]);
-    }
+    let table = table! {
+        for one in &all;
+        "partition" => one.partition,
+        "offset" => one.snapshot.offset,
+        "broker" => one.broker.0,
+        "taken" => time_text(one.snapshot.taken_ms),
+        "keys" => one.snapshot.digest.keys,
+        "size_bytes" => one.snapshot.size_bytes,
+    };
     table.print(client.output);
-    print_notice(&(counted(all.len() as u64, "snapshot") + done));
+    log_notice(&(counted(all.len() as u64, "snapshot") + done));
     Ok(())
 }
 
@@ -87,7 +77,8 @@ pub(super) fn verify(args: &StateArgs, client: &ClientArgs) -> Outcome {
     needs_logs("comparing replicas", &moment)?;
     let checks = session.ask(|brokers| moment.verify(brokers))?;
     let mut table = Table::new(&["partition", "broker", "from", "verdict", "keys", "detail"]);
-    let (mut wrong, mut unchecked) = (0, 0);
+    let mut wrong = 0;
+    let mut unchecked = 0;
     for Check {
         partition,
         broker,
@@ -120,20 +111,23 @@ pub(super) fn verify(args: &StateArgs, client: &ClientArgs) -> Outcome {
     }
     clear_progress();
     table.print(client.output);
-    let (all, at) = (checks.len(), shown(&moment));
+    let all = checks.len();
+    let at = shown(&moment);
     if wrong > 0 {
-        let what = format!("{wrong} of {all} are not equal to the leader's log at {at}");
+        let what = format!(
+            "{wrong} of {all} checked replicas, snapshots and indexes differ from \
+             the leader's log at {at}"
+        );
         return Err(Fault::new("E1724", Exit::Unhealthy, what));
     }
     if unchecked > 0 {
         let what = format!("{unchecked} of {all} could not be compared; the others are equal");
         return Err(Fault::new("E1725", Exit::Partial, what));
     }
-    match all > moment.cut().0.len() {
-        true => print_notice(&format!("all equal at {at}")),
-        false => print_notice(
-            "the log is readable; there is no replica, snapshot or index to compare it with",
-        ),
+    if all > moment.cut().0.len() {
+        notice!("all equal at {at}")
+    } else {
+        log_notice("the log is readable; there is no replica, snapshot or index to compare it with")
     }
     Ok(())
 }

@@ -4,13 +4,12 @@
 use ottla_protocol::topic_name::MAX_NAME_LEN;
 use ottla_state::topic::ResolvedCut;
 use ottla_state::{At, view_name};
-use serde_json::json;
 
 use super::StateArgs;
 use super::session::Session;
 use crate::arguments::ClientArgs;
 use crate::fault::Outcome;
-use crate::output::{OutputFormat, Table, log_notice, put};
+use crate::output::{OutputFormat, Table, cells, notice, put};
 
 pub(super) fn run(args: &StateArgs, client: &ClientArgs) -> Outcome {
     let (mut session, mut moment) = Session::at(args, client)?;
@@ -19,29 +18,27 @@ pub(super) fn run(args: &StateArgs, client: &ClientArgs) -> Outcome {
         // partitions.
         moment = session.moment(&args.topic, &At::Age(1))?;
     }
-    let (name, cut) = (name_of(&moment), moment.cut());
-    let resume = match moment.may_have_open_transactions {
-        true => session.state(&moment, &[])?.resume(),
-        false => cut.clone(),
+    let name = name_of(&moment);
+    let cut = moment.cut();
+    let resume = if moment.may_have_open_transactions {
+        session.state(&moment, &[])?.resume()
+    } else {
+        cut.clone()
     };
     drop(session);
     if client.output == OutputFormat::Table {
         put(&format!("{name}\n"));
     } else {
         let mut table = Table::new(&["view", "cut", "resume"]);
-        table.row(vec![
-            json!(name),
-            json!(cut.to_string()),
-            json!(resume.to_string()),
-        ]);
+        table.row(cells![name, cut.to_string(), resume.to_string()]);
         table.print(client.output);
     }
     if resume != cut {
-        log_notice(&format!(
+        notice!(
             "warning: transactions are open at this cut. A reader that continues in \"{}\" from \
              {cut} misses their earlier records: continue from {resume}, with read_committed",
             args.topic
-        ));
+        );
     }
     Ok(())
 }

@@ -1,9 +1,10 @@
 //! `ottla storage adopt`: converts a data directory written by Apache Kafka to an Ottla directory,
 //! in place.
 //!
-//! Everything is read and validated first. Kafka can still start on the directory until the stamp
-//! is written (`ottla_storage::layout::adopt`). The changes before that point are safe for Kafka
-//! too: torn tails are truncated and invalid indexes are rebuilt, as in Kafka's own recovery.
+//! Everything is read and validated first. Kafka can still start on the directory until
+//! `ottla_storage::layout::adopt` writes the stamp file that marks it as Ottla's. The changes
+//! before that point are safe for Kafka too: torn tails are truncated and invalid indexes are
+//! rebuilt, as in Kafka's own recovery.
 //!
 //! With several directories, the one with the metadata is stamped last. Until then Kafka can start
 //! on all of them, even on those already stamped, and running the command again resumes the
@@ -23,11 +24,10 @@ use ottla_storage::disk::Disk;
 use ottla_storage::layout::{self, DirectoryId, Identity, Owner};
 use ottla_storage::log::inspect::{self, Checkpoints, Expected, PartitionCheck, Severity};
 use ottla_storage::log::repair::{OnDamage, RepairOptions, repair};
-use serde_json::json;
 
 use super::directory::{Directory, Progress, disk_fault};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, log_notice, notice, table};
 
 #[derive(Debug, Args)]
 pub(crate) struct AdoptArgs {
@@ -80,13 +80,13 @@ pub(crate) fn run(args: &AdoptArgs, output: OutputFormat) -> Outcome {
     let taken = check_partitions(&dirs, &metadata, &mut adopted)?;
     show(&dirs, &taken, output);
     for note in &adopted.notes {
-        log_notice(&format!("note: {note}"));
+        notice!("note: {note}");
     }
     if let Some(first) = adopted.refusals.first() {
         adopted.refusals[1..]
             .iter()
             .for_each(|refusal| log_notice(refusal));
-        let what = "nothing is adopted; nothing was changed";
+        let what = "the directory cannot be adopted; nothing was changed";
         return Err(Fault::new("E1509", Exit::Failed, what).why(first.as_str()));
     }
     if args.dry_run {
@@ -98,23 +98,23 @@ pub(crate) fn run(args: &AdoptArgs, output: OutputFormat) -> Outcome {
         repair_logs(&*dir.directory.disk, here, args.index_interval)?;
     }
     let files = metadata_files(identity.node_id, &adopted.records);
-    let files = files.map_err(|error| disk_fault(&error))?;
+    let files = files.map_err(disk_fault)?;
     let others = dirs
         .iter()
         .enumerate()
         .filter(|(number, _)| *number != home);
     for (_, other) in others {
-        layout::adopt_beside(&*other.directory.disk).map_err(|error| disk_fault(&error))?;
+        layout::adopt_beside(&*other.directory.disk).map_err(disk_fault)?;
     }
-    layout::adopt(disk, &files).map_err(|error| disk_fault(&error))?;
-    log_notice(&format!(
+    layout::adopt(disk, &files).map_err(disk_fault)?;
+    notice!(
         "adopted: {} topics, {} partitions of cluster {}; start it with `ottla server`, the same \
          log.dirs and node.id={}",
         metadata.topics.len(),
         taken.len(),
         identity.cluster_id,
         identity.node_id
-    ));
+    );
     Ok(())
 }
 
@@ -123,7 +123,7 @@ fn open(args: &AdoptArgs) -> Outcome<(usize, Vec<LogDir>)> {
     let mut opened = Vec::new();
     for path in &args.dirs {
         let directory = Directory::lock(path)?;
-        let owner = layout::owner(&*directory.disk).map_err(|error| disk_fault(&error))?;
+        let owner = layout::owner(&*directory.disk).map_err(disk_fault)?;
         opened.push((path, directory, owner));
     }
     let has_metadata = |directory: &Directory| directory.disk.exists(layout::KAFKA_METADATA_DIR);
@@ -132,18 +132,21 @@ fn open(args: &AdoptArgs) -> Outcome<(usize, Vec<LogDir>)> {
         kafkas(owner) && has_metadata(directory).unwrap_or(false)
     });
     let Some(home) = home else {
-        return Err(not_kafkas(&opened[0].0.display().to_string(), &opened[0].2));
+        return Err(not_adoptable(
+            &opened[0].0.display().to_string(),
+            &opened[0].2,
+        ));
     };
     let mut dirs: Vec<LogDir> = Vec::new();
     for (path, directory, owner) in opened {
         // `Ours` means that an interrupted run has already stamped this directory.
         let (Owner::Kafka(identity) | Owner::Ours(identity)) = owner else {
-            return Err(not_kafkas(&path.display().to_string(), &owner));
+            return Err(not_adoptable(&path.display().to_string(), &owner));
         };
         let partitions = inspect::partitions(&*directory.disk);
         dirs.push(LogDir {
             path: path.clone(),
-            partitions: partitions.map_err(|error| disk_fault(&error))?,
+            partitions: partitions.map_err(disk_fault)?,
             checkpoints: Checkpoints::read(&*directory.disk),
             directory,
             identity,
@@ -153,9 +156,10 @@ fn open(args: &AdoptArgs) -> Outcome<(usize, Vec<LogDir>)> {
     let first = node(&dirs[home]);
     if let Some(foreign_dir) = dirs.iter().find(|dir| node(dir) != first) {
         let (cluster_id, node_id) = node(foreign_dir);
-        let what = format!("{} is of another node", foreign_dir.path.display());
+        let what = format!("{} belongs to another node", foreign_dir.path.display());
         let why = format!(
-            "node {node_id} of cluster {cluster_id}, and {} is of node {} of cluster {}",
+            "it belongs to node {node_id} of cluster {cluster_id}, but {} belongs to node {} of \
+             cluster {}",
             dirs[home].path.display(),
             first.1,
             first.0
@@ -165,7 +169,7 @@ fn open(args: &AdoptArgs) -> Outcome<(usize, Vec<LogDir>)> {
     Ok((home, dirs))
 }
 
-fn not_kafkas(place: &str, owner: &Owner) -> Fault {
+fn not_adoptable(place: &str, owner: &Owner) -> Fault {
     match owner {
         Owner::Ours(_) => {
             let what = format!("{place} belongs to Ottla already");
@@ -179,8 +183,10 @@ fn not_kafkas(place: &str, owner: &Owner) -> Fault {
         }
         Owner::Kafka(_) => {
             let what = format!("{place} has no {}", layout::KAFKA_METADATA_DIR);
-            Fault::new("E1501", Exit::NotFound, what)
-                .hint("name all folders of log.dirs, and of metadata.log.dir: one has the metadata")
+            Fault::new("E1501", Exit::NotFound, what).hint(
+                "pass all directories of log.dirs and metadata.log.dir: one of them \
+                     contains the metadata",
+            )
         }
     }
 }
@@ -222,7 +228,7 @@ fn check_partitions(
             let folder = layout::partition_dir(&partition);
             let mut on_progress = |bytes| progress.add(bytes, &folder);
             let check = inspect::check_partition(disk, &folder, expected, &mut on_progress);
-            let check = check.map_err(|error| disk_fault(&error))?;
+            let check = check.map_err(disk_fault)?;
             add_refusals(disk, &partition, *id, &check, adopted)?;
             taken.push(CheckedPartition {
                 partition,
@@ -253,9 +259,11 @@ fn find(dirs: &[LogDir], adopted: &mut Adopted) -> Outcome<BTreeMap<TopicPartiti
                 continue;
             }
             if let Some(other) = found.insert(partition.clone(), number) {
-                let (first, second) = (dirs[other].path.display(), dir.path.display());
+                let first = dirs[other].path.display();
+                let second = dir.path.display();
                 let refusal = format!(
-                    "{partition} lies in {first} and in {second}; start Kafka once to settle it"
+                    "{partition} exists in both {first} and {second}; start Kafka once to resolve \
+                     this"
                 );
                 adopted.refusals.push(refusal);
             }
@@ -273,7 +281,8 @@ fn missing(dirs: &[LogDir], assigned: &[TopicId], partition: &TopicPartition) ->
     if let Some(id) = assigned.iter().find(elsewhere) {
         let id = DirectoryId(id.0);
         return Some(format!(
-            "{partition} lies in log directory {id} of the node: name all of log.dirs"
+            "{partition} is in the node's log directory {id}, which was not given: pass all \
+             directories of log.dirs"
         ));
     }
     let written = |dir: &LogDir| dir.checkpoints.expected(partition).recovery_point > Offset::ZERO;
@@ -290,8 +299,7 @@ fn add_refusals(
     adopted: &mut Adopted,
 ) -> Outcome {
     let dir = layout::partition_dir(partition);
-    let written =
-        layout::read_partition_metadata(disk, &dir).map_err(|error| disk_fault(&error))?;
+    let written = layout::read_partition_metadata(disk, &dir).map_err(disk_fault)?;
     if written.is_some_and(|written| written != id) {
         let refusal = format!("{dir} belongs to another topic of that name");
         adopted.refusals.push(refusal);
@@ -305,9 +313,9 @@ fn add_refusals(
     // The records of Kafka's metadata topic are never part of a client's transaction.
     for open in &check.open_transactions {
         adopted.refusals.push(format!(
-            "{partition}: the transaction of producer {} from offset {} on is open; Kafka aborts it \
-             by itself while it runs (transaction.timeout.ms of the producer, 15 minutes at most \
-             by default): start it once more and stop it then",
+            "{partition}: producer {} has an open transaction from offset {}; start Kafka again, \
+             wait until it aborts the transaction (after the producer's \
+             transaction.timeout.ms, by default at most 15 minutes), and then stop it",
             open.producer_id, open.first_offset
         ));
     }
@@ -315,41 +323,22 @@ fn add_refusals(
 }
 
 fn show(dirs: &[LogDir], taken: &[CheckedPartition], output: OutputFormat) {
-    let columns = [
-        "topic",
-        "partition",
-        "log_dir",
-        "start_offset",
-        "end_offset",
-        "records",
-        "leader_epoch",
-        "producers",
-        "findings",
-    ];
-    let mut table = Table::new(&columns);
-    for CheckedPartition {
-        partition,
-        dir,
-        check,
-        ..
-    } in taken
-    {
+    let table = table! {
+        for CheckedPartition { partition, dir, check, .. } in taken;
         let findings = check
             .findings
             .iter()
             .filter(|one| one.severity > Severity::Note);
-        table.row(vec![
-            json!(&*partition.topic),
-            json!(partition.partition),
-            json!(dirs[*dir].path.display().to_string()),
-            json!(check.start_offset.0),
-            json!(check.end_offset.0),
-            json!(check.records),
-            json!(check.latest_epoch.map(|epoch| epoch.0)),
-            json!(check.producers),
-            json!(findings.map(ToString::to_string).collect::<Vec<_>>()),
-        ]);
-    }
+        "topic" => &*partition.topic,
+        "partition" => partition.partition,
+        "log_dir" => dirs[*dir].path.display().to_string(),
+        "start_offset" => check.start_offset.0,
+        "end_offset" => check.end_offset.0,
+        "records" => check.records,
+        "leader_epoch" => check.latest_epoch.map(|epoch| epoch.0),
+        "producers" => check.producers,
+        "findings" => findings.map(ToString::to_string).collect::<Vec<_>>(),
+    };
     table.print(output);
 }
 
@@ -376,18 +365,12 @@ fn repair_logs<'a>(
     {
         let dir = layout::partition_dir(partition);
         let repaired = repair(disk, &dir, *expected, check, options);
-        let repaired = repaired.map_err(|error| disk_fault(&error))?;
+        let repaired = repaired.map_err(disk_fault)?;
         for step in &repaired.steps {
             let kept = step.kept.as_ref().map(|kept| format!(" (kept as {kept})"));
-            log_notice(&format!(
-                "{} {}{}",
-                step.path,
-                step.what,
-                kept.unwrap_or_default()
-            ));
+            notice!("{} {}{}", step.path, step.what, kept.unwrap_or_default());
         }
         ends.insert(partition.clone(), repaired.end_offset);
     }
-    checkpoint::write_offsets(disk, checkpoint::RECOVERY_POINTS, &ends)
-        .map_err(|error| disk_fault(&error))
+    checkpoint::write_offsets(disk, checkpoint::RECOVERY_POINTS, &ends).map_err(disk_fault)
 }

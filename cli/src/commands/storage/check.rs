@@ -9,12 +9,12 @@ use ottla_controller::raft::examine;
 use ottla_storage::disk::Disk;
 use ottla_storage::layout::{self, LayoutError, Owner};
 use ottla_storage::log::inspect::{self, Checkpoints, Finding, PartitionCheck, Severity, Subject};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::directory::{Directory, Progress, disk_fault, is_meant};
 use super::journal;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, Table, cells, notice, table};
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
@@ -54,7 +54,7 @@ pub(crate) fn run(args: &CheckArgs, output: OutputFormat) -> Outcome {
     let mut directory = Directory::lock_data(&args.dir)?;
     let replayed = journal::preview(&mut directory)?;
     let disk: &dyn Disk = &*directory.disk;
-    let owner = layout::owner(disk).map_err(|error| not_ours(error.to_string()))?;
+    let owner = layout::owner(disk).map_err(|error| cannot_start(error.to_string()))?;
     let partitions = directory.partitions(&args.topics)?;
     let checkpoints = Checkpoints::read(disk);
     let mut progress = Progress::new(disk, &partitions)?;
@@ -69,7 +69,7 @@ pub(crate) fn run(args: &CheckArgs, output: OutputFormat) -> Outcome {
             sum.worst = sum.worst.max(Some(finding.severity));
             findings.row(row(folder, &finding));
             if args.all {
-                log_notice(&format!("{}: {finding}", finding.severity.name()));
+                notice!("{}: {finding}", finding.severity.name());
             }
         }
     }
@@ -80,40 +80,39 @@ pub(crate) fn run(args: &CheckArgs, output: OutputFormat) -> Outcome {
             findings.row(row("-", finding));
         }
     }
-    let mut sound = overview();
+    let mut checks = Vec::new();
     for partition in &partitions {
         let dir = layout::partition_dir(partition);
         let expected = checkpoints.expected(partition);
         let mut on_progress = |bytes| progress.add(bytes, &dir);
-        let check = inspect::check_partition(disk, &dir, expected, &mut on_progress)
-            .map_err(|error| disk_fault(&error))?;
+        let check =
+            inspect::check_partition(disk, &dir, expected, &mut on_progress).map_err(disk_fault)?;
         sum.add(&check);
-        sound.row(line(&dir, &check));
         for finding in &check.findings {
             findings.row(row(&dir, finding));
             if args.all {
-                log_notice(&format!("{}: {finding}", finding.severity.name()));
+                notice!("{}: {finding}", finding.severity.name());
             }
         }
+        if args.all {
+            checks.push((dir, check));
+        }
     }
-    match args.all {
-        true => sound.print(output),
-        false => findings.print(output),
+    if args.all {
+        overview(&checks).print(output)
+    } else {
+        findings.print(output)
     }
     summarize(&sum)?;
     match owner {
-        Owner::Kafka(_) => Err(not_ours(LayoutError::KafkaDirectory.to_string())),
+        Owner::Kafka(_) => Err(cannot_start(LayoutError::KafkaDirectory.to_string())),
         Owner::Nobody | Owner::Ours(_) => Ok(()),
     }
 }
 
-fn not_ours(why: String) -> Fault {
-    Fault::new(
-        "E1511",
-        Exit::Unhealthy,
-        "no broker starts on this directory",
-    )
-    .why(why)
+fn cannot_start(why: String) -> Fault {
+    let what = "a broker cannot start on this directory";
+    Fault::new("E1511", Exit::Unhealthy, what).why(why)
 }
 
 /// Checks the cluster metadata, if this directory contains it.
@@ -127,7 +126,7 @@ fn metadata(disk: &dyn Disk) -> Outcome<Vec<Finding>> {
         readable_after: None,
         what,
     };
-    let examined = examine(disk).map_err(|error| disk_fault(&error))?;
+    let examined = examine(disk).map_err(disk_fault)?;
     let Some(examined) = examined else {
         return Ok(Vec::new());
     };
@@ -147,10 +146,13 @@ fn metadata(disk: &dyn Disk) -> Outcome<Vec<Finding>> {
 /// Prints the totals. Fails with exit code 8 for any problem that recovery at startup does not fix.
 fn summarize(sum: &Sum) -> Outcome {
     let verdict = sum.worst.map_or("sound", Severity::name);
-    log_notice(&format!(
+    notice!(
         "{} partitions, {} segments, {} batches, {} bytes: {verdict}",
-        sum.partitions, sum.segments, sum.batches, sum.bytes
-    ));
+        sum.partitions,
+        sum.segments,
+        sum.batches,
+        sum.bytes
+    );
     match sum.worst {
         None | Some(Severity::Note | Severity::TornTail) => Ok(()),
         Some(Severity::Derived) => {
@@ -161,12 +163,12 @@ fn summarize(sum: &Sum) -> Outcome {
         Some(Severity::Damage) if sum.no_start => {
             let what = "the cluster's metadata is damaged";
             Err(Fault::new("E1510", Exit::Unhealthy, what)
-                .hint("the partitions are checked as well; put a copy of ottla-metadata back"))
+                .hint("the partitions were checked too; restore ottla-metadata from a copy"))
         }
         Some(Severity::Damage) => {
             let what = "records are damaged or missing";
             Err(Fault::new("E1505", Exit::Unhealthy, what)
-                .hint("`ottla storage repair DIR --dry-run` shows what can be done"))
+                .hint("`ottla storage repair DIR --dry-run` shows the possible repairs"))
         }
     }
 }
@@ -187,47 +189,32 @@ pub(super) fn table() -> Table {
 
 pub(super) fn row(partition: &str, finding: &Finding) -> Vec<Value> {
     let offsets = finding.offsets;
-    vec![
-        json!(partition),
-        json!(finding.severity.name()),
-        json!(finding.path),
-        json!(finding.bytes.map(|bytes| bytes.0)),
-        json!(finding.bytes.map(|bytes| bytes.1)),
-        json!(offsets.map(|offsets| offsets.0.0)),
-        json!(offsets.and_then(|offsets| offsets.1).map(|until| until.0)),
-        json!(finding.readable_after),
-        json!(finding.what),
+    cells![
+        partition,
+        finding.severity.name(),
+        finding.path,
+        finding.bytes.map(|bytes| bytes.0),
+        finding.bytes.map(|bytes| bytes.1),
+        offsets.map(|offsets| offsets.0.0),
+        offsets.and_then(|offsets| offsets.1).map(|until| until.0),
+        finding.readable_after,
+        finding.what
     ]
 }
 
-fn overview() -> Table {
-    Table::new(&[
-        "partition",
-        "start_offset",
-        "end_offset",
-        "segments",
-        "batches",
-        "records",
-        "bytes",
-        "leader_epoch",
-        "producers",
-        "open_transactions",
-        "verdict",
-    ])
-}
-
-fn line(dir: &str, check: &PartitionCheck) -> Vec<Value> {
-    vec![
-        json!(dir),
-        json!(check.start_offset.0),
-        json!(check.end_offset.0),
-        json!(check.segments),
-        json!(check.batches),
-        json!(check.records),
-        json!(check.bytes),
-        json!(check.latest_epoch.map(|epoch| epoch.0)),
-        json!(check.producers),
-        json!(check.open_transactions.len()),
-        json!(check.severity().map_or("sound", Severity::name)),
-    ]
+fn overview(checks: &[(String, PartitionCheck)]) -> Table {
+    table! {
+        for (dir, check) in checks;
+        "partition" => dir,
+        "start_offset" => check.start_offset.0,
+        "end_offset" => check.end_offset.0,
+        "segments" => check.segments,
+        "batches" => check.batches,
+        "records" => check.records,
+        "bytes" => check.bytes,
+        "leader_epoch" => check.latest_epoch.map(|epoch| epoch.0),
+        "producers" => check.producers,
+        "open_transactions" => check.open_transactions.len(),
+        "verdict" => check.severity().map_or("sound", Severity::name),
+    }
 }

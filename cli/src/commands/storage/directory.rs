@@ -11,7 +11,7 @@ use ottla_storage::log::inspect;
 
 use crate::commands::scope::{self, Scope};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::log_notice;
+use crate::output::notice;
 
 /// Progress is printed every this many bytes, so that a large directory does not look stuck.
 const PROGRESS_STEP_BYTES: u64 = 1 << 30;
@@ -30,7 +30,7 @@ impl Directory {
     /// directory would pass as an intact data directory without partitions.
     pub(super) fn lock_data(path: &Path) -> Outcome<Directory> {
         let disk = open(path)?;
-        let partitions = inspect::partitions(&*disk).map_err(|error| disk_fault(&error))?;
+        let partitions = inspect::partitions(&*disk).map_err(disk_fault)?;
         let has_log = |one: &TopicPartition| {
             let files = disk.list(&layout::partition_dir(one)).unwrap_or_default();
             files.iter().any(|file| file.name.ends_with(".log"))
@@ -56,7 +56,7 @@ impl Directory {
     /// Returns the partitions that `topics` selects, sorted by name.
     pub(super) fn partitions(&self, topics: &[String]) -> Outcome<Vec<TopicPartition>> {
         let scope = scope::parse(topics)?;
-        let all = inspect::partitions(&*self.disk).map_err(|error| disk_fault(&error))?;
+        let all = inspect::partitions(&*self.disk).map_err(disk_fault)?;
         for topic in scope.keys() {
             if !all.iter().any(|one| *one.topic == **topic) {
                 let what = format!("there is no partition of \"{topic}\" in this directory");
@@ -70,20 +70,21 @@ impl Directory {
 /// Builds the error for a directory without broker data. It lists some entries, to help the user
 /// identify the directory.
 fn no_data(path: &Path, disk: &dyn Disk) -> Fault {
-    let what = format!("{} is no data directory", path.display());
+    let what = format!("{} is not a data directory", path.display());
     let names = disk.list("").unwrap_or_default().into_iter();
     let names: Vec<_> = names.take(SHOWN_MAX).map(|entry| entry.name).collect();
-    let why = match names.is_empty() {
-        true => "it is empty".to_owned(),
-        false => format!(
-            "it has no meta.properties and no partitions, but {}",
+    let why = if names.is_empty() {
+        "the directory is empty".to_owned()
+    } else {
+        format!(
+            "the directory has no meta.properties and no partitions; it contains {}",
             names.join(", ")
-        ),
+        )
     };
     let fault = Fault::new("E1501", Exit::NotFound, what).why(why);
     match path.canonicalize().ok().as_deref().and_then(Path::parent) {
         Some(parent) if layout::has_identity(parent) => fault.hint(format!(
-            "it is part of the data directory {}",
+            "this path is inside the data directory {}",
             parent.display()
         )),
         _ => fault.hint("pass a directory that log.dirs lists"),
@@ -125,7 +126,7 @@ pub(super) fn failed(path: &Path, error: &io::Error) -> Fault {
     Fault::new("E1503", Exit::Failed, what).why(error.to_string())
 }
 
-pub(super) fn disk_fault(error: &dyn std::error::Error) -> Fault {
+pub(super) fn disk_fault(error: impl std::error::Error) -> Fault {
     Fault::new("E1503", Exit::Failed, "the disk failed").why(error.to_string())
 }
 
@@ -148,7 +149,7 @@ impl Progress {
     pub(super) fn expect(&mut self, disk: &dyn Disk, partitions: &[TopicPartition]) -> Outcome {
         for partition in partitions {
             let dir = ottla_storage::layout::partition_dir(partition);
-            let entries = disk.list(&dir).map_err(|error| disk_fault(&error))?;
+            let entries = disk.list(&dir).map_err(disk_fault)?;
             let logs = entries.iter().filter(|entry| entry.name.ends_with(".log"));
             self.total += logs.map(|entry| entry.len_bytes).sum::<u64>();
         }
@@ -160,11 +161,11 @@ impl Progress {
         if self.done - self.reported >= PROGRESS_STEP_BYTES {
             self.reported = self.done;
             let gib = |bytes: u64| bytes as f64 / (1u64 << 30) as f64;
-            log_notice(&format!(
+            notice!(
                 "{:.1} of {:.1} GiB read, at {what}",
                 gib(self.done),
                 gib(self.total)
-            ));
+            );
         }
     }
 }

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use super::directory::{disk_fault, open};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, put};
+use crate::output::{OutputFormat, Table, cells, put};
 use crate::record_format::json_text;
 
 /// The size limit for files that are read whole. No derived file is larger.
@@ -29,7 +29,7 @@ const ROWS_MAX: usize = 1_000;
 
 #[derive(Debug, Args)]
 pub(crate) struct DumpArgs {
-    /// Files in a data directory, or directories to dump all files of
+    /// Files in a data directory, or directories whose files are all dumped
     #[arg(required = true, value_name = "FILE|DIR")]
     paths: Vec<PathBuf>,
     /// Show the records of each batch with their keys, values and headers
@@ -58,20 +58,19 @@ pub(crate) fn run(args: &DumpArgs, output: OutputFormat) -> Outcome {
         journal::hint_at(&root);
         let files = match &name {
             Some(name) => vec![name.clone()],
-            None => dump::files(&*disk, "").map_err(|error| disk_fault(&error))?,
+            None => dump::files(&*disk, "").map_err(disk_fault)?,
         };
         for file in files {
             printer.begin(root.join(&file).display().to_string());
-            damaged |= one_file(args, &*disk, &file, name.is_some(), &mut printer)?;
+            damaged |= dump_file(args, &*disk, &file, name.is_some(), &mut printer)?;
         }
     }
     printer.finish();
-    match damaged {
-        false => Ok(()),
-        true => {
-            let what = "a file contains unreadable data";
-            Err(Fault::new("E1505", Exit::Unhealthy, what))
-        }
+    if damaged {
+        let what = "a file contains unreadable data";
+        Err(Fault::new("E1505", Exit::Unhealthy, what))
+    } else {
+        Ok(())
     }
 }
 
@@ -94,7 +93,7 @@ fn split(path: &Path) -> Outcome<(PathBuf, Option<String>)> {
 
 /// Dumps one file, and returns whether it contains unreadable data. `named` means that the user
 /// named this file explicitly.
-fn one_file(
+fn dump_file(
     args: &DumpArgs,
     disk: &dyn Disk,
     path: &str,
@@ -102,28 +101,22 @@ fn one_file(
     printer: &mut Printer,
 ) -> Outcome<bool> {
     let name = path.rsplit('/').next().unwrap_or(path);
-    let read = || read_file(disk, path, FILE_BYTES_MAX).map_err(|error| disk_fault(&error));
+    let read = || read_file(disk, path, FILE_BYTES_MAX).map_err(disk_fault);
     match SegmentFile::parse(name) {
         Some((base, SegmentFile::Log)) => {
-            let file = disk.open(path).map_err(|error| disk_fault(&error))?;
+            let file = disk.open(path).map_err(disk_fault)?;
             return segment(args, &*file, base, printer);
         }
         Some((base, SegmentFile::OffsetIndex)) => {
             for (relative, position) in dump::offset_index(&read()?) {
                 let offset = base.0 + i64::from(relative);
-                printer.row(
-                    &["offset", "position"],
-                    vec![json!(offset), json!(position)],
-                );
+                printer.row(&["offset", "position"], cells![offset, position]);
             }
         }
         Some((base, SegmentFile::TimeIndex)) => {
             for (timestamp, relative) in dump::time_index(&read()?) {
                 let offset = base.0 + i64::from(relative);
-                printer.row(
-                    &["timestamp", "offset"],
-                    vec![json!(timestamp), json!(offset)],
-                );
+                printer.row(&["timestamp", "offset"], cells![timestamp, offset]);
             }
         }
         Some((_, SegmentFile::TransactionIndex)) => aborted(&read()?, printer),
@@ -149,7 +142,7 @@ fn checkpoint(name: &str, bytes: &[u8], printer: &mut Printer) -> bool {
             return false;
         };
         for entry in entries {
-            let cells = vec![json!(entry.epoch.0), json!(entry.start_offset.0)];
+            let cells = cells![entry.epoch.0, entry.start_offset.0];
             printer.row(&["leader_epoch", "start_offset"], cells);
         }
         return true;
@@ -158,7 +151,8 @@ fn checkpoint(name: &str, bytes: &[u8], printer: &mut Printer) -> bool {
         return false;
     };
     for (partition, offset) in offsets {
-        let (topic, index) = (json!(&*partition.topic), json!(partition.partition));
+        let topic = json!(&*partition.topic);
+        let index = json!(partition.partition);
         let columns = &["topic", "partition", "offset"];
         printer.row(columns, vec![topic, index, json!(offset.0)]);
     }
@@ -167,11 +161,11 @@ fn checkpoint(name: &str, bytes: &[u8], printer: &mut Printer) -> bool {
 
 fn aborted(bytes: &[u8], printer: &mut Printer) {
     for entry in dump::transaction_index(bytes) {
-        let cells = vec![
-            json!(entry.producer_id.0),
-            json!(entry.first_offset.0),
-            json!(entry.last_offset.0),
-            json!(entry.last_stable_offset.0),
+        let cells = cells![
+            entry.producer_id.0,
+            entry.first_offset.0,
+            entry.last_offset.0,
+            entry.last_stable_offset.0
         ];
         let columns = &[
             "producer_id",
@@ -199,17 +193,18 @@ fn producers(bytes: &[u8], offset: Offset, printer: &mut Printer) -> bool {
     let Some(producers) = dump::producer_snapshot(bytes, offset) else {
         return false;
     };
-    for producer in producers {
-        let last = producer.batches.last();
-        let cells = vec![
-            json!(producer.producer_id.0),
-            json!(producer.epoch),
-            json!(producer.coordinator_epoch),
-            json!(producer.last_timestamp),
-            json!(producer.transaction_first_offset.map(|offset| offset.0)),
-            json!(last.map(|batch| batch.last_sequence)),
-            json!(last.map(|batch| batch.last_offset.0)),
-            json!(producer.batches.len()),
+    for (id, producer) in producers.iter() {
+        let last = producer.batches().last();
+        let transaction_start = producer.current_transaction_first_offset;
+        let cells = cells![
+            id.0,
+            producer.epoch,
+            producer.coordinator_epoch,
+            producer.last_timestamp,
+            transaction_start.map(|offset| offset.0),
+            last.map(|batch| batch.last_sequence),
+            last.map(|batch| batch.last_offset.0),
+            producer.batches().len()
         ];
         printer.row(PRODUCER, cells);
     }
@@ -222,7 +217,8 @@ fn segment(
     base: Offset,
     printer: &mut Printer,
 ) -> Outcome<bool> {
-    let (mut damaged, mut left) = (false, args.limit.unwrap_or(u64::MAX));
+    let mut damaged = false;
+    let mut left = args.limit.unwrap_or(u64::MAX);
     let mut failed = None;
     let walked = dump::segment(file, base, &mut |item| {
         let skipped = match item {
@@ -249,7 +245,7 @@ fn segment(
                 let mut row = |cells| printer.row(RECORD, cells);
                 let rows = records(file, *position, header, args.from, &mut left, &mut row);
                 damaged |= !crc_is_valid || matches!(rows, Ok(false));
-                failed = rows.err().map(|error| disk_fault(&error));
+                failed = rows.err().map(disk_fault);
             }
             _ => {
                 left -= 1;
@@ -258,7 +254,7 @@ fn segment(
         }
         failed.is_none()
     });
-    walked.map_err(|error| disk_fault(&error))?;
+    walked.map_err(disk_fault)?;
     failed.map_or(Ok(damaged), Err)
 }
 
@@ -344,21 +340,21 @@ fn header_cells(header: &BatchHeader) -> Vec<Value> {
         .filter(|flag| flag.0)
         .map(|flag| flag.1)
         .collect();
-    vec![
-        json!(header.base_offset.0),
-        json!(header.last_offset().0),
-        json!(header.record_count),
-        json!(header.leader_epoch.0),
-        json!(header.producer_id.0),
-        json!(header.producer_epoch),
-        json!(header.base_sequence),
-        json!(codec),
-        json!(header.base_timestamp),
-        json!(header.max_timestamp),
-        json!(kind),
-        json!(flags),
-        json!(header.size_bytes()),
-        json!(header.crc),
+    cells![
+        header.base_offset.0,
+        header.last_offset().0,
+        header.record_count,
+        header.leader_epoch.0,
+        header.producer_id.0,
+        header.producer_epoch,
+        header.base_sequence,
+        codec,
+        header.base_timestamp,
+        header.max_timestamp,
+        kind,
+        flags,
+        header.size_bytes(),
+        header.crc
     ]
 }
 
@@ -385,17 +381,17 @@ fn records(
         let headers = headers.map(|(key, value)| {
             json!({ "key": json_text(Some(key)), "value": json_text(value.as_deref()) })
         });
-        let cells = vec![
-            json!(record.offset.0),
-            json!(record.timestamp),
-            json!(header.is_control()),
+        let cells = cells![
+            record.offset.0,
+            record.timestamp,
+            header.is_control(),
             json_text(record.key.as_deref()),
             if record.value.as_deref().is_some_and(holds_secret) {
                 json!("(secret)")
             } else {
                 json_text(record.value.as_deref())
             },
-            json!(headers.collect::<Vec<_>>()),
+            headers.collect::<Vec<_>>()
         ];
         row(cells);
     }

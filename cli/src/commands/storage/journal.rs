@@ -14,7 +14,7 @@ use crate::fault::{Exit, Fault, Outcome};
 /// journal is replayed.
 pub(super) fn preview(directory: &mut Directory) -> Outcome<Replayed> {
     let previewed = journal::preview(Arc::clone(&directory.disk));
-    let (overlay, replayed) = previewed.map_err(|error| disk_fault(&error))?;
+    let (overlay, replayed) = previewed.map_err(disk_fault)?;
     if !replayed.files.is_empty() {
         directory.disk = Arc::new(overlay);
     }
@@ -25,22 +25,22 @@ pub(super) fn preview(directory: &mut Directory) -> Outcome<Replayed> {
 /// report the loss at startup, so the operator must accept it explicitly.
 pub(super) fn refuse_losses(directory: &Directory) -> Outcome {
     let previewed = journal::preview(Arc::clone(&directory.disk));
-    let (_, replayed) = previewed.map_err(|error| disk_fault(&error))?;
+    let (_, replayed) = previewed.map_err(disk_fault)?;
     let mut found = findings(&replayed).into_iter();
     let Some((_, lost)) = found.find(|(_, one)| one.severity == Severity::Damage) else {
         return Ok(());
     };
-    let what = "the journal cannot be replayed whole, and nothing was changed";
+    let what = "the journal cannot be replayed completely, and nothing was changed";
     let fault = Fault::new("E1506", Exit::Unhealthy, what).why(lost.to_string());
     Err(fault.hint(
-        "a start of the broker replays the rest and reports the loss; --skip-damaged or --truncate \
-         does that now, without a later report",
+        "start the broker to replay the intact part and report the loss, or add --skip-damaged or \
+         --truncate to replay it now without a later report",
     ))
 }
 
 /// Replays the journal and removes it, because a later replay would undo the repair.
 pub(super) fn replay(disk: &dyn Disk) -> Outcome<Replayed> {
-    let replay = || {
+    let replay = || -> std::io::Result<_> {
         let replayed = journal::replay(disk)?;
         if replayed.has_losses() || !replayed.recreated.is_empty() {
             // Record the possible data loss, which the next start would otherwise have learned from
@@ -50,7 +50,7 @@ pub(super) fn replay(disk: &dyn Disk) -> Outcome<Replayed> {
         journal::remove_replayed(disk, &replayed)?;
         Ok(replayed)
     };
-    replay().map_err(|error: std::io::Error| disk_fault(&error))
+    replay().map_err(disk_fault)
 }
 
 /// Returns the findings of a replay, each with the directory of its partition, or `-` if it has

@@ -4,20 +4,17 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use ottla_storage::checkpoint::CheckpointError;
 use ottla_storage::disk::Disk;
 use ottla_storage::journal::SALVAGED_SUFFIX;
 use ottla_storage::layout;
 use ottla_storage::log::inspect::{self, Checkpoints, Severity};
-use ottla_storage::log::repair::{
-    OnDamage, RepairError, RepairOptions, Repaired, Step, clamp_checkpoints, repair,
-};
-use serde_json::{Value, json};
+use ottla_storage::log::repair::{OnDamage, RepairError, RepairOptions, clamp_checkpoints, repair};
+use serde_json::Value;
 
 use super::directory::{Directory, Progress, disk_fault};
 use super::journal;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{OutputFormat, Table, cells, log_notice, notice};
 
 #[derive(Debug, Args)]
 pub(crate) struct RepairArgs {
@@ -42,7 +39,7 @@ pub(crate) struct RepairArgs {
 
 pub(crate) fn run(args: &RepairArgs, output: OutputFormat) -> Outcome {
     let mut directory = Directory::lock_data(&args.dir)?;
-    let mut table = table();
+    let mut table = Table::new(&["partition", "file", "what", "kept"]);
     if !(args.truncate || args.skip_damaged) {
         journal::refuse_losses(&directory)?;
     }
@@ -62,37 +59,37 @@ pub(crate) fn run(args: &RepairArgs, output: OutputFormat) -> Outcome {
         seal: false,
     };
     set_checkpoints_aside(disk, &checkpoints, args.dry_run, &mut table)?;
-    let (mut refused, mut repaired_count) = (Vec::new(), 0);
+    let mut refused = Vec::new();
+    let mut repaired_count = 0;
     for partition in &partitions {
         let dir = layout::partition_dir(partition);
         let expected = checkpoints.expected(partition);
         let mut on_progress = |bytes| progress.add(bytes, &dir);
-        let check = inspect::check_partition(disk, &dir, expected, &mut on_progress)
-            .map_err(|error| disk_fault(&error))?;
+        let check =
+            inspect::check_partition(disk, &dir, expected, &mut on_progress).map_err(disk_fault)?;
         match repair(disk, &dir, expected, &check, options) {
             Ok(repaired) => {
                 repaired_count += u64::from(!repaired.steps.is_empty());
-                add(&mut table, &dir, &repaired);
+                for step in &repaired.steps {
+                    table.row(cells![dir, step.path, step.what, step.kept]);
+                }
                 if !args.dry_run && !repaired.steps.is_empty() {
-                    clamp_checkpoints(disk, partition, repaired.end_offset)
-                        .map_err(|error: CheckpointError| disk_fault(&error))?;
+                    clamp_checkpoints(disk, partition, repaired.end_offset).map_err(disk_fault)?;
                 }
             }
-            Err(RepairError::Log(error)) => return Err(disk_fault(&error)),
+            Err(RepairError::Log(error)) => return Err(disk_fault(error)),
             Err(error) => refused.push(error.to_string()),
         }
     }
     table.print(output);
     let done = if args.dry_run { "would be" } else { "were" };
     if restored > 0 {
-        log_notice(&format!(
-            "the records of {restored} partitions {done} restored from the journal"
-        ));
+        notice!("the records of {restored} partitions {done} restored from the journal");
     }
-    log_notice(&format!(
+    notice!(
         "{repaired_count} of {} partitions {done} repaired",
         partitions.len()
-    ));
+    );
     unrepaired(&refused, repaired_count > 0 && !args.dry_run)
 }
 
@@ -107,41 +104,36 @@ fn unrepaired(refused: &[String], others: bool) -> Outcome {
         Exit::Unhealthy
     };
     let what = format!(
-        "{} partitions have damaged records, and are as they were",
+        "{} partitions have damaged records, and were left unchanged",
         refused.len()
     );
     Err(Fault::new("E1506", exit, what).why(first.as_str()).hint(
-        "--skip-damaged keeps all that can be read; --truncate ends the log before the damage",
+        "--skip-damaged keeps all readable records; --truncate truncates the log before the damage",
     ))
 }
 
 /// Replays the journal for all partitions, not only the selected ones. Returns the number of
 /// partitions that got records back.
 fn replay_journal(directory: &mut Directory, dry_run: bool, table: &mut Table) -> Outcome<usize> {
-    let replayed = match dry_run {
-        true => journal::preview(directory)?,
-        false => journal::replay(&*directory.disk)?,
+    let replayed = if dry_run {
+        journal::preview(directory)?
+    } else {
+        journal::replay(&*directory.disk)?
     };
     for (folder, bytes) in &replayed.restored_bytes {
         let what = format!("{bytes} bytes restored from the journal");
-        table.row(vec![json!(folder), json!(folder), json!(what), Value::Null]);
+        table.row(cells![folder, folder, what, Value::Null]);
     }
     for (folder, lost) in journal::findings(&replayed) {
         if lost.severity == Severity::Damage {
-            let (path, what) = (json!(lost.path), json!(lost.what));
-            table.row(vec![json!(folder), path, what, Value::Null]);
+            table.row(cells![folder, lost.path, lost.what, Value::Null]);
         }
     }
     for path in &replayed.files {
         let kept = replayed
             .has_losses()
             .then(|| format!("{path}{SALVAGED_SUFFIX}"));
-        table.row(vec![
-            json!("-"),
-            json!(path),
-            json!("replayed and removed"),
-            json!(kept),
-        ]);
+        table.row(cells!["-", path, "replayed and removed", kept]);
     }
     Ok(replayed.restored_bytes.len())
 }
@@ -159,34 +151,10 @@ fn set_checkpoints_aside(
             let moved = disk
                 .rename(&finding.path, &kept)
                 .and_then(|()| disk.sync_dir(""));
-            moved.map_err(|error| disk_fault(&error))?;
+            moved.map_err(disk_fault)?;
         }
         let what = "cannot be read; the next start checks every log and writes a new file";
-        table.row(vec![
-            json!("-"),
-            json!(finding.path),
-            json!(what),
-            json!(kept),
-        ]);
+        table.row(cells!["-", finding.path, what, kept]);
     }
     Ok(())
-}
-
-pub(super) fn table() -> Table {
-    Table::new(&["partition", "file", "what", "kept"])
-}
-
-pub(super) fn add(table: &mut Table, dir: &str, repaired: &Repaired) {
-    for step in &repaired.steps {
-        table.row(row(dir, step));
-    }
-}
-
-fn row(dir: &str, step: &Step) -> Vec<Value> {
-    vec![
-        json!(dir),
-        json!(step.path),
-        json!(step.what),
-        json!(step.kept),
-    ]
 }

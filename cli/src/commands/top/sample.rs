@@ -16,7 +16,7 @@ use crate::commands::cluster::log_dirs;
 use crate::fault::Outcome;
 
 /// The end offset of each partition, and when it was fetched.
-pub(super) struct Ends(BTreeMap<At, (i64, Instant)>);
+pub(super) struct EndOffsets(BTreeMap<At, (i64, Instant)>);
 
 /// The load of a topic, or of the partitions that a broker leads. The size includes every replica.
 #[derive(Default)]
@@ -57,7 +57,7 @@ fn leaders(all: &MetadataResponse) -> impl Iterator<Item = (At, i32)> {
     })
 }
 
-impl Ends {
+impl EndOffsets {
     pub(super) fn of(cluster: &mut Cluster, all: &MetadataResponse) -> Self {
         let mut ends = BTreeMap::new();
         for broker in &all.brokers {
@@ -76,46 +76,49 @@ impl Ends {
         Self(ends)
     }
 
-    fn rate_since(&self, before: &Ends, at: &At) -> Option<f64> {
-        let ((end, now), (earlier, then)) = (self.0.get(at)?, before.0.get(at)?);
+    fn rate_since(&self, before: &EndOffsets, at: &At) -> Option<f64> {
+        let (end, now) = self.0.get(at)?;
+        let (earlier, then) = before.0.get(at)?;
         Some(end.saturating_sub(*earlier).max(0) as f64 / now.duration_since(*then).as_secs_f64())
     }
 }
 
 impl Sample {
     /// Takes a sample. `ends` holds the end offsets of the previous sample, and is updated.
-    pub(super) fn at(cluster: &mut Cluster, ends: &mut Ends) -> Outcome<Self> {
+    pub(super) fn at(cluster: &mut Cluster, ends: &mut EndOffsets) -> Outcome<Self> {
         let all = cluster.metadata(None, false)?;
-        let before = std::mem::replace(ends, Ends::of(cluster, &all));
-        let mut look = Self {
+        let before = std::mem::replace(ends, EndOffsets::of(cluster, &all));
+        let mut sample = Self {
             cluster_id: all.cluster_id.as_deref().unwrap_or("-").to_owned(),
             ..Self::default()
         };
         for topic in all.topics.iter().filter(|topic| !topic.is_internal) {
-            look.topics
+            sample
+                .topics
                 .insert(name_of(topic).to_owned(), Load::default());
         }
         for id in all.brokers.iter().map(|broker| broker.node_id.0) {
-            look.brokers
+            sample
+                .brokers
                 .insert(id, (cluster.address(id).to_owned(), Load::default()));
-            if let Err(fault) = look.add_sizes(cluster, id) {
-                look.problems.push(fault.what);
+            if let Err(fault) = sample.add_sizes(cluster, id) {
+                sample.problems.push(fault.what);
             }
         }
         for (at, leader) in leaders(&all) {
-            for load in look.loads(&at.0, leader) {
+            for load in sample.loads(&at.0, leader) {
                 load.partitions += 1;
                 load.records_per_second += ends.rate_since(&before, &at).unwrap_or(0.0);
             }
         }
-        if let Err(fault) = look.add_groups(cluster) {
-            look.problems
+        if let Err(fault) = sample.add_groups(cluster) {
+            sample
+                .problems
                 .push(format!("groups are not shown: {}", fault.what));
         }
         let findings = find_problems(cluster)?.problems.into_iter();
-        look.problems
-            .extend(findings.map(|one| format!("{} ({})", one.title(), one.count)));
-        Ok(look)
+        sample.problems.extend(findings.map(|one| one.title()));
+        Ok(sample)
     }
 
     fn loads(&mut self, topic: &str, broker: i32) -> impl Iterator<Item = &mut Load> {

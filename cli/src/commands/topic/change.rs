@@ -1,23 +1,26 @@
 //! `ottla topic delete` and `ottla topic alter`.
 
 use clap::Args;
-use ottla_client::topics::{add_partitions, delete_all};
-use serde_json::json;
+use ottla_admin::deleted_topics;
+use ottla_client::topics::{add_partitions, delete_all, purge_all};
 
 use super::matching;
 use crate::arguments::ClientArgs;
-use crate::commands::first_of;
+use crate::commands::{change_status, first_of, may_delete};
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{Table, confirmed, log_notice};
+use crate::output::{Table, cells, notice};
 
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArgs {
     /// Names of the topics
     #[arg(required = true)]
     topics: Vec<String>,
-    /// The names are regular expressions; internal topics are only deleted by their exact name
+    /// Treat the names as regular expressions; an internal topic is deleted only by its exact name
     #[arg(short = 'e', long)]
     regex: bool,
+    /// Remove the data at once, so that the topics cannot be undeleted
+    #[arg(long)]
+    purge: bool,
     /// Show what would be deleted
     #[arg(long)]
     dry_run: bool,
@@ -33,7 +36,8 @@ pub(crate) struct AlterArgs {
     /// The new total number of partitions
     #[arg(short, long)]
     partitions: Option<i32>,
-    /// The new number of replicas of each partition, on live brokers and across racks
+    /// The new number of replicas of each partition; they are placed on live brokers and spread
+    /// across racks
     #[arg(short, long, conflicts_with = "partitions")]
     replicas: Option<usize>,
     /// Validate the change without applying it
@@ -43,9 +47,10 @@ pub(crate) struct AlterArgs {
 
 pub(crate) fn delete(args: &DeleteArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
-    let names = match args.regex {
-        true => without_internal(&args.topics, matching(&mut cluster, &args.topics)?),
-        false => args.topics.clone(),
+    let names = if args.regex {
+        without_internal(&args.topics, matching(&mut cluster, &args.topics)?)
+    } else {
+        args.topics.clone()
     };
     if names.is_empty() {
         return Err(Fault::new("E1204", Exit::NotFound, "no topic matches"));
@@ -55,21 +60,29 @@ pub(crate) fn delete(args: &DeleteArgs, client: &ClientArgs) -> Outcome {
         cluster.existing_topics(&names)?;
         names
             .iter()
-            .for_each(|name| table.row(vec![json!(name), json!("WOULD BE DELETED")]));
+            .for_each(|name| table.row(cells![name, "WOULD BE DELETED"]));
         table.print(client.output);
         return Ok(());
     }
-    let question = format!("Delete {} with all data?", names.join(", "));
-    if !args.yes && !confirmed(&question) {
-        return Err(Fault::usage("nothing was deleted").hint("add --yes to delete without asking"));
-    }
+    may_delete(&format!("{} with all data", names.join(", ")), args.yes)?;
     let mut failures = Vec::new();
-    for (name, outcome) in delete_all(&mut cluster, &names)? {
+    let delete = if args.purge { purge_all } else { delete_all };
+    for (name, outcome) in delete(&mut cluster, &names)? {
         let status = if outcome.is_ok() { "DELETED" } else { "FAILED" };
-        table.row(vec![json!(name), json!(status)]);
+        table.row(cells![name, status]);
         failures.extend(outcome.err());
     }
     table.print(client.output);
+    let hidden = deleted_topics::read(&mut cluster)
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    if hidden
+        .iter()
+        .any(|(.., it)| names.iter().any(|name| **name == *it.name))
+    {
+        notice!("`ottla topic deleted` shows what is still kept for `ottla topic undelete`");
+    }
     first_of(failures, names.len())
 }
 
@@ -80,9 +93,7 @@ pub(crate) fn without_internal(expressions: &[String], found: Vec<(String, bool)
         .into_iter()
         .partition(|(name, is_internal)| !is_internal || expressions.contains(name));
     for (name, _) in spared {
-        log_notice(&format!(
-            "{name} is internal and stays; only its exact name deletes it"
-        ));
+        notice!("skipping the internal topic {name}; pass its exact name to delete it");
     }
     meant.into_iter().map(|(name, _)| name).collect()
 }
@@ -92,20 +103,14 @@ pub(crate) fn alter(args: &AlterArgs, client: &ClientArgs) -> Outcome {
         return super::replicas::change(&args.topic, count, args.dry_run, client);
     }
     let Some(partitions) = args.partitions else {
-        return Err(
-            Fault::usage("nothing to change is named").hint("add --partitions or --replicas")
-        );
+        return Err(Fault::usage("no change was specified").hint("add --partitions or --replicas"));
     };
     let mut cluster = client.connect()?;
     cluster.existing_topics(std::slice::from_ref(&args.topic))?;
     add_partitions(&mut cluster, &args.topic, partitions, args.dry_run)?;
-    let status = if args.dry_run {
-        "WOULD BE ALTERED"
-    } else {
-        "ALTERED"
-    };
+    let status = change_status("ALTERED", true, args.dry_run);
     let mut table = Table::new(&["topic", "partitions", "status"]);
-    table.row(vec![json!(args.topic), json!(partitions), json!(status)]);
+    table.row(cells![args.topic, partitions, status]);
     table.print(client.output);
     Ok(())
 }

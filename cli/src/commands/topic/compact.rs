@@ -2,14 +2,14 @@
 //! request, so the command uses HTTP.
 
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::http::{Address, HttpClient, path_segment};
-use crate::output::Table;
+use crate::output::{Table, cells};
 
-const HTTP_HINT: &str = "--http names the address that the broker prints at start";
+const HTTP_HINT: &str = "use --http with the HTTP address that the broker prints at startup";
 
 #[derive(Debug, Args)]
 pub(crate) struct CompactArgs {
@@ -36,13 +36,10 @@ pub(crate) fn run(args: &CompactArgs, client: &ClientArgs) -> Outcome {
     for topic in &args.topics {
         let path = format!("/admin/topics/{}/compact", path_segment(topic));
         let (status, answer) = site.json("POST", &path).map_err(|why| {
-            Fault::new(
-                "E1101",
-                Exit::Unreachable,
-                format!("{address} cannot be asked over HTTP"),
-            )
-            .why(why)
-            .hint(HTTP_HINT)
+            let what = format!("the HTTP request to {address} failed");
+            Fault::new("E1101", Exit::Unreachable, what)
+                .why(why)
+                .hint(HTTP_HINT)
         })?;
         match status {
             202 => {}
@@ -50,11 +47,7 @@ pub(crate) fn run(args: &CompactArgs, client: &ClientArgs) -> Outcome {
             _ => return Err(refused(topic, status, &answer)),
         }
         let partitions = answer["partitions"].clone();
-        table.row(vec![
-            json!(topic),
-            partitions,
-            json!("COMPACTION ASKED FOR"),
-        ]);
+        table.row(cells![topic, partitions, "COMPACTION ASKED FOR"]);
     }
     table.print(client.output);
     Ok(())
@@ -68,15 +61,17 @@ fn refused(topic: &str, status: u16, answer: &Value) -> Fault {
         409 => ("E1205", Exit::Conflict),
         _ => ("E1107", Exit::Failed),
     };
-    let fault = Fault::new(id, exit, format!("topic \"{topic}\" is not compacted"));
+    let fault = Fault::new(id, exit, format!("could not compact topic \"{topic}\""));
     match answer["detail"].as_str() {
         Some(detail) => fault.why(detail),
-        None => fault.why(format!("the broker answered with HTTP status {status}")),
+        None => fault.why(format!("the broker returned HTTP status {status}")),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

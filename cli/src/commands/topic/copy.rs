@@ -10,17 +10,16 @@ use ottla_client::consumer::place::ReadPosition;
 use ottla_client::error::ErrorKind;
 use ottla_client::record::Record;
 use ottla_client::topics::{create, new_topic};
-use serde_json::json;
 
 use crate::arguments::ClientArgs;
 use crate::commands::consume::feed::{Feed, Step};
 use crate::commands::consume::filter::Filter;
 use crate::commands::produce::sender::{Sender, SenderOptions};
 use crate::commands::produce::tally::Tally;
-use crate::commands::produce::{Codec, counted, partly};
+use crate::commands::produce::{Codec, as_partial_failure, counted};
 use crate::fault::{Exit, Fault, Outcome};
 use crate::interrupt::stop_signal;
-use crate::output::{OutputFormat, Table, log_notice, log_parsed_position};
+use crate::output::{OutputFormat, log_notice, log_parsed_position, notice, table};
 
 /// After this many consecutive empty fetches, a waiting notice is printed. Fewer can be caused by
 /// transaction markers alone.
@@ -32,8 +31,8 @@ pub(crate) struct CopyArgs {
     source: String,
     /// Name of the topic to write
     target: String,
-    /// Where to begin: start, an offset, -N for the last N of each partition, or a time such as
-    /// 2026-11-24T09:00 (UTC), -2h or @1700000000
+    /// Where to begin: start, an offset, -N for the last N records of each partition, or a time
+    /// such as 2026-11-24T09:00 (UTC), -2h or @1700000000
     #[arg(
         long,
         value_name = "WHERE",
@@ -112,16 +111,13 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
         copied: BTreeMap::new(),
         idle: 0,
     };
-    let stopped = stop_signal("sending what was read")?;
+    let stopped = stop_signal("sending the records already read")?;
     let outcome = feed.run(&stopped, |step| copier.take(step));
     let total = copier.report(client.output);
-    outcome.map_err(|fault| partly(fault, total))?;
+    outcome.map_err(|fault| as_partial_failure(fault, total))?;
     if stopped.load(Ordering::Relaxed) {
-        return Err(Fault::new(
-            "E1311",
-            Exit::Partial,
-            "the copy was stopped before its end",
-        ));
+        let what = "the copy was interrupted before it finished";
+        return Err(Fault::new("E1311", Exit::Partial, what));
     }
     copier
         .sender
@@ -134,13 +130,12 @@ fn place(text: &str) -> Outcome<ReadPosition> {
 }
 
 fn sender(args: &CopyArgs, partitions: i32, client: &ClientArgs) -> Outcome<Sender> {
-    let (mut cluster, target) = (client.connect()?, &args.target);
+    let mut cluster = client.connect()?;
+    let target = &args.target;
     let found = cluster.existing_topics(std::slice::from_ref(target));
     if found.is_err_and(|fault| fault.kind == ErrorKind::NotFound) {
         create(&mut cluster, new_topic(target, partitions, -1, &[]), false)?;
-        log_notice(&format!(
-            "topic \"{target}\" was created, with the default configuration"
-        ));
+        notice!("topic \"{target}\" was created, with the default configuration");
     }
     let options = SenderOptions {
         codec: args.compression,
@@ -159,7 +154,8 @@ impl Copier<'_> {
             self.idle += 1;
             if self.idle == IDLE_NOTICE_POLLS {
                 log_notice(
-                    "waiting for the rest; `ottla transaction list` shows whether an open transaction holds it back",
+                    "waiting for the remaining records; `ottla transaction list` shows whether an \
+                     open transaction is blocking them",
                 );
             }
         }
@@ -169,7 +165,8 @@ impl Copier<'_> {
         self.idle = 0;
         for run in records.chunk_by(|a, b| a.partition == b.partition) {
             let arrived = self.send(run)?;
-            let (first, last) = (&run[0], &run[run.len() - 1]);
+            let first = &run[0];
+            let last = &run[run.len() - 1];
             let none = Copied {
                 first_offset: first.offset,
                 last_offset: 0,
@@ -189,7 +186,8 @@ impl Copier<'_> {
         let Some(sender) = &mut self.sender else {
             return Ok(run.len() as u64);
         };
-        let (before, partitions) = (sender.produced(), sender.partition_count());
+        let before = sender.produced();
+        let partitions = sender.partition_count();
         for mut record in run.iter().cloned() {
             record.partition = match record.key {
                 Some(_) if partitions != self.source_partitions => -1,
@@ -210,22 +208,14 @@ impl Copier<'_> {
         if let Some(sender) = &self.sender {
             sender.tally.clear();
         }
-        let mut table = Table::new(&[
-            "partition",
-            "first_offset",
-            "last_offset",
-            "records",
-            "refused",
-        ]);
-        for (partition, one) in &self.copied {
-            table.row(vec![
-                json!(partition),
-                json!(one.first_offset),
-                json!(one.last_offset),
-                json!(one.records),
-                json!(one.refused),
-            ]);
-        }
+        let table = table! {
+            for (partition, one) in &self.copied;
+            "partition" => partition,
+            "first_offset" => one.first_offset,
+            "last_offset" => one.last_offset,
+            "records" => one.records,
+            "refused" => one.refused,
+        };
         table.print(output);
         let total = self.copied.values().map(|one| one.records).sum();
         if output == OutputFormat::Table {
@@ -234,11 +224,11 @@ impl Copier<'_> {
             } else {
                 "copied"
             };
-            log_notice(&format!(
+            notice!(
                 "{} {done} to {}",
                 counted(total, "record"),
                 self.args.target
-            ));
+            );
         }
         total
     }

@@ -76,11 +76,8 @@ fn report(
             _ if exists && args.if_not_exists => "EXISTS",
             code => {
                 let doing = format!("creating topic \"{name}\"");
-                failures.push(Fault::broker(
-                    &doing,
-                    code,
-                    error_text(topic.error_message.as_ref()),
-                ));
+                let message = error_text(topic.error_message.as_ref());
+                failures.push(Fault::broker(&doing, code, message));
                 "FAILED"
             }
         };

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::resolve;
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{OutputFormat, Table, log_notice};
+use crate::output::{Table, cells};
 
 /// How long to retry. For a short time after a broker fails, the metadata still lists it as a
 /// leader.
@@ -37,7 +37,7 @@ pub(crate) struct DescribeArgs {
     /// Names of the topics
     #[arg(required = true)]
     topics: Vec<String>,
-    /// The names are regular expressions
+    /// Treat the names as regular expressions
     #[arg(short = 'e', long)]
     regex: bool,
 }
@@ -67,21 +67,18 @@ pub(crate) fn list(args: &ListArgs, client: &ClientArgs) -> Outcome {
             .map(|p| p.replica_nodes.len())
             .max()
             .unwrap_or(0);
-        table.row(vec![
-            json!(name),
-            json!(topic.partitions.len()),
-            json!(replicas),
-            json!(topic.is_internal),
+        table.row(cells![
+            name,
+            topic.partitions.len(),
+            replicas,
+            topic.is_internal
         ]);
     }
-    let nothing = table.is_empty();
-    table.print(client.output);
-    if nothing && client.output == OutputFormat::Table {
-        log_notice(match &args.regex {
-            Some(_) => "no topic matches",
-            None => "no topics yet; `ottla topic create NAME` makes one",
-        });
-    }
+    let if_empty = match &args.regex {
+        Some(_) => "no topic matches",
+        None => "no topics yet; `ottla topic create NAME` creates one",
+    };
+    table.print_or(client.output, if_empty);
     Ok(())
 }
 
@@ -127,21 +124,17 @@ fn partitions(cluster: &mut Cluster, names: &[String]) -> Outcome<Table> {
             let at = (name_of(topic).to_owned(), index);
             let ids =
                 |nodes: &[api::BrokerId]| json!(nodes.iter().map(|n| n.0).collect::<Vec<_>>());
-            let led = partition.leader_id.0 >= 0;
-            table.row(vec![
-                json!(name_of(topic)),
-                json!(index),
-                if led {
-                    json!(partition.leader_id.0)
-                } else {
-                    json!(null)
-                },
-                json!(partition.leader_epoch),
+            let leader = partition.leader_id.0;
+            table.row(cells![
+                name_of(topic),
+                index,
+                (leader >= 0).then_some(leader),
+                partition.leader_epoch,
                 ids(&partition.replica_nodes),
                 ids(&partition.isr_nodes),
-                json!(start.get(&at)),
-                json!(end.get(&at)),
-                lag_of(&lags, &at, partition),
+                start.get(&at),
+                end.get(&at),
+                lag_of(&lags, &at, partition)
             ]);
         }
     }

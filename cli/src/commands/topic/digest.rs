@@ -7,17 +7,16 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use clap::Args;
-use ottla_client::cluster::offsets::EARLIEST;
-use ottla_client::cluster::{Cluster, name_of, topic_name};
+use ottla_client::cluster::offsets::{At, EARLIEST, fetch_request};
+use ottla_client::cluster::{Cluster, name_of};
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::fetch_response::PartitionData;
-use serde_json::json;
 use twox_hash::XxHash3_128;
 
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::Table;
+use crate::output::{Table, cells};
 
 /// The last Fetch version that identifies topics by name.
 const FETCH_VERSION_MAX: i16 = 12;
@@ -34,9 +33,8 @@ pub(crate) struct DigestArgs {
 }
 
 /// One replica of a partition.
-struct Copy<'a> {
-    topic: &'a str,
-    partition: i32,
+struct Replica<'a> {
+    at: &'a At,
     broker: i32,
 }
 
@@ -73,18 +71,11 @@ pub(crate) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
         });
         partitions.sort_by_key(|one| one.partition_index);
         for partition in partitions {
-            let copies: Vec<_> = partition
-                .replica_nodes
-                .iter()
-                .map(|broker| Copy {
-                    topic: name_of(topic),
-                    partition: partition.partition_index,
-                    broker: broker.0,
-                })
-                .collect();
             let at = (name_of(topic).to_owned(), partition.partition_index);
+            let brokers = partition.replica_nodes.iter().map(|broker| broker.0);
+            let replicas = Vec::from_iter(brokers.map(|broker| Replica { at: &at, broker }));
             let start = starts.get(&at).copied().unwrap_or(0);
-            if !compare(&mut cluster, &copies, start, &mut table)? {
+            if !compare(&mut cluster, &replicas, start, &mut table)? {
                 different.push(format!("{}-{}", name_of(topic), partition.partition_index));
             }
         }
@@ -103,36 +94,38 @@ pub(crate) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
 /// Whether all replicas are identical from `start` up to the lowest of their high watermarks.
 fn compare(
     cluster: &mut Cluster,
-    copies: &[Copy<'_>],
+    replicas: &[Replica<'_>],
     start: i64,
     table: &mut Table,
 ) -> Outcome<bool> {
     let mut end = i64::MAX;
-    for copy in copies {
-        end = end.min(fetch(cluster, copy, start, 1)?.high_watermark);
+    for replica in replicas {
+        end = end.min(fetch(cluster, replica, start, 1)?.high_watermark);
     }
     let range = (start, end.max(start));
-    let digests = copies.iter().map(|copy| digest(cluster, copy, range));
+    let digests = replicas
+        .iter()
+        .map(|replica| digest(cluster, replica, range));
     let digests = digests.collect::<Outcome<Vec<_>>>()?;
     let is_first = |one: &Digest| {
         let first = digests.first();
         first.is_some_and(|first| (first.bytes, first.hash) == (one.bytes, one.hash))
     };
-    for (copy, digest) in copies.iter().zip(&digests) {
+    for (replica, digest) in replicas.iter().zip(&digests) {
         let status = if is_first(digest) {
             "SAME"
         } else {
             "DIFFERENT"
         };
-        table.row(vec![
-            json!(copy.topic),
-            json!(copy.partition),
-            json!(copy.broker),
-            json!(range.0),
-            json!(range.1),
-            json!(digest.bytes),
-            json!(format!("{:032x}", digest.hash)),
-            json!(status),
+        table.row(cells![
+            replica.at.0,
+            replica.at.1,
+            replica.broker,
+            range.0,
+            range.1,
+            digest.bytes,
+            format!("{:032x}", digest.hash),
+            status
         ]);
     }
     Ok(digests.iter().all(is_first))
@@ -140,36 +133,20 @@ fn compare(
 
 fn fetch(
     cluster: &mut Cluster,
-    copy: &Copy<'_>,
+    replica: &Replica<'_>,
     offset: i64,
     max_bytes: i32,
 ) -> Outcome<PartitionData> {
-    let asked = api::fetch_request::FetchPartition::default()
-        .with_partition(copy.partition)
-        .with_fetch_offset(offset)
-        .with_partition_max_bytes(max_bytes);
-    let topic = api::fetch_request::FetchTopic::default()
-        .with_topic(topic_name(copy.topic))
-        .with_partitions(vec![asked]);
-    let response = cluster.on_broker(copy.broker, FETCH_VERSION_MAX, |_version| {
-        api::FetchRequest::default()
-            .with_replica_id(COMPARES_REPLICAS)
-            .with_max_bytes(max_bytes)
-            .with_session_epoch(-1)
-            .with_topics(vec![topic])
-    })?;
+    let request = fetch_request([(replica.at, offset)], max_bytes)
+        .with_replica_id(COMPARES_REPLICAS)
+        .with_max_bytes(max_bytes);
+    let response = cluster.on_broker(replica.broker, FETCH_VERSION_MAX, |_version| request)?;
     let mut partitions = response
         .responses
         .into_iter()
         .flat_map(|topic| topic.partitions);
-    let doing = || {
-        let Copy {
-            topic,
-            partition,
-            broker,
-        } = copy;
-        format!("reading {topic}-{partition} on broker {broker}")
-    };
+    let (topic, partition) = replica.at;
+    let doing = || format!("reading {topic}-{partition} on broker {}", replica.broker);
     match partitions.next() {
         Some(data) if data.error_code == 0 => Ok(data),
         Some(data) => Err(Fault::broker(&doing(), data.error_code, None)),
@@ -177,10 +154,12 @@ fn fetch(
     }
 }
 
-fn digest(cluster: &mut Cluster, copy: &Copy<'_>, (from, to): Range) -> Outcome<Digest> {
-    let (mut hash, mut bytes, mut next) = (XxHash3_128::new(), 0, from);
+fn digest(cluster: &mut Cluster, replica: &Replica<'_>, (from, to): Range) -> Outcome<Digest> {
+    let mut hash = XxHash3_128::new();
+    let mut bytes = 0;
+    let mut next = from;
     while next < to {
-        let records = fetch(cluster, copy, next, FETCH_BYTES)?.records;
+        let records = fetch(cluster, replica, next, FETCH_BYTES)?.records;
         let before = next;
         let records: Bytes = records.unwrap_or_default();
         let mut rest = &records[..];

@@ -2,40 +2,32 @@
 //! controller's placement code, and submits an ordinary reassignment. It therefore works with
 //! Apache Kafka too.
 
-use ottla_client::cluster::{Cluster, error_text, topic_name};
+use ottla_admin::placement::{Target, ids};
+use ottla_client::cluster::Cluster;
+use ottla_controller::balance::spread_leaders;
 use ottla_controller::decide::FactorChange;
-use ottla_protocol::messages as api;
-use ottla_protocol::messages::alter_partition_reassignments_request::{
-    ReassignablePartition, ReassignableTopic,
-};
 use ottla_protocol::types::BrokerId;
-use serde_json::json;
 
 use crate::arguments::ClientArgs;
+use crate::commands::change_status;
+use crate::commands::cluster::progress::reassign;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{Table, log_notice};
+use crate::output::{Table, cells, notice};
 
 pub(super) fn change(topic: &str, count: usize, dry_run: bool, client: &ClientArgs) -> Outcome {
     let places = set_count(&mut client.connect()?, topic, count, dry_run)?;
     let mut table = Table::new(&["topic", "partition", "replicas", "status"]);
     for (index, place) in places {
-        let status = if dry_run {
-            "WOULD BE ALTERED"
-        } else {
-            "ALTERED"
-        };
-        table.row(vec![
-            json!(topic),
-            json!(index),
-            json!(place),
-            json!(status),
+        table.row(cells![
+            topic,
+            index,
+            place,
+            change_status("ALTERED", true, dry_run)
         ]);
     }
     table.print(client.output);
     if !dry_run {
-        log_notice(&format!(
-            "`ottla topic describe {topic}` shows when new replicas are in sync"
-        ));
+        notice!("`ottla topic describe {topic}` shows when new replicas are in sync");
     }
     Ok(())
 }
@@ -51,7 +43,7 @@ pub(crate) fn set_count(
     let existing = cluster.existing_topics(&[topic.to_owned()])?;
     let all = cluster.metadata(None, false)?;
     if count == 0 {
-        return Err(Fault::usage("a partition has at least one replica"));
+        return Err(Fault::usage("the number of replicas must be at least 1"));
     }
     let partitions = existing.iter().flat_map(|topic| &topic.partitions);
     let mut partitions: Vec<_> = partitions.collect();
@@ -65,55 +57,31 @@ pub(crate) fn set_count(
         everywhere.flat_map(|p| ids(&p.replica_nodes)),
     );
     let places = partitions.iter().map(|p| {
-        let (isr, leader) = (ids(&p.isr_nodes), BrokerId(p.leader_id.0));
-        let place = change.place(ids(&p.replica_nodes), &isr, leader, count);
-        (p.partition_index, place.iter().map(|id| id.0).collect())
+        let isr = ids(&p.isr_nodes);
+        let leader = BrokerId(p.leader_id.0);
+        change.place(ids(&p.replica_nodes), &isr, leader, count)
     });
-    let places: Vec<(i32, Vec<i32>)> = places.collect();
-    if places.iter().any(|(_, place)| place.len() < count) {
-        let what = format!("{count} replicas need as many brokers");
+    let mut places: Vec<_> = places.collect();
+    if places.iter().any(|place| place.len() < count) {
+        let what = format!("there are not enough brokers for {count} replicas");
         return Err(Fault::new("E1215", Exit::Usage, what)
             .why(format!("{} brokers are available", all.brokers.len())));
     }
+    // Otherwise a cluster that has grown from one broker would keep all leaders there.
+    if partitions.iter().all(|p| p.replica_nodes.len() < count) {
+        spread_leaders(&mut places);
+    }
+    let indexes = partitions.iter().map(|p| p.partition_index);
     if !dry_run {
-        reassign(cluster, topic, &places)?;
+        let target = |(index, place): (i32, &Vec<_>)| (topic.into(), index, Some(place.clone()));
+        let targets: Vec<Target> = indexes.clone().zip(&places).map(target).collect();
+        reassign(cluster, &targets)?;
     }
-    Ok(places)
-}
-
-fn ids(nodes: &[api::BrokerId]) -> Vec<BrokerId> {
-    nodes.iter().map(|node| BrokerId(node.0)).collect()
-}
-
-fn reassign(cluster: &mut Cluster, topic: &str, places: &[(i32, Vec<i32>)]) -> Outcome {
-    let partitions = places.iter().map(|(index, place)| {
-        ReassignablePartition::default()
-            .with_partition_index(*index)
-            .with_replicas(Some(place.iter().copied().map(api::BrokerId).collect()))
-    });
-    let wanted = ReassignableTopic::default()
-        .with_name(topic_name(topic))
-        .with_partitions(partitions.collect());
-    let timeout_ms = cluster.timeout_ms();
-    let response = cluster.on_controller(|_version| {
-        api::AlterPartitionReassignmentsRequest::default()
-            .with_timeout_ms(timeout_ms)
-            .with_topics(vec![wanted])
-    })?;
-    let doing = format!("altering the replicas of \"{topic}\"");
-    if response.error_code != 0 {
-        let message = error_text(response.error_message.as_ref());
-        return Err(Fault::broker(&doing, response.error_code, message));
-    }
-    let mut results = response
-        .responses
-        .iter()
-        .flat_map(|topic| &topic.partitions);
-    match results.find(|result| result.error_code != 0) {
-        Some(refused) => {
-            let message = error_text(refused.error_message.as_ref());
-            Err(Fault::broker(&doing, refused.error_code, message))
-        }
-        None => Ok(()),
-    }
+    Ok(indexes
+        .zip(
+            places
+                .iter()
+                .map(|place| place.iter().map(|id| id.0).collect()),
+        )
+        .collect())
 }

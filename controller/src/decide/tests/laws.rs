@@ -53,6 +53,11 @@ pub(crate) fn any_command() -> impl Strategy<Value = Command> {
         4 => vec(new_topic, 1..3).prop_map(create),
         2 => vec(name().prop_map(TopicRef::Name), 1..3)
             .prop_map(|topics| Command::DeleteTopics { topics }),
+        2 => vec(name().prop_map(TopicRef::Name), 1..3)
+            .prop_map(|topics| Command::HideTopics { topics, retention_ms: 1 }),
+        2 => name().prop_map(|name| {
+            Command::UndeleteTopic { name, topic_id: None, validate_only: false }
+        }),
         2 => (name(), 0i32..8).prop_map(|(name, count)| Command::CreatePartitions {
             topics: vec![MorePartitions { name, count, assignments: None }],
             validate_only: false,
@@ -136,7 +141,7 @@ proptest! {
         let mut cluster = Cluster::with_brokers(3);
         let name = Arc::from(OTTLA_VERSION);
         cluster.image.apply(&MetadataRecord::Feature { name, level: Level::BASE.0, epoch: 9 });
-        for command in &commands {
+        for command in commands.iter().filter(|command| command.level() == Level::BASE) {
             for record in cluster.run(command).0.iter().chain(&cluster.image.snapshot()) {
                 prop_assert_eq!(record.level(), Level::BASE, "{:?}", record);
             }

@@ -13,8 +13,10 @@ fn reassign(
             topic_id: id,
             partition: 0,
             replicas: replicas.map(ids),
+            expected: None,
         }],
         may_change_factor: true,
+        is_limited: false,
     };
     match cluster.run(&command).1 {
         CommandReply::PartitionsReassigned(mut results) => results.remove(0),

@@ -300,7 +300,7 @@ fn a_controller_does_not_start_on_a_disk_that_takes_nothing() {
     Alone::open(&disk, 1).unwrap().register(1).unwrap();
     disk.set_read_only(true);
     let error = Alone::open(&disk, 1).map(|_| ()).unwrap_err();
-    assert!(error.is_of_a_read_only_disk(), "{error:?}");
+    assert!(error.is_read_only_disk(), "{error:?}");
     disk.set_read_only(false);
     disk.set_capacity_bytes(Some(0));
     assert!(Alone::open(&disk, 1).is_err());

@@ -46,6 +46,8 @@ pub(super) struct Bus {
     pub(super) founders: usize,
     /// The nodes that wait to be added to the quorum when their disk is empty.
     pub(super) joining: Vec<usize>,
+    /// The `controller.quorum.voters` that a node announces after its next start.
+    pub(super) listed: Vec<i32>,
     messages: Vec<(u64, usize, usize, Vec<u8>)>,
     replies: BTreeMap<(usize, u64), CommandReply>,
     pub(super) now_ms: u64,
@@ -77,6 +79,7 @@ impl Bus {
             nodes: (0..nodes).map(node).collect(),
             founders: nodes,
             joining: Vec::new(),
+            listed: Vec::new(),
             messages: Vec::new(),
             replies: BTreeMap::new(),
             now_ms: 0,
@@ -97,6 +100,10 @@ impl Bus {
         let options = ControllerOptions {
             snapshot_entries: 8,
             joins: self.joining.contains(&node),
+            settings: QuorumSettings {
+                listed_voters: self.listed.iter().copied().map(BrokerId).collect(),
+                address: None,
+            },
             ..ControllerOptions::new(BrokerId(node as i32), voters, self.seed)
         };
         let now = at_ms(self.now_ms);
@@ -193,11 +200,18 @@ impl Bus {
                 continue;
             };
             let joins = controller.is_joining();
+            let settings = controller.options.settings.clone();
             let (term, leader) = (controller.node.raft.term, controller.leader());
             for other in self.nodes.iter_mut() {
                 if let Some(other) = &mut other.controller {
                     let incarnation = Uuid::from_u128(starts);
-                    other.greeted(BrokerId(node as i32), incarnation, true, joins);
+                    let announcement = Announcement {
+                        incarnation,
+                        wants_to_vote: true,
+                        is_joining: joins,
+                        settings: Some(settings.clone()),
+                    };
+                    other.note_announcement(BrokerId(node as i32), announcement);
                     other.on_peer_heartbeat(BrokerId(node as i32), term, leader);
                 }
             }

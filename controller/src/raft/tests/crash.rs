@@ -181,3 +181,27 @@ fn a_second_power_cut_during_every_operation_of_the_recovery_changes_nothing() {
         }
     }
 }
+
+#[test]
+fn a_recovery_of_the_quorum_that_is_interrupted_anywhere_can_be_repeated() {
+    let recover = |disk: &MemoryDisk| {
+        crate::raft::Recovery::plan(disk, BrokerId(0))?.execute(Arc::new(disk.clone()))
+    };
+    for point in 0.. {
+        for is_repeated in [false, true] {
+            let disk = MemoryDisk::new();
+            let mut promised = Promised::default();
+            story(&disk, &mut promised).unwrap();
+            disk.halt_after(point);
+            let is_done = recover(&disk).is_ok();
+            disk.crash(Crash::PowerLoss { seed: point });
+            if is_repeated && !is_done {
+                recover(&disk).unwrap();
+            }
+            aftermath(&disk, &mut promised);
+            if is_done {
+                return assert!(point > 10, "the recovery is too short: {point}");
+            }
+        }
+    }
+}

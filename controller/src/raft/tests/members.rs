@@ -3,6 +3,7 @@
 use ottla_storage::disk::memory::Crash;
 
 use super::cluster::Bus;
+use super::versions::{announce, finalize};
 use super::*;
 
 fn voters(bus: &mut Bus) -> Vec<i32> {
@@ -78,6 +79,11 @@ fn a_voter_with_a_new_disk_votes_for_nobody_until_it_has_been_brought_up_to_date
     bus.stop(other, Crash::Process);
     bus.run(&create("b"));
     assert!(bus.image(lost).topics.by_name("a").is_some());
+    // The log now contains membership changes, which an offline check must not report as damage.
+    let examined = crate::raft::examine(&bus.nodes[leader].disk)
+        .unwrap()
+        .unwrap();
+    assert!(examined.fatal.is_none(), "{examined:?}");
 }
 
 #[test]
@@ -117,4 +123,100 @@ fn a_leader_that_stops_hands_over() {
     let next = bus.wait_for_leader();
     assert_ne!(next, leader);
     bus.run(&create("b"));
+}
+
+fn run_with_heartbeats(bus: &mut Bus, ms: u64) {
+    for _ in 0..ms / 100 {
+        bus.greet();
+        bus.run_ms(100);
+    }
+}
+
+fn change(bus: &mut Bus, node: usize, change: NodeChange) -> Result<(), NodeError> {
+    run_with_heartbeats(bus, 300);
+    let node_id = BrokerId(node as i32);
+    match bus.run(&Command::ChangeNode { node_id, change }) {
+        CommandReply::NodeChanged(result) => result,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns a new quorum. It has the newest feature level unless `is_old`.
+fn quorum_of(nodes: usize, is_old: bool) -> Bus {
+    let mut bus = Bus::with(1, nodes, |bus| bus.listed = (0..nodes as i32).collect());
+    announce(&mut bus, if is_old { &[0, 1] } else { &[] });
+    run_with_heartbeats(&mut bus, 4_000);
+    bus
+}
+
+#[test]
+fn a_running_voter_is_demoted_even_if_it_leads_and_stays_out_until_it_is_added() {
+    let mut bus = quorum_of(3, false);
+    let leader = bus.wait_for_leader();
+    let others: Vec<i32> = (0..3).filter(|id| *id != leader as i32).collect();
+    assert_eq!(change(&mut bus, leader, NodeChange::RemoveVoter), Ok(()));
+    wait_for_voters(&mut bus, &others);
+    bus.stop(leader, Crash::Process);
+    bus.start(leader);
+    run_with_heartbeats(&mut bus, 5_000);
+    assert_eq!(voters(&mut bus), others, "every node still lists it");
+    let again = change(&mut bus, leader, NodeChange::RemoveVoter);
+    assert_eq!(again, Err(NodeError::NotAVoter(BrokerId(leader as i32))));
+    assert_eq!(change(&mut bus, leader, NodeChange::AddVoter), Ok(()));
+    wait_for_voters(&mut bus, &[0, 1, 2]);
+}
+
+#[test]
+fn a_change_that_would_lose_the_majority_is_refused() {
+    let mut bus = quorum_of(3, false);
+    bus.stop(2, Crash::Process);
+    run_with_heartbeats(&mut bus, 8_000);
+    let refusal = NodeError::NoMajority {
+        node: BrokerId(1),
+        running: 1,
+        voters: 2,
+    };
+    assert_eq!(change(&mut bus, 1, NodeChange::RemoveVoter), Err(refusal));
+    assert_eq!(
+        change(&mut bus, 7, NodeChange::AddVoter),
+        Err(NodeError::NotRunning(BrokerId(7)))
+    );
+    for (node, left) in [(2, &[0, 1][..]), (1, &[0])] {
+        assert_eq!(change(&mut bus, node, NodeChange::RemoveVoter), Ok(()));
+        wait_for_voters(&mut bus, left);
+    }
+    assert_eq!(
+        change(&mut bus, 0, NodeChange::RemoveVoter),
+        Err(NodeError::LastVoter(BrokerId(0)))
+    );
+}
+
+#[test]
+fn a_stopped_voter_is_removed_once_no_running_voter_lists_it() {
+    let mut bus = quorum_of(3, false);
+    bus.listed = vec![0, 1];
+    let restart = |bus: &mut Bus, node| {
+        bus.stop(node, Crash::Process);
+        bus.start(node);
+        run_with_heartbeats(bus, 12_000);
+    };
+    restart(&mut bus, 0);
+    bus.stop(2, Crash::Process);
+    run_with_heartbeats(&mut bus, 8_000);
+    assert_eq!(voters(&mut bus), [0, 1, 2], "node 1 still lists it");
+    restart(&mut bus, 1);
+    wait_for_voters(&mut bus, &[0, 1]);
+}
+
+#[test]
+fn a_dead_voter_can_be_removed_so_that_an_upgrade_can_be_finalised() {
+    let mut bus = quorum_of(3, true);
+    bus.stop(2, Crash::Process);
+    run_with_heartbeats(&mut bus, 8_000);
+    announce(&mut bus, &[]);
+    assert_eq!(finalize(&mut bus), Some(2));
+    assert_eq!(change(&mut bus, 2, NodeChange::RemoveVoter), Ok(()));
+    wait_for_voters(&mut bus, &[0, 1]);
+    announce(&mut bus, &[]);
+    assert_eq!(finalize(&mut bus), None);
 }

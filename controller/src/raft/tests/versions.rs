@@ -11,7 +11,7 @@ use crate::raft::versions::snapshot_records;
 use crate::version::{Level, OTTLA_VERSION, Version};
 
 /// Announces every node's version to every other running node. The nodes in `old` announce none.
-fn announce(bus: &mut Bus, old: &[usize]) {
+pub(super) fn announce(bus: &mut Bus, old: &[usize]) {
     for node in 0..bus.nodes.len() {
         if bus.nodes[node].controller.is_none() {
             continue;
@@ -38,7 +38,7 @@ fn update(level: Level, mode: FeatureUpdateMode) -> Command {
 }
 
 /// Tries to finalise the newest level; returns the node that prevents it.
-fn finalize(bus: &mut Bus) -> Option<usize> {
+pub(super) fn finalize(bus: &mut Bus) -> Option<usize> {
     match bus.run(&update(Level::NEWEST, FeatureUpdateMode::Upgrade)) {
         CommandReply::FeaturesUpdated(Ok(())) => None,
         CommandReply::FeaturesUpdated(Err(UpdateFeaturesError::UnsupportedByBroker {

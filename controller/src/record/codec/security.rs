@@ -5,62 +5,37 @@ use ottla_security::credential::{DelegationToken, ScramCredential, ScramMechanis
 use ottla_security::quota::{Entity, Kind, Part};
 use ottla_security::{Principal, Secret};
 
-use super::{
-    ACL, QUOTA, RECORD_VERSION, REMOVE_ACL, Reader, RecordError, SCRAM, TOKEN, put_option, put_str,
-    put_varint,
-};
+use super::field::{Field, Reader, RecordError, put, put_bytes, struct_fields};
+use super::{ACL, QUOTA, RECORD_VERSION, REMOVE_ACL, SCRAM, TOKEN};
 use crate::record::SecurityRecord;
 
 pub(super) fn encode(out: &mut Vec<u8>, record: &SecurityRecord) {
     match record {
-        SecurityRecord::Acl(acl) => put_acl(out, ACL, acl),
-        SecurityRecord::RemoveAcl(acl) => put_acl(out, REMOVE_ACL, acl),
+        SecurityRecord::Acl(acl) => put!(out, ACL, acl),
+        SecurityRecord::RemoveAcl(acl) => put!(out, REMOVE_ACL, acl),
         SecurityRecord::Scram(user, mechanism, credential) => {
-            out.push(SCRAM);
-            put_str(out, user);
-            out.push(*mechanism as u8);
-            put_option(out, credential.as_ref(), put_credential);
+            put!(out, SCRAM, user, mechanism, credential)
         }
-        SecurityRecord::Token(id, token) => {
-            out.push(TOKEN);
-            put_str(out, id);
-            put_option(out, token.as_ref(), put_token);
-        }
+        SecurityRecord::Token(id, token) => put!(out, TOKEN, id, token),
         SecurityRecord::Quota(entity, kind, rate) => {
-            out.push(QUOTA);
-            for part in [&entity.user, &entity.client_id, &entity.ip] {
-                put_part(out, part);
-            }
-            out.push(*kind as u8);
-            put_option(out, *rate, |out, rate| {
-                out.extend(rate.per_second().to_be_bytes())
-            });
+            let bits = rate.map(|rate| rate.per_second().to_bits());
+            put!(out, QUOTA, entity, kind, bits);
         }
     }
 }
 
 pub(super) fn decode(r: &mut Reader<'_>, record_type: u8) -> Result<SecurityRecord, RecordError> {
     Ok(match record_type {
-        ACL => SecurityRecord::Acl(acl(r)?),
-        REMOVE_ACL => SecurityRecord::RemoveAcl(acl(r)?),
-        SCRAM => {
-            let (user, mechanism) = (r.str()?, coded(r, "mechanism", ScramMechanism::from_code)?);
-            SecurityRecord::Scram(user, mechanism, r.option(credential)?)
-        }
-        TOKEN => SecurityRecord::Token(r.str()?, r.option(token)?),
+        ACL => SecurityRecord::Acl(r.read()?),
+        REMOVE_ACL => SecurityRecord::RemoveAcl(r.read()?),
+        SCRAM => SecurityRecord::Scram(r.read()?, r.read()?, r.read()?),
+        TOKEN => SecurityRecord::Token(r.read()?, r.read()?),
         QUOTA => {
-            let entity = Entity {
-                user: part(r)?,
-                client_id: part(r)?,
-                ip: part(r)?,
-            };
-            let kind = coded(r, "quota", Kind::from_code)?;
-            let rate = r
-                .option(Reader::u64)?
-                .map(|bits| kind.rate(f64::from_bits(bits)));
-            let rate = rate
-                .transpose()
-                .or(Err(RecordError::InvalidValue("rate")))?;
+            let entity = r.read()?;
+            let kind: Kind = r.read()?;
+            let bits: Option<u64> = r.read()?;
+            let rate = bits.map(|bits| kind.rate(f64::from_bits(bits))).transpose();
+            let rate = rate.or(Err(RecordError::InvalidValue("rate")))?;
             SecurityRecord::Quota(entity, kind, rate)
         }
         _ => {
@@ -72,93 +47,64 @@ pub(super) fn decode(r: &mut Reader<'_>, record_type: u8) -> Result<SecurityReco
     })
 }
 
-fn coded<T>(
-    r: &mut Reader<'_>,
-    what: &'static str,
-    from_code: fn(i8) -> Option<T>,
-) -> Result<T, RecordError> {
-    from_code(r.u8()?.cast_signed()).ok_or(RecordError::InvalidValue(what))
+struct_fields! {
+    Principal { 0 }
+    Acl { resource_type, pattern_type, name, principal, host, operation, permission }
+    ScramCredential { salt, stored_key, server_key, iterations }
+    DelegationToken { owner, requester, renewers, issued_ms, expiry_ms, max_ms }
+    Entity { user, client_id, ip }
 }
 
-fn put_acl(out: &mut Vec<u8>, record_type: u8, acl: &Acl) {
-    out.extend([record_type, acl.resource_type as u8, acl.pattern_type as u8]);
-    for text in [&acl.name, &acl.principal.0, &acl.host] {
-        put_str(out, text);
+/// Implements [`Field`] for enums that are stored as their one-byte code. `$what` names the enum in
+/// errors.
+macro_rules! code_fields {
+    ($($name:ident: $what:literal,)+) => {$(
+        impl Field for $name {
+            fn write_to(&self, out: &mut Vec<u8>) {
+                out.push(*self as u8);
+            }
+
+            fn read_from(r: &mut Reader<'_>) -> Result<Self, RecordError> {
+                let code = r.read::<u8>()?.cast_signed();
+                $name::from_code(code).ok_or(RecordError::InvalidValue($what))
+            }
+        }
+    )+};
+}
+code_fields! {
+    ResourceType: "resource type",
+    PatternType: "pattern type",
+    Operation: "operation",
+    Permission: "permission",
+    ScramMechanism: "mechanism",
+    Kind: "quota",
+}
+
+impl Field for Secret {
+    fn write_to(&self, out: &mut Vec<u8>) {
+        put_bytes(out, self.expose());
     }
-    out.extend([acl.operation as u8, acl.permission as u8]);
-}
 
-fn acl(r: &mut Reader<'_>) -> Result<Acl, RecordError> {
-    Ok(Acl {
-        resource_type: coded(r, "resource type", ResourceType::from_code)?,
-        pattern_type: coded(r, "pattern type", PatternType::from_code)?,
-        name: r.str()?,
-        principal: Principal(r.str()?),
-        host: r.str()?,
-        operation: coded(r, "operation", Operation::from_code)?,
-        permission: coded(r, "permission", Permission::from_code)?,
-    })
-}
-
-fn put_credential(out: &mut Vec<u8>, one: &ScramCredential) {
-    for bytes in [&*one.salt, one.stored_key.expose(), one.server_key.expose()] {
-        put_varint(out, bytes.len() as u64);
-        out.extend_from_slice(bytes);
-    }
-    out.extend(one.iterations.to_be_bytes());
-}
-
-fn credential(r: &mut Reader<'_>) -> Result<ScramCredential, RecordError> {
-    let mut bytes = || r.count(1).and_then(|length| r.take(length));
-    Ok(ScramCredential {
-        salt: bytes()?.to_vec(),
-        stored_key: Secret::new(bytes()?),
-        server_key: Secret::new(bytes()?),
-        iterations: u32::from_be_bytes(r.array()?),
-    })
-}
-
-fn put_token(out: &mut Vec<u8>, token: &DelegationToken) {
-    put_str(out, &token.owner.0);
-    put_str(out, &token.requester.0);
-    put_varint(out, token.renewers.len() as u64);
-    for renewer in &token.renewers {
-        put_str(out, &renewer.0);
-    }
-    for time_ms in [token.issued_ms, token.expiry_ms, token.max_ms] {
-        out.extend(time_ms.to_be_bytes());
+    fn read_from(r: &mut Reader<'_>) -> Result<Self, RecordError> {
+        r.byte_string().map(Secret::new)
     }
 }
 
-fn token(r: &mut Reader<'_>) -> Result<DelegationToken, RecordError> {
-    Ok(DelegationToken {
-        owner: Principal(r.str()?),
-        requester: Principal(r.str()?),
-        renewers: (0..r.count(1)?)
-            .map(|_| r.str().map(Principal))
-            .collect::<Result<_, _>>()?,
-        issued_ms: r.i64()?,
-        expiry_ms: r.i64()?,
-        max_ms: r.i64()?,
-    })
-}
-
-fn put_part(out: &mut Vec<u8>, part: &Part) {
-    match part {
-        Part::Absent => out.push(0),
-        Part::Default => out.push(1),
-        Part::Named(name) => {
-            out.push(2);
-            put_str(out, name);
+impl Field for Part {
+    fn write_to(&self, out: &mut Vec<u8>) {
+        match self {
+            Part::Absent => out.push(0),
+            Part::Default => out.push(1),
+            Part::Named(name) => put!(out, 2u8, name),
         }
     }
-}
 
-fn part(r: &mut Reader<'_>) -> Result<Part, RecordError> {
-    match r.u8()? {
-        0 => Ok(Part::Absent),
-        1 => Ok(Part::Default),
-        2 => Ok(Part::Named(r.str()?)),
-        _ => Err(RecordError::InvalidValue("entity")),
+    fn read_from(r: &mut Reader<'_>) -> Result<Self, RecordError> {
+        match r.read::<u8>()? {
+            0 => Ok(Part::Absent),
+            1 => Ok(Part::Default),
+            2 => Ok(Part::Named(r.read()?)),
+            _ => Err(RecordError::InvalidValue("entity")),
+        }
     }
 }

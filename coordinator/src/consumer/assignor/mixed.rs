@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::types::TopicId;
 
-use super::{Reader, Subscription, free, kept, target_of};
-use crate::consumer::assignment::Target;
+use super::{Subscriber, Subscription, free, kept};
+use crate::consumer::assignment::{Target, collect_target};
 
 /// The maximum number of balancing rounds. With complex overlaps between subscriptions, balancing
 /// topic by topic only converges gradually: each round roughly halves the imbalance.
@@ -18,7 +18,7 @@ struct Topic {
     id: TopicId,
     partitions: i32,
     /// The indexes of the members that subscribe to the topic.
-    readers: Vec<usize>,
+    subscribers: Vec<usize>,
 }
 
 struct Shares {
@@ -28,40 +28,43 @@ struct Shares {
 }
 
 impl Shares {
-    fn load(&self, reader: usize) -> usize {
-        self.loads.get(reader).copied().unwrap_or(0)
+    fn load(&self, subscriber: usize) -> usize {
+        self.loads.get(subscriber).copied().unwrap_or(0)
     }
 
-    fn give(&mut self, topic_id: TopicId, partition: i32, reader: usize) {
+    fn give(&mut self, topic_id: TopicId, partition: i32, subscriber: usize) {
         let of_topic = self.owned.entry(topic_id).or_default();
-        of_topic.entry(reader).or_default().insert(partition);
-        if let Some(load) = self.loads.get_mut(reader) {
+        of_topic.entry(subscriber).or_default().insert(partition);
+        if let Some(load) = self.loads.get_mut(subscriber) {
             *load += 1;
         }
     }
 
     /// Removes and returns the member's highest partition of the topic.
-    fn take(&mut self, topic_id: TopicId, reader: usize) -> Option<i32> {
-        let of_reader = self.owned.get_mut(&topic_id)?.get_mut(&reader)?;
-        let partition = of_reader.pop_last()?;
-        if let Some(load) = self.loads.get_mut(reader) {
+    fn take(&mut self, topic_id: TopicId, subscriber: usize) -> Option<i32> {
+        let of_subscriber = self.owned.get_mut(&topic_id)?.get_mut(&subscriber)?;
+        let partition = of_subscriber.pop_last()?;
+        if let Some(load) = self.loads.get_mut(subscriber) {
             *load -= 1;
         }
         Some(partition)
     }
 }
 
-pub(super) fn assign(readers: &[Reader<'_>], subscriptions: &[Subscription]) -> Vec<Target> {
-    let topics = topics(readers, subscriptions);
+pub(super) fn assign(
+    subscribers: &[Subscriber<'_>],
+    subscriptions: &[Subscription],
+) -> Vec<Target> {
+    let topics = topics(subscribers, subscriptions);
     let mut shares = Shares {
-        loads: vec![0; readers.len()],
+        loads: vec![0; subscribers.len()],
         owned: BTreeMap::new(),
     };
     let mut taken = BTreeMap::new();
-    for (at, reader) in readers.iter().enumerate() {
-        let reads = subscriptions.get(reader.subscription);
+    for (at, subscriber) in subscribers.iter().enumerate() {
+        let reads = subscriptions.get(subscriber.subscription);
         let reads = reads.map(Vec::as_slice).unwrap_or_default();
-        for (topic_id, partition) in kept(reader.before, reads, &mut taken) {
+        for (topic_id, partition) in kept(subscriber.before, reads, &mut taken) {
             shares.give(topic_id, partition, at);
         }
     }
@@ -74,36 +77,40 @@ pub(super) fn assign(readers: &[Reader<'_>], subscriptions: &[Subscription]) -> 
             break;
         }
     }
-    let mut targets: Vec<Vec<(TopicId, i32)>> = vec![Vec::new(); readers.len()];
+    let mut targets: Vec<Vec<(TopicId, i32)>> = vec![Vec::new(); subscribers.len()];
     for (topic_id, of_topic) in &shares.owned {
-        for (reader, partitions) in of_topic {
-            if let Some(target) = targets.get_mut(*reader) {
+        for (subscriber, partitions) in of_topic {
+            if let Some(target) = targets.get_mut(*subscriber) {
                 target.extend(partitions.iter().map(|partition| (*topic_id, *partition)));
             }
         }
     }
-    targets.into_iter().map(target_of).collect()
+    targets.into_iter().map(collect_target).collect()
 }
 
 /// Returns the subscribed topics, sorted by partitions per subscriber in descending order.
-fn topics(readers: &[Reader<'_>], subscriptions: &[Subscription]) -> Vec<Topic> {
+fn topics(subscribers: &[Subscriber<'_>], subscriptions: &[Subscription]) -> Vec<Topic> {
     let mut topics: BTreeMap<TopicId, Topic> = BTreeMap::new();
-    for (at, reader) in readers.iter().enumerate() {
-        for (id, partitions) in subscriptions.get(reader.subscription).into_iter().flatten() {
+    for (at, subscriber) in subscribers.iter().enumerate() {
+        for (id, partitions) in subscriptions
+            .get(subscriber.subscription)
+            .into_iter()
+            .flatten()
+        {
             let topic = topics.entry(*id).or_insert(Topic {
                 id: *id,
                 partitions: *partitions,
-                readers: Vec::new(),
+                subscribers: Vec::new(),
             });
-            topic.readers.push(at);
+            topic.subscribers.push(at);
         }
     }
     let mut topics: Vec<Topic> = topics.into_values().collect();
-    let crossed = |a: &Topic, b: &Topic| i64::from(a.partitions) * b.readers.len() as i64;
+    let crossed = |a: &Topic, b: &Topic| i64::from(a.partitions) * b.subscribers.len() as i64;
     topics.sort_by(|a, b| {
         let density = crossed(b, a).cmp(&crossed(a, b));
         density
-            .then(a.readers.len().cmp(&b.readers.len()))
+            .then(a.subscribers.len().cmp(&b.subscribers.len()))
             .then(a.id.cmp(&b.id))
     });
     topics
@@ -111,17 +118,17 @@ fn topics(readers: &[Reader<'_>], subscriptions: &[Subscription]) -> Vec<Topic> 
 
 fn hand_out(topic: &Topic, taken: &BTreeMap<TopicId, BTreeSet<i32>>, shares: &mut Shares) {
     let by_load = topic
-        .readers
+        .subscribers
         .iter()
-        .map(|reader| (shares.load(*reader), *reader));
+        .map(|subscriber| (shares.load(*subscriber), *subscriber));
     let mut by_load: BTreeSet<(usize, usize)> = by_load.collect();
     let reads = [(topic.id, topic.partitions)];
     for (topic_id, partition) in free(&reads, taken) {
-        let Some((load, reader)) = by_load.pop_first() else {
+        let Some((load, subscriber)) = by_load.pop_first() else {
             return;
         };
-        shares.give(topic_id, partition, reader);
-        by_load.insert((load + 1, reader));
+        shares.give(topic_id, partition, subscriber);
+        by_load.insert((load + 1, subscriber));
     }
 }
 
@@ -129,12 +136,13 @@ fn hand_out(topic: &Topic, taken: &BTreeMap<TopicId, BTreeSet<i32>>, shares: &mu
 /// another. Returns the number of moves.
 fn balance(topic: &Topic, shares: &mut Shares) -> usize {
     let by_load = topic
-        .readers
+        .subscribers
         .iter()
-        .map(|reader| (shares.load(*reader), *reader));
+        .map(|subscriber| (shares.load(*subscriber), *subscriber));
     let mut by_load: BTreeSet<(usize, usize)> = by_load.collect();
     let spread = |by_load: &BTreeSet<(usize, usize)>| {
-        let (first, last) = (by_load.first(), by_load.last());
+        let first = by_load.first();
+        let last = by_load.last();
         first
             .zip(last)
             .map_or(0, |((least, _), (most, _))| most - least)
@@ -142,13 +150,13 @@ fn balance(topic: &Topic, shares: &mut Shares) -> usize {
     if spread(&by_load) < 2 {
         return 0;
     }
-    let has_some = |shares: &Shares, reader: usize| {
+    let has_some = |shares: &Shares, subscriber: usize| {
         let of_topic = shares.owned.get(&topic.id);
-        let of_reader = of_topic.and_then(|of_topic| of_topic.get(&reader));
-        of_reader.is_some_and(|partitions| !partitions.is_empty())
+        let of_subscriber = of_topic.and_then(|of_topic| of_topic.get(&subscriber));
+        of_subscriber.is_some_and(|partitions| !partitions.is_empty())
     };
     let mut givers: BTreeSet<(usize, usize)> = by_load.clone();
-    givers.retain(|(_, reader)| has_some(shares, *reader));
+    givers.retain(|(_, subscriber)| has_some(shares, *subscriber));
     let mut moves = 0;
     while let (Some((most, giver)), Some((least, taker))) =
         (givers.pop_last(), by_load.first().copied())

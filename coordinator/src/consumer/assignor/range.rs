@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::types::TopicId;
 
-use super::{Reader, Subscription};
+use super::{Subscriber, Subscription};
 use crate::consumer::assignment::Target;
 
 struct Topic {
     partitions: i32,
-    readers: i32,
+    subscribers: i32,
     /// The number of subscribers that have already received their range.
     served: i32,
     next: i32,
@@ -19,8 +19,8 @@ struct Topic {
 
 impl Topic {
     fn piece(&mut self) -> std::ops::Range<i32> {
-        let least = self.partitions / self.readers;
-        let extra = self.partitions % self.readers;
+        let least = self.partitions / self.subscribers;
+        let extra = self.partitions % self.subscribers;
         let size = least + i32::from(self.served < extra);
         self.served += 1;
         let begin = self.next;
@@ -29,31 +29,34 @@ impl Topic {
     }
 }
 
-pub(super) fn assign(readers: &[Reader<'_>], subscriptions: &[Subscription]) -> Vec<Target> {
+pub(super) fn assign(
+    subscribers: &[Subscriber<'_>],
+    subscriptions: &[Subscription],
+) -> Vec<Target> {
     let mut topics: BTreeMap<TopicId, Topic> = BTreeMap::new();
-    let reads = |reader: &Reader<'_>| {
-        let subscription = subscriptions.get(reader.subscription);
+    let reads = |subscriber: &Subscriber<'_>| {
+        let subscription = subscriptions.get(subscriber.subscription);
         subscription.map(Vec::as_slice).unwrap_or_default()
     };
-    for reader in readers {
-        for (topic_id, partitions) in reads(reader) {
+    for subscriber in subscribers {
+        for (topic_id, partitions) in reads(subscriber) {
             let topic = topics.entry(*topic_id).or_insert(Topic {
                 partitions: *partitions,
-                readers: 0,
+                subscribers: 0,
                 served: 0,
                 next: 0,
             });
-            topic.readers += 1;
+            topic.subscribers += 1;
         }
     }
-    let mut order: Vec<(usize, &Reader<'_>)> = readers.iter().enumerate().collect();
-    order.sort_by_key(|(_, reader)| match reader.instance_id {
-        Some(instance_id) => (0, instance_id, reader.id),
-        None => (1, reader.id, ""),
+    let mut order: Vec<(usize, &Subscriber<'_>)> = subscribers.iter().enumerate().collect();
+    order.sort_by_key(|(_, subscriber)| match subscriber.instance_id {
+        Some(instance_id) => (0, instance_id, subscriber.id),
+        None => (1, subscriber.id, ""),
     });
-    let mut targets = vec![Target::new(); readers.len()];
-    for (at, reader) in order {
-        for (topic_id, _) in reads(reader) {
+    let mut targets = vec![Target::new(); subscribers.len()];
+    for (at, subscriber) in order {
+        for (topic_id, _) in reads(subscriber) {
             let piece = topics.get_mut(topic_id).map(Topic::piece).unwrap_or(0..0);
             if let (Some(target), false) = (targets.get_mut(at), piece.is_empty()) {
                 target.insert(*topic_id, piece.collect());

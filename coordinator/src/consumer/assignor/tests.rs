@@ -9,8 +9,12 @@ fn topic(number: u8) -> TopicId {
     TopicId(Uuid::from_u128(u128::from(number)))
 }
 
-fn readers<'a>(ids: &'a [String], before: &'a [Target], reads: &[usize]) -> Vec<Reader<'a>> {
-    let each = ids.iter().enumerate().map(|(at, id)| Reader {
+fn subscribers<'a>(
+    ids: &'a [String],
+    before: &'a [Target],
+    reads: &[usize],
+) -> Vec<Subscriber<'a>> {
+    let each = ids.iter().enumerate().map(|(at, id)| Subscriber {
         id,
         instance_id: None,
         subscription: reads.get(at).copied().unwrap_or(0),
@@ -85,11 +89,11 @@ proptest! {
     ) {
         let assignor = if range { Assignor::Range } else { Assignor::Uniform };
         let names = ids(12);
-        let first = assignor.assign(&readers(&names[..members.len()], &[], &members), &kinds);
+        let first = assignor.assign(&subscribers(&names[..members.len()], &[], &members), &kinds);
         assert_complete(&first, &kinds, &members);
-        let same = assignor.assign(&readers(&names[..members.len()], &first, &members), &kinds);
+        let same = assignor.assign(&subscribers(&names[..members.len()], &first, &members), &kinds);
         prop_assert_eq!(&same, &first);
-        let next = assignor.assign(&readers(&names[..again.len()], &first, &again), &kinds);
+        let next = assignor.assign(&subscribers(&names[..again.len()], &first, &again), &kinds);
         assert_complete(&next, &kinds, &again);
     }
 
@@ -104,7 +108,7 @@ proptest! {
         ];
         let names = ids(15);
         let assign = |members: usize, before: &[Target]| {
-            Assignor::Uniform.assign(&readers(&names[..members], before, &[]), &reads)
+            Assignor::Uniform.assign(&subscribers(&names[..members], before, &[]), &reads)
         };
         let first = assign(before, &[]);
         let next = assign(after, &first);
@@ -121,7 +125,7 @@ proptest! {
 fn ranges_are_the_same_for_all_topics_and_static_members_come_first() {
     let names = ids(3);
     let reads = vec![vec![(topic(1), 3), (topic(2), 3)]];
-    let mut members = readers(&names, &[], &[]);
+    let mut members = subscribers(&names, &[], &[]);
     members[2].instance_id = Some("a");
     let targets = Assignor::Range.assign(&members[1..], &reads);
     let range = |from: i32, to: i32| {
@@ -141,7 +145,7 @@ fn readers_of_different_topics_are_balanced() {
     // partitions of the second topic as each of the others gets in total.
     let reads = vec![vec![(topic(1), 6), (topic(2), 6)], vec![(topic(2), 6)]];
     let names = ids(3);
-    let targets = Assignor::Uniform.assign(&readers(&names, &[], &[0, 0, 1]), &reads);
+    let targets = Assignor::Uniform.assign(&subscribers(&names, &[], &[0, 0, 1]), &reads);
     let sizes: Vec<usize> = targets.iter().map(size).collect();
     assert_eq!(sizes, [4, 4, 4]);
     assert_complete(&targets, &reads, &[0, 0, 1]);

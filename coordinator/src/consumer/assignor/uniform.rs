@@ -6,24 +6,24 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::types::TopicId;
 
-use super::{Reader, free, kept, target_of};
-use crate::consumer::assignment::Target;
+use super::{Subscriber, free, kept};
+use crate::consumer::assignment::{Target, collect_target};
 
-pub(super) fn assign(readers: &[Reader<'_>], reads: &[(TopicId, i32)]) -> Vec<Target> {
-    if readers.is_empty() {
+pub(super) fn assign(subscribers: &[Subscriber<'_>], reads: &[(TopicId, i32)]) -> Vec<Target> {
+    if subscribers.is_empty() {
         return Vec::new();
     }
     let total: usize = reads
         .iter()
         .map(|(_, count)| usize::try_from(*count).unwrap_or(0))
         .sum();
-    let least = total / readers.len();
+    let least = total / subscribers.len();
     let mut taken = BTreeMap::new();
-    let mut shares: Vec<Vec<(TopicId, i32)>> = readers
+    let mut shares: Vec<Vec<(TopicId, i32)>> = subscribers
         .iter()
-        .map(|reader| kept(reader.before, reads, &mut taken))
+        .map(|subscriber| kept(subscriber.before, reads, &mut taken))
         .collect();
-    let quotas = quotas(&shares, least, total % readers.len());
+    let quotas = quotas(&shares, least, total % subscribers.len());
     for (share, quota) in shares.iter_mut().zip(&quotas) {
         for (topic_id, partition) in share.drain((*quota).min(share.len())..) {
             if let Some(taken) = taken.get_mut(&topic_id) {
@@ -36,7 +36,7 @@ pub(super) fn assign(readers: &[Reader<'_>], reads: &[(TopicId, i32)]) -> Vec<Ta
         let missing = quota - share.len();
         share.extend(free.by_ref().take(missing));
     }
-    shares.into_iter().map(target_of).collect()
+    shares.into_iter().map(collect_target).collect()
 }
 
 /// Returns each member's quota: `least`, plus one for `extra` members. Members that already have

@@ -51,7 +51,8 @@ impl Set {
             return set;
         }
         // The ASCII codes of upper and lower case letters differ by 32.
-        let (upper, lower) = (set.0 & Set::UPPER.0, set.0 & Set::LOWER.0);
+        let upper = set.0 & Set::UPPER.0;
+        let lower = set.0 & Set::LOWER.0;
         set = Set(set.0 | upper << 32 | lower >> 32);
         // The long s and the Kelvin sign case-fold to ASCII letters.
         for (foreign, upper, lower) in [('\u{17f}', b'S', b's'), ('\u{212a}', b'K', b'k')] {
@@ -62,7 +63,7 @@ impl Set {
         set
     }
 
-    /// `\p{..}`
+    /// Returns the Unicode class `\p{name}`, or `None` if the name is unknown.
     pub(super) fn of_unicode(name: &str, folds: bool) -> Option<Set> {
         Some(match name {
             "Any" => Set::ALL,
@@ -78,7 +79,7 @@ impl Set {
             "Pd" => Set::one(b'-'),
             "Po" => Set::one(b'.'),
             "Common" => Set::DIGITS.or(Set::MARKS),
-            _ if ELSEWHERE
+            _ if EMPTY_UNICODE_CLASSES
                 .split_ascii_whitespace()
                 .any(|known| known == name) =>
             {
@@ -88,7 +89,7 @@ impl Set {
         })
     }
 
-    /// `[:..:]`
+    /// Returns the POSIX class `[:name:]`, or `None` if the name is unknown.
     pub(super) fn of_posix(name: &str, folds: bool) -> Option<Set> {
         Some(match name {
             "alnum" => Set::LETTERS.or(Set::DIGITS),
@@ -121,7 +122,7 @@ impl Set {
 }
 
 /// The Unicode categories and scripts known to RE2/J 1.8 that contain no topic name character.
-const ELSEWHERE: &str = "
+const EMPTY_UNICODE_CLASSES: &str = "
     C Cc Cf Co Cs Lm Lo Lt M Mc Me Mn Nl No Pe Pf Pi Ps S Sc Sk Sm So Z Zl Zp Zs
     Arabic Armenian Avestan Balinese Bamum Batak Bengali Bopomofo Brahmi Braille Buginese Buhid
     Canadian_Aboriginal Carian Cham Cherokee Coptic Cuneiform Cypriot Cyrillic Deseret Devanagari

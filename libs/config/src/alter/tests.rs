@@ -1,4 +1,4 @@
-//! Which changes are allowed, and what they store.
+//! Tests which configuration changes are allowed, and which entries they store.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

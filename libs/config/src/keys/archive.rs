@@ -8,7 +8,7 @@ use ottla_security::Secret;
 use crate::archive::patterns;
 use crate::key::{GrammarError, Key, Value, list, long, password, split_list, text};
 
-fn filled(value: &Value) -> Option<String> {
+fn non_empty(value: &Value) -> Option<String> {
     value.text_or_none().filter(|text| !text.is_empty())
 }
 
@@ -20,7 +20,7 @@ fn check_id(text: &str) -> Result<(), GrammarError> {
     let is_plain = text.len() <= 64 && text.chars().all(|c| c.is_ascii_digit() || c == '-');
     is_plain
         .then_some(())
-        .ok_or(GrammarError("an id that the brokers have set before"))
+        .ok_or(GrammarError("an id that the brokers generated earlier"))
 }
 
 pub(super) const KEYS: &[Key] = &[
@@ -28,7 +28,7 @@ pub(super) const KEYS: &[Key] = &[
         "ottla.archive.access.key.id",
         "Access key for the archive's S3 store. If not set, AWS_ACCESS_KEY_ID is used.",
     )
-    .sets(|c, v| c.archive.access_key_id = filled(v).map(Secret::new)),
+    .sets(|c, v| c.archive.access_key_id = non_empty(v).map(Secret::new)),
     text(
         "ottla.archive.id",
         "",
@@ -37,7 +37,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .grammar(check_id)
     .cluster_wide()
-    .sets(|c, v| c.archive.id = filled(v)),
+    .sets(|c, v| c.archive.id = non_empty(v)),
     long(
         "ottla.archive.interval.ms",
         "300000",
@@ -70,12 +70,12 @@ pub(super) const KEYS: &[Key] = &[
         "Options for the archive's object store, for example \
          endpoint=https://s3.example.com,region=eu-west-1.",
     )
-    .sets(|c, v| c.archive.options = filled(v).map(Secret::new)),
+    .sets(|c, v| c.archive.options = non_empty(v).map(Secret::new)),
     password(
         "ottla.archive.secret.access.key",
         "Secret for ottla.archive.access.key.id. If not set, AWS_SECRET_ACCESS_KEY is used.",
     )
-    .sets(|c, v| c.archive.secret_access_key = filled(v).map(Secret::new)),
+    .sets(|c, v| c.archive.secret_access_key = non_empty(v).map(Secret::new)),
     list(
         "ottla.archive.topics",
         "",
@@ -100,5 +100,5 @@ pub(super) const KEYS: &[Key] = &[
         "Where topics are archived: s3://BUCKET/PREFIX, or a directory that all brokers share. \
          Retention and compaction wait until records are archived. Empty disables archiving.",
     )
-    .sets(|c, v| c.archive.url = filled(v)),
+    .sets(|c, v| c.archive.url = non_empty(v)),
 ];

@@ -156,7 +156,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "metadata.max.idle.interval.ms",
         "500",
-        "Time between the no-operation records of an idle controller; 0 for none.",
+        "Time between the no-op records that an idle controller writes; 0 disables them.",
     )
     .at_least(0)
     .without_effect(why::RAFT),

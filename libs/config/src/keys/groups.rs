@@ -5,9 +5,6 @@ use ottla_coordinator::MigrationPolicy;
 use super::why;
 use crate::key::{Key, KeyType, boolean, int, list, long, short, text, unset};
 
-/// The minimum for most timeouts, intervals and sizes of the four group protocols.
-const AT_LEAST_ONE: i64 = 1;
-
 pub(super) const KEYS: &[Key] = &[
     boolean(
         "errors.deadletterqueue.auto.create.topics.enable",
@@ -44,7 +41,7 @@ pub(super) const KEYS: &[Key] = &[
         "5000",
         "Time between the heartbeats of a consumer group's member.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .sets(|c, v| c.group_limits.consumer.heartbeat_interval_ms = v.i32()),
     int(
         "group.consumer.max.assignment.interval.ms",
@@ -58,21 +55,21 @@ pub(super) const KEYS: &[Key] = &[
         "15000",
         "Largest heartbeat interval that a consumer group may be configured with.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .combined(),
     int(
         "group.consumer.max.session.timeout.ms",
         "60000",
         "Largest session timeout that a consumer group may be configured with.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .combined(),
     int(
         "group.consumer.max.size",
         "2147483647",
         "Maximum number of members in a consumer group.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .sets(|c, v| c.group_limits.consumer.max_size = usize::try_from(v.i32()).unwrap_or(0)),
     text(
         "group.consumer.migration.policy",
@@ -97,21 +94,21 @@ pub(super) const KEYS: &[Key] = &[
         "5000",
         "Smallest heartbeat interval that a consumer group may be configured with.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .combined(),
     int(
         "group.consumer.min.session.timeout.ms",
         "45000",
         "Smallest session timeout that a consumer group may be configured with.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .combined(),
     int(
         "group.consumer.session.timeout.ms",
         "45000",
         "Time without a heartbeat after which a member is removed from a consumer group.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .sets(|c, v| c.group_limits.consumer.session_timeout_ms = v.i32()),
     int(
         "group.coordinator.append.linger.ms",
@@ -126,7 +123,7 @@ pub(super) const KEYS: &[Key] = &[
         "2",
         "Threads for the coordinator's long computations, such as assignments.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::THREADS),
     int(
         "group.coordinator.cached.buffer.max.bytes",
@@ -148,7 +145,7 @@ pub(super) const KEYS: &[Key] = &[
         "4",
         "Threads of the group coordinator.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::THREADS),
     int(
         "group.initial.rebalance.delay.ms",
@@ -168,7 +165,7 @@ pub(super) const KEYS: &[Key] = &[
         "2147483647",
         "Maximum number of members in a classic group.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .sets(|c, v| c.group_limits.max_size = usize::try_from(v.i32()).unwrap_or(0)),
     int(
         "group.min.session.timeout.ms",
@@ -187,7 +184,7 @@ pub(super) const KEYS: &[Key] = &[
     list(
         "group.share.assignors",
         "simple",
-        "Assignors of share groups, the first being the default.",
+        "Assignors available to share groups; the first is the default.",
     )
     .not_empty()
     .without_effect(why::SHARE),
@@ -203,7 +200,7 @@ pub(super) const KEYS: &[Key] = &[
         "5000",
         "Time between the heartbeats of a share group's member.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "group.share.max.assignment.interval.ms",
@@ -224,12 +221,12 @@ pub(super) const KEYS: &[Key] = &[
         "15000",
         "Largest heartbeat interval that a share group may be configured with.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "group.share.max.partition.max.record.locks",
         "4000",
-        "Largest lock limit that a share group may be configured with.",
+        "Largest record lock limit that a share group may be configured with.",
     )
     .between(100, 10_000)
     .without_effect(why::SHARE),
@@ -245,14 +242,14 @@ pub(super) const KEYS: &[Key] = &[
         "60000",
         "Largest session timeout that a share group may be configured with.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "group.share.max.share.sessions",
         "2000",
         "Maximum number of cached share sessions.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "group.share.max.size",
@@ -280,12 +277,12 @@ pub(super) const KEYS: &[Key] = &[
         "5000",
         "Smallest heartbeat interval that a share group may be configured with.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "group.share.min.partition.max.record.locks",
         "100",
-        "Smallest lock limit that a share group may be configured with.",
+        "Smallest record lock limit that a share group may be configured with.",
     )
     .between(100, 2000)
     .without_effect(why::SHARE),
@@ -301,7 +298,7 @@ pub(super) const KEYS: &[Key] = &[
         "45000",
         "Smallest session timeout that a share group may be configured with.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "group.share.partition.max.record.locks",
@@ -323,7 +320,7 @@ pub(super) const KEYS: &[Key] = &[
         "45000",
         "Time without a heartbeat after which a member is removed from a share group.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "group.streams.assignment.interval.ms",
@@ -346,7 +343,7 @@ pub(super) const KEYS: &[Key] = &[
         "5000",
         "Time between the heartbeats of a streams group's member.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::STREAMS),
     int(
         "group.streams.initial.rebalance.delay.ms",
@@ -367,21 +364,21 @@ pub(super) const KEYS: &[Key] = &[
         "15000",
         "Largest heartbeat interval that a streams group may be configured with.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::STREAMS),
     int(
         "group.streams.max.session.timeout.ms",
         "60000",
         "Largest session timeout that a streams group may be configured with.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::STREAMS),
     int(
         "group.streams.max.size",
         "2147483647",
         "Maximum number of members in a streams group.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::STREAMS),
     int(
         "group.streams.max.standby.replicas",
@@ -402,14 +399,14 @@ pub(super) const KEYS: &[Key] = &[
         "5000",
         "Smallest heartbeat interval that a streams group may be configured with.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::STREAMS),
     int(
         "group.streams.min.session.timeout.ms",
         "45000",
         "Smallest session timeout that a streams group may be configured with.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::STREAMS),
     int(
         "group.streams.num.standby.replicas",
@@ -429,7 +426,7 @@ pub(super) const KEYS: &[Key] = &[
         "45000",
         "Time without a heartbeat after which a member is removed from a streams group.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::STREAMS),
     unset(
         "group.streams.topology.description.plugin.class",
@@ -450,28 +447,28 @@ pub(super) const KEYS: &[Key] = &[
         "5000",
         "Maximum time that an offset commit waits for the replicas.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::COMMITS),
     int(
         "offsets.load.buffer.size",
         "5242880",
         "Bytes read at a time when a coordinator loads its groups.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::BUFFERS),
     long(
         "offsets.retention.check.interval.ms",
         "600000",
         "Time between checks for expired offsets.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::EXPIRY),
     int(
         "offsets.retention.minutes",
         "10080",
         "Minutes for which the offsets of a group without members are kept.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .sets(|c, v| c.group_limits.offsets_retention_ms = v.integer() * 60_000),
     int(
         "offsets.topic.compression.codec",
@@ -485,14 +482,14 @@ pub(super) const KEYS: &[Key] = &[
         "50",
         "Number of partitions of the offsets topic.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .sets(|c, v| c.offsets_topic.partitions = v.i32()),
     short(
         "offsets.topic.replication.factor",
         "3",
         "Replication factor of the offsets topic, limited to the number of brokers.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .sets(|c, v| {
         c.offsets_topic.replication_factor = i16::try_from(v.integer()).unwrap_or(i16::MAX);
     }),
@@ -501,7 +498,7 @@ pub(super) const KEYS: &[Key] = &[
         "104857600",
         "Segment size of the offsets topic.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .sets(|c, v| c.offsets_topic.segment_bytes = v.i32()),
     int(
         "share.coordinator.append.linger.ms",
@@ -524,7 +521,7 @@ pub(super) const KEYS: &[Key] = &[
         "5242880",
         "Bytes read at a time when the share coordinator loads its state.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "share.coordinator.snapshot.update.records.per.snapshot",
@@ -545,42 +542,42 @@ pub(super) const KEYS: &[Key] = &[
         "2",
         "Minimum number of in-sync replicas for the share state topic.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "share.coordinator.state.topic.num.partitions",
         "50",
         "Number of partitions of the share state topic.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     short(
         "share.coordinator.state.topic.replication.factor",
         "3",
         "Replication factor of the share state topic, limited to the number of brokers.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "share.coordinator.state.topic.segment.bytes",
         "104857600",
         "Segment size of the share state topic.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "share.coordinator.threads",
         "1",
         "Threads of the share coordinator.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "share.coordinator.write.timeout.ms",
         "5000",
         "Maximum time that a write of the share coordinator waits for the replicas.",
     )
-    .at_least(AT_LEAST_ONE)
+    .at_least(1)
     .without_effect(why::SHARE),
     int(
         "share.fetch.purgatory.purge.interval.requests",

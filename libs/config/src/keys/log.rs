@@ -41,7 +41,7 @@ pub(super) const KEYS: &[Key] = &[
     list(
         "cordoned.log.dirs",
         "",
-        "Log directories that get no new partitions; * for all.",
+        "Log directories in which no new partitions are placed; * for all.",
     )
     .per_broker()
     .sets(|c, v| c.cordoned_log_dirs = v.list().to_vec()),
@@ -65,7 +65,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "log.cleaner.delete.retention.ms",
         "86400000",
-        "Time for which a compacted topic keeps tombstones.",
+        "Time for which a compacted topic keeps tombstones, so that slow readers still see them.",
     )
     .at_least(0)
     .cluster_wide()
@@ -101,7 +101,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "log.cleaner.max.compaction.lag.ms",
         "9223372036854775807",
-        "Longest time for which a record may stay uncompacted.",
+        "Longest time for which a record of a compacted topic may stay uncompacted.",
     )
     .at_least(1)
     .cluster_wide()
@@ -117,7 +117,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "log.cleaner.min.compaction.lag.ms",
         "0",
-        "Shortest time for which a record stays uncompacted.",
+        "Shortest time for which a record of a compacted topic stays uncompacted.",
     )
     .at_least(0)
     .cluster_wide()
@@ -198,8 +198,7 @@ pub(super) const KEYS: &[Key] = &[
         "Time between checkpoints of the log start offsets.",
     )
     .at_least(0)
-    .sets(|c, v| c.log_flush_start_offset_checkpoint_interval_ms = v.integer().unsigned_abs())
-    .idle(why::CHECKPOINTS),
+    .without_effect(why::CHECKPOINTS),
     int(
         "log.index.interval.bytes",
         "4096",
@@ -348,7 +347,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "num.recovery.threads.per.data.dir",
         "2",
-        "Threads that open and recover logs at start, per data directory.",
+        "Number of threads per data directory that open and recover logs at startup.",
     )
     .at_least(1)
     .cluster_wide()

@@ -66,8 +66,8 @@ pub(super) const KEYS: &[Key] = &[
     list(
         "listeners",
         "PLAINTEXT://127.0.0.1:9092",
-        "Addresses to serve Kafka clients on, as NAME://host:port; an empty host is all \
-        interfaces.",
+        "Addresses on which Kafka clients are served, as NAME://host:port. An empty host means \
+         all interfaces.",
     )
     .per_broker()
     .combined(),

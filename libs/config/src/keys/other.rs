@@ -45,7 +45,7 @@ pub(super) const KEYS: &[Key] = &[
     text(
         "metrics.recording.level",
         "INFO",
-        "Detail of the recorded metrics.",
+        "Level of detail at which metrics are recorded.",
     )
     .one_of(&["INFO", "DEBUG", "TRACE"])
     .without_effect(why::METRICS),

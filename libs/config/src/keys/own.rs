@@ -7,8 +7,8 @@ use crate::key::{GrammarError, Key, KeyType, boolean, double, int, list, long, t
 use crate::log_levels::parse_levels;
 
 fn log_levels(text: &str) -> Result<(), GrammarError> {
-    let expected = "one of off, error, warn, info, debug and trace, also per module as in \
-                    info,ottla_broker::net=debug";
+    let expected = "one of off, error, warn, info, debug or trace, optionally per module as in \
+         info,ottla_broker::net=debug";
     parse_levels(text)
         .map(|_| ())
         .map_err(|_| GrammarError(expected))
@@ -24,8 +24,8 @@ fn traces_url(text: &str) -> Result<Option<String>, GrammarError> {
     {
         None if text.is_empty() => Ok(None),
         None => Err(GrammarError(
-            "an address as http://collector:4318; for TLS, passwords or gRPC put a collector in \
-             between",
+            "an address such as http://collector:4318; for TLS, passwords or gRPC, put a \
+             collector in between",
         )),
         Some(with_path) if with_path.contains('/') => Ok(Some(text.to_owned())),
         Some(host) => Ok(Some(format!("http://{host}/v1/traces"))),
@@ -47,6 +47,24 @@ pub(super) const KEYS: &[Key] = &[
     )
     .grammar(crate::rights::check_audit_topic)
     .sets(|c, v| c.rights.audit_topic = (!v.text().is_empty()).then(|| v.text().into())),
+    text(
+        "ottla.balance",
+        "off",
+        "With continuous, replicas are moved automatically when a broker joins, stays offline or \
+         runs out of disk space. With off, they move only on request.",
+    )
+    .one_of(&["off", "continuous"])
+    .cluster_wide()
+    .sets(|c, v| c.replication.balances = v.text() == "continuous"),
+    long(
+        "ottla.balance.offline.ms",
+        "900000",
+        "With ottla.balance=continuous, the time after which the replicas of an offline broker \
+         are moved to other brokers.",
+    )
+    .at_least(0)
+    .cluster_wide()
+    .sets(|c, v| c.replication.balance_offline_ms = v.integer().unsigned_abs()),
     unset(
         "ottla.cluster.id",
         KeyType::String,
@@ -72,6 +90,15 @@ pub(super) const KEYS: &[Key] = &[
     .at_least(1)
     .cluster_wide()
     .sets(|c, v| c.record_limits.ratio = v.integer().unsigned_abs()),
+    long(
+        "ottla.deleted.topics.retention.ms",
+        "0",
+        "For this long, `ottla topic undelete` can bring back a deleted topic, whose data stays on \
+         the disks unless one of them runs short. With 0, a deletion is final at once.",
+    )
+    .at_least(0)
+    .cluster_wide()
+    .sets(|c, v| c.deleted_topics_retention_ms = v.integer()),
     long(
         "ottla.dirty.max.bytes",
         "-1",
@@ -108,8 +135,7 @@ pub(super) const KEYS: &[Key] = &[
         "commit",
         "When an acknowledged record is on disk: commit = before the acknowledgement, with \
          flushes shared between producers; interval = at most ottla.durability.interval.ms \
-         later; memory = when the operating system writes back its page cache, as in Kafka. \
-         Can be overridden per topic.",
+         later; memory = when the operating system writes back its page cache, as in Kafka.",
     )
     .one_of(&["commit", "interval", "memory"])
     .cluster_wide()
@@ -148,9 +174,9 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "ottla.io.threads",
         "4",
-        "Number of threads for blocking disk I/O: this many flush, and as many again read data \
-         that is not in memory. Several log directories divide the threads among them, with \
-         at least two each.",
+        "Number of threads for blocking disk I/O. This many threads flush logs, and the same \
+         number read data that is not in memory. The threads are divided among the log \
+         directories, with at least two for each.",
     )
     .between(1, 1024)
     .sets(|c, v| c.io_threads = v.usize()),
@@ -212,6 +238,15 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .sets(|c, v| c.monitoring.metrics_partition_limit = v.usize()),
+    long(
+        "ottla.move.max.bytes.per.second",
+        "104857600",
+        "Maximum bytes per second that each broker sends to the new replicas of moves that Ottla \
+         has started: a balance, a decommission or `ottla topic move`.",
+    )
+    .at_least(1)
+    .cluster_wide()
+    .sets(|c, v| c.replication.move_rate = v.integer().unsigned_abs()),
     unset(
         "ottla.sasl.jaas.file",
         KeyType::String,
@@ -279,8 +314,8 @@ pub(super) const KEYS: &[Key] = &[
     unset(
         "ottla.topics.file",
         KeyType::String,
-        "A YAML file of topics and their settings, which is applied at each start as by `ottla \
-         apply`.",
+        "A YAML file of topics and their settings, which is applied at each start in the same way \
+         as by `ottla apply`.",
     )
     .not_empty()
     .sets(|c, v| c.topics_file = v.text_or_none().map(Into::into)),
@@ -311,7 +346,7 @@ pub(super) const KEYS: &[Key] = &[
         "ottla.state.index",
         "false",
         "Keep an index of each key's last offset in a state store, so that the latest record of a \
-         key and the latest digest are available immediately. Can be overridden per topic.",
+         key and the latest digest are available immediately.",
     )
     .cluster_wide()
     .topic_default(),
@@ -328,7 +363,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "ottla.state.snapshot.count",
         "2",
-        "Number of state snapshots that a partition keeps. Can be overridden per topic.",
+        "Number of state snapshots that a partition keeps.",
     )
     .at_least(1)
     .cluster_wide()
@@ -336,8 +371,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "ottla.state.snapshot.interval.ms",
         "0",
-        "How often a partition with new records takes a snapshot of its state; 0 for never. Can \
-         be overridden per topic.",
+        "How often a partition with new records takes a snapshot of its state; 0 for never.",
     )
     .at_least(0)
     .cluster_wide()
@@ -345,7 +379,7 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "ottla.state.snapshot.retention.ms",
         "604800000",
-        "How long a state snapshot is kept. Can be overridden per topic.",
+        "How long a state snapshot is kept.",
     )
     .at_least(1)
     .cluster_wide()
@@ -355,7 +389,7 @@ pub(super) const KEYS: &[Key] = &[
         "0",
         "Length of the window in which every past state can be rebuilt. For this long, compaction \
          keeps superseded records and tombstones, and retention keeps expired records for \
-         state queries. Can be overridden per topic.",
+         state queries.",
     )
     .at_least(0)
     .cluster_wide()
@@ -365,7 +399,8 @@ pub(super) const KEYS: &[Key] = &[
         "header",
         "Which produced records are validated: header = all except those in compressed batches \
          from clients that are known to encode them correctly; strict = all, as in Kafka. \
-         Can be overridden per topic.",
+         All records are always validated on compacted topics and if \
+         message.timestamp.before.max.ms is set.",
     )
     .one_of(&["header", "strict"])
     .cluster_wide()
@@ -373,7 +408,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "ottla.worker.threads",
         "0",
-        "Number of threads of the data path; 0 for one per core.",
+        "Number of threads that serve client requests (the data path); 0 for one per core.",
     )
     .between(0, 1024)
     .sets(|c, v| c.worker_threads = v.usize()),

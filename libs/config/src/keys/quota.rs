@@ -3,6 +3,13 @@
 use super::why;
 use crate::key::{Key, KeyType, int, long, unset};
 
+/// Returns a replication rate, or `None` for the default, which means no limit.
+fn replication_rate(value: &crate::key::Value) -> Option<u64> {
+    Some(value.integer())
+        .filter(|rate| *rate != i64::MAX)
+        .map(i64::unsigned_abs)
+}
+
 pub(super) const KEYS: &[Key] = &[
     int(
         "alter.log.dirs.replication.quota.window.num",
@@ -44,9 +51,9 @@ pub(super) const KEYS: &[Key] = &[
         "Maximum bytes per second that this broker fetches for throttled follower replicas.",
     )
     .at_least(0)
-    .per_broker()
+    .cluster_wide()
     .listed_when_set()
-    .without_effect(why::THROTTLES),
+    .sets(|c, v| c.replication.follower_rate = replication_rate(v)),
     long(
         "leader.replication.throttled.rate",
         "9223372036854775807",
@@ -54,9 +61,9 @@ pub(super) const KEYS: &[Key] = &[
          replicas.",
     )
     .at_least(0)
-    .per_broker()
+    .cluster_wide()
     .listed_when_set()
-    .without_effect(why::THROTTLES),
+    .sets(|c, v| c.replication.leader_rate = replication_rate(v)),
     int(
         "quota.window.num",
         "11",
@@ -86,12 +93,12 @@ pub(super) const KEYS: &[Key] = &[
         "Number of sample windows for replication quotas.",
     )
     .at_least(1)
-    .without_effect(why::THROTTLES),
+    .without_effect(why::WINDOWS),
     int(
         "replication.quota.window.size.seconds",
         "1",
         "Length of a sample window for replication quotas.",
     )
     .at_least(1)
-    .without_effect(why::THROTTLES),
+    .without_effect(why::WINDOWS),
 ];

@@ -10,9 +10,9 @@ pub struct Removed {
 }
 
 const LISTENERS: &str = "use listeners and advertised.listeners";
-const ZOOKEEPER: &str = "there is no ZooKeeper; the broker keeps its own metadata log";
+const ZOOKEEPER: &str = "Ottla does not use ZooKeeper; the broker keeps its own metadata log";
 const PROTOCOL: &str = "the protocol level is negotiated with each client";
-const ALWAYS_KRAFT: &str = "it belonged to the ZooKeeper mode";
+const ALWAYS_KRAFT: &str = "this key applied only to ZooKeeper mode";
 
 const fn removed(name: &'static str, why: &'static str) -> Removed {
     Removed { name, why }

@@ -54,7 +54,7 @@ pub(super) const KEYS: &[Key] = &[
     int(
         "replica.fetch.min.bytes",
         "1",
-        "Minimum bytes for a leader to answer a follower's fetch before its wait time ends.",
+        "Minimum number of bytes that a leader waits for before it answers a follower's fetch.",
     )
     .without_effect(why::PEERS),
     int(
@@ -88,10 +88,14 @@ pub(super) const KEYS: &[Key] = &[
     unset(
         "replica.selector.class",
         KeyType::String,
-        "Class that selects the replica from which a consumer reads. Kafka's rack-aware selector \
-         is recognized.",
+        "With org.apache.kafka.common.replica.RackAwareReplicaSelector, a consumer that sets \
+         client.rack reads from an in-sync replica in that rack. With any other value, consumers \
+         read from leaders.",
     )
-    .without_effect(why::LEADERS),
+    .sets(|c, v| {
+        let class = v.text_or_none().unwrap_or_default();
+        c.replication.is_rack_aware = class.ends_with(".RackAwareReplicaSelector");
+    }),
     int(
         "replica.socket.receive.buffer.bytes",
         "65536",

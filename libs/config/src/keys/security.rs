@@ -76,7 +76,7 @@ pub(super) const KEYS: &[Key] = &[
         "super.users",
         "",
         "Users that are allowed all operations, separated by semicolons. Without an authorizer, \
-         it lists the users whose backups include the stored SCRAM keys.",
+         only backups taken by these users include the stored SCRAM keys.",
     )
     .listed_when_set()
     .sets(|c, v| c.rights.policy.super_users = rights::super_users(v.text()).collect()),
@@ -282,7 +282,7 @@ pub(super) const SASL_KEYS: &[Key] = &[
     unset(
         "sasl.oauthbearer.assertion.file",
         KeyType::String,
-        "File with a ready-made assertion.",
+        "File that contains a pre-generated assertion.",
     )
     .without_effect(why::ASSERTIONS),
     unset(
@@ -299,7 +299,7 @@ pub(super) const SASL_KEYS: &[Key] = &[
     unset(
         "sasl.oauthbearer.assertion.template.file",
         KeyType::String,
-        "File with further claims of an assertion.",
+        "File that contains additional claims for an assertion.",
     )
     .without_effect(why::ASSERTIONS),
     unset(
@@ -452,7 +452,7 @@ pub(super) const SSL_KEYS: &[Key] = &[
     unset(
         "ssl.engine.factory.class",
         KeyType::Class,
-        "Java class that makes TLS engines.",
+        "Java class that creates TLS engines.",
     )
     .per_broker()
     .without_effect(why::JAVA),
@@ -462,7 +462,7 @@ pub(super) const SSL_KEYS: &[Key] = &[
     text(
         "ssl.keymanager.algorithm",
         "SunX509",
-        "Java algorithm that handles keys.",
+        "Algorithm of Java's key manager factory.",
     )
     .per_broker()
     .without_effect(why::JAVA),
@@ -513,7 +513,7 @@ pub(super) const SSL_KEYS: &[Key] = &[
     text(
         "ssl.trustmanager.algorithm",
         "PKIX",
-        "Java algorithm that checks certificates.",
+        "Algorithm of Java's trust manager factory.",
     )
     .per_broker()
     .without_effect(why::JAVA),

@@ -7,7 +7,7 @@ pub(super) const KEYS: &[Key] = &[
     boolean(
         "follower.fetch.last.tiered.offset.enable",
         "false",
-        "Whether a new follower starts at the last tiered offset rather than copy everything.",
+        "Whether a new follower starts at the last tiered offset instead of copying the whole log.",
     )
     .cluster_wide()
     .without_effect(why::TIERING),
@@ -139,14 +139,14 @@ pub(super) const KEYS: &[Key] = &[
     long(
         "remote.log.manager.task.interval.ms",
         "30000",
-        "Time between rounds of copying and expiry.",
+        "Time between runs of the tasks that copy and expire remote segments.",
     )
     .at_least(1)
     .without_effect(why::TIERING),
     int(
         "remote.log.manager.thread.pool.size",
         "2",
-        "Threads that plan copying and expiry.",
+        "Threads that schedule the tasks that copy and expire remote segments.",
     )
     .at_least(1)
     .without_effect(why::TIERING),

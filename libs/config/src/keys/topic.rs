@@ -1,14 +1,12 @@
 //! The keys of topics, groups and client metrics subscriptions, as DescribeConfigs reports them. A
 //! topic key without an override takes the broker-wide value of its synonyms.
 
-use super::why;
-use crate::key::{GrammarError, Key, Value, boolean, double, int, list, long, split_list, text};
+use super::{inherited, why};
+use crate::key::{GrammarError, Key, Value, boolean, int, list, long, split_list, text};
+use crate::topic::ThrottledReplicas;
 use crate::topic::{
     CleanupPolicy, Compression, Durability, SubjectStrategy, TimestampType, Validation,
 };
-
-const MINUTE_MS: i64 = 60_000;
-const HOUR_MS: i64 = 60 * MINUTE_MS;
 
 const STRATEGIES: &[&str] = &[
     "io.confluent.kafka.serializers.subject.TopicNameStrategy",
@@ -29,9 +27,10 @@ fn limit(value: &Value) -> Option<u64> {
 }
 
 fn mirror_source(text: &str) -> Result<(), GrammarError> {
-    match text.is_empty() || text.starts_with("link:") || text.starts_with("restore:") {
-        true => Ok(()),
-        false => Err(GrammarError("link:NAME or restore:NAME")),
+    if text.is_empty() || text.starts_with("link:") || text.starts_with("restore:") {
+        Ok(())
+    } else {
+        Err(GrammarError("link:NAME or restore:NAME"))
     }
 }
 
@@ -70,46 +69,18 @@ fn offset_reset(text: &str) -> Result<(), GrammarError> {
 }
 
 pub const TOPIC_KEYS: &[Key] = &[
-    list(
-        "cleanup.policy",
-        "delete",
-        "Cleanup policy for old records: delete, compact, or both. An empty list keeps all \
-         records.",
-    )
-    .each_of(&["compact", "delete"])
-    .synonyms(&[("log.cleanup.policy", 1)])
-    .sets_topic(|t, v| {
+    inherited("cleanup.policy", "log.cleanup.policy").sets_topic(|t, v| {
         let has = |word: &str| v.list().iter().any(|item| item == word);
         t.cleanup_policy = CleanupPolicy {
             delete: has("delete"),
             compact: has("compact"),
         };
     }),
-    int(
-        "compression.gzip.level",
-        "-1",
-        "Compression level if compression.type is gzip; -1 for gzip's default.",
-    )
-    .between(-1, 9)
-    .synonyms(&[("compression.gzip.level", 1)])
-    .sets_topic(|t, v| t.compression_gzip_level = v.i32()),
-    int(
-        "compression.lz4.level",
-        "9",
-        "Compression level if compression.type is lz4.",
-    )
-    .between(1, 17)
-    .synonyms(&[("compression.lz4.level", 1)])
-    .sets_topic(|t, v| t.compression_lz4_level = v.i32()),
-    text(
-        "compression.type",
-        "producer",
-        "Compression codec of stored batches. The value producer keeps the codec that the \
-         producer used.",
-    )
-    .one_of(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])
-    .synonyms(&[("compression.type", 1)])
-    .sets_topic(|t, v| {
+    inherited("compression.gzip.level", "compression.gzip.level")
+        .sets_topic(|t, v| t.compression_gzip_level = v.i32()),
+    inherited("compression.lz4.level", "compression.lz4.level")
+        .sets_topic(|t, v| t.compression_lz4_level = v.i32()),
+    inherited("compression.type", "compression.type").sets_topic(|t, v| {
         t.compression = match v.text() {
             "uncompressed" => Compression::Uncompressed,
             "gzip" => Compression::Gzip,
@@ -119,14 +90,8 @@ pub const TOPIC_KEYS: &[Key] = &[
             _ => Compression::Producer,
         }
     }),
-    int(
-        "compression.zstd.level",
-        "3",
-        "Compression level if compression.type is zstd.",
-    )
-    .between(-131_072, 22)
-    .synonyms(&[("compression.zstd.level", 1)])
-    .sets_topic(|t, v| t.compression_zstd_level = v.i32()),
+    inherited("compression.zstd.level", "compression.zstd.level")
+        .sets_topic(|t, v| t.compression_zstd_level = v.i32()),
     boolean(
         "confluent.key.schema.validation",
         "false",
@@ -155,47 +120,25 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .one_of(STRATEGIES)
     .sets_topic(|t, v| t.value_subject_strategy = strategy(v)),
-    long(
-        "delete.retention.ms",
-        "86400000",
-        "Time for which a compacted topic keeps tombstones, so that slow readers still see them.",
-    )
-    .at_least(0)
-    .synonyms(&[("log.cleaner.delete.retention.ms", 1)])
-    .sets_topic(|t, v| t.delete_retention_ms = v.integer()),
+    inherited("delete.retention.ms", "log.cleaner.delete.retention.ms")
+        .sets_topic(|t, v| t.delete_retention_ms = v.integer()),
     boolean(
         "errors.deadletterqueue.group.enable",
         "false",
         "Whether share groups may use this topic as a dead-letter topic.",
     )
     .without_effect(why::SHARE),
-    long(
-        "file.delete.delay.ms",
-        "60000",
-        "Delay between removing a segment from the log and deleting its files.",
-    )
-    .at_least(0)
-    .synonyms(&[("log.segment.delete.delay.ms", 1)])
-    .sets_topic(|t, v| t.file_delete_delay_ms = v.integer()),
-    long(
-        "flush.messages",
-        "9223372036854775807",
-        "Number of records after which the log is flushed to disk, regardless of its durability \
-         class.",
-    )
-    .at_least(1)
-    .synonyms(&[("log.flush.interval.messages", 1)])
-    .sets_topic(|t, v| t.flush_messages = unless_never(v)),
+    inherited("file.delete.delay.ms", "log.segment.delete.delay.ms")
+        .sets_topic(|t, v| t.file_delete_delay_ms = v.integer()),
+    inherited("flush.messages", "log.flush.interval.messages")
+        .sets_topic(|t, v| t.flush_messages = unless_never(v)),
     long(
         "flush.ms",
         "9223372036854775807",
         "Maximum time that a record stays unflushed, regardless of the log's durability class.",
     )
     .at_least(0)
-    .synonyms(&[
-        ("log.flush.interval.ms", 1),
-        ("log.flush.scheduler.interval.ms", 1),
-    ])
+    .synonyms(&["log.flush.interval.ms", "log.flush.scheduler.interval.ms"])
     .sets_topic(|t, v| t.flush_ms = unless_never(v)),
     list(
         "follower.replication.throttled.replicas",
@@ -204,15 +147,9 @@ pub const TOPIC_KEYS: &[Key] = &[
          or * for all.",
     )
     .grammar(throttled_replicas)
-    .without_effect(why::THROTTLES),
-    int(
-        "index.interval.bytes",
-        "4096",
-        "Bytes of log between two entries of an offset index.",
-    )
-    .at_least(0)
-    .synonyms(&[("log.index.interval.bytes", 1)])
-    .sets_topic(|t, v| t.index_interval_bytes = v.u32()),
+    .sets_topic(|t, v| t.follower_throttled = ThrottledReplicas::parse(v.list())),
+    inherited("index.interval.bytes", "log.index.interval.bytes")
+        .sets_topic(|t, v| t.index_interval_bytes = v.u32()),
     list(
         "leader.replication.throttled.replicas",
         "",
@@ -220,14 +157,14 @@ pub const TOPIC_KEYS: &[Key] = &[
          or * for all.",
     )
     .grammar(throttled_replicas)
-    .without_effect(why::THROTTLES),
+    .sets_topic(|t, v| t.leader_throttled = ThrottledReplicas::parse(v.list())),
     long(
         "local.retention.bytes",
         "-2",
         "Bytes of a tiered partition kept on local disk; -2 for retention.bytes.",
     )
     .at_least(-2)
-    .synonyms(&[("log.local.retention.bytes", 1)])
+    .synonyms(&["log.local.retention.bytes"])
     .without_effect(why::TIERING),
     long(
         "local.retention.ms",
@@ -235,97 +172,42 @@ pub const TOPIC_KEYS: &[Key] = &[
         "Time for which a tiered partition is kept on local disk; -2 for retention.ms.",
     )
     .at_least(-2)
-    .synonyms(&[("log.local.retention.ms", 1)])
+    .synonyms(&["log.local.retention.ms"])
     .without_effect(why::TIERING),
-    long(
-        "max.compaction.lag.ms",
-        "9223372036854775807",
-        "Longest time for which a record of a compacted topic may stay uncompacted.",
-    )
-    .at_least(1)
-    .synonyms(&[("log.cleaner.max.compaction.lag.ms", 1)])
-    .sets_topic(|t, v| t.max_compaction_lag_ms = v.integer()),
-    int(
+    inherited("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms")
+        .sets_topic(|t, v| t.max_compaction_lag_ms = v.integer()),
+    inherited(
         "max.decompressed.message.bytes",
-        "2147483639",
-        "Maximum decompressed size of a record in a compressed batch.",
-    )
-    .between(1, 2_147_483_639)
-    .synonyms(&[("max.decompressed.message.bytes", 1)])
-    .without_effect(why::DECOMPRESSED),
-    int(
-        "max.message.bytes",
-        "1048588",
-        "Maximum size of a record batch in bytes, after compression by the producer.",
-    )
-    .at_least(0)
-    .synonyms(&[("message.max.bytes", 1)])
-    .sets_topic(|t, v| t.max_message_bytes = v.u32()),
-    long(
+        "max.decompressed.message.bytes",
+    ),
+    inherited("max.message.bytes", "message.max.bytes")
+        .sets_topic(|t, v| t.max_message_bytes = v.u32()),
+    inherited(
         "message.timestamp.after.max.ms",
-        "3600000",
-        "How far a record's timestamp may be ahead of the broker's time.",
+        "log.message.timestamp.after.max.ms",
     )
-    .at_least(0)
-    .synonyms(&[("log.message.timestamp.after.max.ms", 1)])
     .sets_topic(|t, v| t.message_timestamp_after_max_ms = v.integer()),
-    long(
+    inherited(
         "message.timestamp.before.max.ms",
-        "9223372036854775807",
-        "How far a record's timestamp may be behind the broker's time.",
+        "log.message.timestamp.before.max.ms",
     )
-    .at_least(0)
-    .synonyms(&[("log.message.timestamp.before.max.ms", 1)])
     .sets_topic(|t, v| t.message_timestamp_before_max_ms = v.integer()),
-    text(
-        "message.timestamp.type",
-        "CreateTime",
-        "Whether a record's timestamp is set by the producer (CreateTime) or by the broker when \
-         it appends the record (LogAppendTime).",
-    )
-    .one_of(&["CreateTime", "LogAppendTime"])
-    .synonyms(&[("log.message.timestamp.type", 1)])
-    .sets_topic(|t, v| {
+    inherited("message.timestamp.type", "log.message.timestamp.type").sets_topic(|t, v| {
         t.message_timestamp_type = match v.text() {
             "LogAppendTime" => TimestampType::LogAppendTime,
             _ => TimestampType::CreateTime,
         }
     }),
-    double(
+    inherited(
         "min.cleanable.dirty.ratio",
-        "0.5",
-        "Minimum ratio of uncompacted bytes to total bytes for the log to be compacted.",
+        "log.cleaner.min.cleanable.ratio",
     )
-    .between_doubles(0.0, 1.0)
-    .synonyms(&[("log.cleaner.min.cleanable.ratio", 1)])
     .sets_topic(|t, v| t.min_cleanable_dirty_ratio = v.double()),
-    long(
-        "min.compaction.lag.ms",
-        "0",
-        "Shortest time for which a record of a compacted topic stays uncompacted.",
-    )
-    .at_least(0)
-    .synonyms(&[("log.cleaner.min.compaction.lag.ms", 1)])
-    .sets_topic(|t, v| t.min_compaction_lag_ms = v.integer()),
-    int(
-        "min.insync.replicas",
-        "1",
-        "Minimum number of in-sync replicas that must have a record before a write with acks=all \
-         is acknowledged.",
-    )
-    .at_least(1)
-    .synonyms(&[("min.insync.replicas", 1)])
-    .sets_topic(|t, v| t.min_insync_replicas = v.i32()),
-    text(
-        "ottla.durability",
-        "commit",
-        "When an acknowledged record is on disk: commit = before the acknowledgement; interval = \
-         at most ottla.durability.interval.ms later; memory = when the operating system \
-         writes back its page cache.",
-    )
-    .one_of(&["commit", "interval", "memory"])
-    .synonyms(&[("ottla.durability", 1)])
-    .sets_topic(|t, v| {
+    inherited("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms")
+        .sets_topic(|t, v| t.min_compaction_lag_ms = v.integer()),
+    inherited("min.insync.replicas", "min.insync.replicas")
+        .sets_topic(|t, v| t.min_insync_replicas = v.i32()),
+    inherited("ottla.durability", "ottla.durability").sets_topic(|t, v| {
         t.durability = match v.text() {
             "interval" => Durability::Interval,
             "memory" => Durability::Memory,
@@ -335,77 +217,35 @@ pub const TOPIC_KEYS: &[Key] = &[
     text(
         ottla_protocol::mirror::MIRROR_OF,
         "",
-        "The link or restore that writes this topic. While it is set, producers are rejected. \
-         Deleting the key makes the topic an ordinary topic, and aborts partly copied \
-         transactions.",
+        "The cluster link or restore that writes this topic. While this key is set, producers are \
+         rejected. Deleting the key makes the topic an ordinary topic, and aborts partly \
+         copied transactions.",
     )
     .grammar(mirror_source)
     .sets_topic(|t, v| t.is_being_restored = v.text().starts_with("restore:")),
-    boolean(
-        "ottla.state.index",
-        "false",
-        "Keep an index of each key's last offset in a state store, so that the latest record of a \
-         key and the latest digest are available immediately.",
-    )
-    .synonyms(&[("ottla.state.index", 1)])
-    .sets_topic(|t, v| t.state_index = v.boolean()),
-    int(
-        "ottla.state.snapshot.count",
-        "2",
-        "Number of state snapshots that a partition keeps.",
-    )
-    .at_least(1)
-    .synonyms(&[("ottla.state.snapshot.count", 1)])
-    .sets_topic(|t, v| t.state_snapshot_count = v.i32()),
-    long(
+    inherited("ottla.state.index", "ottla.state.index")
+        .sets_topic(|t, v| t.state_index = v.boolean()),
+    inherited("ottla.state.snapshot.count", "ottla.state.snapshot.count")
+        .sets_topic(|t, v| t.state_snapshot_count = v.i32()),
+    inherited(
         "ottla.state.snapshot.interval.ms",
-        "0",
-        "How often a partition that has new records takes a snapshot of its state; 0 for never.",
+        "ottla.state.snapshot.interval.ms",
     )
-    .at_least(0)
-    .synonyms(&[("ottla.state.snapshot.interval.ms", 1)])
     .sets_topic(|t, v| t.state_snapshot_interval_ms = v.integer()),
-    long(
+    inherited(
         "ottla.state.snapshot.retention.ms",
-        "604800000",
-        "How long a state snapshot is kept.",
+        "ottla.state.snapshot.retention.ms",
     )
-    .at_least(1)
-    .synonyms(&[("ottla.state.snapshot.retention.ms", 1)])
     .sets_topic(|t, v| t.state_snapshot_retention_ms = v.integer()),
-    long(
-        "ottla.state.window.ms",
-        "0",
-        "Length of the window in which every past state can be rebuilt. For this long, compaction \
-         keeps superseded records and tombstones, and retention keeps expired records for \
-         state queries.",
-    )
-    .at_least(0)
-    .synonyms(&[("ottla.state.window.ms", 1)])
-    .sets_topic(|t, v| t.state_window_ms = v.integer()),
-    text(
-        "ottla.validation",
-        "header",
-        "Which produced records are validated: header = all except those in compressed batches \
-         from clients that are known to encode them correctly; strict = all, as in Kafka. \
-         All records are always validated on compacted topics and if \
-         message.timestamp.before.max.ms is set.",
-    )
-    .one_of(&["header", "strict"])
-    .synonyms(&[("ottla.validation", 1)])
-    .sets_topic(|t, v| {
+    inherited("ottla.state.window.ms", "ottla.state.window.ms")
+        .sets_topic(|t, v| t.state_window_ms = v.integer()),
+    inherited("ottla.validation", "ottla.validation").sets_topic(|t, v| {
         t.validation = match v.text() {
             "strict" => Validation::Strict,
             _ => Validation::Header,
         }
     }),
-    boolean(
-        "preallocate",
-        "false",
-        "Reserve the space of a whole segment when it is created.",
-    )
-    .synonyms(&[("log.preallocate", 1)])
-    .sets_topic(|t, v| t.preallocate = v.boolean()),
+    inherited("preallocate", "log.preallocate").sets_topic(|t, v| t.preallocate = v.boolean()),
     long(
         "remote.copy.lag.bytes",
         "-1",
@@ -413,7 +253,7 @@ pub const TOPIC_KEYS: &[Key] = &[
          local.retention.bytes.",
     )
     .at_least(-1)
-    .synonyms(&[("log.remote.copy.lag.bytes", 1)])
+    .synonyms(&["log.remote.copy.lag.bytes"])
     .without_effect(why::TIERING),
     long(
         "remote.copy.lag.ms",
@@ -421,7 +261,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         "Age at which a segment is copied to remote storage; -1 for local.retention.ms.",
     )
     .at_least(-1)
-    .synonyms(&[("log.remote.copy.lag.ms", 1)])
+    .synonyms(&["log.remote.copy.lag.ms"])
     .without_effect(why::TIERING),
     boolean(
         "remote.log.copy.disable",
@@ -441,13 +281,8 @@ pub const TOPIC_KEYS: &[Key] = &[
         "Whether the topic is tiered to remote storage.",
     )
     .without_effect(why::TIERING),
-    long(
-        "retention.bytes",
-        "-1",
-        "Maximum size of a partition before old segments are deleted; -1 for no limit.",
-    )
-    .synonyms(&[("log.retention.bytes", 1)])
-    .sets_topic(|t, v| t.retention_bytes = limit(v)),
+    inherited("retention.bytes", "log.retention.bytes")
+        .sets_topic(|t, v| t.retention_bytes = limit(v)),
     long(
         "retention.ms",
         "604800000",
@@ -455,83 +290,54 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .at_least(-1)
     .synonyms(&[
-        ("log.retention.ms", 1),
-        ("log.retention.minutes", MINUTE_MS),
-        ("log.retention.hours", HOUR_MS),
+        "log.retention.ms",
+        "log.retention.minutes",
+        "log.retention.hours",
     ])
     .sets_topic(|t, v| t.retention_ms = limit(v)),
-    int(
-        "segment.bytes",
-        "1073741824",
-        "Maximum size of a log segment, in bytes.",
-    )
-    .at_least(1_048_576)
-    .synonyms(&[("log.segment.bytes", 1)])
-    .sets_topic(|t, v| t.segment_bytes = v.u32()),
-    int(
-        "segment.index.bytes",
-        "10485760",
-        "Maximum size of a segment's offset index, in bytes.",
-    )
-    .at_least(4)
-    .synonyms(&[("log.index.size.max.bytes", 1)])
-    .sets_topic(|t, v| t.segment_index_bytes = v.u32()),
+    inherited("segment.bytes", "log.segment.bytes").sets_topic(|t, v| t.segment_bytes = v.u32()),
+    inherited("segment.index.bytes", "log.index.size.max.bytes")
+        .sets_topic(|t, v| t.segment_index_bytes = v.u32()),
     long(
         "segment.jitter.ms",
         "0",
         "Maximum random jitter subtracted from segment.ms, so that not all logs roll at once.",
     )
     .at_least(0)
-    .synonyms(&[
-        ("log.roll.jitter.ms", 1),
-        ("log.roll.jitter.hours", HOUR_MS),
-    ])
-    .sets_topic(|t, v| t.segment_jitter_ms = v.integer())
-    .idle(why::JITTER),
+    .synonyms(&["log.roll.jitter.ms", "log.roll.jitter.hours"])
+    .without_effect(why::JITTER),
     long(
         "segment.ms",
         "604800000",
         "Time after which a new segment is rolled.",
     )
     .at_least(1)
-    .synonyms(&[("log.roll.ms", 1), ("log.roll.hours", HOUR_MS)])
+    .synonyms(&["log.roll.ms", "log.roll.hours"])
     .sets_topic(|t, v| t.segment_ms = v.integer()),
-    boolean(
+    inherited(
         "unclean.leader.election.enable",
-        "false",
-        "Whether an out-of-sync replica may be elected leader as a last resort.",
+        "unclean.leader.election.enable",
     )
-    .synonyms(&[("unclean.leader.election.enable", 1)])
-    .sets_topic(|t, v| t.unclean_leader_election = v.boolean())
-    .idle(why::IN_SYNC),
+    .sets_topic(|t, v| t.unclean_leader_election = v.boolean()),
 ];
 
 /// The group keys. A key that a group does not set takes the broker-wide value of its single
 /// synonym.
 pub const GROUP_KEYS: &[Key] = &[
-    int(
+    inherited(
         "consumer.assignment.interval.ms",
-        "1000",
-        "Shortest time between two assignments.",
+        "group.consumer.assignment.interval.ms",
     )
-    .at_least(0)
-    .synonyms(&[("group.consumer.assignment.interval.ms", 1)])
     .combined(),
-    int(
+    inherited(
         "consumer.heartbeat.interval.ms",
-        "5000",
-        "Time between the heartbeats of a member.",
+        "group.consumer.heartbeat.interval.ms",
     )
-    .at_least(1)
-    .synonyms(&[("group.consumer.heartbeat.interval.ms", 1)])
     .combined(),
-    int(
+    inherited(
         "consumer.session.timeout.ms",
-        "45000",
-        "Time without a heartbeat after which a member is removed.",
+        "group.consumer.session.timeout.ms",
     )
-    .at_least(1)
-    .synonyms(&[("group.consumer.session.timeout.ms", 1)])
     .combined(),
     boolean(
         "errors.deadletterqueue.copy.record.enable",
@@ -546,14 +352,10 @@ pub const GROUP_KEYS: &[Key] = &[
         "Dead-letter topic of the share group; empty for none.",
     )
     .without_effect(why::SHARE),
-    int(
+    inherited(
         "share.assignment.interval.ms",
-        "1000",
-        "Shortest time between two assignments.",
-    )
-    .at_least(0)
-    .synonyms(&[("group.share.assignment.interval.ms", 1)])
-    .without_effect(why::SHARE),
+        "group.share.assignment.interval.ms",
+    ),
     text(
         "share.auto.offset.reset",
         "latest",
@@ -568,16 +370,12 @@ pub const GROUP_KEYS: &[Key] = &[
         "Maximum number of times that a record is delivered.",
     )
     .between(2, 25)
-    .synonyms(&[("group.share.delivery.count.limit", 1)])
+    .synonyms(&["group.share.delivery.count.limit"])
     .without_effect(why::SHARE),
-    int(
+    inherited(
         "share.heartbeat.interval.ms",
-        "5000",
-        "Time between the heartbeats of a member.",
-    )
-    .at_least(1)
-    .synonyms(&[("group.share.heartbeat.interval.ms", 1)])
-    .without_effect(why::SHARE),
+        "group.share.heartbeat.interval.ms",
+    ),
     text(
         "share.isolation.level",
         "read_uncommitted",
@@ -585,91 +383,52 @@ pub const GROUP_KEYS: &[Key] = &[
     )
     .one_of(&["read_committed", "read_uncommitted"])
     .without_effect(why::SHARE),
-    int(
+    inherited(
         "share.partition.max.record.locks",
-        "2000",
-        "Maximum number of in-flight records per partition.",
-    )
-    .between(100, 10_000)
-    .synonyms(&[("group.share.partition.max.record.locks", 1)])
-    .without_effect(why::SHARE),
-    int(
+        "group.share.partition.max.record.locks",
+    ),
+    inherited(
         "share.record.lock.duration.ms",
-        "30000",
-        "How long a member holds the lock on a record before the record is delivered to another \
-         member.",
-    )
-    .between(1000, 3_600_000)
-    .synonyms(&[("group.share.record.lock.duration.ms", 1)])
-    .without_effect(why::SHARE),
+        "group.share.record.lock.duration.ms",
+    ),
     boolean(
         "share.renew.acknowledge.enable",
         "true",
         "Whether a member may renew its lock on a record.",
     )
     .without_effect(why::SHARE),
-    int(
-        "share.session.timeout.ms",
-        "45000",
-        "Time without a heartbeat after which a member is removed.",
-    )
-    .at_least(1)
-    .synonyms(&[("group.share.session.timeout.ms", 1)])
-    .without_effect(why::SHARE),
-    int(
+    inherited("share.session.timeout.ms", "group.share.session.timeout.ms"),
+    inherited(
         "streams.assignment.interval.ms",
-        "1000",
-        "Shortest time between two assignments.",
-    )
-    .at_least(0)
-    .synonyms(&[("group.streams.assignment.interval.ms", 1)])
-    .without_effect(why::STREAMS),
+        "group.streams.assignment.interval.ms",
+    ),
     text(
         "streams.assignor.name",
         "sticky",
         "Assignor of the group, one of group.streams.assignors.",
     )
-    .synonyms(&[("group.streams.assignors", 1)])
+    .synonyms(&["group.streams.assignors"])
     .without_effect(why::STREAMS),
-    int(
+    inherited(
         "streams.heartbeat.interval.ms",
-        "5000",
-        "Time between the heartbeats of a member.",
-    )
-    .at_least(1)
-    .synonyms(&[("group.streams.heartbeat.interval.ms", 1)])
-    .without_effect(why::STREAMS),
-    int(
+        "group.streams.heartbeat.interval.ms",
+    ),
+    inherited(
         "streams.initial.rebalance.delay.ms",
-        "3000",
-        "Time that an empty group waits for more members before its first assignment.",
-    )
-    .at_least(0)
-    .synonyms(&[("group.streams.initial.rebalance.delay.ms", 1)])
-    .without_effect(why::STREAMS),
-    int(
+        "group.streams.initial.rebalance.delay.ms",
+    ),
+    inherited(
         "streams.num.standby.replicas",
-        "0",
-        "Number of standby replicas of each task.",
-    )
-    .at_least(0)
-    .synonyms(&[("group.streams.num.standby.replicas", 1)])
-    .without_effect(why::STREAMS),
-    list(
+        "group.streams.num.standby.replicas",
+    ),
+    inherited(
         "streams.rack.aware.assignment.tags",
-        "",
-        "Client tags that the group uses for rack-aware placement of standby tasks.",
-    )
-    .synonyms(&[("group.streams.rack.aware.assignment.tags", 1)])
-    .without_effect(why::STREAMS),
-    int(
+        "group.streams.rack.aware.assignment.tags",
+    ),
+    inherited(
         "streams.session.timeout.ms",
-        "45000",
-        "Time without a heartbeat after which a member is removed.",
-    )
-    .at_least(1)
-    .synonyms(&[("group.streams.session.timeout.ms", 1)])
-    .without_effect(why::STREAMS),
+        "group.streams.session.timeout.ms",
+    ),
 ];
 
 pub const CLIENT_METRICS_KEYS: &[Key] = &[

@@ -7,7 +7,7 @@ pub(super) const KEYS: &[Key] = &[
     unset(
         "alter.config.policy.class.name",
         KeyType::Class,
-        "Java class that may refuse changes of configuration.",
+        "Java class that validates configuration changes.",
     )
     .without_effect(why::JAVA),
     boolean(
@@ -25,13 +25,13 @@ pub(super) const KEYS: &[Key] = &[
     unset(
         "create.topic.policy.class.name",
         KeyType::Class,
-        "Java class that may refuse new topics.",
+        "Java class that validates requests to create topics.",
     )
     .without_effect(why::JAVA),
     int(
         "default.replication.factor",
         "1",
-        "Replication factor of a topic that is created without one.",
+        "Replication factor of a topic that is created without a replication factor.",
     )
     .at_least(1)
     .sets(|c, v| c.default_replication_factor = v.i32()),
@@ -52,7 +52,7 @@ pub(super) const KEYS: &[Key] = &[
         "min.insync.replicas",
         "1",
         "Minimum number of in-sync replicas that must have a record before a write with acks=all \
-         is acknowledged. Can be overridden per topic.",
+         is acknowledged.",
     )
     .at_least(1)
     .cluster_wide()
@@ -67,7 +67,8 @@ pub(super) const KEYS: &[Key] = &[
     boolean(
         "unclean.leader.election.enable",
         "false",
-        "Whether an out-of-sync replica may be elected leader as a last resort.",
+        "Whether an out-of-sync replica may be elected leader as a last resort, which can lose \
+         acknowledged records.",
     )
     .cluster_wide()
     .topic_default(),

@@ -17,14 +17,15 @@ pub(super) fn fill(
     environment: &[(String, String)],
     notices: &mut Vec<Notice>,
 ) -> Vec<ConfigError> {
-    let (written, mut errors) = (values.clone(), Vec::new());
+    let written = values.clone();
+    let mut errors = Vec::new();
     let texts = written.iter().map(|(key, value)| (key, &*value.text));
     let providers = Providers::new(texts, environment, Path::new(""));
     for (key, StaticValue { text, origin }) in written.iter() {
         let Some(filled) = providers.fill(text).transpose() else {
             continue;
         };
-        let known = keys::broker_key(key).or_else(|| keys::listener_specific(key));
+        let known = keys::broker_or_listener_key(key);
         let has_effect = known.is_some_and(|known| known.why_without_effect().is_none());
         let folder_key = FOLDER_KEYS.into_iter().find(|one| *one == key);
         // Release 46b5426 used a placeholder literally as a directory name, so such a directory may
@@ -32,13 +33,13 @@ pub(super) fn fill(
         let literal = Vec::from_iter(text.split(',').filter(|one| one.contains("${"))).join(",");
         let why = match (filled, folder_key.filter(|_| has_data(&literal, ""))) {
             (Ok(filled), Some(_)) if has_data(&filled, text) => format!(
-                "there is a broker's data both in {filled} and in a folder that is literally \
-                 called {text}; move away the one that is not wanted"
+                "both {filled} and a directory literally named {text} contain broker data; move \
+                 the unwanted one away"
             ),
             (_, Some(key)) => {
-                let why = "a folder that is literally called like the placeholder has this \
-                           broker's data, and stays in use; stop the broker and move it to where \
-                           the placeholder points";
+                let why = "a directory literally named after the placeholder contains this \
+                     broker's data and stays in use; stop the broker and move the directory \
+                     to the path that the placeholder resolves to";
                 let origin = origin.clone();
                 notices.push(Notice::Dangerous { key, origin, why });
                 continue;

@@ -32,11 +32,11 @@ pub enum PropertiesError {
     #[error("{0}; save the file as UTF-8")]
     Encoding(#[from] Unreadable),
     #[error(
-        "there are zero bytes: this is no text, or UTF-16 without a byte-order mark; save the file \
-         as UTF-8"
+        "the line contains NUL bytes: the file is binary, or UTF-16 without a byte-order mark; \
+         save the file as UTF-8"
     )]
     NoText { line: u32 },
-    #[error("some letters are UTF-8 and others are not; save the file as UTF-8")]
+    #[error("the line mixes UTF-8 with another encoding; save the file as UTF-8")]
     TwoEncodings { line: u32 },
 }
 
@@ -286,7 +286,8 @@ mod tests {
         assert_eq!(parse(b" \t \\\n"), Ok(vec![]));
     }
 
-    /// Otherwise the key would be unknown, and the broker would start with the default value.
+    /// An invisible character in a key would make the key unknown, and the broker would start with
+    /// the default value.
     #[test]
     fn marks_and_blanks_that_nobody_sees_are_in_no_key() {
         let text = "\u{feff}a=1\n\u{feff}# appended\n\u{feff}b\u{a0}= 2\n\u{a0}c=3";

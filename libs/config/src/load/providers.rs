@@ -46,13 +46,13 @@ fn usual_class(name: &str) -> Option<&'static str> {
 
 /// Returns true if the match is probably an intended placeholder. A password may contain `${a:b}`
 /// by accident.
-fn is_meant(found: &Captures<'_>, text: &str) -> bool {
+fn is_intended(found: &Captures<'_>, text: &str) -> bool {
     usual_class(&found["name"]).is_some() || found[0] == *text.trim()
 }
 
 pub(crate) fn has_placeholder(text: &str) -> bool {
     let mut all = PLACEHOLDER.captures_iter(text);
-    all.any(|found| is_meant(&found, text))
+    all.any(|found| is_intended(&found, text))
 }
 
 impl<'a> Providers<'a> {
@@ -76,16 +76,17 @@ impl<'a> Providers<'a> {
         if !text.contains("${") {
             return Ok(None);
         }
-        let (mut filled, mut copied_to) = (String::new(), 0);
+        let mut filled = String::new();
+        let mut copied_to = 0;
         for found in PLACEHOLDER.captures_iter(text) {
-            if !self.is_declared(&found["name"]) && !is_meant(&found, text) {
+            if !self.is_declared(&found["name"]) && !is_intended(&found, text) {
                 continue;
             }
             let whole = found.get_match();
             let value = self.value(&found);
             filled += &text[copied_to..whole.start()];
             filled +=
-                &value.map_err(|why| format!("{} cannot be filled: {why}", whole.as_str()))?;
+                &value.map_err(|why| format!("{} cannot be resolved: {why}", whole.as_str()))?;
             copied_to = whole.end();
         }
         Ok((copied_to > 0).then(|| (filled + &text[copied_to..]).trim().to_owned()))
@@ -102,7 +103,8 @@ impl<'a> Providers<'a> {
     }
 
     fn value(&self, found: &Captures<'_>) -> Result<String, String> {
-        let (name, key) = (&found["name"], &found["key"]);
+        let name = &found["name"];
+        let key = &found["key"];
         let path = found.name("path").map_or("", |path| path.as_str());
         let class = self.setting(name, "class");
         let Some(class) = class.filter(|_| self.is_declared(name)) else {
@@ -113,8 +115,10 @@ impl<'a> Providers<'a> {
         };
         match class.strip_prefix(PACKAGE).and_then(|it| it.get(1..)) {
             Some(ENV) if path.is_empty() => self.variable(name, key),
-            Some(ENV) => Err("a variable has no path".to_owned()),
-            Some(FILE | DIRECTORY) if path.is_empty() => Err("it names no path".to_owned()),
+            Some(ENV) => Err("an environment variable placeholder must not have a path".to_owned()),
+            Some(FILE | DIRECTORY) if path.is_empty() => {
+                Err("the placeholder must include a path".to_owned())
+            }
             Some(FILE) => {
                 let entries = read_properties(&self.allowed(name, Path::new(path))?);
                 let entries = entries.map_err(|error| error.to_string())?;
@@ -122,7 +126,7 @@ impl<'a> Providers<'a> {
                 let value = entry.map(|entry| entry.value);
                 value.ok_or_else(|| format!("{path} has no key {key}"))
             }
-            Some(DIRECTORY) if key.contains('/') => Err(format!("{key} is no name of a file")),
+            Some(DIRECTORY) if key.contains('/') => Err(format!("{key} is not a valid file name")),
             Some(DIRECTORY) => {
                 let file = self.allowed(name, Path::new(path))?.join(key);
                 let bytes = read_file(&file).map_err(|error| error.to_string())?;
@@ -131,10 +135,10 @@ impl<'a> Providers<'a> {
                 // Strip the trailing newline that editors add, which would otherwise become part of
                 // a password.
                 let text = text.map(|text| text.trim_end_matches(['\r', '\n']).to_owned());
-                text.ok_or_else(|| format!("{} is not text", file.display()))
+                text.ok_or_else(|| format!("{} is not a text file", file.display()))
             }
             _ => Err(format!(
-                "the Java class {class} cannot be run here; {ENV}, {FILE} and {DIRECTORY} are \
+                "Ottla cannot load the Java class {class}; {ENV}, {FILE} and {DIRECTORY} are \
                  built in"
             )),
         }
@@ -143,7 +147,8 @@ impl<'a> Providers<'a> {
     fn variable(&self, name: &str, variable: &str) -> Result<String, String> {
         if let Some(pattern) = self.setting(name, "param.allowlist.pattern") {
             let allowed = java_pattern::whole(pattern, PATTERN_BYTES_MAX);
-            let allowed = allowed.map_err(|_| "allowlist.pattern is no regular expression")?;
+            let allowed =
+                allowed.map_err(|_| "allowlist.pattern is not a valid regular expression")?;
             if !allowed.is_match(variable) {
                 return Err(format!("{variable} does not match allowlist.pattern"));
             }
@@ -151,7 +156,7 @@ impl<'a> Providers<'a> {
         let given = self.environment.iter().find(|(one, _)| one == variable);
         let value = given.map(|(_, value)| value.clone());
         let value = value.or_else(|| std::env::var(variable).ok());
-        value.ok_or_else(|| format!("the environment has no variable {variable}"))
+        value.ok_or_else(|| format!("the environment variable {variable} is not set"))
     }
 
     fn allowed(&self, name: &str, path: &Path) -> Result<PathBuf, String> {

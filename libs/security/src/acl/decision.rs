@@ -42,20 +42,21 @@ impl Policy {
     pub fn decide<'a>(
         &self,
         acls: &'a Acls,
-        who: &Identity,
+        identity: &Identity,
         operation: Operation,
         resource_type: ResourceType,
         name: &str,
     ) -> Decision<'a> {
-        if self.super_users.contains(&who.principal) {
+        if self.super_users.contains(&identity.principal) {
             return Decision::SuperUser;
         }
         let is_allowed = self.allows_without_acl;
-        let (mut allowing, mut otherwise) = (None, Decision::NoAcl { is_allowed });
+        let mut allowing = None;
+        let mut otherwise = Decision::NoAcl { is_allowed };
         for acl in acls.of(resource_type, name) {
             otherwise = Decision::NoneAllows;
             match acl.permission {
-                _ if !acl.concerns(who, operation) => {}
+                _ if !acl.applies_to(identity, operation) => {}
                 Permission::Deny => return Decision::By(acl),
                 Permission::Allow => allowing = allowing.or(Some(acl)),
             }
@@ -67,17 +68,17 @@ impl Policy {
     pub fn allows_some(
         &self,
         acls: &Acls,
-        who: &Identity,
+        identity: &Identity,
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {
         let allows = |name: &str| {
-            self.decide(acls, who, operation, resource_type, name)
+            self.decide(acls, identity, operation, resource_type, name)
                 .is_allowed()
         };
-        let mut own = acls
-            .iter()
-            .filter(|acl| acl.resource_type == resource_type && acl.concerns(who, operation));
+        let mut own = acls.iter().filter(|acl| {
+            acl.resource_type == resource_type && acl.applies_to(identity, operation)
+        });
         // NUL stands for a name, or a suffix, that no ACL mentions.
         allows("\0")
             || own.any(|acl| match acl.pattern_type {
@@ -88,18 +89,18 @@ impl Policy {
 }
 
 impl Acl {
-    fn concerns(&self, who: &Identity, asked: Operation) -> bool {
+    fn applies_to(&self, identity: &Identity, asked: Operation) -> bool {
         use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
-        let is_meant = match (self.operation, asked) {
+        let covers_operation = match (self.operation, asked) {
             (All, _) => true,
             (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs) => {
                 self.permission == Permission::Allow
             }
             (own, _) => own == asked,
         };
-        is_meant
-            && (self.principal == who.principal || &*self.principal.0 == "User:*")
-            && (&*self.host == WILDCARD || includes(&self.host, who.host))
+        covers_operation
+            && (self.principal == identity.principal || &*self.principal.0 == "User:*")
+            && (&*self.host == WILDCARD || includes(&self.host, identity.host))
     }
 }
 

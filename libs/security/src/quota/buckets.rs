@@ -44,7 +44,8 @@ impl Buckets {
         };
         let bucket = self.all.entry(key).or_insert(empty);
         // Different threads may pass times that are slightly out of order.
-        let (level, at) = ((bucket.level(now) + amount).max(0.0), bucket.at.max(now));
+        let level = (bucket.level(now) + amount).max(0.0);
+        let at = bucket.at.max(now);
         *bucket = Bucket {
             level,
             per_second,
@@ -58,7 +59,7 @@ impl Buckets {
             self.all.retain(|_, bucket| bucket.level(now) > 0.0);
             self.next_sweep = Some(now + SWEEP_INTERVAL);
         }
-        let mut key = (limit.kind, limit.shared_by.clone());
+        let mut key = (limit.kind, limit.bucket_entity.clone());
         if self.all.len() >= BUCKETS_MAX && !self.all.contains_key(&key) {
             for part in [&mut key.1.client_id, &mut key.1.ip] {
                 if *part != Part::Absent {

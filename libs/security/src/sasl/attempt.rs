@@ -6,17 +6,17 @@ use crate::credential::{ITERATIONS, ScramMechanism};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Unproven(&'static str);
+pub struct ClientAuthError(&'static str);
 
-pub struct Attempt(Awaits);
+pub struct Attempt(Awaiting);
 
-enum Awaits {
+enum Awaiting {
     EmptyResponse,
-    Salt(First),
+    Salt(ClientFirst),
     Signature(Secret),
 }
 
-struct First {
+struct ClientFirst {
     mechanism: ScramMechanism,
     password: Secret,
     nonce: String,
@@ -26,16 +26,22 @@ struct First {
 impl Attempt {
     /// Starts an authentication and returns the first message. For OAUTHBEARER, the secret of
     /// `login` is the token.
-    pub fn begin(login: &Login) -> Result<(Attempt, Vec<u8>), Unproven> {
-        let (user, secret) = (login.user.as_bytes(), login.secret.expose());
+    pub fn begin(login: &Login) -> Result<(Attempt, Vec<u8>), ClientAuthError> {
+        let user = login.user.as_bytes();
+        let secret = login.secret.expose();
         let (awaits, message) = match login.mechanism {
-            Mechanism::Plain => (Awaits::EmptyResponse, [b"\0", user, b"\0", secret].concat()),
+            Mechanism::Plain => (
+                Awaiting::EmptyResponse,
+                [b"\0", user, b"\0", secret].concat(),
+            ),
             Mechanism::OauthBearer => (
-                Awaits::EmptyResponse,
+                Awaiting::EmptyResponse,
                 [b"n,,\x01auth=Bearer ", secret, b"\x01\x01"].concat(),
             ),
             Mechanism::Scram(mechanism) => {
-                let nonce = scram::nonce().ok_or(Unproven("the system gives no random numbers"))?;
+                let nonce = scram::nonce().ok_or(ClientAuthError(
+                    "the system's random number generator failed",
+                ))?;
                 let token = if login.by_token {
                     ",tokenauth=true"
                 } else {
@@ -45,7 +51,7 @@ impl Attempt {
                 let message = format!("n,,{bare}").into_bytes();
                 let password = login.secret.clone();
                 (
-                    Awaits::Salt(First {
+                    Awaiting::Salt(ClientFirst {
                         mechanism,
                         password,
                         nonce,
@@ -60,23 +66,29 @@ impl Attempt {
 
     /// Processes the server's message. Returns the next message to send, or `None` if
     /// authentication is complete.
-    pub fn step(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, Unproven> {
+    pub fn step(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, ClientAuthError> {
         match &self.0 {
-            Awaits::EmptyResponse if answer.is_empty() => Ok(None),
-            Awaits::EmptyResponse => Err(Unproven("the server does not accept the credentials")),
-            Awaits::Salt(first) => {
-                let unsound = Unproven("the server's SCRAM nonce, salt or iterations are unsound");
+            Awaiting::EmptyResponse if answer.is_empty() => Ok(None),
+            Awaiting::EmptyResponse => Err(ClientAuthError(
+                "the server does not accept the credentials",
+            )),
+            Awaiting::Salt(first) => {
+                let unsound = ClientAuthError(
+                    "the server sent an invalid SCRAM nonce, salt or iteration count",
+                );
                 let (message, signature) = first.prove(answer).ok_or(unsound)?;
-                self.0 = Awaits::Signature(signature);
+                self.0 = Awaiting::Signature(signature);
                 Ok(Some(message.into_bytes()))
             }
-            Awaits::Signature(expected) if *expected == Secret::new(answer) => Ok(None),
-            Awaits::Signature(_) => Err(Unproven("the server does not know the password")),
+            Awaiting::Signature(expected) if *expected == Secret::new(answer) => Ok(None),
+            Awaiting::Signature(_) => Err(ClientAuthError(
+                "the server's SCRAM signature is wrong: the server does not know the password",
+            )),
         }
     }
 }
 
-impl First {
+impl ClientFirst {
     /// Returns the client's final message, and the server signature that is expected in response.
     fn prove(&self, challenge: &[u8]) -> Option<(String, Secret)> {
         let challenge = std::str::from_utf8(challenge).ok()?;

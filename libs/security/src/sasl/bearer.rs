@@ -62,7 +62,7 @@ impl BearerRules {
         #[allow(clippy::cast_possible_truncation)] // the cast saturates
         let time_ms = |name: &str| claims[name].as_f64().map(|seconds| (seconds * 1e3) as i64);
         let require = |holds: bool, or| holds.then_some(()).ok_or(Why::Token(or));
-        let expiry_ms = time_ms("exp").ok_or(Why::Token("has no time of expiry"))?;
+        let expiry_ms = time_ms("exp").ok_or(Why::Token("has no expiry time (exp claim)"))?;
         let until_ms = expiry_ms.saturating_add(self.skew_ms);
         require(now_ms < until_ms, "has expired")?;
         let has_begun = time_ms("nbf").is_some_and(|from| from <= now_ms + self.skew_ms);
@@ -71,20 +71,26 @@ impl BearerRules {
             .issuer
             .as_ref()
             .is_none_or(|issuer| claims["iss"] == *issuer);
-        require(is_issued, "is not from sasl.oauthbearer.expected.issuer")?;
+        require(
+            is_issued,
+            "has an issuer other than sasl.oauthbearer.expected.issuer",
+        )?;
         let named = match &claims["aud"] {
             Value::Array(several) => several,
             one => std::slice::from_ref(one),
         };
         let is_named = |audience: &String| named.iter().any(|one| one == audience);
         let is_meant = self.audiences.is_empty() || self.audiences.iter().any(is_named);
-        require(is_meant, "is not for sasl.oauthbearer.expected.audience")?;
+        require(
+            is_meant,
+            "has no audience that is in sasl.oauthbearer.expected.audience",
+        )?;
         let name = claims[&self.subject_claim].as_str().unwrap_or_default();
         // Trim as Java's `trim` does, because ACLs from Kafka contain the name in that form.
         let name = name.trim_matches(|letter| letter <= ' ');
         require(
             !name.trim().is_empty(),
-            "lacks the claim of sasl.oauthbearer.sub.claim.name",
+            "lacks the claim that sasl.oauthbearer.sub.claim.name names",
         )?;
         Ok(User {
             until_ms: Some(until_ms),

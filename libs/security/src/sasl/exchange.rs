@@ -42,13 +42,13 @@ pub struct Step {
 pub enum Why {
     #[error("Invalid username or password")]
     Credentials,
-    #[error("the message is not one of this mechanism")]
+    #[error("the message is malformed for this SASL mechanism")]
     Malformed,
-    #[error("the authorization id is not the user's name")]
+    #[error("the authorization id must be empty or equal to the user name")]
     ActsAsOther,
-    #[error("a connection cannot change its user or mechanism")]
+    #[error("re-authentication must not change the connection's user or mechanism")]
     Changed,
-    #[error("the token is not signed by a key that this broker has")]
+    #[error("the token is not signed by a key that this broker knows")]
     UnknownKey,
     #[error("the token {0}")]
     Token(&'static str),
@@ -118,32 +118,34 @@ impl Exchange {
 }
 
 fn plain(message: &str, known: &Known<'_>) -> Result<User, Refusal> {
-    let [acts_as, name, password] = message.splitn(4, '\0').collect::<Vec<_>>()[..] else {
+    let [authorization_id, name, password] = message.splitn(4, '\0').collect::<Vec<_>>()[..] else {
         return Err(Why::Malformed.into());
     };
-    check_acting(acts_as, name)?;
-    match known.offer.has_plain(name, &Secret::new(password)) {
-        true => Ok(User::named(name)),
-        false => Err(Why::Credentials.of(name)),
+    check_authorization_id(authorization_id, name)?;
+    if known.offer.has_plain(name, &Secret::new(password)) {
+        Ok(User::named(name))
+    } else {
+        Err(Why::Credentials.of(name))
     }
 }
 
 fn bearer(message: &str, known: &Known<'_>) -> Result<User, Refusal> {
-    let (acts_as, pairs) = after_header(message).ok_or(Why::Malformed)?;
+    let (authorization_id, pairs) = after_header(message).ok_or(Why::Malformed)?;
     let auth = pairs
         .split('\x01')
         .find_map(|pair| pair.strip_prefix("auth="));
     let auth = auth.and_then(|auth| auth.split_once(' '));
     let auth = auth.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     let user = known.bearer(auth.ok_or(Why::Malformed)?.1.trim())?;
-    check_acting(&acts_as, user.principal.name())?;
+    check_authorization_id(&authorization_id, user.principal.name())?;
     Ok(user)
 }
 
-fn check_acting(acts_as: &str, name: &str) -> Result<(), Refusal> {
-    match acts_as.is_empty() || acts_as == name {
-        true => Ok(()),
-        false => Err(Why::ActsAsOther.of(name)),
+fn check_authorization_id(authorization_id: &str, name: &str) -> Result<(), Refusal> {
+    if authorization_id.is_empty() || authorization_id == name {
+        Ok(())
+    } else {
+        Err(Why::ActsAsOther.of(name))
     }
 }
 
@@ -170,7 +172,7 @@ struct Challenged {
 
 impl Challenged {
     fn by(mechanism: ScramMechanism, message: &str, known: &Known<'_>) -> Result<Self, Refusal> {
-        let (acts_as, bare) = after_header(message).ok_or(Why::Malformed)?;
+        let (authorization_id, bare) = after_header(message).ok_or(Why::Malformed)?;
         let mut fields = bare.split(',');
         let mut field = |prefix: &str| {
             let value = fields.next().and_then(|field| field.strip_prefix(prefix));
@@ -181,7 +183,7 @@ impl Challenged {
         let name = scram::unescape(field("n=")?).ok_or(Why::Malformed)?;
         let client_nonce = field("r=")?.to_owned();
         let by_token = fields.any(|field| field.eq_ignore_ascii_case("tokenauth=true"));
-        check_acting(&acts_as, &name)?;
+        check_authorization_id(&authorization_id, &name)?;
         let (credential, _) = known.scram(mechanism, &name, by_token);
         let nonce = client_nonce.clone() + &scram::nonce().ok_or(Why::Credentials)?;
         let salt = scram::encode(&credential.salt);

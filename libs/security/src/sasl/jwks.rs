@@ -58,13 +58,14 @@ impl Unusable {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("it is no JSON document with a list named keys")]
+#[error("the content is not a JSON document with a \"keys\" array")]
 pub struct NoKeys;
 
 impl KeySet {
     pub fn parse(json: &[u8]) -> Result<KeySet, NoKeys> {
         let json: Value = serde_json::from_slice(json).map_err(|_| NoKeys)?;
-        let (mut keys, mut unusable) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut unusable = Vec::new();
         for (number, json) in (1..).zip(json["keys"].as_array().ok_or(NoKeys)?) {
             match Key::of(json) {
                 Ok(key) => keys.push(key),
@@ -84,13 +85,14 @@ impl KeySet {
 
     /// Verifies a token's signature against the keys, and returns its claims.
     pub(super) fn claims_of(&self, token: &str) -> Result<Value, Why> {
-        const MALFORMED: Why = Why::Token("is no JWT signed by a served algorithm");
+        const MALFORMED: Why = Why::Token("is not a JWT signed with a supported algorithm");
         let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|_| MALFORMED);
         let json = |part| serde_json::from_slice::<Value>(&decode(part)?).map_err(|_| MALFORMED);
         let (signed, signature) = token.rsplit_once('.').ok_or(MALFORMED)?;
         let (header, claims) = signed.split_once('.').ok_or(MALFORMED)?;
-        let (header, signature) = (json(header)?, decode(signature)?);
-        let algorithm = header["alg"].as_str().filter(|name| is_served(name));
+        let header = json(header)?;
+        let signature = decode(signature)?;
+        let algorithm = header["alg"].as_str().filter(|name| is_supported(name));
         let algorithm = algorithm.ok_or(MALFORMED)?;
         if header.get("crit").is_some() {
             return Err(Why::Token("has a critical header that is not understood"));
@@ -101,14 +103,15 @@ impl KeySet {
             .filter(|key| key.signs_with(algorithm))
             .take(KEYS_TRIED_MAX)
             .any(|key| key.public.verify(algorithm, signed.as_bytes(), &signature));
-        match is_signed {
-            true => json(claims),
-            false => Err(Why::UnknownKey),
+        if is_signed {
+            json(claims)
+        } else {
+            Err(Why::UnknownKey)
         }
     }
 }
 
-fn is_served(algorithm: &str) -> bool {
+fn is_supported(algorithm: &str) -> bool {
     CURVE_ALGORITHMS.contains(&algorithm) || RSA_ALGORITHMS.iter().any(|one| one.0 == algorithm)
 }
 
@@ -130,12 +133,13 @@ impl Key {
             id: json["kid"].as_str().map(str::to_owned),
             // An unknown algorithm is ignored, as in Kafka. Some providers write Java's algorithm
             // names here.
-            algorithm: is_served(algorithm).then(|| algorithm.to_owned()),
+            algorithm: is_supported(algorithm).then(|| algorithm.to_owned()),
             public: Public::of(json)?,
         };
-        match key.algorithm.is_none() || key.signs_with(algorithm) {
-            true => Ok(key),
-            false => Err("has an alg that does not fit its type"),
+        if key.algorithm.is_none() || key.signs_with(algorithm) {
+            Ok(key)
+        } else {
+            Err("has an alg that does not match its key type")
         }
     }
 
@@ -150,7 +154,7 @@ impl Key {
 
 impl Public {
     fn of(json: &Value) -> Result<Public, &'static str> {
-        const DAMAGED: &str = "has a missing or damaged number";
+        const DAMAGED: &str = "has a missing or damaged parameter";
         let bytes = |name: &str| json[name].as_str().and_then(any_base64).ok_or(DAMAGED);
         // Java may prepend a sign byte, and omits the leading zeros of a coordinate.
         let unsigned = |all: Vec<u8>| Vec::from_iter(all.into_iter().skip_while(|byte| *byte == 0));
@@ -165,18 +169,22 @@ impl Public {
         };
         match (json["kty"].as_str(), json["crv"].as_str()) {
             (Some("RSA"), _) => {
-                let (n, e) = (number("n")?, number("e")?);
-                match (256..=1024).contains(&n.len()) {
-                    true => Ok(Public::Rsa(RsaPublicKeyComponents { n, e })),
-                    false => Err("is an RSA key outside 2048 to 8192 bits"),
+                let n = number("n")?;
+                let e = number("e")?;
+                if (256..=1024).contains(&n.len()) {
+                    Ok(Public::Rsa(RsaPublicKeyComponents { n, e }))
+                } else {
+                    Err("is an RSA key outside 2048 to 8192 bits")
                 }
             }
             (Some("EC"), Some("P-256")) => point("ES256", P256),
             (Some("EC"), Some("P-384")) => point("ES384", P384),
             (Some("EC"), Some("P-521")) => point("ES512", P521),
             (Some("OKP"), Some("Ed25519")) => Ok(Public::Point("EdDSA", bytes("x")?)),
-            (Some("oct"), _) => Err("is a shared secret, with which any reader could sign"),
-            _ => Err("is none of RSA, P-256, P-384, P-521 and Ed25519"),
+            (Some("oct"), _) => {
+                Err("is a shared secret, so any reader of the document could sign tokens")
+            }
+            _ => Err("is not an RSA, P-256, P-384, P-521 or Ed25519 key"),
         }
     }
 

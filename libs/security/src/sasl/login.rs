@@ -82,7 +82,8 @@ pub fn check_classes(get: Lookup<'_>) -> Result<(), SettingError> {
             class.starts_with("org.apache.kafka.") && built_in.contains(&jaas::simple_name(class));
         if !class.is_empty() && !is_known {
             let why = format!(
-                "the Java class {class} cannot be run here; remove the key to log in without it"
+                "Ottla cannot load the Java class {class}; remove the key to log in without the \
+                 class"
             );
             return Err(SettingError::new(key, why));
         }

@@ -46,8 +46,8 @@ impl Offer {
     }
 
     pub fn has_plain(&self, name: &str, password: &Secret) -> bool {
-        let nobody = Secret::default();
-        (self.plain.get(name).unwrap_or(&nobody) == password) & !password.expose().is_empty()
+        let no_password = Secret::default();
+        (self.plain.get(name).unwrap_or(&no_password) == password) & !password.expose().is_empty()
     }
 }
 
@@ -76,7 +76,8 @@ pub struct Known<'a> {
 }
 
 impl<'a> Known<'a> {
-    /// Uses only the users in the configuration, for when no metadata is available yet.
+    /// Returns a snapshot with only the users in the configuration, for use before the metadata is
+    /// available.
     pub fn configured(offer: &'a Offer) -> Known<'a> {
         static NONE: LazyLock<Credentials> = LazyLock::new(Credentials::default);
         Known {
@@ -114,12 +115,12 @@ impl<'a> Known<'a> {
         by_token: bool,
     ) -> (ScramCredential, Option<User>) {
         let decoy = self.decoy(mechanism, name);
-        let found = match by_token {
-            true => self.token(mechanism, name),
-            false => self
-                .user(mechanism, name)
+        let found = if by_token {
+            self.token(mechanism, name)
+        } else {
+            self.user(mechanism, name)
                 .cloned()
-                .zip(Some(User::named(name))),
+                .zip(Some(User::named(name)))
         };
         found.map_or((decoy, None), |(credential, user)| (credential, Some(user)))
     }

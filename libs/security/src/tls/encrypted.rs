@@ -13,7 +13,7 @@ use sha1::{Digest as _, Sha1};
 
 use super::der;
 
-/// The same limit as in Java.
+/// The maximum iteration count of a key derivation, which is the same as in Java.
 const ITERATIONS_MAX: i32 = 5_000_000;
 
 pub(super) enum Failure {

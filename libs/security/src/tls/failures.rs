@@ -26,12 +26,15 @@ pub fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> 
 pub fn advice(error: &rustls::Error) -> &'static str {
     match error {
         InvalidCertificate(Bad::NotValidForName | Bad::NotValidForNameContext { .. }) => {
-            "connect to a name that the certificate has, or add this one to its subjectAltName"
+            "connect to a host name that is in the certificate, or add this host name to its \
+             subjectAltName"
         }
         InvalidCertificate(
             Bad::Expired | Bad::ExpiredContext { .. } | Bad::NotValidYetContext { .. },
         )
-        | AlertReceived(Alert::CertificateExpired) => "renew the certificate, or set the clock",
+        | AlertReceived(Alert::CertificateExpired) => {
+            "renew the certificate, or correct the system clock"
+        }
         InvalidCertificate(Bad::InvalidPurpose | Bad::InvalidPurposeContext { .. }) => {
             "extendedKeyUsage needs clientAuth to connect and serverAuth to listen; brokers do both"
         }
@@ -40,10 +43,9 @@ pub fn advice(error: &rustls::Error) -> &'static str {
             | Bad::BadEncoding
             | Bad::UnsupportedSignatureAlgorithmContext { .. }
             | Bad::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
-        ) => "the other side needs a new certificate; `openssl x509 -text` shows what it has",
+        ) => "the other side needs a new certificate; `openssl x509 -text` shows the current one",
         InvalidCertificate(_) => {
-            "ssl.truststore.location must have the authority that signed the other side's \
-             certificate"
+            "ssl.truststore.location must contain the CA that signed the other side's certificate"
         }
         rustls::Error::NoCertificatesPresented | AlertReceived(Alert::CertificateRequired) => {
             "the listener requires a certificate: set ssl.keystore.location in the client"
@@ -53,7 +55,10 @@ pub fn advice(error: &rustls::Error) -> &'static str {
             "compare ssl.enabled.protocols and ssl.cipher.suites of both sides"
         }
         AlertReceived(_) => "the other side does not accept this side's certificate; see its log",
-        _ => "the other side may not speak TLS: compare security.protocol with the listener's",
+        _ => {
+            "the other side may not be using TLS: compare security.protocol with the listener's \
+             protocol"
+        }
     }
 }
 
@@ -72,12 +77,12 @@ pub fn describe(error: &rustls::Error) -> String {
         AlertReceived(alert) => return format!("the other side {}", complaint(*alert)),
         rustls::Error::NoCertificatesPresented => "the other side sent no certificate",
         rustls::Error::PeerIncompatible(_) => {
-            "the two sides have no TLS version, cipher suite or kind of key in common"
+            "the two sides have no TLS version, cipher suite or key type in common"
         }
         rustls::Error::InvalidMessage(_) => "the other side sent something that is not TLS",
         rustls::Error::InappropriateMessage { .. }
         | rustls::Error::InappropriateHandshakeMessage { .. }
-        | rustls::Error::PeerMisbehaved(_) => "the other side broke the rules of TLS",
+        | rustls::Error::PeerMisbehaved(_) => "the other side violated the TLS protocol",
         other => return other.to_string(),
     };
     text.to_owned()
@@ -105,11 +110,11 @@ fn flaw(bad: &Bad) -> String {
         Bad::Expired => "has expired",
         Bad::UnknownIssuer => "is not signed by a trusted authority",
         Bad::BadSignature => {
-            "has a signature that does not fit the key, or an RSA key below 2048 bits is involved"
+            "has a signature that does not match the key, or uses an RSA key below 2048 bits"
         }
         Bad::BadEncoding => "cannot be read",
         Bad::InvalidPurpose | Bad::InvalidPurposeContext { .. } => {
-            "or its issuer's is not meant for this side of a connection"
+            "or its issuer's has an extendedKeyUsage that does not allow this side of a connection"
         }
         Bad::UnsupportedSignatureAlgorithmContext { .. }
         | Bad::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
@@ -119,12 +124,12 @@ fn flaw(bad: &Bad) -> String {
             Some(webpki::Error::UnsupportedCriticalExtension) => {
                 "has an unknown critical extension"
             }
-            Some(webpki::Error::EndEntityUsedAsCa) => "is signed by one that is no authority",
+            Some(webpki::Error::EndEntityUsedAsCa) => "is signed by a certificate that is not a CA",
             Some(webpki::Error::NameConstraintViolation) => {
                 "is outside the name constraints of its authority"
             }
             Some(webpki::Error::PathLenConstraintViolated) => {
-                "has more issuers than its authority allows"
+                "has a longer chain than its CA's path length constraint allows"
             }
             _ => "or its chain is malformed",
         },
@@ -140,15 +145,16 @@ fn names(presented: &[String]) -> String {
         Some(name.escape_debug().to_string())
     };
     let names: Vec<_> = presented.iter().filter_map(bare).take(NAMES_MAX).collect();
-    match names.is_empty() {
-        true => "and names no host".to_owned(),
-        false => format!("but for {}", names.join(", ")),
+    if names.is_empty() {
+        "and names no host".to_owned()
+    } else {
+        format!("but for {}", names.join(", "))
     }
 }
 
 fn complaint(alert: Alert) -> String {
     let text = match alert {
-        Alert::CertificateRequired => "wants a certificate",
+        Alert::CertificateRequired => "requires a client certificate",
         Alert::CertificateExpired => "says that this side's certificate has expired",
         Alert::UnknownCA => "does not trust the authority of this side's certificate",
         Alert::BadCertificate
@@ -157,7 +163,7 @@ fn complaint(alert: Alert) -> String {
         | Alert::UnsupportedCertificate
         | Alert::AccessDenied => "refused this side's certificate",
         Alert::DecryptError => "could not verify a signature of this side",
-        Alert::ProtocolVersion => "has none of this side's TLS versions",
+        Alert::ProtocolVersion => "supports none of this side's TLS versions",
         Alert::HandshakeFailure | Alert::InsufficientSecurity => "refused the handshake",
         other => return format!("ended the connection with TLS alert {}", u8::from(other)),
     };

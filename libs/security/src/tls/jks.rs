@@ -31,7 +31,9 @@ pub(super) fn entries(store: &[u8]) -> Option<Vec<Entry<'_>>> {
     let has_types = reader.number(4)? == 2;
     let mut entries = Vec::new();
     for _ in 0..reader.number(4)? {
-        let (kind, _alias, _created) = (reader.number(4)?, reader.sized(2)?, reader.take(8)?);
+        let kind = reader.number(4)?;
+        let _alias = reader.sized(2)?;
+        let _created = reader.take(8)?;
         let (key, count) = match kind {
             PRIVATE_KEY => (Some(reader.sized(4)?), reader.number(4)?),
             TRUSTED_CERTIFICATE => (None, 1),

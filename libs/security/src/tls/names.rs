@@ -38,7 +38,8 @@ pub fn subject(certificate: &[u8]) -> Option<String> {
 }
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
-    let (id, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
+    let id = attribute.attr_type().to_id_string();
+    let value = attribute.attr_value();
     let keyword = KEYWORDS.iter().find(|one| one.0 == id).map(|one| one.1);
     if let Some((keyword, text)) = keyword.zip(text_of(value)) {
         return Some(format!("{keyword}={}", escaped(&text)));
@@ -87,7 +88,8 @@ enum Rule {
 impl MappingRules {
     /// Parses a comma-separated list of `DEFAULT` and `RULE:pattern/replacement/[LU]`.
     pub fn parse(text: &str) -> Result<MappingRules, String> {
-        let (mut rules, mut left) = (Vec::new(), text.trim());
+        let mut rules = Vec::new();
+        let mut left = text.trim();
         while !left.is_empty() {
             let form = || format!("'{left}' is neither DEFAULT nor RULE:pattern/replacement/[LU]");
             let (sides, rest) = match left.strip_prefix("RULE:") {
@@ -135,7 +137,7 @@ impl Rule {
             let built = RegexBuilder::new(text)
                 .backtrack_limit(BACKTRACKS_MAX)
                 .build();
-            built.map_err(|error| format!("'{pattern}' is no usable regular expression: {error}"))
+            built.map_err(|error| format!("'{pattern}' is not a valid regular expression: {error}"))
         };
         let pattern = java_regex::translate(pattern);
         Ok(Rule::Replace {
@@ -159,7 +161,8 @@ impl Rule {
         if !whole.is_match(subject)? {
             return Ok(None);
         }
-        let (mut name, mut done) = (String::new(), 0);
+        let mut name = String::new();
+        let mut done = 0;
         for groups in pattern.captures_iter(subject) {
             let groups = groups?;
             let found = groups.get(0).map_or(done..done, |found| found.range());
@@ -184,7 +187,8 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
 /// Expands the group references in `replacement` as Java does. In Java `$1x` is group 1 followed by
 /// a letter, whereas the `regex` crate would look for a group named `1x`.
 fn filled(replacement: &str, groups: &Captures<'_>) -> String {
-    let (mut name, mut letters) = (String::new(), replacement.chars());
+    let mut name = String::new();
+    let mut letters = replacement.chars();
     while let Some(letter) = letters.next() {
         match (letter, group_at(letters.as_str(), groups)) {
             ('\\', _) => name.extend(letters.next()),

@@ -77,7 +77,8 @@ impl<'a> Normalized<'a> {
         // Name constraints apply to subjectAltName, which a version 1 or 2 certificate cannot have.
         let wants_host = role == Role::Host || is_old;
         let mut host = wants_host.then(|| host_in_common_name(original)).flatten();
-        let (mut extensions, mut purposes) = (Vec::new(), Vec::new());
+        let mut extensions = Vec::new();
+        let mut purposes = Vec::new();
         for extension in listed {
             let parts = der::sequence(extension.whole)?;
             let value = parts.last()?.content;
@@ -92,9 +93,10 @@ impl<'a> Normalized<'a> {
             }
         }
         extensions.extend(host.iter().flat_map(|host| alt_names(&[], host)));
-        let extensions = match extensions.is_empty() {
-            true => extensions,
-            false => encode(EXTENSIONS, &[&encode(SEQUENCE, &[&extensions])]),
+        let extensions = if extensions.is_empty() {
+            extensions
+        } else {
+            encode(EXTENSIONS, &[&encode(SEQUENCE, &[&extensions])])
         };
         let kept: Vec<_> = kept.iter().map(|field| field.whole).collect();
         let body = encode(SEQUENCE, &[VERSION_3, &kept.concat(), &extensions]);

@@ -122,7 +122,8 @@ impl Settings {
         if versions.is_empty() {
             return Err(TlsError::new(key, "must name TLSv1.2 or TLSv1.3"));
         }
-        let (key, mut provider) = ("ssl.cipher.suites", super::provider());
+        let key = "ssl.cipher.suites";
+        let mut provider = super::provider();
         let mut known = provider.cipher_suites.clone();
         known.retain(|suite| versions.contains(&suite.version()));
         if let Some(list) = self.get(key) {

@@ -14,7 +14,7 @@ use super::der::{self, SEQUENCE};
 use super::encrypted::{Failure, decrypt_pkcs8, decrypt_traditional};
 use super::{Material, TlsError, jks};
 
-const OWN: &[&str] = &[
+const KEY_STORE_KEYS: &[&str] = &[
     "ssl.keystore.location",
     "ssl.keystore.key",
     "ssl.keystore.certificate.chain",
@@ -23,7 +23,7 @@ const OWN: &[&str] = &[
     "ssl.certificate.location",
     "ssl.certificate.pem",
 ];
-const TRUSTED: &[&str] = &[
+const TRUST_STORE_KEYS: &[&str] = &[
     "ssl.truststore.location",
     "ssl.truststore.certificates",
     "ssl.ca.location",
@@ -44,7 +44,7 @@ struct Store {
 impl Material {
     /// Returns this side's private key with its certificate chain, if one is configured.
     pub(super) fn own(&self) -> Result<Option<CertifiedKey>, TlsError> {
-        let Some((key, store)) = self.store(OWN, "ssl.keystore.password")? else {
+        let Some((key, store)) = self.store(KEY_STORE_KEYS, "ssl.keystore.password")? else {
             return Ok(None);
         };
         let certified = store.certified().map_err(|why| self.error(key, why));
@@ -52,7 +52,7 @@ impl Material {
     }
 
     pub(super) fn trusted(&self) -> Result<Option<Vec<CertificateDer<'static>>>, TlsError> {
-        match self.store(TRUSTED, "ssl.truststore.password")? {
+        match self.store(TRUST_STORE_KEYS, "ssl.truststore.password")? {
             Some((key, store)) if store.certificates.is_empty() => {
                 Err(self.error(key, "has no certificate"))
             }
@@ -67,7 +67,8 @@ impl Material {
         keys: &[&'static str],
         password_key: &'static str,
     ) -> Result<Option<(&'static str, Store)>, TlsError> {
-        let (mut store, mut first) = (Store::default(), None);
+        let mut store = Store::default();
+        let mut first = None;
         let [of_store, of_key] =
             [password_key, KEY_PASSWORD].map(|key| Password(key, self.settings.get(key)));
         for key in keys {
@@ -79,7 +80,11 @@ impl Material {
             let added = match content {
                 _ if jks::MAGIC.iter().any(|magic| content.starts_with(magic)) => {
                     let of_key = if of_key.1.is_some() { of_key } else { of_store };
-                    store.add_jks(content, of_store, (keys == OWN).then_some(of_key))
+                    store.add_jks(
+                        content,
+                        of_store,
+                        (keys == KEY_STORE_KEYS).then_some(of_key),
+                    )
                 }
                 _ if parse_x509_certificate(content).is_ok() => store.add(content.to_vec()),
                 [SEQUENCE, 0x80..=0xff, ..] => store.add_pkcs12(content, of_store),
@@ -112,7 +117,8 @@ impl Store {
         of_key: Option<Password<'_>>,
     ) -> Result<(), String> {
         let entries = jks::entries(content);
-        let entries = entries.ok_or("is a Java key store that is damaged or has a secret key")?;
+        let entries =
+            entries.ok_or("is a Java key store that is damaged or contains a secret key entry")?;
         if of_store
             .1
             .is_some_and(|password| !jks::opens_with(content, password))
@@ -158,13 +164,13 @@ impl Store {
         const BEGIN: &str = "-----BEGIN ";
         let text = String::from_utf8_lossy(text).replace("\\n", " ");
         if !text.contains(BEGIN) {
-            return Err("is none of PEM, PKCS#12 and JKS".to_owned());
+            return Err("is not in PEM, PKCS#12 or JKS format".to_owned());
         }
         for section in text.split(BEGIN).skip(1) {
             let (label, body) = section
                 .split_once("-----END ")
                 .and_then(|(section, _)| section.split_once("-----"))
-                .ok_or("is cut off: a line with END is missing")?;
+                .ok_or("is truncated: an END line is missing")?;
             let (cipher, body) = match body.split_once("DEK-Info:") {
                 Some((_, rest)) => rest.trim_start().split_once(char::is_whitespace).unzip(),
                 None => (None, Some(body)),
@@ -198,7 +204,7 @@ impl Store {
         let key = any_supported_type(key)
             .ok()
             .or_else(|| self.certificates.iter().find_map(completed))
-            .ok_or("has a key that is none of RSA (2048 to 4096 bits), P-256, P-384 and Ed25519")?;
+            .ok_or("has a key that is not RSA (2048 to 4096 bits), P-256, P-384 or Ed25519")?;
         let public = key.public_key().map(|public| public.to_vec());
         let parsed = self.certificates.iter();
         let parsed = parsed.filter_map(|der| Some((der, parse_x509_certificate(der).ok()?.1)));
@@ -216,9 +222,10 @@ impl Store {
                 .iter()
                 .position(|one| one.1.subject().as_raw() == issuer);
         }
-        match chain.is_empty() {
-            true => Err("has no certificate that belongs to the private key"),
-            false => Ok(CertifiedKey::new(chain, key)),
+        if chain.is_empty() {
+            Err("has no certificate that belongs to the private key")
+        } else {
+            Ok(CertifiedKey::new(chain, key))
         }
     }
 }
@@ -248,7 +255,7 @@ impl Password<'_> {
 
     fn refused(self) -> String {
         match self {
-            Password(key, Some(_)) => format!("does not open with {key}"),
+            Password(key, Some(_)) => format!("cannot be opened with {key}"),
             Password(key, None) => format!("needs {key}"),
         }
     }

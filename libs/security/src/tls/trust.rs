@@ -83,20 +83,20 @@ macro_rules! signatures {
 }
 
 #[derive(Debug)]
-pub(super) struct Servers {
+pub(super) struct ServerVerifier {
     trusted: Trusted,
     itself: Option<CertificateDer<'static>>,
     checks_names: bool,
 }
 
-impl Servers {
+impl ServerVerifier {
     pub(super) fn new(
         trusted: Vec<CertificateDer<'static>>,
         itself: Option<CertificateDer<'static>>,
         checks_names: bool,
-    ) -> Servers {
+    ) -> ServerVerifier {
         let trusted = Trusted::new(trusted);
-        Servers {
+        ServerVerifier {
             trusted,
             itself,
             checks_names,
@@ -104,7 +104,7 @@ impl Servers {
     }
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -134,22 +134,22 @@ impl ServerCertVerifier for Servers {
 }
 
 #[derive(Debug)]
-pub(super) struct Clients {
+pub(super) struct ClientVerifier {
     trusted: Trusted,
     /// The CA names sent to clients. Java presents a certificate only if its issuer is among them.
     names: Vec<DistinguishedName>,
     required: bool,
 }
 
-impl Clients {
-    pub(super) fn new(trusted: Vec<CertificateDer<'static>>, required: bool) -> Clients {
+impl ClientVerifier {
+    pub(super) fn new(trusted: Vec<CertificateDer<'static>>, required: bool) -> ClientVerifier {
         let parsed = trusted
             .iter()
             .filter_map(|one| parse_x509_certificate(one).ok());
         let names = parsed
             .map(|(_, one)| one.subject().as_raw().to_vec().into())
             .collect();
-        Clients {
+        ClientVerifier {
             trusted: Trusted::new(trusted),
             names,
             required,
@@ -157,7 +157,7 @@ impl Clients {
     }
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.required
     }

@@ -9,12 +9,12 @@ use ottla_controller::record::{BrokerEpoch, PartitionEpoch};
 use ottla_protocol::batch::{BatchBuilder, RecordBatchView};
 use ottla_protocol::types::{BrokerId, ProducerId, TopicId};
 use ottla_storage::disk::MemoryDisk;
-use ottla_storage::layout::DirectoryId;
 use ottla_storage::log::compact::LogAccess;
 use ottla_storage::log::{Log, LogConfig};
 
 use super::*;
-use crate::log_dirs::LogDir;
+use crate::clock::{Clock, RealClock};
+use crate::partition::tests::{StoppedWallClock, open};
 use crate::partition::{
     Assignment, Divergence, Follower, Isolation, ReadFrom, Reading, Truncation, flush_policy,
 };
@@ -38,19 +38,27 @@ fn replica(me: i32) -> Partition {
 }
 
 fn replica_on(disk: Arc<MemoryDisk>, me: i32) -> Partition {
-    let config = Config::from_pairs([("node.id", "1"), ("ottla.durability", "memory")]).unwrap();
-    let topic = Arc::new(TopicConfig::clone(&config.topic_defaults));
+    replica_with(new_log(&disk), disk, me, Arc::new(StoppedWallClock))
+}
+
+fn leader_with_real_clock() -> Partition {
+    let disk = Arc::new(MemoryDisk::new());
+    replica_with(new_log(&disk), disk, 1, Arc::new(RealClock))
+}
+
+fn new_log(disk: &Arc<MemoryDisk>) -> Log {
     let kept = LogConfig {
         keeps_history: true,
         ..LogConfig::default()
     };
-    let log = Log::create(disk.clone(), "t-0", TopicId::ZERO, kept).unwrap();
-    let id = DirectoryId(TopicId::ZERO.0);
-    let seat = Arc::new(LogDir::new(Arc::from("/data"), id, disk)).seat();
-    let name = (Arc::from("t"), TopicId::ZERO, 0);
-    let policy = flush_policy(&topic, &config);
-    let role = (role(me, 1, 1), Offset::ZERO);
-    Partition::open(name, (log, seat), role, topic, policy)
+    Log::create(disk.clone(), "t-0", TopicId::ZERO, kept).unwrap()
+}
+
+/// Opens a replica on `log`, with 0 as its checkpointed high watermark.
+fn replica_with(log: Log, disk: Arc<MemoryDisk>, me: i32, clock: Arc<dyn Clock>) -> Partition {
+    let config = Config::from_pairs([("node.id", "1"), ("ottla.durability", "memory")]).unwrap();
+    let topic = Arc::new(TopicConfig::clone(&config.topic_defaults));
+    open(log, &disk, role(me, 1, 1), topic, &config, clock)
 }
 
 fn try_append(partition: &Partition, value: &[u8]) -> Result<(), PartitionError> {
@@ -91,6 +99,7 @@ fn follow(leader: &Partition, follower: &Partition) -> bool {
             }),
             current_leader_epoch: from.leader_epoch,
             last_fetched_epoch: from.last_epoch,
+            allows_follower: false,
         })
         .unwrap();
     if let Some(diverging) = read.diverging {
@@ -290,6 +299,7 @@ fn a_new_replica_gets_old_times_and_no_thread_of_the_network_reads_them() {
         }),
         current_leader_epoch: LeaderEpoch(1),
         last_fetched_epoch: LeaderEpoch::NONE,
+        allows_follower: false,
     };
     let wanted = leader.read(&from).unwrap().append_metadata;
     let Reading::Cold(cold) = leader.read_resident(&from, None).unwrap() else {
@@ -338,8 +348,8 @@ fn offsets_that_a_leader_of_an_earlier_release_leaves_out_move_the_window() {
 
 #[test]
 fn a_leader_vouches_for_a_time_only_when_its_followers_have_fetched_since() {
-    let (leader, follower) = (replica(1), replica(2));
-    leader.date_by(Arc::new(crate::clock::RealClock));
+    let leader = leader_with_real_clock();
+    let follower = replica(2);
     assert!(matches!(
         leader.offset_at(5),
         Err(PartitionError::Unconfirmed)
@@ -497,9 +507,8 @@ fn batches_before_one_that_cannot_be_appended_get_their_flush() {
 
 #[test]
 fn a_leader_without_its_lease_does_not_judge_clients_that_are_further() {
-    let (leader, lease) = (replica(1), Arc::new(crate::lease::Lease::default()));
-    leader.lead_under(Arc::clone(&lease));
-    leader.date_by(Arc::new(crate::clock::RealClock));
+    let leader = leader_with_real_clock();
+    let lease = &leader.context.lease;
     let signal = ConnectionSignal::new(|| {});
     let produce = |sequence| {
         let mut batch = BatchBuilder::new().producer(ProducerId(5), 0, sequence);
@@ -518,6 +527,7 @@ fn a_leader_without_its_lease_does_not_judge_clients_that_are_further() {
             isolation: Isolation::ReadUncommitted,
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
+            allows_follower: false,
         };
         leader.read(&from).err()
     };
@@ -527,4 +537,17 @@ fn a_leader_without_its_lease_does_not_judge_clients_that_are_further() {
     lease.lasts_until(Some(Instant::now()));
     assert!(matches!(produce(9), Some(PartitionError::NotLeader)));
     assert!(matches!(fetch(), Some(PartitionError::NotLeader)));
+}
+
+/// DeleteRecords saves the log start offset at once, and the high watermark is saved later. After
+/// a crash in between, clients must not get a latest offset that is below the earliest one.
+#[test]
+fn a_checkpointed_high_watermark_below_the_log_start_is_raised_to_it() {
+    let disk = Arc::new(MemoryDisk::new());
+    let mut log = Log::create(disk.clone(), "t-0", TopicId::ZERO, LogConfig::default()).unwrap();
+    log.truncate_fully_and_start_at(Offset(7)).unwrap();
+
+    let leader = replica_with(log, disk, 1, Arc::new(StoppedWallClock));
+
+    assert_eq!(marks(&leader), (7, 7));
 }

@@ -82,12 +82,10 @@ impl World {
     fn propose(&mut self) -> Option<Vec<i32>> {
         let registered = (1..=3).map(|id| (BrokerId(id), BrokerEpoch(i64::from(id))));
         let registered = registered.collect();
-        let marks = (self.high_watermark.offset, Offset(0));
-        let topic = TopicId::ZERO;
         let change = self.insync.maybe_shrink_or_expand_isr(
-            topic,
-            0,
-            marks,
+            (TopicId::ZERO, 0),
+            self.high_watermark.offset,
+            Offset(0),
             &registered,
             TIMEOUT,
             self.now,

@@ -1,6 +1,7 @@
 //! Step-by-step tests of the high watermark and the flush phases.
 
 use super::*;
+use ottla_protocol::types::BrokerId;
 use proptest::prelude::*;
 
 fn policy(durability: Durability) -> FlushPolicy {
@@ -12,7 +13,8 @@ fn policy(durability: Durability) -> FlushPolicy {
 }
 
 fn state(policy: FlushPolicy) -> PartitionState {
-    PartitionState::new(policy, LeaderEpoch(3), Offset(10))
+    let alone = Assignment::alone(BrokerId(0), LeaderEpoch(3));
+    PartitionState::new(policy, alone, Offset(10), Offset(10))
 }
 
 #[test]
@@ -43,12 +45,12 @@ fn a_flush_that_is_put_off_comes_with_the_next_append_or_by_one_timer() {
     let now = Instant::now();
     let mut state = state(policy(Durability::Commit));
     assert_eq!(state.appended(Offset(11), 1, now).1, FlushDue::Now);
-    assert_eq!(state.flush_put_off(now), FlushDue::At(now + PUT_OFF));
+    assert_eq!(state.flush_deferred(now), FlushDue::At(now + DEFERRED));
     assert_eq!(state.appended(Offset(12), 1, now).1, FlushDue::Now);
     let to = state.flush_begins();
     assert_eq!(state.flushed(to, now), (2, FlushDue::No));
     assert_eq!(state.appended(Offset(13), 1, now).1, FlushDue::Now);
-    assert_eq!(state.flush_put_off(now), FlushDue::No, "the timer is set");
+    assert_eq!(state.flush_deferred(now), FlushDue::No, "the timer is set");
     assert_eq!(state.high_watermark(), Offset(12));
     assert!(state.on_timer());
 }

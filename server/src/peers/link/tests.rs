@@ -29,7 +29,7 @@ fn unknown_messages_leave_the_connection_open_and_no_command_unanswered() {
         input.put_u32(1 + body.len() as u32);
         input.put_u8(kind);
         input.put_slice(body.as_bytes());
-        handle_frames(&network, (9, None), &mut input, &mut from, &frames).unwrap();
+        handle_frames(&network, 9, None, &mut input, &mut from, &frames).unwrap();
     };
     let mut next_sent = || serde_json::from_slice(&sent.try_recv().unwrap()[5..]).unwrap();
     receive(2, GREETING);

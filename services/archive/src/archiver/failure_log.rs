@@ -8,7 +8,8 @@ use ottla_client::error::{Error, ErrorKind, Outcome};
 use super::Shared;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-const RIGHTS_HINT: &str = "brokers archive as their own user: add it to super.users";
+const AUTHORIZATION_HINT: &str =
+    "the brokers archive as their own principal: add that principal to super.users";
 
 pub(super) struct FailureLog {
     duty: &'static str,
@@ -30,28 +31,30 @@ impl FailureLog {
     /// neither a failure nor a success.
     pub(super) fn note<T>(&mut self, shared: &Shared, outcome: Outcome<Option<T>>) -> Option<T> {
         let done = outcome
-            .map_err(|fault| self.failed(shared, &fault))
+            .map_err(|error| self.failed(shared, &error))
             .ok()??;
         if std::mem::take(&mut self.must_log_recovery) {
-            tracing::info!(archive = shared.store.url(), "{} works again", self.duty);
+            tracing::info!(archive = shared.store.url(), "{} has recovered", self.duty);
         }
         Some(done)
     }
 
-    fn failed(&mut self, shared: &Shared, fault: &Error) {
+    fn failed(&mut self, shared: &Shared, error: &Error) {
         if !shared.is_running() {
             return;
         }
         shared.host.count_failure();
         self.logged.retain(|(_, at)| at.elapsed() < LOG_INTERVAL);
-        if self.logged.iter().all(|(id, _)| *id != fault.reason.id()) {
-            self.logged.push((fault.reason.id(), Instant::now()));
+        if self.logged.iter().all(|(id, _)| *id != error.reason.id()) {
+            self.logged.push((error.reason.id(), Instant::now()));
             self.must_log_recovery = true;
-            let (why, hint) = (fault.why.as_deref(), fault.hint.as_deref());
-            let is_denied = fault.kind == ErrorKind::AccessDenied && fault.code.is_some();
-            let hint = is_denied.then_some(RIGHTS_HINT).or(hint);
-            let (archive, id) = (shared.store.url(), fault.reason.id());
-            tracing::warn!(archive, id, why, hint, "{}: {}", self.duty, fault.what);
+            let why = error.why.as_deref();
+            let hint = error.hint.as_deref();
+            let is_denied = error.kind == ErrorKind::AccessDenied && error.code.is_some();
+            let hint = is_denied.then_some(AUTHORIZATION_HINT).or(hint);
+            let archive = shared.store.url();
+            let id = error.reason.id();
+            tracing::warn!(archive, id, why, hint, "{}: {}", self.duty, error.what);
         }
     }
 }

@@ -17,7 +17,8 @@ use crate::format::SIZE_BYTES_MAX;
 use crate::store::Store;
 
 const BACKUP_MARKER: &str = "keeper/bulletin.json";
-/// How many polls a broker waits for the manifest writer's mark before it reports an error.
+/// How many polls a broker waits for the manifest writer to initialize the archive before it
+/// reports an error.
 const MARK_POLLS: u32 = 60;
 
 /// The message from the manifest writer to the other brokers. It only signals when to act: a stale,
@@ -31,7 +32,6 @@ pub(super) struct BackupMarker {
 
 pub(super) struct ArchiveLocation {
     pub(super) catalog: Catalog,
-    store: Store,
     id: String,
 }
 
@@ -40,17 +40,17 @@ impl ArchiveLocation {
         find_mark(store, id)?;
         Ok(ArchiveLocation {
             catalog: Catalog::open_for(store.clone(), cluster_id)?,
-            store: store.clone(),
             id: id.to_owned(),
         })
     }
 
     pub(super) fn check(&self) -> Outcome {
-        find_mark(&self.store, &self.id)
+        find_mark(&self.catalog.store, &self.id)
     }
 
     pub(super) fn backup_marker(&self) -> Outcome<BackupMarker> {
         let bytes = self
+            .catalog
             .store
             .get(BACKUP_MARKER, SIZE_BYTES_MAX)?
             .unwrap_or_default();
@@ -60,7 +60,7 @@ impl ArchiveLocation {
     pub(super) fn announce(&self, backup_marker: &BackupMarker) -> Outcome {
         let bytes =
             serde_json::to_vec(backup_marker).expect("numbers and ids always serialize to JSON");
-        self.store.put(BACKUP_MARKER, vec![bytes.into()])
+        self.catalog.store.put(BACKUP_MARKER, vec![bytes.into()])
     }
 }
 
@@ -90,11 +90,11 @@ fn find_mark(store: &Store, id: &str) -> Outcome {
     )
 }
 
-/// Initializes the archive while the cluster has no mark yet.
+/// Initializes the archive while the cluster metadata names no mark file yet.
 #[derive(Default)]
 pub(super) struct Initializer {
     polls: u32,
-    /// The id of the new mark. It is reused, so that failed attempts do not each leave a mark
+    /// The id of the new mark file. It is reused, so that failed attempts do not each leave a file
     /// behind.
     id: Option<String>,
 }
@@ -102,7 +102,7 @@ pub(super) struct Initializer {
 impl Initializer {
     pub(super) fn step(&mut self, shared: &Shared, view: &View) -> Outcome {
         if view.manifest_writer == view.node_id {
-            return self.leave_mark(shared, view);
+            return self.write_mark_file(shared, view);
         }
         if self.polls < MARK_POLLS {
             self.polls += 1;
@@ -114,15 +114,16 @@ impl Initializer {
         );
         Err(
             Error::new(Reason::ArchiveNotStarted, ErrorKind::Unavailable, what).hint(
-                "every broker needs ottla.archive.url; if that broker has it, see its log \
-                     for the cause",
+                "every broker needs ottla.archive.url; if it is set on that broker, see that \
+                 broker's log for the cause",
             ),
         )
     }
 
-    fn leave_mark(&mut self, shared: &Shared, view: &View) -> Outcome {
+    fn write_mark_file(&mut self, shared: &Shared, view: &View) -> Outcome {
         let new_id = || format!("{}-{}", epoch_ms(SystemTime::now()), view.node_id);
-        let (id, archive) = (self.id.get_or_insert_with(new_id), shared.store.url());
+        let id = self.id.get_or_insert_with(new_id);
+        let archive = shared.store.url();
         Catalog::open_for(shared.store.clone(), &view.cluster_id)?;
         shared.store.put(&mark(id), vec![id.clone().into()])?;
         let changed = [("ottla.archive.id".to_owned(), Some(id.clone()))].into();

@@ -63,7 +63,7 @@ impl ManifestWriter {
         })?;
         for lack in &manifest.settings.lacks {
             if Settings::is_lack_of_cluster(lack) && !last.settings.lacks.contains(lack) {
-                tracing::warn!("backups have {lack}");
+                tracing::warn!("backups are incomplete: they have {lack}");
             }
         }
         let completeness = completeness(&manifest.lacks);
@@ -88,10 +88,11 @@ impl Pending {
             .iter()
             .filter(|it| !settings.topics.contains_key(**it))
         {
-            let why = "it was just deleted, or the brokers' user may not see it";
+            let why = "the topic was just deleted, or the brokers' principal is not authorized to \
+                 describe it";
             lacks.push(format!("{topic} is left out: {why}"));
         }
-        let before = BTreeMap::from_iter(last.marks());
+        let before = last.partition_offsets();
         let mut wanted = Vec::from_iter(goal.tasks.iter().map(|task| (task.of(), task.end)));
         wanted.retain(|(id, end)| *end > before.get(id).map_or(0, |marks| marks.end));
         let backup_ms = last.time_ms;
@@ -113,16 +114,18 @@ impl Pending {
     ) -> Outcome<bool> {
         let missing = self.goal.unreached(&location.catalog)?;
         let seen = (missing.len(), objects_towards(&missing, location, last)?);
-        self.idle = match std::mem::replace(&mut self.seen, seen) == seen {
-            true => self.idle + view.poll_interval(),
-            false => Duration::ZERO,
+        self.idle = if std::mem::replace(&mut self.seen, seen) == seen {
+            self.idle + view.poll_interval()
+        } else {
+            Duration::ZERO
         };
         let copiers = view.partitions.iter().map(|one| (one.id(), one.copier()));
-        let (copiers, mut must_wait) = (BTreeMap::from_iter(copiers), false);
+        let copiers = BTreeMap::from_iter(copiers);
+        let mut must_wait = false;
         for task in missing {
             let partition = task.partition;
             let why = match copiers.get(&task.of()) {
-                None => "it was deleted or excluded before it was copied".to_owned(),
+                None => "the topic was deleted or excluded before it was copied".to_owned(),
                 Some(None) => format!("partition {partition} has no leader"),
                 Some(Some(broker)) if self.idle >= view.interval.max(STALL_TIMEOUT_MIN) => {
                     format!("broker {broker} has not copied partition {partition}")
@@ -140,7 +143,7 @@ impl Pending {
 
 /// Counts the objects between the last backup and the end offsets of the tasks.
 fn objects_towards(tasks: &[Task], location: &ArchiveLocation, last: &Manifest) -> Outcome<usize> {
-    let before = BTreeMap::from_iter(last.marks());
+    let before = last.partition_offsets();
     let counts = in_parallel(tasks, |task| {
         let beyond = before.get(&task.of()).map(|it| (it.generation, it.end));
         let names = location.catalog.names(task.of(), beyond)?;
@@ -156,7 +159,7 @@ fn completeness(lacks: &[String]) -> Outcome {
     if lacks.is_empty() {
         return Ok(());
     }
-    let what = format!("the backup lacks {} of the topics", lacks.len());
+    let what = format!("the backup is missing {} topics", lacks.len());
     let first = &lacks[..lacks.len().min(NAMED_IN_LOG)];
     Err(Error::new(Reason::TopicsNotArchived, ErrorKind::Incomplete, what).why(first.join("; ")))
 }

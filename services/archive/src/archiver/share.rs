@@ -29,36 +29,38 @@ pub(super) struct Share {
 }
 
 impl Share {
-    pub(super) fn run(shared: &Shared, orders: &mpsc::Receiver<CopyRequest>) {
+    pub(super) fn run(shared: &Shared, requests: &mpsc::Receiver<CopyRequest>) {
         let mut failure_log = FailureLog::new("copying to the archive");
         let mut kept: Option<Share> = None;
-        for order in orders {
+        for request in requests {
             let Some(view) = shared.host.view() else {
                 continue;
             };
-            let fits = |one: &Share| Arc::ptr_eq(&one.location, &order.location);
+            let fits = |one: &Share| Arc::ptr_eq(&one.location, &request.location);
             let mut share = kept.take().filter(fits).unwrap_or_else(|| Share {
-                copier: Copier::new(order.location.catalog.clone(), None),
-                location: Arc::clone(&order.location),
+                copier: Copier::new(request.location.catalog.clone(), None),
+                location: Arc::clone(&request.location),
                 stored: BTreeMap::new(),
             });
-            let Some(tasks) = share.due(shared, &view, &order) else {
+            let Some(tasks) = share.due(shared, &view, &request) else {
                 kept = Some(share);
                 continue;
             };
             share.copier.set_rate(view.max_bytes_per_second);
             let copied = share.copy(shared, &tasks);
             kept = copied.is_ok().then_some(share);
-            let outcome = copied.and_then(|fault| fault.map_or(Ok(Some(())), Err));
+            let outcome = copied.and_then(|error| error.map_or(Ok(Some(())), Err));
             failure_log.note(shared, outcome);
         }
     }
 
-    /// Returns a task for every partition of the share, so that the copier keeps its state for all
-    /// of them. Returns `None` if no partition has anything to copy.
-    fn due(&mut self, shared: &Shared, view: &View, order: &CopyRequest) -> Option<Vec<Task>> {
-        let (before, now) = (std::mem::take(&mut self.stored), Instant::now());
-        let (mut tasks, mut is_due) = (Vec::new(), false);
+    /// Returns a task for every partition that this broker copies, so that the copier keeps its
+    /// state for all of them. Returns `None` if no partition has anything to copy.
+    fn due(&mut self, shared: &Shared, view: &View, request: &CopyRequest) -> Option<Vec<Task>> {
+        let before = std::mem::take(&mut self.stored);
+        let now = Instant::now();
+        let mut tasks = Vec::new();
+        let mut is_due = false;
         let is_mine = |one: &&Placement| one.copier() == Some(view.node_id);
         for one in view.partitions.iter().filter(is_mine) {
             let log = shared.host.log(one);
@@ -80,7 +82,7 @@ impl Share {
             // A follower learns the high watermark one fetch later. Wait for that instead of
             // putting load on the leader.
             let is_here = |end: &i64| log.as_ref().is_none_or(|log| log.high_watermark >= *end);
-            let end = early_end.max(order.wanted.get(&one.id()).copied().filter(is_here));
+            let end = early_end.max(request.wanted.get(&one.id()).copied().filter(is_here));
             let end = end.filter(|end| *end > stored);
             is_due |= end.is_some();
             // A replica that was short of disk space may have compacted records that the leader
@@ -99,7 +101,8 @@ impl Share {
 
     /// Runs the tasks. Returns the first error that affected only a single partition, if any.
     fn copy(&mut self, shared: &Shared, tasks: &[Task]) -> Outcome<Option<Error>> {
-        let (mut cluster, mut counted) = (shared.host.connect()?, 0);
+        let mut cluster = shared.host.connect()?;
+        let mut counted = 0;
         let mut count = |size_bytes: u64| {
             shared.host.count_copied(size_bytes.saturating_sub(counted));
             counted = size_bytes.max(counted);
@@ -110,7 +113,8 @@ impl Share {
         })?;
         count(copied.iter().map(|one| one.size_bytes).sum());
         self.location.check()?;
-        let (mut first_fault, mut holes) = (None, Vec::new());
+        let mut first_error = None;
+        let mut holes = Vec::new();
         for (task, copied) in tasks.iter().zip(copied) {
             let name = format!("{}-{}", task.topic, task.partition);
             if let Some(stored) = self
@@ -121,25 +125,26 @@ impl Share {
                 *stored = (copied.end, Instant::now());
             }
             holes.extend(copied.holes.iter().map(|hole| format!("{name}: {hole}")));
-            first_fault = first_fault.or_else(|| Some(not_copied(&name, copied.fault?)));
+            first_error = first_error.or_else(|| Some(not_copied(&name, copied.error?)));
         }
         if let Some(first) = holes.first() {
-            tracing::warn!(holes = holes.len(), first, "the archive has a hole");
+            tracing::warn!(
+                holes = holes.len(),
+                first,
+                "the archive is missing a range of offsets"
+            );
         }
-        Ok(first_fault)
+        Ok(first_error)
     }
 }
 
 fn not_copied(partition: &str, cause: Error) -> Error {
-    let why = [Some(cause.what), cause.why].into_iter().flatten();
+    let what = format!("{partition} could not be copied to the archive");
+    let error =
+        Error::new(Reason::PartitionNotArchived, ErrorKind::Incomplete, what).why(cause.summary());
     Error {
         hint: cause.hint,
-        why: Some(why.collect::<Vec<_>>().join(": ")),
-        ..Error::new(
-            Reason::PartitionNotArchived,
-            ErrorKind::Incomplete,
-            format!("{partition} is not copied"),
-        )
+        ..error
     }
 }
 

@@ -20,8 +20,9 @@ impl Backups<'_> {
         Ok(topics.find(|topic| topic.id == self.last.id))
     }
 
-    /// Returns the topic as recorded by its first backup at or after `time_ms`, and the other
-    /// topics of that manifest.
+    /// Returns the topic as recorded by its first backup at or after `time_ms`, and that
+    /// manifest's other topics whose backups also reach `time_ms`. If there is no such backup,
+    /// returns the topic's last backup and no other topics.
     pub(super) fn reaching(&self, time_ms: i64) -> Outcome<(Topic, Vec<Topic>)> {
         for at in self
             .catalog
@@ -81,20 +82,10 @@ impl Backups<'_> {
     }
 }
 
-/// Returns the offsets of a partition. A partition that was added after this backup counts as
-/// empty.
-pub(super) fn marks(topic: &Topic, partition: i32) -> PartitionOffsets {
-    topic
-        .partitions
-        .get(partition as usize)
-        .copied()
-        .unwrap_or_default()
-}
-
 /// Returns the partition's last deletion. If no recorded deletion explains the log start offset,
 /// the deletion is dated to the backup that observed it.
 pub(super) fn deletion(topic: &Topic, partition: i32) -> Edge {
-    match marks(topic, partition) {
+    match topic.offsets(partition) {
         PartitionOffsets {
             start, deletion, ..
         } if deletion.below.0 >= start => deletion,
@@ -114,9 +105,10 @@ pub(super) fn try_partition_point<E>(
     let mut open = 0..count;
     while !open.is_empty() {
         let middle = open.start.midpoint(open.end);
-        match is_before(middle)? {
-            true => open.start = middle + 1,
-            false => open.end = middle,
+        if is_before(middle)? {
+            open.start = middle + 1
+        } else {
+            open.end = middle
         }
     }
     Ok(open.start)

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_client::error::{Outcome, Reason};
+use ottla_client::error::Outcome;
 use ottla_protocol::types::TopicId;
 use ottla_storage::log::{Edge, Span};
 use parking_lot::Mutex;
 
-use crate::catalog::{Catalog, Object, Part, arrange};
+use crate::catalog::{Catalog, Object, Part, arrange, unless_damaged};
 use crate::format::{PartitionOffsets, Piece};
 
 const OBJECTS_BYTES: usize = 96 << 20;
@@ -26,12 +26,13 @@ pub(super) struct ObjectCache {
     listings: BoundedCache<Vec<Part>>,
 }
 
-/// The summary of an object. For most objects it is all that is needed to find and check a cut.
+/// The first append time and the compacted ranges of an object. For most objects this is all that
+/// is needed to find and check a cut.
 #[derive(Default)]
 pub(super) struct Summary {
     pub(super) first: Option<Span>,
     /// The offset ranges that had already been compacted when they were copied, each with the
-    /// window that the compaction left.
+    /// oldest cut that was still exact after that compaction.
     pub(super) compacted: Vec<(Range<i64>, Edge)>,
 }
 
@@ -68,7 +69,7 @@ impl ObjectCache {
     }
 
     pub(super) fn forget_listings(&self) {
-        *self.listings.entries.lock() = Entries::new();
+        *self.listings.entries.lock() = Entries::default();
     }
 
     pub(super) fn pieces(&self, object: &Object) -> Outcome<Arc<Vec<Piece>>> {
@@ -104,10 +105,7 @@ impl ObjectCache {
             }
             Ok((size_of_val(&summary.compacted[..]), summary))
         });
-        match read {
-            Err(fault) if fault.reason == Reason::ArchiveDamaged => Ok(None),
-            read => read.map(Some),
-        }
+        unless_damaged(read)
     }
 }
 
@@ -131,6 +129,7 @@ struct BoundedCache<T> {
     entries: Mutex<Entries<T>>,
 }
 
+#[derive(Default)]
 struct Entries<T> {
     by_key: BTreeMap<String, Arc<T>>,
     /// The keys with their sizes, oldest first.
@@ -138,21 +137,11 @@ struct Entries<T> {
     size_bytes: usize,
 }
 
-impl<T> Entries<T> {
-    fn new() -> Entries<T> {
-        Entries {
-            by_key: BTreeMap::new(),
-            by_age: VecDeque::new(),
-            size_bytes: 0,
-        }
-    }
-}
-
-impl<T> BoundedCache<T> {
+impl<T: Default> BoundedCache<T> {
     fn new(max_bytes: usize) -> BoundedCache<T> {
         BoundedCache {
             max_bytes,
-            entries: Mutex::new(Entries::new()),
+            entries: Mutex::default(),
         }
     }
 
@@ -163,7 +152,8 @@ impl<T> BoundedCache<T> {
             return Ok(Arc::clone(known));
         }
         let (size_bytes, value) = read()?;
-        let (size_bytes, value) = (size_bytes + ENTRY_BYTES, Arc::new(value));
+        let size_bytes = size_bytes + ENTRY_BYTES;
+        let value = Arc::new(value);
         let mut entries = self.entries.lock();
         while entries.size_bytes + size_bytes > self.max_bytes
             && let Some((oldest, its_bytes)) = entries.by_age.pop_front()

@@ -10,10 +10,10 @@ use ottla_state::topic::{foreign, torn};
 use ottla_state::{At, Cut, Refusal, StateError, time_text};
 use ottla_state_engine::partition::{commits, cut_by_stamps};
 
-use super::backups::{Backups, deletion, marks};
+use super::backups::{Backups, deletion};
 use super::log::{Log, among};
 use super::reading::{ArchiveReader, layout};
-use super::{Archived, Watch, created_ms, failed, time_of};
+use super::{Archived, Watch, failed, time_of};
 use crate::catalog::{Cause, Hole, Part};
 use crate::format::Topic;
 
@@ -81,19 +81,21 @@ impl<'a> CutFinder<'a> {
 
     pub(super) fn check_time(&self, time_ms: i64) -> Result<(), StateError> {
         let why = match self.backups.last {
-            topic if time_ms < created_ms(topic) => "before the topic was created",
+            topic if time_ms < topic.created_ms() => "before the topic was created",
             topic if time_ms > topic.until_ms => "after the topic's last backup",
             _ if !self.archived.pruned.keeps(time_ms) => {
-                "before the oldest backup that a prune has kept"
+                "before the oldest backup that has not been pruned"
             }
             _ => return Ok(()),
         };
-        Err(self.refuse(format!("{} lies {why}", time_text(time_ms))))
+        Err(self.refuse(format!("{} is {why}", time_text(time_ms))))
     }
 
     pub(super) fn oldest_ms(&self) -> i64 {
         let topic = self.backups.last;
-        created_ms(topic).max(self.archived.pruned.before_ms.min(topic.until_ms))
+        topic
+            .created_ms()
+            .max(self.archived.pruned.before_ms.min(topic.until_ms))
     }
 
     pub(super) fn in_log<T>(
@@ -122,10 +124,11 @@ impl<'a> CutFinder<'a> {
             cut.by_timestamps = true;
         }
         let mut doubt = None;
-        let edge = (foreign_ms.unwrap_or(time_ms), foreign_ms.is_some());
+        let cut_ms = foreign_ms.unwrap_or(time_ms);
         for ((partition, basis), reach) in (0..).zip(&mut cut.bases).zip(&mut reaches) {
             let met_damage = self.in_log(&topic, partition, |log| {
-                cut_by_stamps(log, basis, edge).map(|()| log.met_damage.get())
+                cut_by_stamps(log, basis, cut_ms, foreign_ms.is_some())
+                    .map(|()| log.met_damage.get())
             })?;
             *reach = basis.end.max(*reach);
             doubt = doubt.or_else(|| met_damage.then(|| undecided_commit(partition)));
@@ -144,7 +147,8 @@ impl<'a> CutFinder<'a> {
             time_ms: Some(time_ms),
             ..ArchivedCut::default()
         };
-        let (mut reaches, mut is_untimed) = (Vec::new(), false);
+        let mut reaches = Vec::new();
+        let mut is_untimed = false;
         for (partition, edge) in (0..).zip(self.backups.deletions(topic, time_ms).map_err(failed)?)
         {
             let (end, by_timestamps) = self.in_log(topic, partition, |log| {
@@ -157,14 +161,14 @@ impl<'a> CutFinder<'a> {
             cut.bases.push(basis(topic, partition, edge.below.0, end));
             cut.by_timestamps |= by_timestamps;
             cut.may_have_expired |=
-                marks(topic, partition).start > edge.below.0 && end > edge.below.0;
+                topic.offsets(partition).start > edge.below.0 && end > edge.below.0;
         }
         Ok((cut, reaches, is_untimed))
     }
 
     fn by_offsets(&self, Cut(ends): &Cut) -> Result<FoundCut, StateError> {
         let Some(topic) = self.reaching_offsets(ends)? else {
-            return Err(self.refuse("the offsets lie beyond the topic's last backup".to_owned()));
+            return Err(self.refuse("the offsets are beyond the topic's last backup".to_owned()));
         };
         let count = topic.partitions.len();
         // Partitions that were added later were empty at that cut.
@@ -176,7 +180,7 @@ impl<'a> CutFinder<'a> {
             let [last, _] = self.backups.split(counts).map_err(failed)?;
             // The log start offset of that cut was recorded in a manifest that has been pruned.
             if last.is_none() && self.archived.pruned.before_ms > topic.since_ms {
-                let why = "the offsets lie before the oldest backup that a prune has kept";
+                let why = "the offsets are before the oldest backup that has not been pruned";
                 return Err(self.refuse(why.to_owned()));
             }
             let start = last.map_or(0, |last| deletion(&last, partition).below.0);
@@ -194,7 +198,7 @@ impl<'a> CutFinder<'a> {
     /// its own time do not count: for a commit among them, the backup may lack the markers in other
     /// partitions.
     fn reaching_offsets(&self, ends: &[i64]) -> Result<Option<Topic>, StateError> {
-        let is_short = |one: &Topic| (0..).zip(ends).any(|(at, end)| marks(one, at).end < *end);
+        let is_short = |one: &Topic| (0..).zip(ends).any(|(at, end)| one.offsets(at).end < *end);
         let [_, Some(first)] = self.backups.split(is_short).map_err(failed)? else {
             return Ok(None);
         };
@@ -247,8 +251,8 @@ impl<'a> CutFinder<'a> {
         Ok(None)
     }
 
-    /// Collects the flaws of a cut. `reaches` has the upper bound of the true cut in each
-    /// partition.
+    /// Collects the ranges of records that the cut needs and the archive lacks. `reaches` has the
+    /// upper bound of the true cut in each partition.
     fn check_flaws(
         &self,
         topic: Topic,
@@ -272,7 +276,7 @@ fn basis(topic: &Topic, partition: i32, start: i64, end: i64) -> Basis {
     Basis {
         start: start.min(end),
         end,
-        epoch: marks(topic, partition).generation.cast_signed(),
+        epoch: topic.offsets(partition).generation.cast_signed(),
         partition_count: topic.partitions.len() as i32,
         ..Basis::default()
     }
@@ -287,7 +291,8 @@ fn undecided_commit(partition: i32) -> Flaw {
     }
 }
 
-/// Returns the partition's flaws, and the offset from which no record of the cut has been removed.
+/// Returns the ranges of records that the partition's cut needs and the archive lacks, and the
+/// offset from which no record of the cut has been removed.
 fn flaws_of(
     log: &Log<'_>,
     partition: i32,
@@ -296,7 +301,8 @@ fn flaws_of(
     time_ms: Option<i64>,
 ) -> Result<(Vec<Flaw>, i64), Refusal> {
     let mut complete_from = basis.start;
-    let (mut flaws, mut compacted) = (Vec::new(), None::<(Range<i64>, Option<i64>)>);
+    let mut flaws = Vec::new();
+    let mut compacted = None::<(Range<i64>, Option<i64>)>;
     for part in among(&log.parts()?, &(basis.start..reach)) {
         let Some(summary) = log.summary(part)? else {
             let hole = match part {
@@ -328,7 +334,8 @@ fn flaws_of(
         }
     }
     flaws.extend(compacted.map(|(offsets, until_ms)| {
-        let (first, last) = (offsets.start, offsets.end - 1);
+        let first = offsets.start;
+        let last = offsets.end - 1;
         let mut why = format!("offsets {first} to {last} were compacted before they were archived");
         why.extend(until_ms.map(|ms| format!(", so cuts before {} are not exact", time_text(ms))));
         Flaw {

@@ -33,7 +33,7 @@ pub(super) struct Log<'a> {
     /// Set when a read skipped data that the archive once had.
     pub(super) met_damage: Cell<bool>,
     /// The underlying error, which a `Refusal` cannot carry.
-    fault: Cell<Option<Error>>,
+    error: Cell<Option<Error>>,
 }
 
 /// Answers a state query for a cut that is already known to be exact.
@@ -58,7 +58,7 @@ pub(super) fn state(
         watch,
         skips_damage: false,
         met_damage: Cell::default(),
-        fault: Cell::default(),
+        error: Cell::default(),
     };
     log.answer(&question.ask, limits)
 }
@@ -74,12 +74,12 @@ impl<'a> Log<'a> {
         Log {
             cache,
             of: (topic.id, partition),
-            marks: super::backups::marks(topic, partition),
+            marks: topic.offsets(partition),
             until_ms: topic.until_ms,
             watch,
             skips_damage: true,
             met_damage: Cell::default(),
-            fault: Cell::default(),
+            error: Cell::default(),
         }
     }
 
@@ -99,15 +99,15 @@ impl<'a> Log<'a> {
             },
         };
         let answer = desk.answer(ask);
-        self.fault
+        self.error
             .take()
-            .map_or(Ok(answer), |fault| Err(failed(fault)))
+            .map_or(Ok(answer), |error| Err(failed(error)))
     }
 
     /// Converts a refusal to an error, preferring the store's own error if that was the cause.
     pub(super) fn error(&self, topic: &Topic, refusal: Refusal) -> StateError {
-        match self.fault.take() {
-            Some(fault) => failed(fault),
+        match self.error.take() {
+            Some(error) => failed(error),
             None => StateError::Refused {
                 topic: topic.name.clone(),
                 partition: self.of.1,
@@ -116,16 +116,16 @@ impl<'a> Log<'a> {
         }
     }
 
-    pub(super) fn refusal(&self, fault: Error) -> Refusal {
-        let refusal = self.damaged(fault.what.clone());
-        self.fault.set(Some(fault));
+    pub(super) fn refusal(&self, error: Error) -> Refusal {
+        let refusal = self.damaged(error.what.clone());
+        self.error.set(Some(error));
         refusal
     }
 
     pub(super) fn parts(&self) -> Result<Arc<Vec<Part>>, Refusal> {
         self.cache
             .parts(self.of, &self.marks)
-            .map_err(|fault| self.refusal(fault))
+            .map_err(|error| self.refusal(error))
     }
 
     /// Records that a read skipped this part. Records that retention removed before they were
@@ -139,8 +139,8 @@ impl<'a> Log<'a> {
     fn pieces(&self, part: &Part) -> Result<Arc<Vec<Piece>>, Refusal> {
         match part {
             Part::Object(object) => match self.cache.pieces(object) {
-                Err(fault) if fault.reason == Reason::ArchiveDamaged && self.skips_damage => {}
-                read => return read.map_err(|fault| self.refusal(fault)),
+                Err(error) if error.reason == Reason::ArchiveDamaged && self.skips_damage => {}
+                read => return read.map_err(|error| self.refusal(error)),
             },
             Part::Hole(hole) if !self.skips_damage => return Err(self.damaged(hole.to_string())),
             Part::Hole(_) => {}
@@ -181,9 +181,10 @@ impl Source for Log<'_> {
     }
 
     fn reached(&self, offset: i64) -> Result<(), Refusal> {
-        match (self.watch)(offset) {
-            true => Ok(()),
-            false => Err(Refusal::Failed(StateError::GivenUp.to_string())),
+        if (self.watch)(offset) {
+            Ok(())
+        } else {
+            Err(Refusal::Failed(StateError::GivenUp.to_string()))
         }
     }
 
@@ -203,8 +204,8 @@ impl Replica for Log<'_> {
         self.of
     }
 
-    /// Reports neither a window nor a current time, because exactness is checked when a cut is
-    /// found.
+    /// Reports neither an oldest exact cut nor a current time, because exactness is checked when a
+    /// cut is found.
     fn bounds(&self) -> Result<Bounds, Refusal> {
         Ok(Bounds {
             last_stable: self.marks.end,
@@ -237,6 +238,8 @@ impl Replica for Log<'_> {
     }
 
     fn admit(&self, _: u64) -> Result<(), Refusal> {
-        Err(Refusal::Failed("an archive keeps no snapshots".to_owned()))
+        Err(Refusal::Failed(
+            "snapshots cannot be stored in an archive".to_owned(),
+        ))
     }
 }

@@ -17,7 +17,7 @@ use crate::format::Topic;
 
 /// The broker id of the archive. No real broker has this id.
 const ARCHIVE: BrokerId = BrokerId(i32::MIN);
-/// The memory limit for the keys of one pass. It equals a broker's default.
+/// The memory limit for the keys that one scan of a log collects. It equals a broker's default.
 const MEMORY_BYTES: usize = 256 << 20;
 
 pub struct ArchiveReader<'a> {
@@ -73,16 +73,17 @@ impl<'a> ArchiveReader<'a> {
         }
     }
 
-    /// Answers a query. `place` is its index among `count` queries, for progress reports.
+    /// Answers a query. `index` is its index among `count` queries, for progress reports.
     fn answer(
         &mut self,
         question: &PartitionQuery,
-        (place, count): (u64, u64),
+        index: u64,
+        count: u64,
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let watcher = RefCell::new(&mut self.watcher);
         let watch = |offset| {
             watcher.borrow_mut()(
-                place * 1000 + question.ask.thousandths(offset),
+                index * 1000 + question.ask.thousandths(offset),
                 count * 1000,
             )
         };
@@ -119,7 +120,7 @@ impl Brokers for ArchiveReader<'_> {
                 let count = all.len() as u64;
                 let answers = (0..)
                     .zip(all)
-                    .map(|(place, one)| self.answer(one, (place, count)));
+                    .map(|(index, one)| self.answer(one, index, count));
                 answers.collect::<Result<_, _>>().map(Reply::Done)
             }
             (Some(cluster), _) => cluster.call(broker, request),

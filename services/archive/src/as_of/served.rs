@@ -45,12 +45,13 @@ impl ServedArchive {
 
     fn cut(
         &self,
-        (name, id): (&str, TopicId),
+        name: &str,
+        id: TopicId,
         at: &At,
         watch: Watch<'_>,
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let archived = match self.cache().and_then(Archived::on) {
-            Err(fault) if fault.reason == Reason::NoArchive => return Ok(Err(Refusal::NoShortcut)),
+            Err(error) if error.reason == Reason::NoArchive => return Ok(Err(Refusal::NoShortcut)),
             archived => archived.map_err(failed)?,
         };
         let Some(topic) = archived.topics.iter().find(|topic| topic.id == id) else {
@@ -82,7 +83,7 @@ impl Archive for ServedArchive {
         watch: Watch<'_>,
     ) -> Result<Answer, Refusal> {
         let answer = match &question.ask {
-            Query::ArchivedCut(at) => self.cut((topic, question.topic_id), at, watch),
+            Query::ArchivedCut(at) => self.cut(topic, question.topic_id, at, watch),
             _ => self
                 .cache()
                 .map_err(failed)
@@ -99,7 +100,7 @@ impl Archive for ServedArchive {
                     id,
                     what,
                     why,
-                    "a state cannot be read from the archive"
+                    "could not read a topic's state from the archive"
                 );
             }
             let why =

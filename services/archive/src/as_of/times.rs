@@ -20,7 +20,7 @@ impl Log<'_> {
             Part::Object(object) => self
                 .cache
                 .summary(object)
-                .map_err(|fault| self.refusal(fault)),
+                .map_err(|error| self.refusal(error)),
             Part::Hole(_) => Ok(None),
         }
     }
@@ -44,7 +44,8 @@ impl Log<'_> {
     /// Returns the range of offsets whose position relative to `time_ms` is unknown. Records before
     /// the range were appended by `time_ms`, and records after it were appended later.
     pub(super) fn untimed_at(&self, time_ms: i64) -> Result<Range<i64>, Refusal> {
-        let (parts, is_before) = (self.parts()?, |span: &Span| span.time_ms <= time_ms);
+        let parts = self.parts()?;
+        let is_before = |span: &Span| span.time_ms <= time_ms;
         let begun = try_partition_point(parts.len(), |at| {
             Ok(self
                 .first_span(&parts[at..])?
@@ -60,7 +61,8 @@ impl Log<'_> {
         };
         let most = next.map_or(self.marks.end, |next| next.from.0.min(self.marks.end));
         let least = before.last().map_or(0, |last| last.end.0);
-        // A window edge also shows how long the log was at the edge's time.
+        // Each recorded deletion or compaction also shows the log end offset at the time when it
+        // happened.
         let mut edges = vec![self.marks.deletion];
         for part in among(&parts, &(least..most)) {
             match self.summary(part)? {
@@ -83,15 +85,17 @@ impl Log<'_> {
         time_ms: i64,
         untimed: &Range<i64>,
     ) -> Result<(i64, bool), Refusal> {
-        match untimed.is_empty() || time_ms >= self.until_ms {
-            true => Ok((untimed.end, false)),
-            false => Ok((first_younger(self, untimed, time_ms)?, true)),
+        if untimed.is_empty() || time_ms >= self.until_ms {
+            Ok((untimed.end, false))
+        } else {
+            Ok((first_younger(self, untimed, time_ms)?, true))
         }
     }
 
     /// Returns the append times of `offsets`, which must be ascending.
     pub(super) fn times_of(&self, offsets: &[i64]) -> Result<Vec<Option<i64>>, Refusal> {
-        let (parts, mut times) = (self.parts()?, Vec::with_capacity(offsets.len()));
+        let parts = self.parts()?;
+        let mut times = Vec::with_capacity(offsets.len());
         let place = |offset: &i64| parts.partition_point(|part| part.offsets().end <= *offset);
         for near in offsets.chunk_by(|one, next| place(one) == place(next)) {
             let spans = parts.get(place(&near[0])).map(|part| self.spans(part));

@@ -5,7 +5,7 @@
 use ottla_state::topic::Window;
 use ottla_state::{Cut, StateError};
 
-use super::backups::{deletion, marks};
+use super::backups::deletion;
 use super::cut::{CutFinder, Flaw};
 use super::failed;
 use crate::format::Topic;
@@ -55,10 +55,10 @@ impl CutFinder<'_> {
         Ok(None)
     }
 
-    /// Returns the time at which a flaw ends, which is when retention passes it or the partition is
-    /// copied again in a new generation.
+    /// Returns the time from which cuts no longer need the records of `flaw`: when retention
+    /// removes them, or the partition is copied again in a new generation.
     fn after(&self, topic: &Topic, flaw: &Flaw) -> Result<i64, StateError> {
-        let generation = |one: &Topic| marks(one, flaw.partition).generation;
+        let generation = |one: &Topic| one.offsets(flaw.partition).generation;
         let sides = self.backups.split(|one| {
             generation(one) <= generation(topic)
                 && deletion(one, flaw.partition).below.0 < flaw.offsets.end
@@ -79,8 +79,14 @@ impl CutFinder<'_> {
     /// Returns a time before the flaw: the last backup without it, or just before the append of the
     /// last record that precedes it.
     fn before(&self, topic: &Topic, flaw: &Flaw) -> Result<i64, StateError> {
-        let (partition, first) = (flaw.partition, flaw.offsets.start);
-        let reach = |one: &Topic| (marks(one, partition).generation, marks(one, partition).end);
+        let partition = flaw.partition;
+        let first = flaw.offsets.start;
+        let reach = |one: &Topic| {
+            (
+                one.offsets(partition).generation,
+                one.offsets(partition).end,
+            )
+        };
         let sides = self
             .backups
             .split(|one| reach(one) <= (reach(topic).0, first));

@@ -9,22 +9,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::thread::{Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use ottla_client::cluster::Cluster;
-use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::error::{Error, Outcome, Reason};
 use ottla_client::mirror::{BatchRange, Limits};
 use ottla_protocol::types::TopicId;
 
 use super::partition_copier::PartitionCopier;
 use super::plan::{Plan, Tail};
-use super::{Copied, Progress, Task, diverged, unfinished};
+use super::{Copied, Progress, Task, diverged, incomplete, unfinished};
 use crate::buffers::BufferPool;
 use crate::catalog::{Catalog, folder};
-use crate::format::{Kind, Name};
+use crate::format::Name;
 use crate::parallel::{PARALLEL, in_parallel, joined};
 
-/// Once the drafts together exceed this size, only the largest ones are fetched for. This keeps
-/// objects large even with many partitions.
+/// Once the objects under construction (drafts) together exceed this size, records are fetched only
+/// for the largest ones. This keeps objects large even with many partitions.
 const DRAFT_BYTES_MAX: usize = 32 << 20;
 const PIECE_BYTES: usize = 4 << 20;
 const FETCH_BYTES: u64 = 8 << 20;
@@ -77,31 +76,32 @@ impl Copier {
             };
             run.finish(scope)
         })?;
-        for partition_copier in partition_copiers
-            .iter_mut()
-            .filter(|partition_copier| partition_copier.copied.fault.is_none())
+        let mut results = Vec::new();
+        for PartitionCopier {
+            task,
+            plan,
+            mut copied,
+            ..
+        } in partition_copiers
         {
-            let tail = partition_copier.plan.tail;
-            (
-                partition_copier.copied.end,
-                partition_copier.copied.generation,
-            ) = (tail.end, tail.generation);
-            if tail.end > 0 {
-                self.tails.insert(partition_copier.task.of(), tail);
+            if copied.error.is_none() {
+                (copied.end, copied.generation) = (plan.tail.end, plan.tail.generation);
+                if plan.tail.end > 0 {
+                    self.tails.insert(task.of(), plan.tail);
+                }
             }
+            results.push(copied);
         }
-        Ok(partition_copiers
-            .into_iter()
-            .map(|partition_copier| partition_copier.copied)
-            .collect())
+        Ok(results)
     }
 
     fn plans(&mut self, tasks: &[Task]) -> Outcome<Vec<Plan>> {
-        let (tails, catalog) = (std::mem::take(&mut self.tails), &self.catalog);
+        let tails = std::mem::take(&mut self.tails);
+        let catalog = &self.catalog;
         let promised = std::sync::LazyLock::new(|| {
             catalog
                 .last_intact(i64::MAX)
-                .map(|last| BTreeMap::from_iter(last.marks()))
+                .map(|last| last.partition_offsets())
         });
         in_parallel(tasks, |task| {
             if task.end == 0 {
@@ -139,7 +139,8 @@ impl<'scope> Run<'_, 'scope, '_> {
     fn finish(mut self, scope: &'scope Scope<'scope, '_>) -> Outcome {
         let mut moved_at = Instant::now();
         loop {
-            let (began, size_before) = (Instant::now(), self.progress.size_bytes);
+            let began = Instant::now();
+            let size_before = self.progress.size_bytes;
             self.wait_until(began)?;
             let chosen = self.choose();
             if chosen.is_empty() {
@@ -147,13 +148,17 @@ impl<'scope> Run<'_, 'scope, '_> {
             }
             let may_retry = moved_at.elapsed() < self.cluster.timeout();
             let has_moved = match self.fetch(&chosen, may_retry) {
-                Err(fault) if may_retry && fault.is_retriable() => false,
+                Err(error) if may_retry && error.is_retriable() => false,
                 other => other?,
             };
             for at in chosen {
                 for (name, chunks) in std::mem::take(&mut self.partition_copiers[at].sealed) {
                     self.collect(PARALLEL - 1)?;
-                    self.upload(scope, at, name, chunks);
+                    let folder = folder(self.partition_copiers[at].task.of());
+                    let path = format!("{folder}/{name}");
+                    let store = &self.copier.catalog.store;
+                    let thread = scope.spawn(move || store.put(&path, chunks));
+                    self.uploads.push_back((at, name, thread));
                 }
             }
             if has_moved {
@@ -180,31 +185,18 @@ impl<'scope> Run<'_, 'scope, '_> {
 
     /// Fetches once for the chosen partitions. Returns whether any of them made progress.
     fn fetch(&mut self, chosen: &[usize], may_retry: bool) -> Outcome<bool> {
-        if chosen.iter().any(|at| {
-            !self
-                .leaders
-                .contains_key(&self.partition_copiers[*at].task.of())
-        }) {
+        let mut tasks = chosen.iter().map(|at| self.partition_copiers[*at].task);
+        if tasks.any(|task| !self.leaders.contains_key(&task.of())) {
             self.find_leaders(chosen)?;
         }
-        let (mut brokers, mut from) = (BTreeMap::new(), BTreeMap::new());
+        let mut brokers = BTreeMap::new();
+        let mut from = BTreeMap::new();
         for partition_copier in chosen.iter().map(|at| &self.partition_copiers[*at]) {
-            let leader = self
-                .leaders
-                .get(&partition_copier.task.of())
-                .copied()
-                .filter(|id| *id >= 0);
-            brokers.extend(
-                partition_copier
-                    .replica
-                    .or(leader)
-                    .map(|id| (partition_copier.task.at(), id)),
-            );
-            from.extend(
-                partition_copier
-                    .wants()
-                    .map(|offset| (partition_copier.task.at(), offset)),
-            );
+            let task = partition_copier.task;
+            let leader = self.leaders.get(&task.of()).copied().filter(|id| *id >= 0);
+            let broker = partition_copier.replica.or(leader);
+            brokers.extend(broker.map(|id| (task.at(), id)));
+            from.extend(partition_copier.wants().map(|offset| (task.at(), offset)));
         }
         let rate = self.copier.rate_bytes_per_s.unwrap_or(u64::MAX);
         let limits = Limits {
@@ -222,11 +214,11 @@ impl<'scope> Run<'_, 'scope, '_> {
             let answer = answers.remove(&task.at());
             let taken = match answer.filter(|_| self.leaders.contains_key(&task.of())) {
                 Some(answer) => self.take(at, answer, may_retry),
-                None => Err(unfinished(task, "its topic was deleted during the copy")),
+                None => Err(unfinished(task, "the topic was deleted during the copy")),
             };
-            has_moved |= taken.unwrap_or_else(|fault| {
+            has_moved |= taken.unwrap_or_else(|error| {
                 self.partition_copiers[at].seal();
-                self.partition_copiers[at].copied.fault = Some(fault);
+                self.partition_copiers[at].copied.error = Some(error);
                 true
             });
         }
@@ -234,22 +226,14 @@ impl<'scope> Run<'_, 'scope, '_> {
     }
 
     fn find_leaders(&mut self, chosen: &[usize]) -> Outcome {
-        let names = BTreeSet::from_iter(
-            chosen
-                .iter()
-                .map(|at| self.partition_copiers[*at].task.topic.clone()),
-        );
+        let tasks = chosen.iter().map(|at| self.partition_copiers[*at].task);
+        let names = BTreeSet::from_iter(tasks.map(|task| task.topic.clone()));
         self.leaders.clear();
-        for topic in self
-            .cluster
-            .metadata(Some(&Vec::from_iter(names)), false)?
-            .topics
-        {
+        let metadata = self.cluster.metadata(Some(&Vec::from_iter(names)), false)?;
+        for topic in metadata.topics {
             for one in topic.partitions {
-                self.leaders.insert(
-                    (TopicId(topic.topic_id), one.partition_index),
-                    one.leader_id.0,
-                );
+                let id = (TopicId(topic.topic_id), one.partition_index);
+                self.leaders.insert(id, one.leader_id.0);
             }
         }
         Ok(())
@@ -259,47 +243,35 @@ impl<'scope> Run<'_, 'scope, '_> {
         let partition_copier = &mut self.partition_copiers[at];
         let task = partition_copier.task;
         let is_leader = partition_copier.replica.is_none();
-        let fault = match answer {
-            Ok(stretch) if !stretch.is_empty() => {
-                self.progress.size_bytes += stretch.batches.len() as u64;
-                return partition_copier.take(stretch).map(|()| true);
+        let error = match answer {
+            Ok(range) if !range.is_empty() => {
+                self.progress.size_bytes += range.batches.len() as u64;
+                return partition_copier.take(range).map(|()| true);
             }
             // The response had no room for this partition, because other partitions filled it.
             Ok(it) if it.is_empty() && it.high_watermark > it.from && may_retry => {
                 return Ok(false);
             }
-            Ok(it) if it.high_watermark < partition_copier.plan.tail.end => {
-                diverged(task, &format!("it ends at offset {}", it.high_watermark))
-            }
+            Ok(it) if it.high_watermark < partition_copier.plan.tail.end => diverged(
+                task,
+                &format!("the log ends at offset {}", it.high_watermark),
+            ),
             Ok(it) => unfinished(
                 task,
-                &format!("its leader returns no records at offset {}", it.from),
+                &format!("the leader returned no records at offset {}", it.from),
             ),
-            Err(fault) if is_leader && fault.reason == Reason::SourceEndsEarlier => {
-                return Err(diverged(task, "it ends before the archive does"));
+            Err(error) if is_leader && error.reason == Reason::SourceEndsEarlier => {
+                return Err(diverged(task, "the log ends before the archived data does"));
             }
-            Err(fault) if is_leader && !fault.is_retriable() => return Err(fault),
-            Err(fault) => fault,
+            Err(error) if is_leader && !error.is_retriable() => return Err(error),
+            Err(error) => error,
         };
         partition_copier.switch_to_leader();
         if may_retry || !is_leader {
             Ok(!is_leader)
         } else {
-            Err(fault)
+            Err(error)
         }
-    }
-
-    fn upload(
-        &mut self,
-        scope: &'scope Scope<'scope, '_>,
-        at: usize,
-        name: Name,
-        chunks: Vec<Bytes>,
-    ) {
-        let (partition_copier, store) = (&self.partition_copiers[at], &self.copier.catalog.store);
-        let path = format!("{}/{name}", folder(partition_copier.task.of()));
-        let thread = scope.spawn(move || store.put(&path, chunks));
-        self.uploads.push_back((at, name, thread));
     }
 
     /// Accounts for the finished uploads, and waits until at most `most` are in flight.
@@ -317,9 +289,9 @@ impl<'scope> Run<'_, 'scope, '_> {
             if name.generation == plan.tail.generation {
                 copied.end = name.offsets.end;
             }
-            if let Kind::Records(seal) = name.kind {
+            if let Some(size_bytes) = name.size_bytes() {
                 copied.objects += 1;
-                copied.size_bytes += seal.size_bytes;
+                copied.size_bytes += size_bytes;
             }
         }
     }
@@ -336,11 +308,7 @@ impl<'scope> Run<'_, 'scope, '_> {
             self.progress.total = self.progress.total.max(left);
             self.progress.done = self.progress.total - left;
             if !(self.watcher)(&self.progress) {
-                return Err(Error::new(
-                    Reason::BackupIncomplete,
-                    ErrorKind::Other,
-                    "the copy was stopped",
-                ));
+                return Err(incomplete("the copy was stopped"));
             }
             match until.checked_duration_since(Instant::now()) {
                 Some(rest) => std::thread::sleep(rest.min(PAUSE)),

@@ -26,7 +26,7 @@ pub struct Goal {
     pub manifest: Manifest,
     pub tasks: Vec<Task>,
     /// The errors for which topics were left out of the backup.
-    pub(super) faults: Vec<Error>,
+    pub(super) errors: Vec<Error>,
     /// The generation and end offset of each partition in the archive, as last listed.
     pub(super) stored: BTreeMap<(TopicId, i32), (u32, i64)>,
 }
@@ -89,14 +89,15 @@ impl Goal {
             goal.manifest
                 .lacks
                 .push(format!("{name} is left out: {error}"));
-            goal.faults.push(error.into());
+            goal.errors.push(error.into());
         }
         Ok(goal)
     }
 
     fn add(&mut self, cluster: &mut Cluster, layout: &TopicLayout, bounds: &[Bounds]) {
         let mut partitions = Vec::from_iter(bounds.iter().map(marks));
-        let (mut leaders, mut trimmed) = (BTreeMap::new(), BTreeMap::new());
+        let mut leaders = BTreeMap::new();
+        let mut trimmed = BTreeMap::new();
         for ((partition, replicas), marks) in (0..).zip(&layout.partitions).zip(&partitions) {
             let is_follower = |id: &&_| **id != replicas.leader && replicas.in_sync.contains(id);
             let task = Task {
@@ -118,14 +119,14 @@ impl Goal {
             partition_bytes: 1,
             ..Limits::default()
         };
-        for ((_, partition), stretch) in cluster.fetch_ranges(&leaders, &trimmed, limits) {
+        for ((_, partition), range) in cluster.fetch_ranges(&leaders, &trimmed, limits) {
             let marks = &mut partitions[partition as usize];
-            if let Some(told) = stretch
+            if let Some(metadata) = range
                 .ok()
                 .and_then(|it| AppendTimeMetadata::decode(&it.append_metadata?))
-                && told.deletion.below.0 == marks.start
+                && metadata.deletion.below.0 == marks.start
             {
-                marks.deletion = told.deletion;
+                marks.deletion = metadata.deletion;
             }
         }
         self.manifest.topics.push(Topic {
@@ -151,24 +152,26 @@ impl Goal {
         self.tasks.retain(|task| task.topic_id != topic_id);
     }
 
-    pub(super) fn fail(&mut self, topic_id: TopicId, fault: Error) {
-        self.leave_out(topic_id, &fault.what);
-        self.faults.push(fault);
+    pub(super) fn fail(&mut self, topic_id: TopicId, error: Error) {
+        self.leave_out(topic_id, &error.what);
+        self.errors.push(error);
     }
 
     /// Returns the tasks whose objects are not all in the archive yet. Only objects beyond the
     /// previous backup are listed. Also completes the manifest, which may be published once no task
     /// is returned.
     pub fn unreached(&mut self, catalog: &Catalog) -> Outcome<Vec<Task>> {
-        let before = BTreeMap::from_iter(catalog.last_intact(self.manifest.time_ms)?.marks());
+        let before = catalog
+            .last_intact(self.manifest.time_ms)?
+            .partition_offsets();
         let before = |task: &Task| before.get(&task.of()).copied().unwrap_or_default();
         let mut open = self.tasks.clone();
         open.retain(|task| self.is_open(task));
         let found = in_parallel(&open, |task| stored(catalog, task, before(task)))?;
-        let marks = BTreeMap::from_iter(self.manifest.marks());
+        let marks = self.manifest.partition_offsets();
         for (task, (stored, lost_to)) in open.iter().zip(found) {
             if task.end < before(task).end {
-                let why = "it ends before the last backup: the log was truncated, or two backups \
+                let why = "the log ends before the last backup: it was truncated, or two backups \
                      ran concurrently";
                 self.fail(task.topic_id, unfinished(task, why));
             } else if marks[&task.of()].needs(&(0..lost_to)) {
@@ -211,8 +214,9 @@ fn marks(bounds: &Bounds) -> PartitionOffsets {
     }
 }
 
-/// Returns the newest generation and the offset up to which it has no gap. The second value is the
-/// end of the last range on the way whose records were removed before they could be copied.
+/// Returns the partition's newest generation of objects and the offset up to which it has no gap.
+/// The second value is the end of the last range below that offset whose records were removed
+/// before they could be copied.
 fn stored(catalog: &Catalog, task: &Task, before: PartitionOffsets) -> Outcome<((u32, i64), i64)> {
     if task.end <= before.end {
         return Ok(((before.generation, before.end), 0));

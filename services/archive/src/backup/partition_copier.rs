@@ -34,7 +34,7 @@ pub(super) struct PartitionCopier<'a> {
     /// Sealed objects waiting to be uploaded, in this order.
     pub(super) sealed: Vec<(Name, Vec<Bytes>)>,
     check: Check,
-    /// How many new generations this copier has started.
+    /// How many times this copier has restarted from offset 0, in a new generation of objects.
     restarts: usize,
 }
 
@@ -64,7 +64,7 @@ impl<'a> PartitionCopier<'a> {
             .plan
             .gaps
             .front()
-            .filter(|_| self.copied.fault.is_none())?;
+            .filter(|_| self.copied.error.is_none())?;
         Some(
             self.to_compare()
                 .map_or(gap.offsets.start, |batch| batch.last_offset().0),
@@ -94,12 +94,12 @@ impl<'a> PartitionCopier<'a> {
     }
 
     /// Processes a non-empty fetched batch range.
-    pub(super) fn take(&mut self, stretch: BatchRange) -> Outcome {
-        let purged_below = stretch.compaction().map_or(0, |(_, purged)| purged);
+    pub(super) fn take(&mut self, range: BatchRange) -> Outcome {
+        let purged_below = range.compaction().map_or(0, |(_, purged)| purged);
         let Gap {
             offsets, boundary, ..
         } = self.plan.gaps[0].clone();
-        let append_metadata = stretch
+        let append_metadata = range
             .append_metadata
             .as_deref()
             .and_then(AppendTimeMetadata::decode);
@@ -107,28 +107,29 @@ impl<'a> PartitionCopier<'a> {
             .as_ref()
             .map(|it| it.compaction)
             .unwrap_or_default();
-        if !self.fits(stretch.headers().next(), compaction)? {
+        if !self.fits(range.headers().next(), compaction)? {
             return Ok(());
         }
         let mut piece = Piece {
-            offsets: stretch.from..stretch.end,
-            log_start: stretch.log_start_offset,
+            offsets: range.from..range.end,
+            log_start: range.log_start_offset,
             append_metadata,
-            batches: stretch.batches,
+            batches: range.batches,
         };
         piece.trim(&offsets);
         if !piece.offsets.is_empty() {
             // A tombstone may have been written and then removed by compaction without being
             // copied. A restore would resurrect its key, so copy the partition again.
-            if !stretch.is_lost
+            if !range.is_lost
                 && piece.log_start < offsets.start
                 && purged_below > offsets.start.max(boundary.compacted_below.unwrap_or(0))
             {
-                return self.begin_generation();
+                return self.restart_in_new_generation();
             }
-            match stretch.is_lost {
-                true => self.lose(&piece),
-                false => self.keep(&piece, compaction),
+            if range.is_lost {
+                self.lose(&piece)
+            } else {
+                self.keep(&piece, compaction)
             }
             self.check = Check::Passed;
             self.plan.gaps[0].offsets.start = piece.offsets.end;
@@ -141,9 +142,9 @@ impl<'a> PartitionCopier<'a> {
     /// archived batch must be fetched and compared first.
     fn fits(&mut self, first: Option<BatchHeader>, compaction: Edge) -> Outcome<bool> {
         if let Some(archived) = self.to_compare() {
-            if first.is_some_and(|found| !may_become(&archived, &found, compaction)) {
+            if first.is_some_and(|found| !may_be_same_batch(&archived, &found, compaction)) {
                 let why = format!(
-                    "it has other records at offset {}",
+                    "the log has different records at offset {}",
                     archived.last_offset().0
                 );
                 return Err(diverged(self.task, &why));
@@ -205,13 +206,14 @@ impl<'a> PartitionCopier<'a> {
         }
     }
 
-    fn begin_generation(&mut self) -> Outcome {
+    fn restart_in_new_generation(&mut self) -> Outcome {
         self.restarts += 1;
         if self.restarts > PASSES_MAX {
-            return Err(
-                unfinished(self.task, "tombstones keep expiring ahead of the copy")
-                    .hint("raise the topic's delete.retention.ms, or --rate"),
-            );
+            return Err(unfinished(
+                self.task,
+                "tombstones repeatedly expired before they were copied",
+            )
+            .hint("raise the topic's delete.retention.ms, or --rate"));
         }
         self.draft.take();
         self.plan.tail.generation = self.plan.tail.generation.saturating_add(1);
@@ -221,7 +223,8 @@ impl<'a> PartitionCopier<'a> {
     }
 
     pub(super) fn seal(&mut self) {
-        let (draft, generation) = (self.draft.take(), self.plan.tail.generation);
+        let draft = self.draft.take();
+        let generation = self.plan.tail.generation;
         self.sealed
             .extend(draft.seal_unlike(self.task.of(), generation, &self.plan.notes));
     }
@@ -229,7 +232,7 @@ impl<'a> PartitionCopier<'a> {
 
 /// Returns whether a log that contained `archived` can return `found` at the same offset without
 /// having been truncated.
-fn may_become(archived: &BatchHeader, found: &BatchHeader, compaction: Edge) -> bool {
+fn may_be_same_batch(archived: &BatchHeader, found: &BatchHeader, compaction: Edge) -> bool {
     let is_compacted = archived.base_offset < compaction.below;
     if found.base_offset > archived.last_offset() {
         return is_compacted;

@@ -4,11 +4,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use ottla_client::error::{Outcome, Reason};
+use ottla_client::error::Outcome;
 use ottla_protocol::batch::BatchHeader;
 
 use super::Task;
-use crate::catalog::{Catalog, Cause, Hole, Object, Part, arrange};
+use crate::catalog::{Catalog, Cause, Hole, Object, Part, arrange, unless_damaged};
 use crate::format::{Kind, Name, PartitionOffsets, Piece, batches};
 
 /// The end of the archived data, with which newly copied records must be consistent.
@@ -29,7 +29,7 @@ impl Boundary {
         let below = piece
             .append_metadata
             .as_ref()
-            .map_or(0, |told| told.compaction.below.0);
+            .map_or(0, |metadata| metadata.compaction.below.0);
         self.compacted_below = Some(self.compacted_below.map_or(below, |known| known.min(below)));
     }
 }
@@ -53,7 +53,7 @@ impl Gap {
     }
 }
 
-/// The position at which a completed copy ended.
+/// Where the last completed backup of a partition ended. The next backup continues there.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Tail {
     pub(super) generation: u32,
@@ -65,8 +65,8 @@ pub(super) struct Tail {
 pub(super) struct Plan {
     pub(super) tail: Tail,
     pub(super) gaps: VecDeque<Gap>,
-    /// The partition's damage notes. An object that is written again must get a name different from
-    /// theirs.
+    /// The notes that mark objects of this partition as damaged. An object that is written again
+    /// must get a name that differs from all of theirs.
     pub(super) notes: Vec<Name>,
 }
 
@@ -111,12 +111,9 @@ impl Plan {
             let mut damaged = Vec::new();
             let mut plan = Plan::of(&parts, promised, task.end, |object| {
                 let mut boundary = Boundary::default();
-                match catalog.head(object) {
-                    Err(fault) if fault.reason == Reason::ArchiveDamaged => {
-                        damaged.push(object.clone())
-                    }
-                    head => {
-                        let (pieces, last) = head?;
+                match unless_damaged(catalog.head(object))? {
+                    None => damaged.push(object.clone()),
+                    Some((pieces, last)) => {
                         pieces.iter().for_each(|piece| boundary.pass(piece));
                         boundary.batch = last;
                     }

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_state::time_text;
 
-use super::Catalog;
+use super::{Catalog, unless_damaged};
 use crate::format::{Manifest, SIZE_BYTES_MAX};
 
 fn day(time_ms: i64) -> String {
@@ -46,7 +46,7 @@ impl Catalog {
             };
             match self.store.list(&folder, None) {
                 Ok(names) => names.iter().filter_map(time).collect(),
-                Err(fault) => vec![Err(fault)],
+                Err(error) => vec![Err(error)],
             }
         }))
     }
@@ -55,12 +55,17 @@ impl Catalog {
         let read = self.decoded(&path(time_ms), SIZE_BYTES_MAX, |bytes| {
             Manifest::decode(bytes, &self.cluster_id, time_ms)
         });
-        read.map_err(|fault| match fault.reason {
+        read.map_err(|error| match error.reason {
             Reason::ArchiveDamaged => {
-                fault.hint("remove that file: the other backups do not need it")
+                error.hint("remove that file: the other backups do not need it")
             }
-            _ => fault,
+            _ => error,
         })
+    }
+
+    /// Like `manifest`, but returns `None` if the manifest is damaged or missing.
+    pub(crate) fn intact_manifest(&self, time_ms: i64) -> Outcome<Option<Manifest>> {
+        unless_damaged(self.manifest(time_ms))
     }
 
     pub fn at_or_before(&self, time_ms: i64) -> Outcome<Option<Manifest>> {
@@ -73,13 +78,10 @@ impl Catalog {
         found.map(|time_ms| self.manifest(time_ms?)).transpose()
     }
 
-    pub fn latest(&self) -> Outcome<Option<Manifest>> {
-        self.at_or_before(i64::MAX)
-    }
-
     /// Returns the latest backup, or an error if there is none.
     pub fn newest(&self) -> Outcome<Manifest> {
-        self.without_pruned(self.latest()?.ok_or_else(|| self.no_backup())?)
+        let latest = self.at_or_before(i64::MAX)?;
+        self.without_pruned(latest.ok_or_else(|| self.no_backup())?)
     }
 
     /// Removes the deleted topics that were pruned after the manifest was written, and that it
@@ -104,9 +106,8 @@ impl Catalog {
     /// manifest must not prevent the next backup.
     pub(crate) fn last_intact(&self, by_ms: i64) -> Outcome<Manifest> {
         for time_ms in self.times(0..=by_ms)?.rev() {
-            match self.manifest(time_ms?) {
-                Err(fault) if fault.reason == Reason::ArchiveDamaged => {}
-                other => return self.without_pruned(other?),
+            if let Some(manifest) = self.intact_manifest(time_ms?)? {
+                return self.without_pruned(manifest);
             }
         }
         Ok(Manifest::default())
@@ -115,7 +116,8 @@ impl Catalog {
     /// Writes the manifest, which completes the backup. All of its objects must already be stored.
     pub fn publish(&self, mut manifest: Manifest) -> Outcome {
         if !self.pruned()?.keeps(manifest.time_ms) {
-            let what = "the archive was pruned beyond the time of this backup while it was made";
+            let what = "the archive was pruned beyond the time of this backup while the backup \
+                 was running";
             return Err(Error::new(Reason::BackupIncomplete, ErrorKind::Other, what));
         }
         manifest.carry(&self.last_intact(manifest.time_ms)?);

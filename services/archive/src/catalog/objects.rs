@@ -4,6 +4,7 @@ use ottla_client::error::Outcome;
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::TopicId;
 
+use super::unless_damaged;
 use super::{Catalog, Object, Part, arrange};
 use crate::format::{self, Name, Piece, Topic};
 
@@ -12,14 +13,10 @@ pub(crate) fn folder((topic_id, partition): (TopicId, i32)) -> String {
 }
 
 impl Catalog {
-    /// Returns the parts from offset 0 to the end offset recorded in `topic`, and beyond it up to
-    /// the first missing range.
+    /// Returns the partition's objects and holes from offset 0 to the end offset recorded in
+    /// `topic`, and beyond it up to the first missing range.
     pub fn parts(&self, topic: &Topic, partition: i32) -> Outcome<Vec<Part>> {
-        let marks = topic
-            .partitions
-            .get(partition as usize)
-            .copied()
-            .unwrap_or_default();
+        let marks = topic.offsets(partition);
         let of = (topic.id, partition);
         let mut parts = arrange(of, &self.names(of, None)?, marks.generation, 0..marks.end);
         let is_unfinished = |part: &Part| part.needs_copy() && part.offsets().start >= marks.end;
@@ -27,8 +24,8 @@ impl Catalog {
         Ok(parts)
     }
 
-    /// Lists a partition's names. With `beyond` (a generation and an offset in it), only the names
-    /// after that position are listed.
+    /// Lists the object names in a partition's folder. With `beyond` (a generation and an offset in
+    /// it), only the names after that position are listed.
     pub(crate) fn names(
         &self,
         of: (TopicId, i32),
@@ -45,6 +42,11 @@ impl Catalog {
             format::decode(object.of(), &object.name, bytes)
         })?;
         Ok(trimmed(pieces, object))
+    }
+
+    /// Like `read`, but returns no pieces if the object is damaged or missing.
+    pub(crate) fn read_intact(&self, object: &Object) -> Outcome<Vec<Piece>> {
+        Ok(unless_damaged(self.read(object))?.unwrap_or_default())
     }
 
     /// Returns the object's pieces without their batches. Only the object's head is read.

@@ -123,11 +123,9 @@ pub fn arrange(
     let (objects, notes): (Vec<&Name>, Vec<&Name>) = names
         .iter()
         .partition(|name| matches!(name.kind, Kind::Records(_)));
-    let damaged = BTreeSet::from_iter(notes.iter().filter_map(|note| match note.kind {
-        Kind::Damaged(seal) => Some(seal.checksum),
-        _ => None,
-    }));
-    let (mut parts, mut next) = (Vec::new(), least.start);
+    let damaged = BTreeSet::from_iter(notes.iter().filter_map(|note| note.damaged_checksum()));
+    let mut parts = Vec::new();
+    let mut next = least.start;
     for mut object in objects
         .into_iter()
         .filter_map(|name| Object::named(of, name))

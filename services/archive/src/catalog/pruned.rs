@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::error::Outcome;
 use serde::{Deserialize, Serialize};
 
-use super::Catalog;
+use super::{Catalog, damaged};
 use crate::format::SIZE_BYTES_MAX;
 
 const PATH: &str = "pruned.json";
@@ -32,12 +32,7 @@ impl Catalog {
             return Ok(Pruned::default());
         };
         serde_json::from_slice(&bytes).map_err(|_| {
-            Error::new(
-                Reason::ArchiveDamaged,
-                ErrorKind::Corrupt,
-                format!("{PATH} is corrupt"),
-            )
-            .hint("remove that file, and run `ottla backup prune` again")
+            damaged(PATH, "is corrupt").hint("remove that file, and run `ottla backup prune` again")
         })
     }
 

@@ -42,13 +42,28 @@ pub struct PartitionOffsets {
     /// commit that had started by then.
     pub end: i64,
     pub last_stable: i64,
-    /// The generation of the partition's objects.
+    /// The generation of the partition's objects. It increases when the partition has to be copied
+    /// again from offset 0.
     #[serde(skip_serializing_if = "is_default")]
     pub generation: u32,
     #[serde(skip_serializing_if = "is_default")]
     pub marker_skew_ms: Option<i64>,
     #[serde(with = "StoredEdge", skip_serializing_if = "is_default")]
     pub deletion: Edge,
+}
+
+impl Topic {
+    /// Returns the offsets of a partition. A partition that was added after this backup counts as
+    /// empty.
+    pub(crate) fn offsets(&self, partition: i32) -> PartitionOffsets {
+        let found = self.partitions.get(partition as usize);
+        found.copied().unwrap_or_default()
+    }
+
+    pub(crate) fn created_ms(&self) -> i64 {
+        // The controller's clock may have been ahead of the clock that timed the backup.
+        self.id.created_ms().unwrap_or(0).min(self.since_ms)
+    }
 }
 
 impl PartitionOffsets {
@@ -122,9 +137,10 @@ impl Manifest {
                     .iter()
                     .all(|marks| [0, marks.start, marks.end].is_sorted())
         };
-        match manifest.topics.iter().all(is_possible) {
-            true => Ok(manifest),
-            false => Err("describes an invalid topic".to_owned()),
+        if manifest.topics.iter().all(is_possible) {
+            Ok(manifest)
+        } else {
+            Err("describes an invalid topic".to_owned())
         }
     }
 
@@ -136,12 +152,13 @@ impl Manifest {
             .filter(|topic| topic.until_ms == self.time_ms)
     }
 
-    pub(crate) fn marks(&self) -> impl Iterator<Item = ((TopicId, i32), PartitionOffsets)> {
-        self.topics.iter().flat_map(|topic| {
-            (0..)
-                .zip(&topic.partitions)
-                .map(|(partition, marks)| ((topic.id, partition), *marks))
-        })
+    pub(crate) fn partition_offsets(&self) -> BTreeMap<(TopicId, i32), PartitionOffsets> {
+        let mut all = BTreeMap::new();
+        for topic in &self.topics {
+            let ids = (0..).map(|partition| (topic.id, partition));
+            all.extend(ids.zip(topic.partitions.iter().copied()));
+        }
+        all
     }
 
     /// Merges in the topics of an earlier manifest. Returns whether this manifest changed.

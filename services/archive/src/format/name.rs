@@ -36,7 +36,8 @@ impl Name {
         let (stem, ending) = text.split_once('.')?;
         let mut fields = stem.split('-');
         let generation = fields.next()?.parse().ok()?;
-        let (end, from) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        let end = fields.next()?.parse().ok()?;
+        let from = fields.next()?.parse().ok()?;
         let mut seal = || {
             let seal = Seal {
                 head_bytes: fields.next()?.parse().ok()?,
@@ -57,6 +58,22 @@ impl Name {
             kind,
         };
         (from < end && name.to_string() == text).then_some(name)
+    }
+
+    /// Returns the object's size, or `None` for a note.
+    pub(crate) fn size_bytes(&self) -> Option<u64> {
+        match self.kind {
+            Kind::Records(seal) => Some(seal.size_bytes),
+            _ => None,
+        }
+    }
+
+    /// For a damage note, returns the checksum of the damaged object.
+    pub(crate) fn damaged_checksum(&self) -> Option<u64> {
+        match self.kind {
+            Kind::Damaged(seal) => Some(seal.checksum),
+            _ => None,
+        }
     }
 
     /// Returns a key that sorts after all names ending at or before `end`, and before all names

@@ -23,7 +23,8 @@ pub struct Piece {
     pub offsets: Range<i64>,
     /// The log start offset at the time of the read. Negative if unknown.
     pub log_start: i64,
-    /// The append times of the batches, and the state window at the time of the read.
+    /// The append times of the batches, and the log's last deletion and compaction at the time of
+    /// the read.
     pub append_metadata: Option<AppendTimeMetadata>,
     pub batches: Bytes,
 }
@@ -34,7 +35,8 @@ impl Piece {
         let from = Offset(self.offsets.start.max(offsets.start));
         let end = Offset(self.offsets.end.min(offsets.end));
         self.offsets = from.0..end.0;
-        let (mut skipped, mut kept) = (0, 0);
+        let mut skipped = 0;
+        let mut kept = 0;
         for batch in batches(&self.batches).take_while(|batch| batch.base_offset() < end) {
             kept += batch.size_bytes();
             if batch.last_offset() < from {
@@ -50,7 +52,7 @@ impl Piece {
         }
     }
 
-    pub fn into_stretch(self) -> BatchRange {
+    pub fn into_batch_range(self) -> BatchRange {
         BatchRange {
             from: self.offsets.start,
             end: self.offsets.end,
@@ -141,24 +143,22 @@ impl Draft {
         self.seal_unlike(of, generation, &[])
     }
 
-    /// Like `seal`, but produces a checksum that differs from those of the given damage notes,
-    /// because the store may not allow deleting them.
+    /// Like `seal`, but produces a checksum that differs from those in the given damage notes,
+    /// because the store may not allow deleting the notes.
     pub(crate) fn seal_unlike(
         self,
         of: (TopicId, i32),
         generation: u32,
         notes: &[Name],
     ) -> Option<(Name, Vec<Bytes>)> {
-        let (batch_bytes, offsets) = (self.batch_bytes(), self.offsets?);
+        let batch_bytes = self.batch_bytes();
+        let offsets = self.offsets?;
         let last = self.last_header.unwrap_or([0; BATCH_HEADER_BYTES]).to_vec();
         let label = label(of, generation, &offsets);
         // The checksum is varied through the first piece's log start offset, which no reader uses.
         let varied = label.len() + size_of::<i64>()..label.len() + 2 * size_of::<i64>();
         let mut head = [label, self.entries, last].concat();
-        let noted = Vec::from_iter(notes.iter().filter_map(|note| match note.kind {
-            Kind::Damaged(seal) => Some(seal.checksum),
-            _ => None,
-        }));
+        let noted = Vec::from_iter(notes.iter().filter_map(Name::damaged_checksum));
         let mut unknown = 0_i64;
         while !noted.is_empty() && noted.contains(&checksum(&head)) {
             unknown -= 1;
@@ -202,7 +202,8 @@ struct Entry {
 fn entry(head: &mut &[u8], from: i64) -> Option<Entry> {
     let end = head.try_get_i64().ok().filter(|end| *end > from)?;
     let log_start = head.try_get_i64().ok()?;
-    let (size_bytes, checksum) = (head.try_get_u32().ok()? as usize, head.try_get_u64().ok()?);
+    let size_bytes = head.try_get_u32().ok()? as usize;
+    let checksum = head.try_get_u64().ok()?;
     let append_metadata = match head.try_get_u32().ok()? as usize {
         0 => None,
         len => Some(AppendTimeMetadata::decode(head.split_off(..len)?)?),
@@ -235,7 +236,8 @@ fn entries(of: (TopicId, i32), name: &Name, bytes: &[u8]) -> Result<(Seal, Vec<E
         .strip_prefix(&label[..])
         .filter(|_| checksum(head) == seal.checksum);
     let mut rest = sound.ok_or("has a wrong checksum in its head")?;
-    let (mut all, mut from) = (Vec::new(), name.offsets.start);
+    let mut all = Vec::new();
+    let mut from = name.offsets.start;
     while rest.len() != BATCH_HEADER_BYTES || from != name.offsets.end {
         let entry = entry(&mut rest, from).ok_or("has a head that cannot be read")?;
         from = entry.piece.offsets.end;
@@ -275,7 +277,7 @@ pub fn decode(of: (TopicId, i32), name: &Name, bytes: &Bytes) -> Result<Vec<Piec
         if checksum(&piece.batches) != entry.checksum {
             return Err("has a wrong checksum".to_owned());
         }
-        is_orderly(&piece)
+        has_valid_offsets(&piece)
             .then_some(piece)
             .ok_or_else(|| "has batches with invalid offsets".to_owned())
     };
@@ -284,8 +286,9 @@ pub fn decode(of: (TopicId, i32), name: &Name, bytes: &Bytes) -> Result<Vec<Piec
 
 /// Returns whether the piece consists of complete batches with ascending offsets, each of which
 /// overlaps the piece's offset range.
-fn is_orderly(piece: &Piece) -> bool {
-    let (mut next, mut size_bytes) = (0, 0);
+fn has_valid_offsets(piece: &Piece) -> bool {
+    let mut next = 0;
+    let mut size_bytes = 0;
     for batch in batches(&piece.batches) {
         let base = batch.base_offset().0;
         let end = base

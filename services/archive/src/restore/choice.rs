@@ -29,9 +29,10 @@ pub fn choose(archived: &[Topic], target: &Target, request: &RestoreRequest) -> 
         (mark.topic_id == topic.id).then_some(mark.time_ms)
     });
     // Even with all topics excluded, the cluster-wide settings are restored.
-    let timed = match wanted.is_empty() && request.is_whole() {
-        true => Vec::from_iter(archived),
-        false => wanted.clone(),
+    let timed = if wanted.is_empty() && request.is_whole() {
+        Vec::from_iter(archived)
+    } else {
+        wanted.clone()
     };
     let last = timed.iter().map(|topic| topic.until_ms).max();
     let time_ms = request.time_ms.or(begun).or(last).unwrap_or(0);
@@ -44,8 +45,8 @@ pub fn choose(archived: &[Topic], target: &Target, request: &RestoreRequest) -> 
         })?;
     }
     check(&timed, time_ms, "topic", |_| true)?;
-    let mut born = Vec::from_iter(wanted.into_iter().filter(|one| creation_ms(one) <= time_ms));
-    born.sort_by_key(|topic| creation_ms(topic));
+    let mut born = Vec::from_iter(wanted.into_iter().filter(|one| one.created_ms() <= time_ms));
+    born.sort_by_key(|topic| topic.created_ms());
     let youngest = BTreeMap::from_iter(born.into_iter().map(|topic| (&topic.name, topic)));
     let (topics, ended) = youngest
         .into_values()
@@ -59,15 +60,12 @@ pub fn choose(archived: &[Topic], target: &Target, request: &RestoreRequest) -> 
 }
 
 pub(super) fn is_wanted(name: &str, request: &RestoreRequest) -> bool {
-    let is_asked = match request.topics.is_empty() && request.renames.is_empty() {
-        true => name != SCHEMAS_TOPIC || request.is_whole(),
-        false => request.renames.contains_key(name) || request.topics.iter().any(|one| one.1(name)),
+    let is_asked = if request.topics.is_empty() && request.renames.is_empty() {
+        name != SCHEMAS_TOPIC || request.is_whole()
+    } else {
+        request.renames.contains_key(name) || request.topics.iter().any(|one| one.1(name))
     };
     is_asked && name != OFFSETS_TOPIC && !request.exclude.as_ref().is_some_and(|is| is(name))
-}
-
-fn creation_ms(topic: &Topic) -> i64 {
-    topic.id.created_ms().unwrap_or(0).min(topic.since_ms)
 }
 
 /// Checks that a name or pattern given by the user selects at least one topic at that time.
@@ -75,7 +73,7 @@ fn check(wanted: &[&Topic], time_ms: i64, what: &str, matches: impl Fn(&str) -> 
     let meant = Vec::from_iter(wanted.iter().filter(|topic| matches(&topic.name)));
     if meant
         .iter()
-        .any(|topic| (creation_ms(topic)..=topic.until_ms).contains(&time_ms))
+        .any(|topic| (topic.created_ms()..=topic.until_ms).contains(&time_ms))
     {
         return Ok(());
     }
@@ -85,11 +83,11 @@ fn check(wanted: &[&Topic], time_ms: i64, what: &str, matches: impl Fn(&str) -> 
             ErrorKind::NotFound,
             format!("the archive has no {what} to restore"),
         )
-        .hint("`ottla backup list` shows what it has"));
+        .hint("`ottla backup list` shows what the archive contains"));
     }
     let times = meant.iter().take(TOPICS_NAMED_MAX).map(|topic| {
-        let [from, to] = [creation_ms(topic), topic.until_ms].map(time_text);
-        format!("it has \"{}\" from {from} to {to}", topic.name)
+        let [from, to] = [topic.created_ms(), topic.until_ms].map(time_text);
+        format!("the archive has \"{}\" from {from} to {to}", topic.name)
     });
     let what = format!("the archive has no {what} as of {}", time_text(time_ms));
     Err(

@@ -52,14 +52,14 @@ impl Job<'_> {
         let mut reached = Reached::default();
         let mut stuck_at = -1;
         let mut backoff = Backoff::within(cluster.timeout());
-        while let Err(fault) = self.attempt(cluster, &mut reached) {
+        while let Err(error) = self.attempt(cluster, &mut reached) {
             if reached.end > stuck_at {
                 stuck_at = reached.end;
                 backoff = Backoff::within(cluster.timeout());
             }
-            if !fault.is_retriable() || !backoff.wait() {
+            if !error.is_retriable() || !backoff.wait() {
                 self.is_aborted.store(true, Ordering::Relaxed);
-                return Err(fault);
+                return Err(error);
             }
         }
         Ok(())
@@ -75,7 +75,10 @@ impl Job<'_> {
             reached.end = end?;
         }
         if reached.end > offsets.end {
-            let what = format!("\"{topic}\" partition {partition} has records beyond the cut");
+            let what = format!(
+                "\"{topic}\" partition {partition} has records beyond the point in \
+                 time to restore"
+            );
             return Err(
                 Error::new(Reason::RestoreTopicExists, ErrorKind::Conflict, what)
                     .hint("delete the topic and start the restore again"),
@@ -102,17 +105,17 @@ impl Job<'_> {
             while let Some(read) = ahead.pop_front()
                 && !self.is_aborted.load(Ordering::Relaxed)
             {
-                let mut stretches = joined(read)?;
+                let mut ranges = joined(read)?;
                 ahead.extend(reads.next());
-                stretches.retain(|stretch| stretch.end > reached.end);
-                stretches
+                ranges.retain(|range| range.end > reached.end);
+                ranges
                     .iter_mut()
-                    .for_each(|stretch| self.place(stretch, reached));
-                match &stretches[..] {
+                    .for_each(|range| self.place(range, reached));
+                match &ranges[..] {
                     [] => {}
                     [hole] if hole.is_lost => self.skip(cluster, &leaders, hole.end, reached)?,
                     [.., last] => {
-                        cluster.write_in_order(&leaders, &self.at, &stretches)?;
+                        cluster.write_in_order(&leaders, &self.at, &ranges)?;
                         reached.end = last.end;
                     }
                 }
@@ -133,30 +136,30 @@ impl Job<'_> {
         Ok(())
     }
 
-    fn place(&self, stretch: &mut BatchRange, reached: &Reached) {
-        stretch.from = stretch.from.max(reached.end);
-        stretch.log_start_offset = self.log.offsets.start;
-        stretch.high_watermark = self.log.offsets.end;
+    fn place(&self, range: &mut BatchRange, reached: &Reached) {
+        range.from = range.from.max(reached.end);
+        range.log_start_offset = self.log.offsets.start;
+        range.high_watermark = self.log.offsets.end;
     }
 
     fn write(
         &self,
         cluster: &mut Cluster,
         leaders: &Leaders,
-        mut stretch: BatchRange,
+        mut range: BatchRange,
         reached: &mut Reached,
     ) -> Outcome {
-        let end = stretch.end;
-        self.place(&mut stretch, reached);
-        let answers = cluster.write_ranges(leaders, &[(self.at.clone(), stretch)].into());
+        let end = range.end;
+        self.place(&mut range, reached);
+        let answers = cluster.write_ranges(leaders, &[(self.at.clone(), range)].into());
         answers.into_values().collect::<Outcome>()?;
         reached.end = end;
         Ok(())
     }
 
-    /// Writes a hole. Transactions that are open before the hole are aborted inside it, because
-    /// their markers may be lost. Each abort marker takes an offset, so a small hole may have to be
-    /// extended.
+    /// Skips a range of offsets that the archive lacks (a hole). Transactions that are open before
+    /// the hole are aborted inside it, because their markers may be lost. Each abort marker takes
+    /// an offset, so a small hole may have to be extended.
     fn skip(
         &self,
         cluster: &mut Cluster,
@@ -165,15 +168,16 @@ impl Job<'_> {
         reached: &mut Reached,
     ) -> Outcome {
         let mut hole = BatchRange::lost(reached.end, end);
-        while let Err(fault) = self.write(cluster, leaders, hole.clone(), reached) {
-            if fault.code != Some(ErrorCode::INVALID_RECORD) || !hole.is_lost {
-                return Err(fault);
+        while let Err(error) = self.write(cluster, leaders, hole.clone(), reached) {
+            if error.code != Some(ErrorCode::INVALID_RECORD) || !hole.is_lost {
+                return Err(error);
             }
-            match hole.end < self.log.offsets.end {
-                true => hole.end += 1,
+            if hole.end < self.log.offsets.end {
+                hole.end += 1
+            } else {
                 // The hole reaches the end, so no commit follows. Releasing the topic aborts the
                 // open transactions.
-                false => hole.is_lost = false,
+                hole.is_lost = false
             }
         }
         if hole.end > end {
@@ -207,27 +211,24 @@ impl Job<'_> {
         };
         object.offsets = offsets.clone();
         match self.catalog.read(&object) {
-            Err(fault) if fault.reason == Reason::ArchiveDamaged => {
+            Err(error) if error.reason == Reason::ArchiveDamaged => {
                 let hole = Hole {
                     offsets,
                     cause: Cause::Damaged,
                 };
-                let fault =
-                    lacking(self.archived_name, self.at.1, &hole.to_string()).why(fault.what);
+                let error =
+                    lacking(self.archived_name, self.at.1, &hole.to_string()).why(error.what);
                 if !self.allow_missing {
-                    return Err(fault);
+                    return Err(error);
                 }
-                (self.notify)(Event::Missing(fault.what));
+                (self.notify)(Event::Missing(error.what));
                 Ok(lost)
             }
-            pieces => pieces?
-                .into_iter()
-                .map(|piece| self.stretch(piece))
-                .collect(),
+            pieces => pieces?.into_iter().map(|piece| self.range(piece)).collect(),
         }
     }
 
-    fn stretch(&self, mut piece: Piece) -> Outcome<BatchRange> {
+    fn range(&self, mut piece: Piece) -> Outcome<BatchRange> {
         let Log { offsets, torn, .. } = self.log;
         // The records that the source had deleted by the time of the copy are restored here, so the
         // deletion does not apply.
@@ -249,7 +250,7 @@ impl Job<'_> {
         if piece.offsets.end == offsets.end {
             piece.batches = without_records_from(piece.batches, offsets.end)?;
         }
-        Ok(piece.into_stretch())
+        Ok(piece.into_batch_range())
     }
 }
 

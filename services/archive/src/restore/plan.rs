@@ -84,7 +84,7 @@ impl Plan {
         }
         plan.add_groups(source.groups, target, request);
         plan.add_configs(&source.settings.cluster, target);
-        plan.add_rights(source.settings, target);
+        plan.add_acls_users_and_quotas(source.settings, target);
         plan
     }
 
@@ -96,7 +96,7 @@ impl Plan {
         );
         let obstacle = match target.marks.get(name) {
             _ if self.topics.iter().any(|other| other.name == name) => {
-                Error::invalid_input(format!("two topics would be called \"{name}\""))
+                Error::invalid_input(format!("two topics would be named \"{name}\""))
             }
             _ if !target.topics.contains(name) => return Stage::New,
             Some(its) if *its == mark && target.filled.contains(name) => return Stage::Filled,
@@ -105,7 +105,7 @@ impl Plan {
                 let with = if its.all_records { "with" } else { "without" };
                 let time = time_text(its.time_ms);
                 exists
-                    .why("another restore of it is not finished")
+                    .why("another restore of this topic has not finished")
                     .hint(format!(
                         "resume it with --at {time} and {with} --all-records, or delete the topic"
                     ))
@@ -119,7 +119,8 @@ impl Plan {
     }
 
     fn fit_replicas(&mut self, topic: &mut TopicPlan, target: &Target) {
-        let (name, count) = (&topic.name, topic.replication_factor);
+        let name = &topic.name;
+        let count = topic.replication_factor;
         let before = topic.source.settings.replication_factor;
         if count < before {
             self.notes
@@ -169,21 +170,25 @@ impl Plan {
                 .configs
                 .extend(for_ever.map(|(key, value)| (key.to_owned(), value.to_owned())));
             self.notes.push(format!(
-                "\"{name}\" keeps all records: the backup lacks its settings"
+                "\"{name}\" gets unlimited retention: the backup does not have its settings"
             ));
         }
     }
 
     fn report_flaws(&mut self, topic: &SourceTopic, request: &RestoreRequest) {
         for (partition, flaw) in &topic.flaws {
-            let mut fault = lacking(&topic.name, *partition, flaw);
-            fault.why = topic.window.as_ref().map(|window| {
+            let mut error = lacking(&topic.name, *partition, flaw);
+            error.why = topic.window.as_ref().map(|window| {
                 let [from, to] = [window.from_ms, window.to_ms].map(time_text);
-                format!("the oldest exact time is {from}, the newest {to}")
+                format!(
+                    "the oldest time that can be restored exactly is {from}, and the newest \
+                     is {to}"
+                )
             });
-            match request.allow_missing {
-                true => self.missing.push(fault.what),
-                false => self.obstacles.push(fault),
+            if request.allow_missing {
+                self.missing.push(error.what)
+            } else {
+                self.obstacles.push(error)
             }
         }
     }
@@ -216,7 +221,7 @@ impl Plan {
             } else if keeps_a_name {
                 // The group's members would start consuming the topic without their committed
                 // offsets.
-                let hint = "stop them, or add --group-suffix or --no-groups";
+                let hint = "stop the group's consumers, or add --group-suffix or --no-groups";
                 self.obstacles.push(
                     Error::new(Reason::RestoreGroupActive, ErrorKind::Conflict, active).hint(hint),
                 );
@@ -237,8 +242,10 @@ impl Plan {
         for (key, value) in configs {
             let why = match target.settings.cluster.get(key) {
                 Some(its) if its == value => continue,
-                _ if key.starts_with("ottla.archive.") => "an archive belongs to one cluster",
-                Some(_) => "the cluster has a value of its own",
+                _ if key.starts_with("ottla.archive.") => {
+                    "an archive can belong to only one cluster"
+                }
+                Some(_) => "the cluster already has a different value",
                 None if has_others && key.starts_with("log.") => "it would affect other topics",
                 None if key == MIN_INSYNC && value.parse().ok() > Some(target.brokers) => {
                     "there are too few brokers"
@@ -252,14 +259,15 @@ impl Plan {
         }
     }
 
-    fn add_rights(&mut self, mut then: Settings, target: &Target) {
+    fn add_acls_users_and_quotas(&mut self, mut then: Settings, target: &Target) {
         let now = &target.settings;
         for lack in now
             .lacks
             .iter()
             .filter(|lack| !lack.ends_with(SECRET) && !lack.ends_with(KEYS_HIDDEN))
         {
-            let what = "this user cannot see what a restore of the whole cluster would overwrite";
+            let what = "this user is not authorized to read the settings that a restore of the \
+                 whole cluster would overwrite";
             self.obstacles
                 .push(Error::new(Reason::NotAuthorized, ErrorKind::AccessDenied, what).why(lack));
         }
@@ -270,9 +278,10 @@ impl Plan {
                 .iter()
                 .find(|its| its.entity == quota.entity && its.key == quota.key);
             if let Some(its) = its.filter(|its| *its != quota) {
-                let (key, value) = (&its.key, its.value);
+                let key = &its.key;
+                let value = its.value;
                 self.notes.push(format!(
-                    "a quota {key} stays {value}; it was {}",
+                    "the quota {key} keeps its value {value}; the backup has {}",
                     quota.value
                 ));
             }
@@ -288,7 +297,7 @@ impl Plan {
         }
         if !then.acls.is_empty() && self.topics.iter().any(|one| one.stage == Stage::InTheWay) {
             self.notes.push(format!(
-                "the cluster lacks ACLs of the backup; {}",
+                "the cluster is missing some ACLs of the backup; {}",
                 self.without_topics()
             ));
         }
@@ -303,7 +312,8 @@ impl Plan {
     }
 
     fn add_users(&mut self, mut then: Vec<User>, target: &Target) {
-        let (now, hidden) = (&target.settings.users, &target.hidden_users);
+        let now = &target.settings.users;
+        let hidden = &target.hidden_users;
         // If an interrupted restore stored one SCRAM mechanism of a user, that user gets the other
         // one. Without access to the keys, the user cannot be distinguished from another user of
         // the same name, who must not get a second password.
@@ -317,8 +327,10 @@ impl Plan {
                     .get(name)
                     .is_some_and(|its| !its.contains(&(*mechanism as i8)))
             {
-                self.missing
-                    .push(format!("{} of user \"{name}\"", mechanism.name()));
+                self.missing.push(format!(
+                    "the {} credential of the existing user \"{name}\"; set the password again",
+                    mechanism.name()
+                ));
             }
         }
         let others = now.iter().filter(|user| !then.contains(user));

@@ -1,7 +1,7 @@
 //! Warns about records that refer to schemas by id, because the ids have a different meaning in
 //! another cluster.
 
-use ottla_client::error::{Outcome, Reason};
+use ottla_client::error::Outcome;
 use ottla_protocol::record::{Record, RecordLimits, Records};
 use ottla_protocol::schema_id::{Part, SCHEMAS_TOPIC, SchemaId};
 
@@ -43,13 +43,9 @@ fn names_schemas(catalog: &Catalog, topic: &TopicPlan) -> Outcome<bool> {
         .logs
         .iter()
         .filter_map(|log| log.objects().last());
-    let read = lasts
-        .min_by_key(|object| object.size_bytes)
-        .map(|object| catalog.read(object));
-    let pieces = match read {
-        Some(Err(fault)) if fault.reason != Reason::ArchiveDamaged => return Err(fault),
-        read => read.and_then(Result::ok).unwrap_or_default(),
-    };
+    let smallest = lasts.min_by_key(|object| object.size_bytes);
+    let pieces = smallest.map(|object| catalog.read_intact(object));
+    let pieces = pieces.transpose()?.unwrap_or_default();
     let all = pieces.iter().flat_map(|piece| batches(&piece.batches));
     Ok(all.filter(|batch| !batch.is_control()).any(|batch| {
         let first = Records::open(batch, RecordLimits::default())

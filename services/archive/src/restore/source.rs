@@ -48,7 +48,7 @@ pub struct SourceTopic {
     pub logs: Vec<Log>,
     /// The partitions with missing records, each with a description.
     pub flaws: Vec<(i32, String)>,
-    /// If there are flaws, the oldest and the newest time without any.
+    /// If records are missing, the oldest and the newest time at which none are.
     pub window: Option<Window>,
 }
 
@@ -105,10 +105,11 @@ impl Log {
     }
 
     fn first_timestamp_ms(&self, catalog: &Catalog) -> Outcome<Option<i64>> {
-        let pieces = match self.objects().next().map(|first| catalog.read(first)) {
-            Some(Err(fault)) if fault.reason != Reason::ArchiveDamaged => return Err(fault),
-            read => read.and_then(Result::ok).unwrap_or_default(),
-        };
+        let first = self
+            .objects()
+            .next()
+            .map(|first| catalog.read_intact(first));
+        let pieces = first.transpose()?.unwrap_or_default();
         let first = pieces
             .iter()
             .find_map(|piece| batches(&piece.batches).next());
@@ -237,9 +238,10 @@ impl Source {
             before: catalog.at_or_before(time_ms)?.map(Rc::new),
             after: catalog.at_or_after(time_ms)?.map(Rc::new),
         };
-        let whole = match request.is_whole() || !choice.ended.is_empty() {
-            true => backups.nearest(|one| one.settings.is_whole, 0)?,
-            false => None,
+        let whole = if request.is_whole() || !choice.ended.is_empty() {
+            backups.nearest(|one| one.settings.is_whole, 0)?
+        } else {
+            None
         };
         for topic in &choice.ended {
             source.leave_out(topic, whole.as_deref());
@@ -250,7 +252,7 @@ impl Source {
         }
         for topic in &choice.topics {
             match source.read_topic(&archived, &backups, topic, request) {
-                Err(fault) if fault.is_unavailable() => return Err(fault),
+                Err(error) if error.is_unavailable() => return Err(error),
                 read => source.obstacles.extend(read.err()),
             }
         }
@@ -269,10 +271,12 @@ impl Source {
             let name = left_out(lack);
             let mut known = choice.topics.iter().chain(&choice.ended);
             if is_wanted(name, request) && !known.any(|topic| topic.name == name) {
-                let what = format!("the cluster had \"{name}\", and the archive lacks it");
-                let fault = Error::new(Reason::NoBackupAtTime, ErrorKind::NotFound, what).why(lack);
+                let what = format!(
+                    "the cluster had topic \"{name}\", but the archive does not contain it"
+                );
+                let error = Error::new(Reason::NoBackupAtTime, ErrorKind::NotFound, what).why(lack);
                 self.obstacles
-                    .push(fault.hint("--exclude it to restore the rest"));
+                    .push(error.hint("skip that topic with --exclude to restore the rest"));
             }
         }
     }
@@ -280,15 +284,16 @@ impl Source {
     /// Handles a topic whose last backup is before the chosen time. It is left out automatically
     /// only if it is known to have been deleted by then.
     fn leave_out(&mut self, topic: &Topic, whole: Option<&Manifest>) {
-        let (name, until) = (format!("\"{}\"", topic.name), time_text(topic.until_ms));
+        let name = format!("\"{}\"", topic.name);
+        let until = time_text(topic.until_ms);
         let is_gone = whole.is_some_and(|whole| {
             (topic.until_ms + 1..=self.time_ms).contains(&whole.time_ms)
                 && !whole.lacks.iter().any(|lack| left_out(lack) == topic.name)
         });
         if is_gone {
-            return self
-                .notes
-                .push(format!("{name} is left out: its last backup is of {until}"));
+            return self.notes.push(format!(
+                "{name} is left out: its last backup is from {until}"
+            ));
         }
         let what = format!("{name} is archived only up to {until}");
         let hint = "pass that time to --at, or --exclude the topic and restore it separately";
@@ -303,7 +308,8 @@ impl Source {
         topic: &Topic,
         request: &RestoreRequest,
     ) -> Outcome {
-        let (name, catalog) = (&topic.name, backups.catalog);
+        let name = &topic.name;
+        let catalog = backups.catalog;
         let backup = backups.of_topic(topic)?;
         let settings = backup.settings.topics[name].clone();
         let mut cut = archived.cut(topic.id, self.time_ms)?;
@@ -348,7 +354,7 @@ impl Source {
         if cut.time_ms < self.time_ms {
             let time = time_text(cut.time_ms);
             note(&format!(
-                "is cut at {time}: a later cut could tear a transaction of Apache Kafka"
+                "is cut at {time}: a later cut could split a transaction that Apache Kafka wrote"
             ));
         }
         if cut.may_have_expired {
@@ -378,8 +384,8 @@ impl Source {
                 return Ok(());
             }
             Err(error) => match Error::from(error) {
-                fault if fault.is_unavailable() => return Err(fault),
-                fault => fault.what,
+                error if error.is_unavailable() => return Err(error),
+                error => error.what,
             },
         };
         self.notes.push(format!(
@@ -394,7 +400,8 @@ impl Source {
     fn commits(&self, archived: &Archived) -> Result<Groups, StateError> {
         let ids = BTreeMap::from_iter(self.topics.iter().map(|topic| (&topic.name, topic.id)));
         let moment = archived.moment(OFFSETS_TOPIC, &At::Time(self.time_ms))?;
-        let (brokers, mut groups) = (&mut archived.brokers(), Groups::new());
+        let brokers = &mut archived.brokers();
+        let mut groups = Groups::new();
         let mut entries = moment.state(brokers, &[])?.records().entries();
         while let Some(entry) = entries.next(brokers)? {
             let key = entry.record.key.unwrap_or_default();
@@ -408,7 +415,8 @@ impl Source {
             }) = decoded
                 && ids.get(&topic).is_some_and(|id| value.is_of(*id))
             {
-                let (offset, metadata) = (value.offset.0, value.metadata);
+                let offset = value.offset.0;
+                let metadata = value.metadata;
                 groups.entry(group).or_default().push(Position {
                     topic,
                     partition,
@@ -430,9 +438,11 @@ impl Source {
         self.notes
             .push(format!("{what} are as of {}", time_text(backup.time_ms)));
         for lack in backup.lacks.iter().chain(&backup.settings.lacks) {
-            match Settings::is_lack_of_cluster(lack) {
-                true => self.missing.push(format!("the backup has {lack}")),
-                false => self.notes.push(format!("that backup says: {lack}")),
+            if Settings::is_lack_of_cluster(lack) {
+                self.missing.push(format!("the backup has {lack}"))
+            } else {
+                self.notes
+                    .push(format!("that backup is incomplete: {lack}"))
             }
         }
         self.settings = backup.settings.clone();

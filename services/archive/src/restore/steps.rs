@@ -44,7 +44,8 @@ pub fn execute(
     let connect = || Cluster::connect(options.clone());
     begin(&mut connect()?, plan)?;
     let is_aborted = &AtomicBool::new(false);
-    let (mut jobs, mut filled) = (Vec::new(), Vec::new());
+    let mut jobs = Vec::new();
+    let mut filled = Vec::new();
     for topic in &plan.topics {
         let own = (0..).zip(&topic.source.logs).map(|(partition, log)| Job {
             catalog,
@@ -70,10 +71,8 @@ pub fn execute(
         })?;
         // Check the end offsets again: a broker that crashed in the meantime may have lost records
         // that it acknowledged without an fsync.
-        let (mut cluster, all) = (
-            connect()?,
-            BTreeSet::from_iter(jobs.iter().map(|job| job.at.clone())),
-        );
+        let mut cluster = connect()?;
+        let all = BTreeSet::from_iter(jobs.iter().map(|job| job.at.clone()));
         let leaders = cluster.leaders(&all.iter().map(|at| at.0.clone()).collect())?;
         let ends = cluster.mirror_ends(&leaders, &all);
         jobs.retain(
@@ -101,10 +100,7 @@ pub(super) fn create(
     let mut refusals = Vec::new();
     for some in Vec::from_iter(new).chunks(TOPICS_AT_ONCE) {
         for response in topics::create_all(cluster, some.to_vec(), dry_run)?.topics {
-            let message = response.error_message.as_ref();
-            refusals.extend(
-                topics::accepted("creating", &response.name, response.error_code, message).err(),
-            );
+            refusals.extend(topics::created(&response).err());
         }
     }
     Ok(refusals)
@@ -172,8 +168,8 @@ fn finish(cluster: &mut Cluster, plan: &Plan, notify: &dyn Fn(Event)) -> Outcome
     // The new ACLs may forbid deleting the group, so delete it first. After that, repeating the
     // command no longer resumes the restore.
     delete_progress_group(cluster, &progress_group);
-    if let Err(fault) = add_acls(cluster) {
-        let why = fault.why.unwrap_or(fault.what);
+    if let Err(error) = add_acls(cluster) {
+        let why = error.why.unwrap_or(error.what);
         notify(Event::Missing(format!(
             "ACLs: {why}; {}",
             plan.without_topics()
@@ -190,7 +186,8 @@ fn delete_progress_group(cluster: &mut Cluster, progress_group: &str) {
     let deleted = cluster.on_coordinator(progress_group, i16::MAX, |_| request.clone(), code);
     if !deleted.is_ok_and(|response| code(&response) == 0) {
         cluster.log_notice(&format!(
-            "group \"{progress_group}\" is left over, and may be deleted"
+            "could not delete group \"{progress_group}\"; it is no longer needed, and can be \
+             deleted"
         ));
     }
 }
@@ -200,10 +197,10 @@ fn apply(cluster: &mut Cluster, settings: &Settings, notify: &dyn Fn(Event)) -> 
         let changed = [(key.clone(), Some(value.clone()))].into();
         match configuration::change(&Resource::Cluster, &changed, false, cluster) {
             // The setting may refer to a listener or a file that these brokers do not have.
-            Err(fault) if fault.kind == ErrorKind::InvalidInput && !fault.is_retriable() => {
+            Err(error) if error.kind == ErrorKind::InvalidInput && !error.is_retriable() => {
                 notify(Event::Missing(format!(
                     "{key}={value}: {}",
-                    fault.why.unwrap_or(fault.what)
+                    error.why.unwrap_or(error.what)
                 )));
             }
             other => other?,

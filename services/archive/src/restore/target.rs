@@ -51,7 +51,7 @@ pub struct Target {
     pub brokers: i16,
     pub topics: BTreeSet<String>,
     pub marks: BTreeMap<String, Mark>,
-    /// The marked topics that already have all their records and group offsets.
+    /// The topics of an interrupted restore that already have all their records and group offsets.
     pub filled: BTreeSet<String>,
     pub active_groups: BTreeSet<String>,
     /// The default configuration of a new topic.
@@ -67,12 +67,12 @@ impl Target {
     pub(super) fn of(cluster: &mut Cluster, is_whole: bool) -> Outcome<Target> {
         // Writing the records needs the same permission as exporting users' keys, so a missing
         // permission is detected before any topic is created.
-        let keys = users::export(cluster).map_err(|fault| match fault.kind {
+        let keys = users::export(cluster).map_err(|error| match error.kind {
             ErrorKind::AccessDenied => Error {
-                what: "this user cannot restore".to_owned(),
-                ..fault
+                what: "this user is not authorized to restore".to_owned(),
+                ..error
             },
-            _ => fault,
+            _ => error,
         })?;
         let metadata = cluster.metadata(None, false)?;
         let names = Vec::from_iter(metadata.topics.iter().map(|one| name_of(one).to_owned()));
@@ -101,7 +101,7 @@ impl Target {
             }
         }
         if is_whole {
-            let refusal = acls::describe(cluster).err().and_then(|fault| fault.code);
+            let refusal = acls::describe(cluster).err().and_then(|error| error.code);
             target.has_authorizer = refusal != Some(ErrorCode::SECURITY_DISABLED);
             target.settings = Settings::of_cluster(cluster)?;
             if keys.is_none() {

@@ -32,7 +32,8 @@ const PASSED_ON: [&str; 6] = [
     "server_side_encryption",
     "sse_kms_key_id",
 ];
-const TRUST_HINT: &str = "SSL_CERT_FILE names a PEM file with the authorities to trust";
+const TRUST_HINT: &str =
+    "set SSL_CERT_FILE to a PEM file with the certificate authorities to trust";
 
 pub(super) struct Bucket {
     s3: AmazonS3,
@@ -124,7 +125,8 @@ impl Bucket {
                 other => other?,
             };
             let size = found.meta.size.min(max_bytes) as usize;
-            let (mut bytes, mut body) = (buffers.take(size), found.into_stream());
+            let mut bytes = buffers.take(size);
+            let mut body = found.into_stream();
             while bytes.len() <= size
                 && let Some(chunk) = body.try_next().await?
             {
@@ -136,7 +138,8 @@ impl Bucket {
     }
 
     pub(super) fn put(&self, path: &str, chunks: &[Bytes]) -> Outcome {
-        let (path, payload) = (self.path(path), || chunks.iter().cloned().collect());
+        let path = self.path(path);
+        let payload = || chunks.iter().cloned().collect();
         self.wait(async {
             if !self.needs_checksums.load(Ordering::Relaxed) {
                 match self.s3.put(&path, payload()).await {
@@ -207,16 +210,19 @@ impl Bucket {
             .take(WHY_CHARS_MAX)
             .collect();
         if let Some(cause) = ottla_security::tls::cause(error) {
-            let hint =
-                format!("its certificate must be valid now, for the endpoint's host; {TRUST_HINT}");
+            let hint = format!(
+                "the store's certificate must be valid now, and for the endpoint's host; \
+                     {TRUST_HINT}"
+            );
             let why = ottla_security::tls::describe(cause);
             return failed(&format!("TLS with the store failed: {why}")).hint(hint);
         }
         // Listings report every HTTP status as the same kind of error, so inspect the text.
-        match text.contains("403 Forbidden") || text.contains("401 Unauthorized") {
-            true => Error::new(Reason::StoreAccessDenied, ErrorKind::AccessDenied, "")
-                .why(format!("the credentials are refused; {why}")),
-            false => failed(&why),
+        if text.contains("403 Forbidden") || text.contains("401 Unauthorized") {
+            Error::new(Reason::StoreAccessDenied, ErrorKind::AccessDenied, "")
+                .why(format!("the credentials are refused; {why}"))
+        } else {
+            failed(&why)
         }
     }
 }
@@ -265,7 +271,7 @@ fn role(options: &Options) -> Outcome<Vec<(Key, String)>> {
 fn builder(options: &Options, timeout: Duration) -> Outcome<AmazonS3Builder> {
     let role = role(options)?;
     if !options.text("region").is_none_or(is_name) {
-        return Err(unusable("a region is a name such as eu-west-1"));
+        return Err(unusable("the region must be a name such as eu-west-1"));
     }
     let mut client = ClientOptions::new().with_timeout(timeout);
     // Objects are deleted one at a time, and some stores do not support bulk deletes.
@@ -276,7 +282,9 @@ fn builder(options: &Options, timeout: Duration) -> Outcome<AmazonS3Builder> {
                 && url.domain().is_none_or(is_name)
                 && !endpoint.contains(['@', '?', '#'])
         });
-        let url = url.ok_or_else(|| unusable("an endpoint is https://HOST or http://HOST:PORT"))?;
+        let url = url.ok_or_else(|| {
+            unusable("the endpoint must have the form https://HOST or http://HOST:PORT")
+        })?;
         // A machine without CA certificates must still be able to reach a store without TLS.
         let is_plain = url.scheme() == "http";
         client = client

@@ -60,7 +60,9 @@ impl Options {
         // invalid there.
         let is_plain = |value: &str| value.trim().bytes().all(|byte| byte.is_ascii_graphic());
         match all.iter().find(|(_, value)| !is_plain(value)) {
-            Some((name, _)) => Err(unusable(format!("{name} has a space or is not ASCII"))),
+            Some((name, _)) => Err(unusable(format!(
+                "{name} must consist of ASCII characters without spaces"
+            ))),
             None => Ok(Options(all)),
         }
     }
@@ -72,7 +74,7 @@ impl Options {
     pub(super) fn parsed<T: FromStr>(&self, name: &str, default: T) -> Outcome<T> {
         self.text(name).map_or(Ok(default), |text| {
             text.parse()
-                .map_err(|_| unusable(format!("{name} cannot be \"{text}\"")))
+                .map_err(|_| unusable(format!("\"{text}\" is not a valid value for {name}")))
         })
     }
 

@@ -1,39 +1,17 @@
 // Tests of the console in Chromium, against a new broker. The tests build on each other.
 
 import assert from "node:assert/strict";
-import { after, afterEach, test } from "node:test";
+import { after, test } from "node:test";
 import { SITE, browser } from "./chromium.js";
+import { MARKUP, apiOf, newUser } from "./user.js";
 
-const MARKUP = `<img src=x onerror="alert(1)">/?#%`;
 /** 12:00 in the browser's zone. */
 const NOON = Date.parse("2026-01-15T11:00:00Z");
 
-const page = await browser.newPage({ timezoneId: "Europe/Berlin" });
-/** @type {string[]} */
-const mishaps = [];
-page.on("pageerror", (error) => mishaps.push(String(error.stack)));
-page.on("request", (asked) => asked.url().startsWith(SITE) || mishaps.push(asked.url()));
-page.on("console", (said) => /Security Policy/.test(said.text()) && mishaps.push(said.text()));
-afterEach(() => assert.deepEqual(mishaps.splice(0), []));
+const { page, sees, press, follow, field, column, closed } = await newUser(SITE);
+const api = apiOf(SITE);
+const values = () => column("Value");
 after(() => browser.close());
-
-/** @type {(method: string, path: string, body?: unknown) => Promise<any>} */
-async function api(method, path, body) {
-  const response = await fetch(SITE + path, { method, body: JSON.stringify(body) });
-  const text = await response.text();
-  assert.ok(response.ok, text);
-  return text && JSON.parse(text);
-}
-
-/** @param {string | RegExp} text */
-const sees = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
-/** @param {string} name */
-const press = (name) => page.getByRole("button", { name, exact: true }).first().click();
-/** @param {string} name */
-const follow = (name) => page.getByRole("link", { name, exact: true }).first().click();
-/** @param {string} name */
-const field = (name) => page.getByLabel(name, { exact: true }).last();
-const values = () => page.locator("td[data-head=Value]").allTextContents();
 
 test("the first page is small, and tells the verdict and the first step", async () => {
   await page.goto(SITE);
@@ -42,7 +20,7 @@ test("the first page is small, and tells the verdict and the first step", async 
   const bytes = await page.evaluate(() =>
     performance.getEntries().reduce((sum, one) => sum + (one.toJSON().transferSize ?? 0), 0),
   );
-  assert.ok(bytes > 10_000 && bytes <= 250 * 1024, `${bytes} bytes`);
+  assert.ok(bytes > 10_000 && bytes <= 150 * 1024, `${bytes} bytes`);
 });
 
 test("a topic is created after a name that is refused", async () => {
@@ -82,7 +60,7 @@ test("records are found by offset, by time, page by page and by text", async () 
   await api("POST", "/produce/orders", { messages });
   await field("Partition").selectOption("0");
   await press("Show");
-  await sees("The newest 100.");
+  await sees("The newest 100 records.");
   assert.equal((await values())[0], "order 249.");
 
   await field("From").selectOption("An offset");
@@ -101,14 +79,15 @@ test("records are found by offset, by time, page by page and by text", async () 
   assert.equal((await values())[0], "order 160.");
 
   await field("From").selectOption("The newest");
-  await field("Contains").fill("r 7.");
+  await field("Filter").fill('"R 7."');
   await press("Show");
   await sees("1 of 250 records");
   assert.deepEqual(await values(), ["order 7."]);
 });
 
 test("the live tail shows what comes", async () => {
-  await page.reload();
+  await page.goto(`${SITE}/#/topics/orders/messages`);
+  await sees("The newest 100 records.");
   await press("Live");
   await sees("Live: new records");
   await api("POST", "/produce/orders", { messages: [{ value: "one" }, { value: "two" }] });
@@ -154,7 +133,17 @@ test("a group shows its lag, and is moved after a preview once it is empty", asy
   await api("DELETE", me);
   assert.equal((await api("GET", `/admin/consumer-groups/${group}`)).offsets[0].committed, 200);
   await press("Move offsets");
+  await closed();
   await page.getByRole("row", { name: /^orders 0 30 / }).waitFor();
+
+  await press("Reset offsets");
+  await field("To").selectOption("The end");
+  await sees(/^22\d skipped$/);
+  const late = await api("POST", "/produce/orders", { value: "after the preview", partition: 0 });
+  await press("Move offsets");
+  await closed();
+  const { offsets } = await api("GET", `/admin/consumer-groups/${group}`);
+  assert.equal(offsets[0].committed, late.offset);
 });
 
 test("every page fits a phone", async () => {
@@ -176,7 +165,7 @@ test("it is dark where the system is, unless it is told otherwise", async () => 
   const light = await ground();
   await page.emulateMedia({ colorScheme: "dark" });
   assert.notEqual(await ground(), light);
-  await press("Dark or light");
+  await press("Switch theme");
   await page.reload();
   assert.equal(await ground(), light);
 });
@@ -196,12 +185,13 @@ test("a state is shown at a cut, page by page, with the history of a key", async
   await field("Key begins with").fill("<img");
   await press("Show");
   await sees("Keys: 1. Cut: 0:121.");
-  await press("History");
-  await sees(/^new$/);
-  assert.deepEqual(await values(), ["old", "new", "old"]);
-  await press("Close");
+  await follow(MARKUP);
+  await sees("2 records in the log");
+  assert.deepEqual(await column("Change"), ["old → new", "old"]);
+  await page.goBack();
+  await sees("Keys: 1. Cut: 0:121.");
 
-  await field("Local time").fill("2020-01-01T12:00");
+  await field("At, local time").fill("2020-01-01T12:00");
   await press("Show");
   await sees("the oldest cut is");
   assert.deepEqual(await values(), []);
@@ -230,11 +220,40 @@ test("subjects show their versions, and records are decoded with all digits", as
   await page.goto(`${SITE}/#/topics/sums/messages`);
   await sees(sum);
   await press("0");
-  await sees("decoded with schema 2");
+  await sees(/^schema 2$/);
   await page.goto(`${SITE}/#/topics/sums/state`);
-  await press("History");
-  await page.getByRole("dialog").getByText('{"cents":1}').waitFor();
-  assert.deepEqual(await values(), [sum, sum]);
+  await sees(/^9223372036854775807$/);
+  await follow('{"cents":1}');
+  await sees("1 record in the log");
+  assert.deepEqual(await column("Change"), [sum]);
+});
+
+test("a key with a schema is found by its text, and a copy does not change its message type", async () => {
+  const register = (/** @type {string} */ part, /** @type {object} */ body) =>
+    api("POST", `/schema-registry/subjects/events-${part}/versions`, body);
+  const fields = [{ name: "id", type: "int" }];
+  await register("key", { schema: JSON.stringify({ type: "record", name: "Id", fields }) });
+  const schema =
+    'syntax = "proto3"; message Created { string id = 1; } message Cancelled { string id = 2; }';
+  await register("value", { schemaType: "PROTOBUF", schema });
+  const encoded = "key_schema=latest&value_schema=latest&value_message=Cancelled";
+  await api("POST", `/produce/events?${encoded}`, { key: { id: 1 }, value: { id: "o1" } });
+  await page.goto(`${SITE}/#/topics/events/history`);
+  await field("Key").fill('{"id": 1}');
+  await press("Show");
+  await sees("1 record in the log");
+  await press("0:0");
+  await press("Edit a copy");
+  await field("Value message type").waitFor();
+  await press("Send");
+  await field("Value message type").fill("Cancelled");
+  await press("Send");
+  await sees("2 records in the log");
+  const { records } = await api("GET", "/api/v1/topics/events/records");
+  assert.deepEqual(
+    records.map((/** @type {any} */ one) => one.value),
+    [records[0].value, records[0].value],
+  );
 });
 
 test("the routes are explained", async () => {
@@ -269,10 +288,11 @@ test("the page of another site changes nothing, nor does one under its own name"
 test("a topic is deleted only by its name", async () => {
   await page.goto(`${SITE}/#/topics/orders`);
   await press("Delete topic");
-  await field("Type its name").fill("order");
+  await sees("This cannot be undone");
+  await field("Type the topic's name").fill("order");
   await press("Delete");
   await sees("the name does not match");
-  await field("Type its name").fill("orders");
+  await field("Type the topic's name").fill("orders");
   await press("Delete");
   await sees("__consumer_offsets");
   assert.equal(await page.getByRole("link", { name: "orders" }).count(), 0);

@@ -6,13 +6,14 @@ import { SITE, browser } from "./chromium.js";
 
 after(() => browser.close());
 
-test("the browser is asked for a password, and its user sees what they may", async () => {
-  const httpCredentials = { username: "reader", password: "reader-secret" };
-  const page = await browser.newPage({ httpCredentials });
+test("a user for whom a proxy or the browser sends a password sees what they may", async () => {
+  const authorization = `Basic ${btoa("reader:reader-secret")}`;
+  const page = await browser.newPage({ extraHTTPHeaders: { authorization } });
   await page.goto(`${SITE}/#/topics`);
   const topic = page.getByRole("link", { name: "shop-orders" });
   await topic.waitFor();
   assert.equal(await page.getByText("salaries").count(), 0);
+  assert.equal(await page.getByText("Log out").count(), 0);
   await topic.click();
   await page.getByText("paid").first().waitFor();
 });

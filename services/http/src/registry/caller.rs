@@ -101,7 +101,7 @@ impl Caller {
 
     /// Looks up one index entry. Moves to a blocking thread only if the result is not available in
     /// memory.
-    pub(super) async fn look(
+    pub(super) async fn lookup(
         self,
         ask: impl Fn(&Caller, &View<'_>) -> BodyResult + Send + 'static,
     ) -> Reply {
@@ -209,19 +209,21 @@ impl Caller {
     }
 
     /// Fails if long-running work is about to run on the listener thread. The error never reaches
-    /// the client: [`Caller::look`] retries on a blocking thread.
+    /// the client: [`Caller::lookup`] retries on a blocking thread.
     pub(super) fn needs_permit_if(&self, is_long: bool) -> Result<(), Error> {
-        match is_long && !self.has_permit {
-            true => Err(Error::new(
+        if is_long && !self.has_permit {
+            Err(Error::new(
                 Code::TIMEOUT,
                 "too much work for the listener thread",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
     fn timed<T>(&self, work: impl FnOnce() -> T) -> T {
-        let (began, done) = (Instant::now(), work());
+        let began = Instant::now();
+        let done = work();
         self.worked.set(self.worked.get() + began.elapsed());
         done
     }

@@ -79,7 +79,8 @@ impl Caller {
 
     fn by_id(&self, view: &View<'_>, params: &ById) -> Result<SchemaText, Error> {
         let subject = self.subject_for(view, params.subject.as_deref());
-        let (id, subject) = (self.id()?, subject.as_deref());
+        let id = self.id()?;
+        let subject = subject.as_deref();
         let holder = self.rights.need_id(view, id, subject)?;
         let mut text = text_of(view, id, subject)?;
         text.schema_tags = self.shape(view, holder, &mut text.content, &params.form)?;
@@ -89,7 +90,8 @@ impl Caller {
 
     fn uses(&self, view: &View<'_>, params: &Uses) -> Result<Vec<SubjectVersion>, Error> {
         let subject = self.subject_for(view, params.subject.as_deref());
-        let (id, subject) = (self.number()?, subject.as_deref());
+        let id = self.number()?;
+        let subject = subject.as_deref();
         self.rights.need_id(view, SchemaId::Number(id), subject)?;
         let mut all = view.versions_of_id(id, subject, params.listing.deleted())?;
         all.retain(|one| self.rights.sees(&Subject::parse(&one.subject)));
@@ -99,13 +101,13 @@ impl Caller {
 
 pub(super) async fn get(caller: Caller, Params(params): Params<ById>) -> Reply {
     caller
-        .look(move |caller, view| json(&caller.by_id(view, &params)?))
+        .lookup(move |caller, view| json(&caller.by_id(view, &params)?))
         .await
 }
 
 pub(super) async fn text(caller: Caller, Params(params): Params<ById>) -> Reply {
     caller
-        .look(move |caller, view| {
+        .lookup(move |caller, view| {
             Ok(caller
                 .by_id(view, &params)?
                 .content
@@ -118,12 +120,12 @@ pub(super) async fn text(caller: Caller, Params(params): Params<ById>) -> Reply 
 
 pub(super) async fn versions(caller: Caller, Params(params): Params<Uses>) -> Reply {
     caller
-        .look(move |caller, view| json(&params.listing.page.of(caller.uses(view, &params)?)))
+        .lookup(move |caller, view| json(&params.listing.page.of(caller.uses(view, &params)?)))
         .await
 }
 
 pub(super) async fn subjects(caller: Caller, Params(params): Params<Uses>) -> Reply {
-    let reply = caller.look(move |caller, view| {
+    let reply = caller.lookup(move |caller, view| {
         let mut all = caller.uses(view, &params)?;
         all.dedup_by(|one, other| one.subject == other.subject);
         json(&params.listing.page.of(all.iter().map(|one| &one.subject)))
@@ -132,7 +134,7 @@ pub(super) async fn subjects(caller: Caller, Params(params): Params<Uses>) -> Re
 }
 
 pub(super) async fn of_guid(caller: Caller) -> Reply {
-    let reply = caller.look(|caller, view| {
+    let reply = caller.lookup(|caller, view| {
         caller.rights.need_id(view, caller.id()?, None)?;
         let mut all = view.ids_of_guid(&caller.names.guid)?;
         all.retain(|one| {
@@ -175,7 +177,7 @@ pub(super) async fn all(caller: Caller, Params(params): Params<All>) -> Reply {
             .sum::<usize>()
             > LISTED_BYTES_MAX
         {
-            let hint = "ask for fewer with subjectPrefix, latestOnly, offset and limit";
+            let hint = "request fewer schemas with subjectPrefix, latestOnly, offset and limit";
             let message = format!("These schemas have more than {LISTED_BYTES_MAX} bytes; {hint}");
             return Err(Error::new(Code::TOO_LARGE, message));
         }

@@ -19,7 +19,7 @@ use crate::state::{Node, run_blocking};
 /// The body limit. It fits the largest schema with every character escaped.
 pub(super) const SCHEMA_BODY_BYTES_MAX: usize = 2 * MAX_SCHEMA_BYTES;
 
-/// The only parameter here that clients repeat.
+/// The only query parameter that clients send more than once.
 const FIND_TAGS: &str = "findTags";
 
 /// The query parameters.
@@ -56,9 +56,10 @@ where
             Text::read(request.into_body(), SCHEMA_BODY_BYTES_MAX, &node).await?;
         let is_large = room.is_some();
         let parse = move || Ok(SchemaBody(object(&utf8, "the body")?, room));
-        Ok(match is_large {
-            true => run_blocking(&node.schema_reads, parse).await?,
-            false => parse()?,
+        Ok(if is_large {
+            run_blocking(&node.schema_reads, parse).await?
+        } else {
+            parse()?
         })
     }
 }
@@ -69,7 +70,11 @@ pub(super) fn flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error>
 
 fn number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i64>, D::Error> {
     let text = String::deserialize(from)?;
-    let wrong = |_| D::Error::custom(format!("offset and limit are numbers, not '{text:.40}'"));
+    let wrong = |_| {
+        D::Error::custom(format!(
+            "offset and limit must be numbers, not '{text:.40}'"
+        ))
+    };
     text.parse().map(Some).map_err(wrong)
 }
 

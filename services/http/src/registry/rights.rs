@@ -12,7 +12,7 @@ use std::sync::Arc;
 use ottla_broker::authorize::{allows, would_allow};
 use ottla_broker::broker::Broker;
 use ottla_protocol::schema_id::SchemaId;
-use ottla_registry::bodies::{Reference, SchemaText};
+use ottla_registry::bodies::{Deleted, Reference, SchemaText, Version};
 use ottla_registry::{Code, Error, Registry, Subject, View};
 use ottla_schema::Schema;
 use ottla_security::Identity;
@@ -88,7 +88,9 @@ impl Rights {
         if is_allowed {
             return Ok(());
         }
-        let (who, operation, kind) = (&user.principal, operation.name(), kind.name());
+        let who = &user.principal;
+        let operation = operation.name();
+        let kind = kind.name();
         let message =
             format!("{who} lacks {operation} on {kind} {name:.300}; ask the cluster's operator");
         Err(Error::new(FORBIDDEN, message))
@@ -107,10 +109,8 @@ impl Rights {
         operation: Operation,
         subject: &str,
     ) -> Result<Subject, Error> {
-        let (named, meant) = (
-            Subject::parse(subject),
-            Subject::parse(&view.resolve(subject)),
-        );
+        let named = Subject::parse(subject);
+        let meant = Subject::parse(&view.resolve(subject));
         self.need(operation, &named)?;
         if meant != named {
             self.need(operation, &meant)?;
@@ -142,16 +142,14 @@ impl Rights {
         subject: Option<&str>,
     ) -> Result<&'a Subject, Error> {
         let mut holders = view.subjects_of(id, subject).peekable();
-        let first = *holders.peek().ok_or_else(|| no_schema(&shown(id)))?;
+        let first = *holders.peek().ok_or_else(|| no_schema(&id.to_string()))?;
         let best = holders.find(|one| self.sees(one)).unwrap_or(first);
         self.need(Operation::Describe, best).map_err(|_| {
             self.was_refused_an_id.set(true);
             // The message does not name the subjects, because ids are easy to guess.
             let why = "needs DESCRIBE on the topic of one of its subjects";
-            Error::new(
-                FORBIDDEN,
-                format!("Schema {} {why}; ask the cluster's operator", shown(id)),
-            )
+            let message = format!("Schema {id} {why}; ask the cluster's operator");
+            Error::new(FORBIDDEN, message)
         })?;
         Ok(first)
     }
@@ -172,13 +170,6 @@ impl Rights {
     }
 }
 
-fn shown(id: SchemaId) -> String {
-    match id {
-        SchemaId::Number(number) => number.to_string(),
-        SchemaId::Guid(guid) => guid.to_string(),
-    }
-}
-
 pub(super) fn no_schema(id: &str) -> Error {
     Error::new(Code::SCHEMA_NOT_FOUND, format!("Schema {id:.40} not found"))
 }
@@ -195,6 +186,16 @@ pub(super) fn text_of(
 }
 
 impl UserSession {
+    /// Returns the id of a subject's latest version, if this user may read it. Blocking.
+    pub(crate) fn latest_schema_id(&self, subject: &str) -> Result<i32, Error> {
+        let rights = Rights::of(self)?;
+        self.registry.catch_up()?;
+        rights.read(&self.registry, |view| {
+            rights.need_through(view, Operation::Describe, subject)?;
+            Ok(view.version(subject, Version::Latest, Deleted::Without)?.id)
+        })
+    }
+
     /// Returns the schema if this user may read it and everything it refers to. Blocking. Do not
     /// call it on the listener thread.
     pub(crate) fn schema(&self, id: SchemaId, of: &str) -> Result<Arc<Schema>, Error> {

@@ -81,12 +81,13 @@ fn mode_body(mode: &impl ToString) -> BodyResult {
 pub(super) async fn config(caller: Caller, Params(params): Params<Inherited>) -> Reply {
     let subject = caller.scope(Describe)?;
     caller
-        .look(move |_, view| json(&view.config(subject.as_deref(), params.default_to_global)?))
+        .lookup(move |_, view| json(&view.config(subject.as_deref(), params.default_to_global)?))
         .await
 }
 
 pub(super) async fn set_config(caller: Caller, body: Answer<Body<ConfigChange>>) -> Reply {
-    let (subject, Body(change)) = (caller.scope(AlterConfigs)?, body?);
+    let subject = caller.scope(AlterConfigs)?;
+    let Body(change) = body?;
     if let Some(alias) = change
         .settings
         .alias
@@ -106,7 +107,7 @@ pub(super) async fn delete_config(caller: Caller) -> Reply {
 pub(super) async fn mode(caller: Caller, Params(params): Params<Inherited>) -> Reply {
     let subject = caller.scope(Describe)?;
     caller
-        .look(move |_, view| mode_body(&view.mode(subject.as_deref(), params.default_to_global)?))
+        .lookup(move |_, view| mode_body(&view.mode(subject.as_deref(), params.default_to_global)?))
         .await
 }
 
@@ -163,7 +164,8 @@ pub(super) async fn delete_mode(
 
 pub(super) async fn contexts(caller: Caller, Params(params): Params<Contexts>) -> Reply {
     let reply = caller.work(move |caller, view| {
-        let (mut all, top) = (view.contexts(), Subject::parse(""));
+        let mut all = view.contexts();
+        let top = Subject::parse("");
         all.retain(|one| one.starts_with(params.context_prefix.as_deref().unwrap_or_default()));
         if !caller.rights.sees(&top) {
             let subjects = view.subjects(None, Deleted::With);

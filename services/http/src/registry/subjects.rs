@@ -131,7 +131,7 @@ pub(super) async fn list(caller: Caller, Params(params): Params<Prefixed>) -> Re
 }
 
 pub(super) async fn versions(caller: Caller, Params(params): Params<Versions>) -> Reply {
-    let reply = caller.look(move |caller, view| {
+    let reply = caller.lookup(move |caller, view| {
         caller.need(view, Describe)?;
         let of = |deleted| view.versions(&caller.names.subject, deleted);
         let all = if params.deleted_as_negative {
@@ -149,12 +149,12 @@ pub(super) async fn versions(caller: Caller, Params(params): Params<Versions>) -
 
 pub(super) async fn get(caller: Caller, Params(params): Params<One>) -> Reply {
     caller
-        .look(move |caller, view| json(&caller.by_version(view, &params)?))
+        .lookup(move |caller, view| json(&caller.by_version(view, &params)?))
         .await
 }
 
 pub(super) async fn text(caller: Caller, Params(params): Params<One>) -> Reply {
-    let reply = caller.look(move |caller, view| {
+    let reply = caller.lookup(move |caller, view| {
         let found = caller.by_version(view, &params)?;
         Ok(found.content.schema.as_bytes().into())
     });
@@ -184,7 +184,7 @@ pub(super) async fn with_metadata(
     if keys.len() != values.len() {
         return Err(Refusal::new(
             400,
-            "Each parameter key needs one parameter value",
+            "Each key parameter needs exactly one value parameter",
         ));
     }
     let wanted = Vec::from_iter(keys.into_iter().zip(values));
@@ -202,18 +202,16 @@ pub(super) async fn lookup(
     Params(params): Params<Normalize<One>>,
     SchemaBody(schema, _room): SchemaBody<NewSchema>,
 ) -> Reply {
-    let reply = caller.look(move |caller, view| {
+    let reply = caller.lookup(move |caller, view| {
         let size_bytes = schema.schema.as_ref().map_or(0, |text| text.len());
         caller.needs_permit_if(size_bytes > BODY_BYTES_MAX || !schema.references.is_empty())?;
-        let (subject, deleted) = (
-            caller.need(view, Describe)?,
-            also_deleted(params.rest.deleted),
-        );
+        let subject = caller.need(view, Describe)?;
+        let deleted = also_deleted(params.rest.deleted);
         caller
             .rights
             .need_references(view, &subject, &schema.references)?;
         let name = &caller.names.subject;
-        let known = view.looked_up(name, &schema, params.normalize, deleted);
+        let known = view.cached_lookup(name, &schema, params.normalize, deleted);
         caller.needs_permit_if(known.is_none())?;
         let found =
             known.map_or_else(|| view.lookup(name, &schema, params.normalize, deleted), Ok)?;

@@ -67,8 +67,10 @@ pub(crate) async fn overview(node: UserSession) -> Answer<Json<Overview>> {
 }
 
 fn build_overview(node: &UserSession, findings: Findings) -> Answer<Overview> {
-    let (broker, observation) = (node.broker()?, node.observation());
-    let (image, quorum) = (broker.metadata.image(), broker.controller.quorum());
+    let broker = node.broker()?;
+    let observation = node.observation();
+    let image = broker.metadata.image();
+    let quorum = broker.controller.quorum();
     let partitions = || image.topics.iter().flat_map(|topic| &topic.partitions);
     let brokers = observation.brokers.iter().map(|one| {
         let id = ottla_protocol::BrokerId(one.id);

@@ -93,7 +93,7 @@ pub(crate) async fn of_broker(
     node.ask(move |cluster| {
         cluster.broker_ids()?;
         let exists = cluster.existing_broker(id);
-        exists.map_err(|fault| fault.hint("GET /api/v1/cluster shows which brokers are alive"))?;
+        exists.map_err(|error| error.hint("GET /api/v1/cluster shows which brokers are alive"))?;
         describe(&Resource::Broker(id), cluster)
     })
     .await

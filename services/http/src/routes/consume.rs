@@ -56,12 +56,8 @@ impl Join {
         self.topics
             .iter()
             .try_for_each(|topic| check_topic(topic))?;
-        let idle_ms = within(
-            "idle_timeout_ms",
-            self.idle_timeout_ms,
-            300_000,
-            (1_000, 86_400_000),
-        )?;
+        let idle_ms = self.idle_timeout_ms.unwrap_or(300_000);
+        let idle_ms = within("idle_timeout_ms", idle_ms, 1_000..=86_400_000)?;
         let start =
             ReadPosition::parse(self.from.as_deref().unwrap_or("start"), SystemTime::now())?;
         let topics = self.topics.clone();
@@ -173,15 +169,16 @@ pub(crate) async fn consume(
     Path(topic): Path<String>,
     Query(poll): Query<Poll>,
 ) -> Answer<Json<Consumed>> {
-    let records = within("max", poll.max, 500, (1, 10_000))? as usize;
-    let wait_ms = within("timeout_ms", poll.timeout_ms, 1_000, (0, 30_000))?;
+    let records = within("max", poll.max.unwrap_or(500), 1..=10_000)? as usize;
+    let wait_ms = within("timeout_ms", poll.timeout_ms.unwrap_or(1_000), 0..=30_000)?;
     let consumer = consumer_for(&members, &node, &topic, &poll).await?;
     if !consumer.subscription.topics.contains(&topic) {
         let detail = format!(
             "consumer \"{}\" does not read topic \"{topic}\"",
             consumer.id
         );
-        let hint = "join again with all of its topics, or name another one with &consumer=";
+        let hint = "join again with all of the consumer's topics, or name another consumer with \
+             &consumer=";
         return Err(Problem::new(StatusCode::CONFLICT, "E1608", detail, hint));
     }
     let until = Instant::now() + Duration::from_millis(wait_ms.into());
@@ -240,10 +237,10 @@ async fn consumer_for(
         (None, [only]) => return Ok(Arc::clone(only)),
         (None, several) => {
             let detail = format!(
-                "the group has {} consumers here, and none is named",
+                "the group has {} consumers on this broker, and the request does not name one",
                 several.len()
             );
-            let hint = "add &consumer=, and in a shell put the address in quotes";
+            let hint = "add &consumer=NAME, and quote the URL in a shell";
             return Err(Problem::new(StatusCode::BAD_REQUEST, "E1606", detail, hint));
         }
     };
@@ -295,7 +292,7 @@ pub(crate) async fn commit(
             let detail = format!(
                 "\"{topic}\" partition {partition} is not assigned to this consumer; nothing was committed"
             );
-            let hint = "leave it out: its new owner resumes at the last committed offset";
+            let hint = "omit that partition: its new owner resumes at the last committed offset";
             return Err(Problem::new(StatusCode::CONFLICT, "E1608", detail, hint));
         }
         let offsets = named.unwrap_or(own);

@@ -1,18 +1,23 @@
-//! Shows the lag of groups and resets their offsets. Works for both group protocols and for any
-//! coordinator.
+//! Shows the lag of groups, resets their offsets, and deletes both. Works for both group protocols
+//! and for any coordinator.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use axum::Json;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use ottla_admin::groups::{ask_to_delete, delete_one};
 use ottla_client::cluster::offsets::At;
 use ottla_client::cluster::{Cluster, ListedGroup};
+use ottla_client::group::plan::Target;
 use ottla_client::group::view::{GroupView, MemberView};
-use ottla_client::group::{lag, seek};
+use ottla_client::group::{lag, refused, seek};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::input::{Body, Path, Query, check_topic};
+use crate::input::{Path, Query, Text, check_topic, object};
+use crate::limits::LARGE_BODY_BYTES_MAX;
 use crate::problem::{Answer, Problem};
 use crate::session::UserSession;
 
@@ -27,6 +32,9 @@ pub(crate) struct Listing {
     text: Option<String>,
     /// Only groups that sort after this one. Pass the last group of the previous page.
     after: Option<String>,
+    /// Only groups that have committed offsets or assigned partitions of this topic. Their lag is
+    /// then that in this topic.
+    topic: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -65,22 +73,40 @@ pub(crate) async fn list(
                     .as_ref()
                     .is_none_or(|after| one.group > *after)
         });
+        let topic = listing.topic.as_deref();
+        if let Some(topic) = topic {
+            listed.retain(|one| reads(cluster, one, topic));
+        }
         let more = listed.len().saturating_sub(GROUPS_PER_PAGE);
         let page = listed.into_iter().take(GROUPS_PER_PAGE);
         Ok(Json(Groups {
-            groups: page.map(|one| row(cluster, one)).collect(),
+            groups: page.map(|one| row(cluster, one, topic)).collect(),
             more,
         }))
     })
     .await
 }
 
-fn row(cluster: &mut Cluster, listed: ListedGroup) -> GroupRow {
+/// A group whose coordinator cannot tell counts as a reader, so that it is not overlooked.
+fn reads(cluster: &mut Cluster, listed: &ListedGroup, topic: &str) -> bool {
+    let committed = cluster.committed(&listed.group);
+    if committed.is_err() || committed.iter().flatten().any(|(at, _)| at.0 == topic) {
+        return true;
+    }
+    let is_assigned =
+        |member: &MemberView| member.assigned.iter().any(|all| all.contains_key(topic));
+    listed.state.as_deref() != Some("Empty")
+        && GroupView::of(cluster, &listed.group)
+            .is_ok_and(|view| view.members.iter().any(is_assigned))
+}
+
+fn row(cluster: &mut Cluster, listed: ListedGroup, topic: Option<&str>) -> GroupRow {
     let view = GroupView::of(cluster, &listed.group).ok();
-    let rows = view
+    let mut rows = view
         .as_ref()
         .and_then(|view| lag::rows(cluster, view).ok())
         .unwrap_or_default();
+    rows.retain(|row| topic.is_none_or(|topic| row.topic == topic));
     GroupRow {
         group: listed.group,
         state: listed.state,
@@ -152,10 +178,8 @@ struct Rebalance {
 
 pub(crate) async fn describe(node: UserSession, Path(group): Path<String>) -> Answer<Json<Group>> {
     let cluster_id = node.broker()?.metadata.image().cluster_id.to_string();
-    let (last, here) = (
-        node.metrics.groups.last_rebalance(&group),
-        node.config.node_id,
-    );
+    let last = node.metrics.groups.last_rebalance(&group);
+    let here = node.config.node_id;
     node.ask(move |cluster| {
         let view = GroupView::of(cluster, &group)?;
         let rows = lag::rows(cluster, &view)?;
@@ -210,7 +234,9 @@ fn member(view: MemberView) -> Member {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Reset {
     /// `start`, `end`, an offset, or a time: `@2026-11-24T09:00:00Z`, `@-2h`.
-    to: String,
+    to: Option<String>,
+    /// Instead of `to`: the `offsets` of a dry run, which are then committed exactly.
+    offsets: Option<Vec<Move>>,
     /// Resets all partitions of this topic. By default, the partitions that have a committed offset
     /// are reset.
     topic: Option<String>,
@@ -225,7 +251,8 @@ pub(crate) struct Moves {
     offsets: Vec<Move>,
 }
 
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 struct Move {
     topic: String,
     partition: i32,
@@ -236,9 +263,21 @@ struct Move {
 pub(crate) async fn reset(
     node: UserSession,
     Path(group): Path<String>,
-    Body(reset): Body<Reset>,
+    request: Request,
 ) -> Answer<Json<Moves>> {
-    let target = seek::parse_to(&reset.to, SystemTime::now())?;
+    let body = Text::read(request.into_body(), LARGE_BODY_BYTES_MAX, &node).await?;
+    let reset: Reset = object(&body.utf8, "the body")?;
+    let target = match (&reset.to, reset.offsets) {
+        (Some(to), None) => seek::parse_to(to, SystemTime::now())?,
+        (None, Some(offsets)) if reset.topic.is_none() && !offsets.is_empty() => {
+            offsets.iter().try_for_each(|one| check_topic(&one.topic))?;
+            let pairs = offsets
+                .into_iter()
+                .map(|one| ((one.topic, one.partition), one.to));
+            Target::Each(pairs.collect())
+        }
+        _ => return Err(Problem::usage("give either to, or offsets without a topic")),
+    };
     reset
         .topic
         .iter()
@@ -247,6 +286,7 @@ pub(crate) async fn reset(
         GroupView::of(cluster, &group)?;
         let current = cluster.committed(&group)?;
         let partitions: BTreeSet<At> = match reset.topic {
+            None if let Target::Each(listed) = &target => listed.keys().cloned().collect(),
             None => current.keys().cloned().collect(),
             Some(topic) => {
                 let metadata = cluster.existing_topics(std::slice::from_ref(&topic))?;
@@ -276,6 +316,40 @@ pub(crate) async fn reset(
             moved: !reset.dry_run,
             offsets: moves.collect(),
         }))
+    })
+    .await
+}
+
+pub(crate) async fn delete(node: UserSession, Path(group): Path<String>) -> Answer<StatusCode> {
+    node.ask(move |cluster| {
+        delete_one(cluster, &group).map_err(|error| cluster.lacking(error, "DELETE", &group))?;
+        Ok(StatusCode::NO_CONTENT)
+    })
+    .await
+}
+
+pub(crate) async fn delete_offsets(
+    node: UserSession,
+    Path((group, topic)): Path<(String, String)>,
+) -> Answer<StatusCode> {
+    node.ask(move |cluster| {
+        GroupView::of(cluster, &group)?;
+        let committed = cluster.committed(&group)?.into_keys();
+        let partitions = BTreeSet::from_iter(committed.filter(|at| at.0 == topic));
+        if partitions.is_empty() {
+            let detail = format!("group \"{group}\" has no committed offset for \"{topic}\"");
+            let hint = "GET /admin/consumer-groups/{group} shows its offsets";
+            return Err(Problem::new(StatusCode::NOT_FOUND, "E1213", detail, hint));
+        }
+        let codes = ask_to_delete(cluster, &group, &partitions);
+        let codes = codes.map_err(|error| cluster.lacking(error, "DELETE", &group))?;
+        match codes.into_values().find(|code| *code != 0) {
+            None => Ok(StatusCode::NO_CONTENT),
+            Some(code) => {
+                let error = refused(cluster, &group, "deleting offsets", code);
+                Err(cluster.lacking(error, "READ", &topic).into())
+            }
+        }
     })
     .await
 }

@@ -9,9 +9,11 @@ use axum::response::{IntoResponse, Response};
 use ottla_broker::panics;
 use ottla_client::error::Error;
 use ottla_client::producer::{DeliveryResult, Producer};
+use ottla_protocol::schema_id::Part;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::encode::{encode, encoder};
 use crate::idempotency::{Keys, Receipt};
 use crate::input::{Path, Query, Text, check_name};
 use crate::limits::LARGE_BODY_BYTES_MAX;
@@ -19,15 +21,55 @@ use crate::message::ProduceBody;
 use crate::problem::{Answer, PROBLEM_JSON, Problem};
 use crate::producers::{self, Producers};
 use crate::session::UserSession;
+use crate::state::run_blocking;
 
 pub(crate) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Clone, Hash, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Manner {
+pub(crate) struct ProduceOptions {
     /// Consumers with `read_committed` see all of the messages or none. Requires `transaction_id`
     /// in the body.
     transactional: Option<bool>,
+    /// Encodes each value, which is JSON or a string that contains JSON, with this schema: an id,
+    /// or `latest` for the subject `TOPIC-value`. If one does not fit, nothing is stored.
+    value_schema: Option<String>,
+    /// The same for keys, with the subject `TOPIC-key`.
+    key_schema: Option<String>,
+    /// The Protobuf message type of values. The default is the first in the schema.
+    value_message: Option<String>,
+    /// The same for keys.
+    key_message: Option<String>,
+}
+
+impl ProduceOptions {
+    async fn encode(
+        self,
+        node: &UserSession,
+        topic: &str,
+        mut parsed: ProduceBody,
+    ) -> Answer<ProduceBody> {
+        if self.key_schema.is_none() && self.value_schema.is_none() {
+            return Ok(parsed);
+        }
+        let (user, topic) = (node.clone(), topic.to_owned());
+        let parts = [
+            (Part::Key, self.key_schema, self.key_message),
+            (Part::Value, self.value_schema, self.value_message),
+        ];
+        run_blocking(&node.schema_reads, move || {
+            for (part, named, message) in parts {
+                if let Some(named) = named {
+                    encode(
+                        &encoder(&user, &topic, part, &named, message)?,
+                        &mut parsed.records,
+                    )?;
+                }
+            }
+            Ok(parsed)
+        })
+        .await
+    }
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -54,7 +96,7 @@ pub(crate) async fn produce(
     State(producers): State<Arc<Producers>>,
     State(keys): State<Arc<Keys>>,
     Path(topic): Path<String>,
-    Query(options): Query<Manner>,
+    Query(options): Query<ProduceOptions>,
     request: Request,
 ) -> Answer<Response> {
     let key = request.headers().get(IDEMPOTENCY_KEY);
@@ -62,23 +104,34 @@ pub(crate) async fn produce(
     key.iter()
         .try_for_each(|key| check_name(IDEMPOTENCY_KEY, key))?;
     let Text { utf8, room } = Text::read(request.into_body(), LARGE_BODY_BYTES_MAX, &node).await?;
-    let order = ProduceBody::parse(&utf8)?;
+    let parsed = ProduceBody::parse(&utf8)?;
     if options
         .transactional
-        .is_some_and(|wanted| wanted != order.transaction_id.is_some())
+        .is_some_and(|wanted| wanted != parsed.transaction_id.is_some())
     {
         return Err(Problem::usage(
             "?transactional=true and a transaction_id in the body must be used together",
         ));
     }
     let own = |key| Arc::from(format!("{:?} {key}", node.principal()));
-    let key = key.map(|key| (own(key), keys.fingerprint((&topic, utf8))));
+    let request = (
+        &topic,
+        utf8,
+        ProduceOptions {
+            transactional: None,
+            ..options.clone()
+        },
+    );
+    let key = key.map(|key| (own(key), keys.fingerprint(request)));
     let permit = producers.admit()?;
     // A separate task continues after the client disconnects, so that a retry finds the cached
     // response.
     let stored = tokio::spawn(panics::catch_async(async move {
         let _held_until_done = (room, permit);
-        let store = store(&producers, &node, &topic, order);
+        let store = async {
+            let parsed = options.encode(&node, &topic, parsed).await?;
+            store(&producers, &node, &topic, parsed).await
+        };
         match key {
             Some((key, fingerprint)) => keys.once(key, fingerprint, store).await,
             None => Ok((store.await?, false)),
@@ -109,13 +162,14 @@ async fn store(
     producers: &Arc<Producers>,
     node: &UserSession,
     topic: &str,
-    order: ProduceBody,
+    parsed: ProduceBody,
 ) -> Answer<Receipt> {
-    let results = match order.transaction_id {
-        None => producers::send(producers, node, topic, order.records).await?,
+    let results = match parsed.transaction_id {
+        None => producers::send(producers, node, topic, parsed.records).await?,
         Some(id) => {
             check_name("transaction_id", &id)?;
-            let (topic, records) = (topic.to_owned(), order.records);
+            let topic = topic.to_owned();
+            let records = parsed.records;
             node.with_client(move |cluster| Ok(Producer::transact(cluster, &id, &topic, &records)?))
                 .await?
         }
@@ -126,12 +180,12 @@ async fn store(
 fn receipt(topic: &str, results: &[DeliveryResult]) -> Answer<Receipt> {
     let stored = results
         .iter()
-        .filter(|fate| matches!(fate, DeliveryResult::Stored { .. }))
+        .filter(|result| matches!(result, DeliveryResult::Stored { .. }))
         .count();
     if stored == 0 {
         let unknown = results
             .iter()
-            .find(|fate| matches!(fate, DeliveryResult::Unknown(_)));
+            .find(|result| matches!(result, DeliveryResult::Unknown(_)));
         return match unknown.or_else(|| results.first()).map(to_result) {
             Some(Placed::Not { error }) if unknown.is_some() => {
                 Ok(json(StatusCode::GATEWAY_TIMEOUT, &error))
@@ -161,15 +215,15 @@ fn receipt(topic: &str, results: &[DeliveryResult]) -> Answer<Receipt> {
     ))
 }
 
-fn to_result(fate: &DeliveryResult) -> Placed {
-    let error = match *fate {
+fn to_result(result: &DeliveryResult) -> Placed {
+    let error = match *result {
         DeliveryResult::Stored { partition, offset } => {
             return Placed::Stored { partition, offset };
         }
-        DeliveryResult::Refused(ref fault) => Error::clone(fault).into(),
-        DeliveryResult::Unknown(ref fault) => Problem::from(Error::clone(fault)).with_status(
+        DeliveryResult::Refused(ref error) => Error::clone(error).into(),
+        DeliveryResult::Unknown(ref error) => Problem::from(Error::clone(error)).with_status(
             StatusCode::GATEWAY_TIMEOUT,
-            "it may be stored: check the topic before sending it again",
+            "the message may have been stored: check the topic before sending it again",
         ),
     };
     Placed::Not { error }

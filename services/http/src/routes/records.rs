@@ -2,7 +2,6 @@
 //! topic.
 
 use std::io::{self, Write as _};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Json;
@@ -10,7 +9,6 @@ use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use ottla_broker::panics;
-use ottla_client::consumer::place::ReadPosition;
 use ottla_client::record::Record;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -20,7 +18,7 @@ use crate::decode::decoder;
 use crate::input::{Path, Query, accepted, within};
 use crate::message::RecordSchema;
 use crate::problem::{Answer, Problem};
-use crate::scan::{Cursor, Scan, Selection};
+use crate::scan::{Cursor, Scan, ScanKind, Selection};
 use crate::session::UserSession;
 use crate::state::STREAMS_MAX;
 
@@ -48,6 +46,8 @@ pub(crate) struct Page {
     done: bool,
     /// The number of records that were examined.
     scanned: usize,
+    /// The number of offsets that are left to examine.
+    remaining: i64,
 }
 
 pub(crate) async fn page(
@@ -55,17 +55,13 @@ pub(crate) async fn page(
     Path(topic): Path<String>,
     Query(selection): Query<Selection>,
 ) -> Answer<Json<Page>> {
-    let limit = within("limit", selection.limit, 100, (1, u32::MAX))? as usize;
+    let limit = within("limit", selection.limit.unwrap_or(100), 1..=u32::MAX)? as usize;
     let decoder = decoder(&node, selection.decode);
     node.with_client(move |cluster| {
-        let mut scan = Scan::begin(
-            cluster,
-            decoder,
-            topic,
-            selection,
-            (ReadPosition::Start, Some(ReadPosition::End)),
-        )?;
-        let (began, mut records, mut size_bytes) = (Instant::now(), Vec::new(), 0);
+        let mut scan = Scan::begin(cluster, decoder, topic, selection, ScanKind::Page)?;
+        let began = Instant::now();
+        let mut records = Vec::new();
+        let mut size_bytes = 0;
         while !scan.is_done()
             && records.len() < limit
             && size_bytes < PAGE_BYTES
@@ -81,6 +77,7 @@ pub(crate) async fn page(
             cursor: scan.cursor().to_string(),
             done: scan.is_done(),
             scanned: scan.scanned,
+            remaining: scan.remaining(),
         }))
     })
     .await
@@ -92,24 +89,15 @@ pub(crate) async fn stream(
     Query(mut selection): Query<Selection>,
     headers: HeaderMap,
 ) -> Answer<Response> {
-    within("limit", selection.limit, 1, (1, u32::MAX))?;
+    within("limit", selection.limit.unwrap_or(1), 1..=u32::MAX)?;
     let limit = selection.limit.map_or(usize::MAX, |limit| limit as usize);
     if let Some(last) = headers.get(LAST_EVENT_ID).filter(|last| !last.is_empty()) {
         selection.cursor = Some(String::from_utf8_lossy(last.as_bytes()).into_owned());
     }
-    let permit = Arc::clone(&node.streams).try_acquire_owned();
-    let permit = permit
-        .map_err(|_| Problem::busy(format!("this broker already serves {STREAMS_MAX} streams")))?;
+    let busy = || format!("this broker already serves {STREAMS_MAX} streams");
+    let permit = node.streams.try_take(busy)?;
     let decoder = decoder(&node, selection.decode);
-    let begin = move |cluster| {
-        Scan::begin(
-            cluster,
-            decoder,
-            topic,
-            selection,
-            (ReadPosition::End, None),
-        )
-    };
+    let begin = move |cluster| Scan::begin(cluster, decoder, topic, selection, ScanKind::Stream);
     let scan = node.with_client(begin).await?;
     let has_events = accepted(&headers).contains(EVENTS);
     // The channel's capacity of one makes a slow reader apply backpressure to the scan.

@@ -1,13 +1,14 @@
 //! The state of a topic at a cut. The body contains only the requested data. The resolved cut and
 //! all other information about the result are in headers.
 
+pub(crate) mod activity;
 pub(crate) mod params;
+pub(crate) mod revert;
 
 use std::fmt::Display;
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use ottla_client::cut;
@@ -23,41 +24,40 @@ use super::records::NDJSON;
 use crate::decode::decoder;
 use crate::input::{Path, Query, within};
 use crate::problem::{Answer, Problem};
-use crate::rebuilds::{Rebuild, Rebuilds, Step};
+use crate::rebuilds::{Rebuild, Step};
 use crate::route::JSON;
-use crate::session::UserSession;
 
 const PIECE_BYTES: usize = 256 << 10;
 
-struct Head(HeaderMap);
+struct StateHeaders(HeaderMap);
 
-impl Head {
-    fn of(moment: &ResolvedCut) -> Head {
-        Head(HeaderMap::new())
+impl StateHeaders {
+    fn of(moment: &ResolvedCut) -> StateHeaders {
+        StateHeaders(HeaderMap::new())
             .with("ottla-at", cut::name(moment))
             .with("ottla-cut", moment.cut())
-            .with_any("ottla-time", moment.time_ms.map(time_text))
+            .with_optional("ottla-time", moment.time_ms.map(time_text))
             .basis(moment)
     }
 
-    fn basis(self, moment: &ResolvedCut) -> Head {
-        self.with_any("ottla-cut-by", moment.by_timestamps.then_some("timestamps"))
-            .with_any("ottla-source", moment.is_archived.then_some("archive"))
-            .with_any(
+    fn basis(self, moment: &ResolvedCut) -> StateHeaders {
+        self.with_optional("ottla-cut-by", moment.by_timestamps.then_some("timestamps"))
+            .with_optional("ottla-source", moment.is_archived.then_some("archive"))
+            .with_optional(
                 "ottla-may-have-expired",
                 moment.may_have_expired.then_some(true),
             )
-            .with_any(
+            .with_optional(
                 "ottla-partial",
                 moment.is_partial().then_some(&moment.complete_from),
             )
     }
 
-    fn with(self, name: &'static str, value: impl Display) -> Head {
-        self.with_any(name, Some(value))
+    fn with(self, name: &'static str, value: impl Display) -> StateHeaders {
+        self.with_optional(name, Some(value))
     }
 
-    fn with_any(mut self, name: &'static str, value: Option<impl Display>) -> Head {
+    fn with_optional(mut self, name: &'static str, value: Option<impl Display>) -> StateHeaders {
         if let Some(value) = value {
             let value = HeaderValue::try_from(value.to_string());
             self.0.insert(
@@ -68,21 +68,22 @@ impl Head {
         self
     }
 
-    fn above(self, kind: &str, body: impl IntoResponse) -> Response {
+    fn with_body(self, kind: &str, body: impl IntoResponse) -> Response {
         (self.with("content-type", kind).0, body).into_response()
     }
 }
 
 pub(crate) async fn list(
-    node: UserSession,
-    State(rebuilds): State<Arc<Rebuilds>>,
     Path(topic): Path<String>,
     Query(params): Query<Listing>,
+    mut rebuild: Rebuild,
 ) -> Answer<Response> {
-    within("limit", params.limit, 1, (1, u32::MAX))?;
-    let ((at, after), prefix) = (params.start()?, params.prefix()?);
-    let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
-    let moment = rebuild.moment(&topic, at, params.when.is_partial()).await?;
+    within("limit", params.limit.unwrap_or(1), 1..=u32::MAX)?;
+    let (at, after) = params.start()?;
+    let prefix = params.prefix()?;
+    let moment = rebuild
+        .resolve_cut(&topic, at, params.when.is_partial())
+        .await?;
     let state = rebuild.state(&moment, &prefix).await?;
     let whole = state.clone();
     let page = rebuild.step(Step::Short, move |_| {
@@ -93,16 +94,16 @@ pub(crate) async fn list(
         Ok((page.records(), last))
     });
     let (mut pages, last) = page.await?;
-    let head = Head::of(&moment)
+    let head = StateHeaders::of(&moment)
         .with("ottla-keys", state.keys())
         .with("ottla-keyless", state.keyless)
         .with("ottla-shadowed", state.shadowed)
-        .with_any("ottla-tied", Some(state.tied).filter(|count| *count > 0))
-        .with_any("ottla-next", last.map(|last| params::after(last, &moment)));
+        .with_optional("ottla-tied", Some(state.tied).filter(|count| *count > 0))
+        .with_optional("ottla-next", last.map(|last| params::after(last, &moment)));
     if last.is_some() {
-        rebuilds.keep((node.principal(), prefix), state);
+        rebuild.keep(prefix, state);
     }
-    let mut decoder = decoder(&node, params.decode);
+    let mut decoder = decoder(&rebuild.node, params.decode);
     let lines = rebuild.lines(move |brokers, piece| {
         decoder.begin_portion();
         while piece.len() < PIECE_BYTES
@@ -118,24 +119,21 @@ pub(crate) async fn list(
         }
         Ok(())
     });
-    Ok(head.above(NDJSON, lines))
+    Ok(head.with_body(NDJSON, lines))
 }
 
 pub(crate) async fn key(
-    node: UserSession,
-    State(rebuilds): State<Arc<Rebuilds>>,
     uri: Uri,
     Query(params): Query<OfKey>,
+    mut rebuild: Rebuild,
 ) -> Answer<Response> {
     let (topic, key) = params.topic_and_key(&uri)?;
-    let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
-    let moment = rebuild
-        .moment(&topic, params.when.parse()?, params.when.is_partial())
-        .await?;
-    let head = Head::of(&moment);
-    let mut decoder = decoder(&node, params.decode);
+    let moment = params.when.resolve(&topic, &mut rebuild).await?;
+    let head = StateHeaders::of(&moment);
+    let mut decoder = decoder(&rebuild.node, params.decode);
     let found = rebuild.step(Step::Key, move |brokers| {
-        let (found, mut line) = (moment.get(brokers, &[&key])?, Vec::new());
+        let found = moment.get(brokers, &[&key])?;
+        let mut line = Vec::new();
         if let Some(entry) = &found.entry {
             decoder
                 .row(&moment.topic, || row::of_entry(entry))
@@ -147,35 +145,33 @@ pub(crate) async fn key(
     let others = others
         .iter()
         .map(|one| format!("{}:{}", one.partition, one.offset));
-    let head = head.with_any("ottla-tied", is_tied.then_some(1)).with_any(
-        "ottla-also-in",
-        others.reduce(|all, next| all + "," + &next),
-    );
+    let head = head
+        .with_optional("ottla-tied", is_tied.then_some(1))
+        .with_optional(
+            "ottla-also-in",
+            others.reduce(|all, next| all + "," + &next),
+        );
     if line.is_empty() {
         let detail = format!("the key is not in this state of \"{topic}\"");
         let hint = "append /history to the key to see when it was written and deleted";
         let absent = Problem::new(StatusCode::NOT_FOUND, "E1721", detail, hint);
         return Ok((head.0, absent).into_response());
     }
-    Ok(head.above(JSON, line))
+    Ok(head.with_body(JSON, line))
 }
 
 pub(crate) async fn history(
-    node: UserSession,
-    State(rebuilds): State<Arc<Rebuilds>>,
     uri: Uri,
     Query(params): Query<OfKey>,
+    mut rebuild: Rebuild,
 ) -> Answer<Response> {
     let (topic, key) = params.topic_and_key(&uri)?;
-    let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
-    let moment = rebuild
-        .moment(&topic, params.when.parse()?, params.when.is_partial())
-        .await?;
-    let head = Head::of(&moment);
+    let moment = params.when.resolve(&topic, &mut rebuild).await?;
+    let head = StateHeaders::of(&moment);
     let mut entries = rebuild
         .step(Step::Key, move |brokers| moment.history(brokers, &[&key]))
         .await?;
-    let mut decoder = decoder(&node, params.decode);
+    let mut decoder = decoder(&rebuild.node, params.decode);
     let lines = rebuild.lines(move |brokers, piece| {
         decoder.begin_portion();
         while piece.len() < PIECE_BYTES
@@ -187,33 +183,29 @@ pub(crate) async fn history(
         }
         Ok(())
     });
-    Ok(head.above(NDJSON, lines))
+    Ok(head.with_body(NDJSON, lines))
 }
 
 pub(crate) async fn diff(
-    node: UserSession,
-    State(rebuilds): State<Arc<Rebuilds>>,
     Path(topic): Path<String>,
     Query(params): Query<Between>,
+    mut rebuild: Rebuild,
 ) -> Answer<Response> {
     let is_partial = params.is_partial();
     let to = params.to.filter(|to| !to.is_empty());
-    let (from, to) = (
-        cut::parse(&params.from)?,
-        cut::parse(to.as_deref().unwrap_or("latest"))?,
-    );
+    let from = cut::parse(&params.from)?;
+    let to = cut::parse(to.as_deref().unwrap_or("latest"))?;
     let prefix = params.prefix.unwrap_or_default().into_bytes();
-    let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
-    let (from, to) = (
-        rebuild.moment(&topic, from, is_partial).await?,
-        rebuild.moment(&topic, to, is_partial).await?,
-    );
-    let head = Head::of(&to).with("ottla-from", from.cut()).basis(&from);
-    let permit = Arc::clone(&rebuilds.differences).acquire_owned().await;
-    let (from, to) = (
-        rebuild.state(&from, &prefix).await?,
-        rebuild.state(&to, &prefix).await?,
-    );
+    let from = rebuild.resolve_cut(&topic, from, is_partial).await?;
+    let to = rebuild.resolve_cut(&topic, to, is_partial).await?;
+    let head = StateHeaders::of(&to)
+        .with("ottla-from", from.cut())
+        .basis(&from);
+    let permit = Arc::clone(&rebuild.rebuilds.differences)
+        .acquire_owned()
+        .await;
+    let from = rebuild.state(&from, &prefix).await?;
+    let to = rebuild.state(&to, &prefix).await?;
     let head = head.with("ottla-keyless", to.keyless);
     let diff = rebuild.step(Step::Pass, move |brokers| {
         Diff::between(brokers, &from, &to)
@@ -223,7 +215,7 @@ pub(crate) async fn diff(
         .with("ottla-added", diff.added)
         .with("ottla-changed", diff.changed)
         .with("ottla-removed", diff.removed);
-    let mut decoder = decoder(&node, params.decode);
+    let mut decoder = decoder(&rebuild.node, params.decode);
     let lines = rebuild.lines(move |brokers, piece| {
         decoder.begin_portion();
         let _held_until_done = &permit;
@@ -236,7 +228,7 @@ pub(crate) async fn diff(
         }
         Ok(())
     });
-    Ok(head.above(NDJSON, lines))
+    Ok(head.with_body(NDJSON, lines))
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -275,20 +267,18 @@ pub(crate) struct Digests {
 }
 
 pub(crate) async fn digest(
-    node: UserSession,
-    State(rebuilds): State<Arc<Rebuilds>>,
     Path(topic): Path<String>,
     Query(when): Query<When>,
+    mut rebuild: Rebuild,
 ) -> Answer<Response> {
-    let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
-    let moment = rebuild
-        .moment(&topic, when.parse()?, when.is_partial())
-        .await?;
-    let (head, cut) = (Head::of(&moment), moment.cut());
+    let moment = when.resolve(&topic, &mut rebuild).await?;
+    let head = StateHeaders::of(&moment);
+    let cut = moment.cut();
     let digests = rebuild
         .step(Step::Pass, move |brokers| moment.digest(brokers))
         .await?;
-    let (mut all, mut partitions) = (Digest::default(), Vec::new());
+    let mut all = Digest::default();
+    let mut partitions = Vec::new();
     for ((partition, &offset), digest) in (0..).zip(&cut.0).zip(digests) {
         all += digest;
         partitions.push(PartitionDigest {
@@ -297,8 +287,9 @@ pub(crate) async fn digest(
             sums: digest.into(),
         });
     }
-    let (cut, all) = (cut.to_string(), all.into());
-    Ok(head.above(
+    let cut = cut.to_string();
+    let all = all.into();
+    Ok(head.with_body(
         JSON,
         Json(Digests {
             topic,
@@ -322,11 +313,9 @@ pub(crate) struct Window {
 }
 
 pub(crate) async fn window(
-    node: UserSession,
-    State(rebuilds): State<Arc<Rebuilds>>,
     Path(topic): Path<String>,
+    mut rebuild: Rebuild,
 ) -> Answer<Json<Window>> {
-    let mut rebuild = Rebuild::begin(&rebuilds, &node)?;
     let window = rebuild
         .step(Step::Short, move |brokers| topic::window(brokers, &topic))
         .await?;
@@ -355,24 +344,18 @@ pub(crate) struct Snapshots {
 }
 
 pub(crate) async fn take_snapshots(
-    node: UserSession,
-    State(rebuilds): State<Arc<Rebuilds>>,
     topic: Path<String>,
+    rebuild: Rebuild,
 ) -> Answer<Json<Snapshots>> {
-    on_snapshots(&rebuilds, node, topic.0, Step::Pass, topic::take_snapshots).await
+    on_snapshots(rebuild, topic.0, Step::Pass, topic::take_snapshots).await
 }
 
-pub(crate) async fn snapshots(
-    node: UserSession,
-    State(rebuilds): State<Arc<Rebuilds>>,
-    topic: Path<String>,
-) -> Answer<Json<Snapshots>> {
-    on_snapshots(&rebuilds, node, topic.0, Step::Short, topic::snapshots).await
+pub(crate) async fn snapshots(topic: Path<String>, rebuild: Rebuild) -> Answer<Json<Snapshots>> {
+    on_snapshots(rebuild, topic.0, Step::Short, topic::snapshots).await
 }
 
 async fn on_snapshots(
-    rebuilds: &Arc<Rebuilds>,
-    node: UserSession,
+    mut rebuild: Rebuild,
     topic: String,
     step: Step,
     act: fn(&mut dyn Brokers, &str) -> Result<Vec<SnapshotOn>, StateError>,
@@ -395,5 +378,5 @@ async fn on_snapshots(
         let snapshots = act(brokers, &topic)?.into_iter().map(shown).collect();
         Ok(Json(Snapshots { topic, snapshots }))
     };
-    Rebuild::begin(rebuilds, &node)?.step(step, work).await
+    rebuild.step(step, work).await
 }

@@ -1,5 +1,9 @@
 //! Creates, lists, describes, compacts and deletes topics.
 
+pub(crate) mod change;
+pub(crate) mod deleted;
+
+use ottla_controller::version::Level;
 use std::collections::BTreeMap;
 
 use axum::Json;
@@ -7,7 +11,7 @@ use axum::http::StatusCode;
 use ottla_client::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::error::Outcome;
-use ottla_client::topics::{accepted, create_all, delete_all, new_topic};
+use ottla_client::topics::{create_all, created, delete_all, new_topic};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_replica::cleaner::CompactRefused;
@@ -62,12 +66,7 @@ pub(crate) async fn create(
     node.ask(move |cluster| {
         let made = create_all(cluster, vec![topic], false)?.topics.pop();
         let made = made.ok_or_else(Problem::internal)?;
-        accepted(
-            "creating",
-            &new.name,
-            made.error_code,
-            made.error_message.as_ref(),
-        )?;
+        created(&made)?;
         let lowered = || {
             format!(
                 "replication_factor was lowered from {asked} to {factor}, the number of brokers"
@@ -84,15 +83,24 @@ pub(crate) async fn create(
     .await
 }
 
+/// Returns the metadata of a topic, unless it is internal.
+fn refuse_internal(cluster: &mut Cluster, topic: &str) -> Answer<MetadataResponseTopic> {
+    let found = cluster.existing_topics(&[topic.to_owned()])?.pop();
+    let found = found.ok_or_else(Problem::internal)?;
+    if found.is_internal {
+        let problem = Problem::usage(format!(
+            "{topic} is an internal topic, and holds the cluster's own state"
+        ));
+        return Err(
+            problem.with_status(StatusCode::BAD_REQUEST, "delete groups one by one instead")
+        );
+    }
+    Ok(found)
+}
+
 pub(crate) async fn delete(node: UserSession, Path(topic): Path<String>) -> Answer<StatusCode> {
     node.ask(move |cluster| {
-        let found = cluster.existing_topics(std::slice::from_ref(&topic))?;
-        if found.iter().any(|found| found.is_internal) {
-            let problem = Problem::usage(format!("{topic} holds the cluster's own state"));
-            return Err(
-                problem.with_status(StatusCode::BAD_REQUEST, "delete groups one by one instead")
-            );
-        }
+        refuse_internal(cluster, &topic)?;
         for (_, deleted) in delete_all(cluster, &[topic])? {
             deleted?;
         }
@@ -122,11 +130,19 @@ struct TopicRow {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct Topic {
+struct Topic {
     name: String,
     replication_factor: usize,
     internal: bool,
     partitions: Vec<PartitionRow>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Described {
+    #[serde(flatten)]
+    topic: Topic,
+    /// How long the topic could be undeleted if it were deleted now.
+    kept_after_deletion_ms: i64,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -166,13 +182,26 @@ pub(crate) async fn list(node: UserSession) -> Answer<Json<Topics>> {
     .await
 }
 
-pub(crate) async fn describe(node: UserSession, Path(topic): Path<String>) -> Answer<Json<Topic>> {
+pub(crate) async fn describe(
+    node: UserSession,
+    Path(topic): Path<String>,
+) -> Answer<Json<Described>> {
+    let broker = node.broker()?;
+    let can_keep = Level::of(&broker.metadata.image()) >= Level::OPERATIONS;
+    let kept_after_deletion_ms = if can_keep {
+        broker.live_config().deleted_topics_retention_ms
+    } else {
+        0
+    };
     node.ask(move |cluster| {
         let found = cluster.existing_topics(&[topic])?;
-        described(cluster, &found)
+        let topic = described(cluster, &found)
             .pop()
-            .map(Json)
-            .ok_or_else(Problem::internal)
+            .ok_or_else(Problem::internal)?;
+        Ok(Json(Described {
+            topic,
+            kept_after_deletion_ms,
+        }))
     })
     .await
 }
@@ -262,12 +291,12 @@ pub(crate) async fn compact(
             CompactRefused::UnknownTopic => (
                 StatusCode::NOT_FOUND,
                 "E1204",
-                "ask a broker that GET /admin/topics/{topic} names as a replica",
+                "send the request to a broker that GET /admin/topics/{topic} lists as a replica",
             ),
             CompactRefused::NotCompacted => (
                 StatusCode::CONFLICT,
                 "E1609",
-                "PATCH /admin/topics/{topic}/config sets cleanup.policy",
+                "set cleanup.policy with PATCH /admin/topics/{topic}/config",
             ),
             CompactRefused::Disabled => {
                 (StatusCode::CONFLICT, "E1609", "set log.cleaner.enable=true")

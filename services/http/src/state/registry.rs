@@ -47,9 +47,10 @@ pub(super) fn registry_of(node: &Weak<Node>) -> Registry {
 /// cluster, voters that have not registered yet count as brokers.
 fn replicas(broker: &Broker) -> i16 {
     let replication = &broker.config.replication;
-    let voters = match replication.is_controller {
-        true => replication.voters.len().max(1),
-        false => 1,
+    let voters = if replication.is_controller {
+        replication.voters.len().max(1)
+    } else {
+        1
     };
     let brokers = broker.metadata.image().brokers.iter().count().max(voters);
     let wanted = broker.config.offsets_topic.replication_factor;

@@ -41,7 +41,8 @@ pub fn create(
     let existing = examine(&mut clusters, &link, set_aside)?;
     let objections = Vec::from_iter(existing.iter().flat_map(|one| one.objections.clone()));
     if !objections.is_empty() && !set_aside {
-        let what = "topics in this cluster have the same names as the source's, but other records";
+        let what =
+            "topics in this cluster have the same names as the source's, but different records";
         return Err(
             Error::new(Reason::LinkTopicDiverged, ErrorKind::Conflict, what)
                 .why(objections.join("\n")),
@@ -49,9 +50,9 @@ pub fn create(
     }
     detach_unmatched(clusters.here, &link)?;
     stored::replace(clusters.here, name, &link.first_keys(), false)?;
-    if let Err(fault) = begin(&mut clusters, &link, &existing) {
+    if let Err(error) = begin(&mut clusters, &link, &existing) {
         stored::replace(clusters.here, name, &Keys::new(), false)?;
-        return Err(fault);
+        return Err(error);
     }
     status(here, name)
 }
@@ -69,10 +70,8 @@ fn examine(clusters: &mut ClusterPair<'_>, link: &Link, set_aside: bool) -> Outc
     );
     let marks_there = stored::marks(clusters.source, &names)?;
     names.retain(|name| clusters.ours.topics.contains_key(name));
-    let (marks, links) = (
-        stored::marks(clusters.here, &names)?,
-        stored::names(clusters.here)?,
-    );
+    let marks = stored::marks(clusters.here, &names)?;
+    let links = stored::names(clusters.here)?;
     let is_orphan = |mark| link_of(mark).is_some_and(|of| links.iter().all(|link| link != of));
     let mut existing = Vec::new();
     for name in names {
@@ -91,7 +90,9 @@ fn examine(clusters: &mut ClusterPair<'_>, link: &Link, set_aside: bool) -> Outc
                 continue;
             }
             None if marks_there.contains_key(&name) => {
-                "the source topic is itself a read-only copy: promote it there first".to_owned()
+                "the source topic is itself a read-only copy: promote it in the source cluster \
+                 first"
+                    .to_owned()
             }
             _ => {
                 existing.push(clusters.compare(&name, !marks.contains_key(&name))?);
@@ -107,7 +108,8 @@ fn examine(clusters: &mut ClusterPair<'_>, link: &Link, set_aside: bool) -> Outc
 /// Detaches the copies of an earlier link of this name that the new pattern does not match, by
 /// marking them with a name that no link can have.
 fn detach_unmatched(here: &mut Cluster, link: &Link) -> Outcome {
-    let (name, matches) = (&link.name, link.matcher()?);
+    let name = &link.name;
+    let matches = link.matcher()?;
     let copies = stored::copies(here, name)?.into_keys();
     for (topic, mark) in stored::marks(here, &Vec::from_iter(copies.filter(|it| !matches(it))))? {
         let mark = mark.replacen(&format!(":{name}:"), &format!(":{name}+old:"), 1);
@@ -124,7 +126,7 @@ fn begin(clusters: &mut ClusterPair<'_>, link: &Link, existing: &[Existing]) -> 
     let round = fresh_round(clusters.here, &link.name)?;
     if let Some(cause) = round.trouble.filter(|_| !round.has_reached_source) {
         let what = format!(
-            "the brokers cannot reach {}, though this command can",
+            "the brokers cannot reach {}, although this command can",
             link.from
         );
         return Err(
@@ -133,9 +135,10 @@ fn begin(clusters: &mut ClusterPair<'_>, link: &Link, existing: &[Existing]) -> 
     }
     for topic in existing {
         let id = clusters.theirs.topics[&topic.name].id;
-        match topic.objections.is_empty() {
-            true => clusters.resume(topic, mark(&link.name, id))?,
-            false => clusters.set_aside(topic, &link.name)?,
+        if topic.objections.is_empty() {
+            clusters.resume(topic, mark(&link.name, id))?
+        } else {
+            clusters.set_aside(topic, &link.name)?
         }
     }
     fresh_round(clusters.here, &link.name).map(drop)

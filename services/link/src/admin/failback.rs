@@ -12,7 +12,7 @@ use ottla_client::mirror::{BatchRange, Limits, MIRROR_OF};
 use ottla_client::retry::Backoff;
 use ottla_client::topics;
 
-use super::stored::set_mark;
+use super::stored::{set_mark, timed_out};
 use crate::compare::{Batch, batches, divergence};
 use crate::definition::unproven_mark;
 use crate::layout::{Layout, Topic};
@@ -40,7 +40,8 @@ impl ClusterPair<'_> {
         self.here
             .log_notice(&format!("comparing topic \"{name}\" with the source's"));
         let count = |layout: &Layout| layout.topics.get(name).map_or(0, Topic::count);
-        let (mut objections, mut own_from) = (Vec::new(), Vec::new());
+        let mut objections = Vec::new();
+        let mut own_from = Vec::new();
         for index in 0..count(&self.ours) {
             let at = (name.to_owned(), index);
             let mut ours = fetch(self.here, &at, 0)?;
@@ -48,7 +49,8 @@ impl ClusterPair<'_> {
             while ours.is_lost {
                 ours = fetch(self.here, &at, ours.end)?;
             }
-            let (start, end) = (ours.log_start_offset, ours.high_watermark);
+            let start = ours.log_start_offset;
+            let end = ours.high_watermark;
             if is_writable && ours.last_stable_offset < end {
                 let what = format!("{name}-{index} has an open transaction");
                 return Err(
@@ -57,9 +59,10 @@ impl ClusterPair<'_> {
                     ),
                 );
             }
-            let objection = match index < count(&self.theirs) {
-                true => self.objection(&at, start..end)?,
-                false => Some((start, "the source has no such partition".to_owned())),
+            let objection = if index < count(&self.theirs) {
+                self.objection(&at, start..end)?
+            } else {
+                Some((start, "the source has no such partition".to_owned()))
             };
             own_from.push(objection.as_ref().map_or(end, |(from, _)| *from));
             objections.extend(objection.map(|(_, why)| format!("{name}-{index}: {why}")));
@@ -72,7 +75,8 @@ impl ClusterPair<'_> {
     }
 
     fn objection(&mut self, at: &At, ours: Range<i64>) -> Outcome<Option<(i64, String)>> {
-        let (theirs, end) = (fetch(self.source, at, 0)?, ours.end);
+        let theirs = fetch(self.source, at, 0)?;
+        let end = ours.end;
         let shared = ours.start..theirs.high_watermark.min(end);
         let diverged_at = divergence(
             read(self.here, at, ours.clone()),
@@ -80,7 +84,8 @@ impl ClusterPair<'_> {
         )?;
         Ok(match diverged_at {
             Some(from) => {
-                let from = first_undecided(self.here, at, ours.start..from.max(ours.start))?;
+                let from =
+                    first_open_transaction_offset(self.here, at, ours.start..from.max(ours.start))?;
                 Some((from, format!("offsets {from} to {} are only here", end - 1)))
             }
             None if end > theirs.high_watermark
@@ -88,7 +93,9 @@ impl ClusterPair<'_> {
             {
                 Some((
                     end,
-                    format!("it ends at offset {end}, with no record there to compare"),
+                    format!(
+                        "the partition ends at offset {end}, and has no record there to compare"
+                    ),
                 ))
             }
             None => None,
@@ -155,7 +162,7 @@ impl ClusterPair<'_> {
 }
 
 /// Sends a request to a partition's leader. Retries while leadership changes or the leader does not
-/// know the topic's mark yet.
+/// know the topic's `ottla.mirror.of` yet.
 fn ask<T>(
     cluster: &mut Cluster,
     at: &At,
@@ -166,8 +173,8 @@ fn ask<T>(
         let leaders = cluster.leaders(&[at.0.clone()].into())?;
         let answer = request(cluster, &leaders).remove(at);
         match answer.unwrap_or_else(|| Err(cluster.unknown_topic(&at.0))) {
-            Err(fault)
-                if (fault.is_retriable() || fault.reason == Reason::MirrorWriteRefused)
+            Err(error)
+                if (error.is_retriable() || error.reason == Reason::MirrorWriteRefused)
                     && backoff.wait() => {}
             answer => return answer,
         }
@@ -184,19 +191,15 @@ fn fetch(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<BatchRange> {
 /// Fetches at an offset below the log end. An empty response is an error, so that it is not
 /// mistaken for the end of the log.
 fn fetch_some(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<BatchRange> {
-    let stretch = fetch(cluster, at, from)?;
-    if stretch.is_empty() {
+    let range = fetch(cluster, at, from)?;
+    if range.is_empty() {
         let what = format!(
             "{}-{} currently returns no records at offset {from}",
             at.0, at.1
         );
-        return Err(Error::new(
-            Reason::LinkTimedOut,
-            ErrorKind::Unavailable,
-            what,
-        ));
+        return Err(timed_out(what));
     }
-    Ok(stretch)
+    Ok(range)
 }
 
 fn read(
@@ -206,10 +209,10 @@ fn read(
 ) -> impl Iterator<Item = Outcome<Batch>> {
     let pieces = std::iter::from_fn(move || {
         let fetched = (!left.is_empty()).then(|| fetch_some(cluster, at, left.start))?;
-        left.start = fetched.as_ref().map_or(left.end, |stretch| stretch.end);
+        left.start = fetched.as_ref().map_or(left.end, |range| range.end);
         Some(match fetched {
-            Ok(stretch) => batches(stretch.batches).map(Ok).collect(),
-            Err(fault) => vec![Err(fault)],
+            Ok(range) => batches(range.batches).map(Ok).collect(),
+            Err(error) => vec![Err(error)],
         })
     });
     pieces.flatten()
@@ -218,11 +221,12 @@ fn read(
 /// Returns the first offset of the oldest transaction that is open at the end of `shared`, or else
 /// that end. The promotion aborted that transaction, so its records are committed only in this
 /// cluster, if at all.
-fn first_undecided(here: &mut Cluster, at: &At, shared: Range<i64>) -> Outcome<i64> {
-    let (mut open, mut next) = (BTreeMap::new(), shared.start);
+fn first_open_transaction_offset(here: &mut Cluster, at: &At, shared: Range<i64>) -> Outcome<i64> {
+    let mut open = BTreeMap::new();
+    let mut next = shared.start;
     while next < shared.end {
-        let stretch = fetch_some(here, at, next)?;
-        for header in stretch
+        let range = fetch_some(here, at, next)?;
+        for header in range
             .headers()
             .take_while(|one| one.base_offset.0 < shared.end)
         {
@@ -233,7 +237,7 @@ fn first_undecided(here: &mut Cluster, at: &At, shared: Range<i64>) -> Outcome<i
                     .or_insert(header.base_offset.0);
             }
         }
-        next = stretch.end;
+        next = range.end;
     }
     Ok(open
         .into_values()
@@ -253,16 +257,17 @@ fn copy(here: &mut Cluster, at: &At, from: i64, to: &At) -> Outcome {
     let end = end_of(here, at)?;
     let mut next = 0;
     while next < end {
-        let stretch = match next < from {
-            true => BatchRange::lost(0, from),
-            false => fetch_some(here, at, next)?,
+        let range = if next < from {
+            BatchRange::lost(0, from)
+        } else {
+            fetch_some(here, at, next)?
         };
-        next = stretch.end;
+        next = range.end;
         let one = [(
             to.clone(),
             BatchRange {
                 log_start_offset: from,
-                ..stretch
+                ..range
             },
         )]
         .into();

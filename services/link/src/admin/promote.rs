@@ -31,7 +31,7 @@ pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking
     let copies = releasable(here, name)?;
     let link = match stored::existing(here, name) {
         // The copies belong to a deleted link, so nothing is known about their source.
-        Err(fault) if fault.kind == ErrorKind::NotFound && at_once && !copies.is_empty() => {
+        Err(error) if error.kind == ErrorKind::NotFound && at_once && !copies.is_empty() => {
             release(here, name)?;
             return Ok((
                 copies.into_keys().map(Progress::unknown).collect(),
@@ -43,7 +43,7 @@ pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking
     if link.lacks.is_empty() {
         let has_caught_up = match link.state {
             State::Following if !at_once => catch_up(here, name)?,
-            State::Paused if !at_once => return Err(behind(name, "it is paused")),
+            State::Paused if !at_once => return Err(behind(name, "the link is paused")),
             _ => false,
         };
         let mut last = halt(here, name, State::Promoting)?;
@@ -53,7 +53,7 @@ pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking
             last.notes
                 .extend(last.round.and_then(|round| round.trouble));
             last.notes
-                .push("the source may have topics and positions that are not here".into());
+                .push("the source may have topics and group offsets that were not copied".into());
         }
         let partitions = last.partitions.into_iter().map(Line::Partition);
         let lines = partitions.chain(last.notes.into_iter().map(Line::Note));
@@ -83,8 +83,8 @@ fn release(here: &mut Cluster, name: &str) -> Outcome {
 
 /// Waits until the copies have caught up. Returns false if the source is gone.
 fn catch_up(here: &mut Cluster, name: &str) -> Outcome<bool> {
-    // Group offsets are clamped to the copied records, so a second round syncs them again after the
-    // records have arrived.
+    // Group offsets are clamped to the copied records, so a second metadata sync copies them again
+    // after the records have arrived.
     for _ in 0..2 {
         let round = fresh_round(here, name)?;
         match round.trouble {
@@ -99,11 +99,12 @@ fn catch_up(here: &mut Cluster, name: &str) -> Outcome<bool> {
     Ok(true)
 }
 
-/// Waits until the copies reach the source's end offsets of this round, for as long as they make
-/// progress. Producers that keep writing to the source do not prolong the wait.
+/// Waits until the copies reach the end offsets that the source had in sync round `round`, for as
+/// long as they make progress. Producers that keep writing to the source do not prolong the wait.
 fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
     let mut goals = BTreeMap::new();
-    let (mut before, mut moved_at) = (Vec::new(), Instant::now());
+    let mut before = Vec::new();
+    let mut moved_at = Instant::now();
     loop {
         let status = status(here, name)?;
         let mut short = Vec::new();
@@ -137,7 +138,7 @@ fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
 
 fn behind(name: &str, why: &str) -> Error {
     let what = format!("link \"{name}\" cannot catch up, and is not promoted");
-    let hint = format!("`ottla link promote {name} --now` takes the topics as they are");
+    let hint = format!("`ottla link promote {name} --now` promotes the topics without catching up");
     Error::new(Reason::LinkLagging, ErrorKind::Conflict, what)
         .why(why)
         .hint(hint)
@@ -145,7 +146,8 @@ fn behind(name: &str, why: &str) -> Error {
 
 /// Splits the lines into metadata values. Returns at least one key, even if nothing is missing.
 fn lists(lines: impl Iterator<Item = Line>) -> Vec<(String, Option<String>)> {
-    let (mut lists, mut list) = (Vec::new(), String::new());
+    let mut lists = Vec::new();
+    let mut list = String::new();
     for row in lines.flat_map(|line| serde_json::to_string(&line)) {
         if list.len() > LIST_BYTES {
             lists.push(std::mem::take(&mut list));

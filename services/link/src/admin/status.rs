@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::LATEST;
-use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::error::Outcome;
 
 use super::stored;
 use crate::definition::{Link, ROUND, State};
@@ -50,7 +50,8 @@ impl Status {
 
 pub fn status(here: &mut Cluster, name: &str) -> Outcome<Status> {
     let link = stored::existing(here, name)?;
-    let (mut partitions, mut notes) = (Vec::new(), Vec::new());
+    let mut partitions = Vec::new();
+    let mut notes = Vec::new();
     let lists = link.lacks.values();
     for line in lists
         .flat_map(|list| serde_json::from_str::<Vec<Line>>(list))
@@ -81,13 +82,13 @@ fn collect_reports(here: &mut Cluster, status: &mut Status) -> Outcome {
     for broker in here.broker_ids()? {
         match stored::read(here, Some(broker), name) {
             Ok(report) => drop(reports.insert(broker, report)),
-            Err(fault) => status
+            Err(error) => status
                 .notes
-                .push(format!("broker {broker}: {}", fault.what)),
+                .push(format!("broker {broker}: {}", error.what)),
         }
     }
     // List the copies after reading the reports, so that the list includes the topics that a
-    // reported round created.
+    // reported metadata sync created.
     let copies = stored::copies(here, name)?;
     status.notes.extend(status.link.missed_of(&copies));
     let names = Vec::from_iter(copies.into_keys());
@@ -133,12 +134,8 @@ fn wait(here: &mut Cluster, name: &str, until: impl Fn(&Status) -> bool) -> Outc
             return Ok(status);
         }
         if Instant::now() >= give_up_at {
-            let what = format!("the brokers do not report on link \"{name}\" in time");
-            return Err(Error::new(
-                Reason::LinkTimedOut,
-                ErrorKind::Unavailable,
-                what,
-            ));
+            let what = format!("timed out waiting for the brokers to report on link \"{name}\"");
+            return Err(stored::timed_out(what));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -38,7 +38,8 @@ pub(super) fn read(
         Some(id) => here.on_broker(id, i16::MAX, request)?,
         None => here.any(request)?,
     };
-    let (mut keys, mut lines) = (Keys::new(), Vec::new());
+    let mut keys = Keys::new();
+    let mut lines = Vec::new();
     for result in response.results {
         if result.error_code == ErrorCode::INVALID_REQUEST.0 {
             return Err(Error::new(
@@ -46,7 +47,7 @@ pub(super) fn read(
                 ErrorKind::Other,
                 "this cluster does not support links",
             )
-            .why("it is an older Ottla, or another kind of broker"));
+            .why("the cluster runs an older version of Ottla, or another kind of broker"));
         }
         accepted("asking for links", result.error_code, result.error_message)?;
         for row in result.configs {
@@ -157,20 +158,20 @@ pub(super) fn set_mark(here: &mut Cluster, topic: &str, mark: String) -> Outcome
     configuration::change(&Resource::Topic(topic), &marked, false, here)
 }
 
-/// Returns the ids, by name, of the topics that carry the link's mark. The link itself may no
-/// longer exist.
+/// Returns the ids, by name, of the topics whose `ottla.mirror.of` names the link. The link itself
+/// may no longer exist.
 pub(super) fn copies(here: &mut Cluster, link: &str) -> Outcome<Keys> {
     let (_, lines) = read(here, None, link)?;
     if lines.is_empty() && !link.is_empty() {
-        return Err(Error::new(
-            Reason::LinkTimedOut,
-            ErrorKind::Unavailable,
-            "the broker is still starting",
-        ));
+        return Err(timed_out("the broker is still starting"));
     }
     let copies = lines.into_iter().filter_map(|line| match line {
         Line::Copy { id, name } => Some((name, id)),
         _ => None,
     });
     Ok(copies.collect())
+}
+
+pub(super) fn timed_out(what: impl Into<String>) -> Error {
+    Error::new(Reason::LinkTimedOut, ErrorKind::Unavailable, what)
 }

@@ -22,7 +22,7 @@ use crate::layout::{Leader, LocalTopic};
 use crate::report::{Health, sentence};
 
 const POLL: Duration = Duration::from_millis(500);
-const WHILE_PAUSED: Duration = Duration::from_secs(2);
+const PAUSED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Limits that fetch a single batch. A broker returns the first batch whole, regardless of the
 /// limit.
 const ONE_BATCH: Limits = Limits {
@@ -69,13 +69,13 @@ pub(super) fn run(run: &Run, remote: &Remote, share: &Weak<Mutex<Share>>) {
                 let pause = match link.state {
                     State::Following if copier.states.is_empty() => POLL,
                     State::Following => Duration::ZERO,
-                    _ => WHILE_PAUSED,
+                    _ => PAUSED_POLL_INTERVAL,
                 };
                 kept = Some(copier);
                 Some(pause)
             }
-            Err(fault) => {
-                let cause = sentence(&fault);
+            Err(error) => {
+                let cause = sentence(&error);
                 share
                     .keys()
                     .for_each(|at| run.fail(at, Health::Retrying, &cause));
@@ -121,15 +121,15 @@ impl<'a> Copier<'a> {
         self.init_states(share);
         self.asked_ms = now_ms();
         let fetched = self.fetch(link);
-        let is_quiet = |at: &At, stretch: &BatchRange| {
-            let marks = (stretch.log_start_offset, stretch.high_watermark);
-            stretch.is_empty() && self.states[at].marks == Some(marks)
+        let is_quiet = |at: &At, range: &BatchRange| {
+            let marks = (range.log_start_offset, range.high_watermark);
+            range.is_empty() && self.states[at].marks == Some(marks)
         };
         let (quiet, changed): (BTreeMap<_, _>, _) = fetched
             .into_iter()
             .partition(|(at, one)| one.as_ref().is_ok_and(|one| is_quiet(at, one)));
-        for (at, stretch) in quiet {
-            self.advance(&at, &stretch?);
+        for (at, range) in quiet {
+            self.advance(&at, &range?);
         }
         if changed.is_empty() {
             return Ok(());
@@ -141,8 +141,8 @@ impl<'a> Copier<'a> {
             .into();
         let mut sound = BTreeMap::new();
         for (at, fetched) in changed {
-            match self.check(link, &layout, (&at, &share[&at]), fetched) {
-                Ok(stretch) => drop(sound.insert(at, stretch)),
+            match self.check(link, &layout, &at, &share[&at], fetched) {
+                Ok(range) => drop(sound.insert(at, range)),
                 Err(check::CheckFailure(health, cause)) => self.back_off(&at, health, &cause),
             }
         }
@@ -175,7 +175,7 @@ impl<'a> Copier<'a> {
                         },
                     );
                 }
-                Err(fault) => self.back_off(&at, Health::Retrying, &sentence(&fault)),
+                Err(error) => self.back_off(&at, Health::Retrying, &sentence(&error)),
             }
         }
     }
@@ -200,20 +200,20 @@ impl<'a> Copier<'a> {
         self.source.fetch_ranges(&brokers, &ends.collect(), limits)
     }
 
-    fn write(&mut self, link: &Link, share: &Share, stretches: &BTreeMap<At, BatchRange>) {
+    fn write(&mut self, link: &Link, share: &Share, ranges: &BTreeMap<At, BatchRange>) {
         let run = self.run;
-        let leaders = all_on(run.node.id(), stretches.keys());
-        let mut to_write = stretches.clone();
-        for (at, stretch) in &mut to_write {
-            if !stretch.is_lost && has_own_retention(link, &share[at]) {
-                stretch.log_start_offset = 0;
+        let leaders = all_on(run.node.id(), ranges.keys());
+        let mut to_write = ranges.clone();
+        for (at, range) in &mut to_write {
+            if !range.is_lost && has_own_retention(link, &share[at]) {
+                range.log_start_offset = 0;
             }
         }
         let write = || {
             for (at, written) in self.here.write_ranges(&leaders, &to_write) {
                 match written {
-                    Ok(()) => self.advance(&at, &stretches[&at]),
-                    Err(fault) => self.back_off(&at, Health::Retrying, &sentence(&fault)),
+                    Ok(()) => self.advance(&at, &ranges[&at]),
+                    Err(error) => self.back_off(&at, Health::Retrying, &sentence(&error)),
                 }
             }
             Ok(())
@@ -223,7 +223,7 @@ impl<'a> Copier<'a> {
         if link.state == State::Following && run.write(write).is_ok() {
             return;
         }
-        for (at, held) in stretches {
+        for (at, held) in ranges {
             run.note(at, |one| {
                 one.is_watched &= held.is_empty();
                 one.advance(held.from, held.high_watermark, None, now_ms());
@@ -231,16 +231,16 @@ impl<'a> Copier<'a> {
         }
     }
 
-    fn advance(&mut self, at: &At, stretch: &BatchRange) {
+    fn advance(&mut self, at: &At, range: &BatchRange) {
         let BatchRange {
             end,
             high_watermark,
             ..
-        } = *stretch;
+        } = *range;
         if let Some(state) = self.states.get_mut(at) {
-            (state.end, state.marks) = (end, Some((stretch.log_start_offset, high_watermark)));
+            (state.end, state.marks) = (end, Some((range.log_start_offset, high_watermark)));
         }
-        let stamp_ms = stretch.headers().last().map(|header| header.max_timestamp);
+        let stamp_ms = range.headers().last().map(|header| header.max_timestamp);
         self.run.note(at, |progress| {
             progress.advance(end, high_watermark, stamp_ms, now_ms());
             progress.round = self.round;

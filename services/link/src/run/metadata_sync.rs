@@ -45,8 +45,10 @@ struct MetadataSync<'a> {
 }
 
 pub(super) fn run(run: &Run) {
-    let (mut kept_source, mut kept_here) = (None, None);
-    let (mut put, mut last_trouble) = (CommittedByLink::new(), None);
+    let mut kept_source = None;
+    let mut kept_here = None;
+    let mut put = CommittedByLink::new();
+    let mut last_trouble = None;
     run.repeat(|link| {
         if !run.node.runs_metadata_sync() || link.state != State::Following {
             let runs_metadata_sync = run.node.runs_metadata_sync();
@@ -59,17 +61,18 @@ pub(super) fn run(run: &Run) {
             number: link.round,
             ..Round::default()
         };
-        let (mut notes, mut pause) = (Vec::new(), PAUSE_MIN);
+        let mut notes = Vec::new();
+        let mut pause = PAUSE_MIN;
         let here = kept_here.take().map_or_else(|| run.node.connect(), Ok);
         match (run.source_metadata(link, kept_source.take()), here) {
-            (Err(fault), _) => {
-                round.is_source_gone = fault.is_unavailable();
-                round.trouble = Some(sentence(&fault));
+            (Err(error), _) => {
+                round.is_source_gone = error.is_unavailable();
+                round.trouble = Some(sentence(&error));
             }
             (Ok((_, layout)), _) if let Some(cause) = layout.wrong_cluster(link) => {
                 (round.is_source_gone, round.trouble) = (true, Some(cause));
             }
-            (_, Err(fault)) => round.trouble = Some(sentence(&fault)),
+            (_, Err(error)) => round.trouble = Some(sentence(&error)),
             (Ok((source, layout)), Ok(here)) => {
                 round.has_reached_source = true;
                 let began = Instant::now();
@@ -125,17 +128,20 @@ fn report(run: &Run, round: Round, notes: Vec<String>, last_trouble: &mut Option
 
 impl MetadataSync<'_> {
     fn record_failure<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
-        if let Err(fault) = &outcome {
-            self.trouble.get_or_insert_with(|| sentence(fault));
+        if let Err(error) = &outcome {
+            self.trouble.get_or_insert_with(|| sentence(error));
         }
         outcome.ok()
     }
 
     fn round(&mut self, layout: &Layout, put: &mut CommittedByLink) -> Outcome {
-        let (link, node, matches) = (self.link, &self.run.node, self.link.matcher()?);
+        let link = self.link;
+        let node = &self.run.node;
+        let matches = self.link.matcher()?;
         let copies = node.copies(&link.name).into_iter();
         let copies = BTreeMap::from_iter(copies.map(|copy| (copy.name.clone(), copy)));
-        let (mut names, mut leaders) = (Vec::new(), Leaders::new());
+        let mut names = Vec::new();
+        let mut leaders = Leaders::new();
         for name in layout.topics.keys() {
             match copies.get(name) {
                 Some(copy) if layout.stops(link, copy).is_some() => {}
@@ -213,8 +219,11 @@ impl MetadataSync<'_> {
         copy: Option<&LocalTopic>,
     ) -> Outcome<Option<CreatableTopic>> {
         let mut wanted = self.wanted(settings)?;
-        let (run, here, name) = (self.run, &mut self.here, settings.resource_name.as_str());
-        let (record, last) = (follow::record(&wanted), self.link.followed.get(name));
+        let run = self.run;
+        let here = &mut self.here;
+        let name = settings.resource_name.as_str();
+        let record = follow::record(&wanted);
+        let last = self.link.followed.get(name);
         let news =
             (last != Some(&record)).then(|| (format!("{FOLLOWED_PREFIX}{name}"), Some(record)));
         let Some(copy) = copy else {
@@ -240,13 +249,7 @@ impl MetadataSync<'_> {
         for some in new.chunks(TOPICS_PER_REQUEST) {
             let create = || topics::create_all(&mut self.here, some.to_vec(), false);
             for one in self.run.write(create)?.topics {
-                let message = one.error_message.as_ref();
-                self.record_failure(topics::accepted(
-                    "creating",
-                    &one.name,
-                    one.error_code,
-                    message,
-                ));
+                self.record_failure(topics::created(&one));
             }
         }
         Ok(())
@@ -290,14 +293,16 @@ impl MetadataSync<'_> {
         let mut is_ahead = false;
         wanted.retain(|at, (offset, _)| {
             *offset = ends[at].min(*offset);
-            let (here, last_put) = (here.get(at).copied(), put.get(at).copied());
-            let moves = follow::moves_position(here, *offset, last_put);
+            let here = here.get(at).copied();
+            let last_put = put.get(at).copied();
+            let moves = follow::should_replace_offset(here, *offset, last_put);
             is_ahead |= !moves;
             moves && (here, last_put) != (Some(*offset), Some(*offset))
         });
         if is_ahead {
             self.notes.push(format!(
-                "group \"{group:.200}\" is further here, and is not set back"
+                "group \"{group:.200}\" is further ahead in this cluster, so its offsets are not \
+                 moved back"
             ));
         }
         if wanted.is_empty() {
@@ -318,7 +323,11 @@ impl MetadataSync<'_> {
             ));
             return Ok(());
         }
-        accepted(&format!("moving group \"{group}\""), code, None)?;
+        accepted(
+            &format!("committing the offsets of group \"{group}\""),
+            code,
+            None,
+        )?;
         put.extend(wanted.into_iter().map(|(at, (offset, _))| (at, offset)));
         Ok(())
     }

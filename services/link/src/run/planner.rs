@@ -21,7 +21,7 @@ pub(super) type Remote = (i32, String);
 
 pub(super) fn run(run: &Arc<Run>) {
     let mut kept = None;
-    // A copier exits when its share is removed from this map.
+    // A copier thread exits when its set of partitions is removed from this map.
     let mut copiers: BTreeMap<Remote, Arc<Mutex<Share>>> = BTreeMap::new();
     run.repeat(|link| {
         let led = led_here(run, link);
@@ -33,7 +33,7 @@ pub(super) fn run(run: &Arc<Run>) {
         match run.source_metadata(link, kept.take()) {
             Ok((source, layout)) => {
                 note_counts(run, &led, &layout, asked_ms);
-                let shares = shares(run, link, led, (&source, &layout));
+                let shares = shares(run, link, led, &source, &layout);
                 copiers.retain(|remote, _| shares.contains_key(remote));
                 for (remote, share) in shares {
                     let shared = copiers.entry(remote.clone()).or_default();
@@ -46,12 +46,12 @@ pub(super) fn run(run: &Arc<Run>) {
                 kept = Some(source);
             }
             // Existing copiers may still reach their brokers, and report their own errors.
-            Err(fault) => {
+            Err(error) => {
                 let is_given = |at| copiers.values().any(|share| share.lock().contains_key(at));
                 for (at, topic) in led.iter().filter(|(at, _)| !is_given(*at)) {
                     match link.stopped.get(&topic.id.to_string()) {
                         Some(cause) => run.fail(at, Health::Stopped, cause),
-                        None => run.fail(at, Health::Retrying, &sentence(&fault)),
+                        None => run.fail(at, Health::Retrying, &sentence(&error)),
                     }
                 }
             }
@@ -100,7 +100,8 @@ fn shares(
     run: &Run,
     link: &Link,
     led: Share,
-    (source, layout): (&Cluster, &Layout),
+    source: &Cluster,
+    layout: &Layout,
 ) -> BTreeMap<Remote, Share> {
     let mut shares: BTreeMap<Remote, Share> = BTreeMap::new();
     for (at, topic) in led {

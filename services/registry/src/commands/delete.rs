@@ -123,7 +123,8 @@ pub(super) fn check_unreferenced(
     let Some((from, (subject, version))) = held else {
         return Ok(());
     };
-    let (id, how) = (from.entry.id, if permanent { " permanently" } else { "" });
+    let id = from.entry.id;
+    let how = if permanent { " permanently" } else { "" };
     let message = format!(
         "The schema with id {id} has a reference to version {version} of subject '{subject}'; \
          delete that schema{how} first"

@@ -49,21 +49,26 @@ impl Command for Register {
         let mode = view.writable(&subject)?;
         if imports != id.is_some() {
             let rule = if imports {
-                "a new schema needs its id"
+                "a new schema must have an id"
             } else {
-                "only IMPORT takes an id"
+                "an id can be given only in mode IMPORT"
             };
             return Err(not_permitted(format!(
                 "Subject '{subject}' is in mode {mode}: {rule}"
             )));
         }
         let version = self.version(view, &subject, imports)?;
-        let entry = match id {
-            Some(id) => imported(view, &new, id, version)?,
+        let (id, stored) = match id {
+            Some(id) => (id, imported(view, &new, id, version)?),
             None => {
                 self.note_version(&mut new.completed, live.first(), version);
                 evolved(view, &new, &live, self.force)?
             }
+        };
+        let entry = Entry {
+            id,
+            deleted: false,
+            stored,
         };
         let made = VersionRef {
             subject: &subject,
@@ -96,9 +101,10 @@ impl Register {
             _ => {}
         }
         versions.retain(|one| id.is_none_or(|id| id == one.entry.id));
-        match new.settings.adds_to_schemas() {
-            true => new.version_among(&versions, &[&new.completed]),
-            false => new.version_among(&versions, &[&new.sent.content, &new.completed]),
+        if new.settings.adds_to_schemas() {
+            new.version_among(&versions, &[&new.completed])
+        } else {
+            new.version_among(&versions, &[&new.sent.content, &new.completed])
         }
     }
 
@@ -130,13 +136,15 @@ impl Register {
     }
 }
 
+/// Checks a new version, and returns its id and content. An equal schema keeps the id that it has.
 fn evolved(
     view: &View<'_>,
     new: &Candidate<'_>,
     live: &[VersionRef<'_>],
     force: bool,
-) -> Result<Entry> {
-    let (subject, context) = (&new.subject, &new.subject.context);
+) -> Result<(i32, Arc<Stored>)> {
+    let subject = &new.subject;
+    let context = &new.subject.context;
     for reference in &new.completed.references {
         target(view.index, subject, reference, Deleted::Without)?;
     }
@@ -159,33 +167,23 @@ fn evolved(
         );
         return Err(Error::new(Code::INCOMPATIBLE, message));
     }
-    let (id, stored) = match new.id_among(view.index.distinct(context))? {
-        Some(same) => (same.entry.id, same.entry.stored.clone()),
-        None => {
-            let used_up = || not_permitted(format!("Context '{context}' has no ids left"));
-            (
-                view.index
-                    .max_id(context)
-                    .checked_add(1)
-                    .ok_or_else(used_up)?,
-                to_stored(new, false)?,
-            )
-        }
-    };
-    Ok(Entry {
-        id,
-        deleted: false,
-        stored,
-    })
+    if let Some(same) = new.id_among(view.index.distinct(context))? {
+        return Ok((same.entry.id, same.entry.stored.clone()));
+    }
+    let id = view.index.max_id(context).checked_add(1);
+    let id = id.ok_or_else(|| not_permitted(format!("Context '{context}' has no ids left")))?;
+    Ok((id, to_stored(new, false)?))
 }
 
-fn imported(view: &View<'_>, new: &Candidate<'_>, id: i32, version: i32) -> Result<Entry> {
+/// Checks that an imported id and version conflict with no other schema, and returns the content.
+fn imported(view: &View<'_>, new: &Candidate<'_>, id: i32, version: i32) -> Result<Arc<Stored>> {
     let subject = &new.subject;
     let stored = match view.index.with_id(&subject.context, id).next() {
         None => to_stored(new, true)?,
         Some(holder) if new.id_among(vec![holder])?.is_some() => holder.entry.stored.clone(),
         Some(_) => {
-            let message = format!("Id {id} stands for another schema; import into a new context");
+            let message =
+                format!("Id {id} already belongs to another schema; import into a new context");
             return Err(not_permitted(message));
         }
     };
@@ -200,16 +198,13 @@ fn imported(view: &View<'_>, new: &Candidate<'_>, id: i32, version: i32) -> Resu
             );
             Err(Error::new(Code::ID_MISMATCH, message))
         }
-        _ => Ok(Entry {
-            id,
-            deleted: false,
-            stored,
-        }),
+        _ => Ok(stored),
     }
 }
 
 fn to_stored(new: &Candidate<'_>, imports: bool) -> Result<Arc<Stored>> {
-    let (mut content, parsed) = (new.completed.clone(), new.parsed()?);
+    let mut content = new.completed.clone();
+    let parsed = new.parsed()?;
     let is_descriptor =
         content.schema_type == Format::Protobuf && !content.schema.contains([';', '{']);
     // An import keeps its text, because the GUID that records carry is derived from it.
@@ -224,7 +219,8 @@ fn to_stored(new: &Candidate<'_>, imports: bool) -> Result<Arc<Stored>> {
 }
 
 fn changes(view: &View<'_>, made: VersionRef<'_>) -> Vec<Change> {
-    let (mut changes, name) = (Vec::new(), made.subject.context.clone());
+    let mut changes = Vec::new();
+    let name = made.subject.context.clone();
     if &*name != DEFAULT_CONTEXT && !view.index.contexts.contains(&name) {
         changes.push(Change::Context { name, exists: true });
     }

@@ -134,9 +134,10 @@ impl Command for DeleteMode {
 
     fn decide(&self, view: &View<'_>) -> Result<Decision<Mode>> {
         let subject = Subject::or_default_context(self.subject.as_deref());
-        let mut gone = match self.recursive {
-            true => view.modes_within(&subject),
-            false => Vec::new(),
+        let mut gone = if self.recursive {
+            view.modes_within(&subject)
+        } else {
+            Vec::new()
         };
         let old = view.mode(self.subject.as_deref(), !gone.is_empty());
         let old = old.map_err(|_| Error::no_subject(&subject))?;

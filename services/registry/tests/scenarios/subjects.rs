@@ -220,7 +220,7 @@ fn a_lookup_is_remembered_only_until_the_index_changes() {
     log.run(new.clone()).unwrap();
     let known = |log: &Log, name| {
         log.view()
-            .looked_up(name, &new.schema, false, Deleted::Without)
+            .cached_lookup(name, &new.schema, false, Deleted::Without)
     };
     assert!(known(&log, "s").is_none());
     log.view()

@@ -99,7 +99,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn check(&mut self, pair: TypePair) {
-        let (reader, writer) = (&self.readers[pair.reader], &self.writers[pair.writer]);
+        let reader = &self.readers[pair.reader];
+        let writer = &self.writers[pair.writer];
         let place = pair.place;
         let both = || format!("the reader has {reader}, the writer {writer}");
         let same_kind = discriminant(&reader.kind) == discriminant(&writer.kind);
@@ -108,7 +109,11 @@ impl<'a> Comparison<'a> {
             && reader.name.simple != writer.name.simple
             && !reader.aliases.contains(&writer.name)
         {
-            self.refuse("NAME_MISMATCH", place, both() + ", which is no alias of it");
+            self.refuse(
+                "NAME_MISMATCH",
+                place,
+                both() + ", which is not an alias of the reader's type",
+            );
         }
         if self.found.warnings.len() < MAX_REASONS
             && let Some((rule, reason)) = misreading(reader, writer)
@@ -162,7 +167,8 @@ impl<'a> Comparison<'a> {
             .collect();
         for field in &reader.fields {
             self.steps += 1 + field.aliases.len();
-            let (name, place) = (&field.name, Some(self.places.len()));
+            let name = &field.name;
+            let place = Some(self.places.len());
             self.places.push((name, outer));
             let names = once(name)
                 .filter(|name| !renamed.contains(name))
@@ -173,18 +179,19 @@ impl<'a> Comparison<'a> {
                 (Some(only), None) => self.enqueue(field.of, only.of, place),
                 (Some(one), Some(other)) => {
                     let both = format!("{} and {}", one.name, other.name);
-                    let reason = format!("the reader's {name} stands for the writer's {both}");
+                    let reason = format!("the reader's {name} matches both the writer's {both}");
                     self.refuse("AMBIGUOUS_ALIAS", place, reason);
                 }
                 (None, _) => {
                     let why = match self.defaults.default_of(field, 0) {
                         Ok(()) => continue,
-                        Err(fault) if field.default.is_some() => fault.reason,
+                        Err(error) if field.default.is_some() => error.reason,
                         Err(_) => "the reader has no default for it".to_owned(),
                     };
-                    let reason = match writer.places.contains_key(name) {
-                        true => format!("an alias takes the writer's field {name}, and {why}"),
-                        false => format!("the writer has no field {name}, and {why}"),
+                    let reason = if writer.places.contains_key(name) {
+                        format!("an alias renames the writer's field {name}, and {why}")
+                    } else {
+                        format!("the writer has no field {name}, and {why}")
                     };
                     self.refuse("READER_FIELD_MISSING_DEFAULT_VALUE", place, reason);
                 }
@@ -193,8 +200,10 @@ impl<'a> Comparison<'a> {
     }
 
     fn union(&mut self, reader: &Union, written: &[Id], place: PathId) {
-        let (readers, writers) = (self.readers, self.writers);
-        let (mut by_alias, mut by_simple_name) = (HashMap::new(), HashMap::new());
+        let readers = self.readers;
+        let writers = self.writers;
+        let mut by_alias = HashMap::new();
+        let mut by_simple_name = HashMap::new();
         // Iterate backwards, so that the first of several matching branches wins.
         for id in reader.branches.iter().rev() {
             let Type {
@@ -229,7 +238,7 @@ impl<'a> Comparison<'a> {
                 Some(branch) => self.enqueue(branch, *id, place),
                 None => {
                     let reason =
-                        format!("the reader's union has nothing for the writer's {writer}");
+                        format!("the reader's union has no branch for the writer's {writer}");
                     self.refuse("MISSING_UNION_BRANCH", place, reason);
                 }
             }
@@ -251,7 +260,8 @@ fn misreading(reader: &Type, writer: &Type) -> Option<(&'static str, String)> {
     };
     match (decimal(reader), decimal(writer)) {
         (None, None) => {
-            let (read, written) = (reader.meaning.as_ref()?, writer.meaning.as_ref()?);
+            let read = reader.meaning.as_ref()?;
+            let written = writer.meaning.as_ref()?;
             let both = || {
                 format!(
                     "the reader has {}, the writer {}",

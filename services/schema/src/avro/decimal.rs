@@ -4,7 +4,7 @@
 use std::fmt;
 
 use super::parse::count;
-use super::{Fault, brief};
+use super::{PathError, brief};
 use crate::tree::Tree;
 
 /// The maximum number of digits and of bytes, because base conversion takes quadratic time. It
@@ -39,7 +39,7 @@ impl Decimal {
         })
     }
 
-    pub(super) fn text(self, bytes: &[u8]) -> Result<String, Fault> {
+    pub(super) fn text(self, bytes: &[u8]) -> Result<String, PathError> {
         if bytes.len() > MAX_LENGTH {
             return Err(format!("{} bytes are too many for {self}", bytes.len()).into());
         }
@@ -58,7 +58,7 @@ impl Decimal {
     }
 
     /// Encodes `number`, which must be a JSON number.
-    pub(super) fn bytes(self, number: &str) -> Result<Vec<u8>, Fault> {
+    pub(super) fn bytes(self, number: &str) -> Result<Vec<u8>, PathError> {
         let digits = (self.unscaled(number.trim_start_matches('-')))
             .ok_or_else(|| format!("{} has more digits than {self} holds", brief(number)))?;
         let width = self.size.unwrap_or(digits.len() / 2 + 1);

@@ -3,7 +3,7 @@
 
 use std::fmt::{self, Write};
 
-use super::{Avro, Fault, Id, Kind, Logical, MAX_DEPTH, Record, Shape, Type, Union, too_deep};
+use super::{Avro, Id, Kind, Logical, MAX_DEPTH, PathError, Record, Shape, Type, Union, too_deep};
 use crate::Invalid;
 use crate::tree::Quoted;
 
@@ -44,22 +44,22 @@ struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    fn put(&mut self, piece: impl fmt::Display) -> Result<(), Fault> {
+    fn put(&mut self, piece: impl fmt::Display) -> Result<(), PathError> {
         match write!(self.text, "{piece}") {
             Ok(()) if self.text.len() <= self.max_text => Ok(()),
             _ => Err(format!("the record is more than {} bytes as JSON", self.max_text).into()),
         }
     }
 
-    fn take(&mut self, length: usize) -> Result<&'a [u8], Fault> {
+    fn take(&mut self, length: usize) -> Result<&'a [u8], PathError> {
         Ok(self.rest.split_off(..length).ok_or(TRUNCATED)?)
     }
 
-    fn chunk<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
+    fn chunk<const N: usize>(&mut self) -> Result<[u8; N], PathError> {
         Ok(*self.take(N)?.first_chunk().ok_or(TRUNCATED)?)
     }
 
-    fn long(&mut self) -> Result<i64, Fault> {
+    fn long(&mut self) -> Result<i64, PathError> {
         let mut zigzag = 0_u64;
         for shift in (0..64).step_by(7) {
             let [byte] = self.chunk()?;
@@ -71,24 +71,24 @@ impl<'a> Decoder<'a> {
         Err("a number has more than 64 bits".into())
     }
 
-    fn length(&mut self) -> Result<usize, Fault> {
+    fn length(&mut self) -> Result<usize, PathError> {
         self.long()?
             .try_into()
             .map_err(|_| "a length is negative".into())
     }
 
-    fn string(&mut self) -> Result<&'a str, Fault> {
+    fn string(&mut self) -> Result<&'a str, PathError> {
         let length = self.length()?;
         std::str::from_utf8(self.take(length)?).map_err(|_| "a string is not UTF-8".into())
     }
 
-    fn choice<T>(&mut self, what: &str, all: &'a [T]) -> Result<&'a T, Fault> {
+    fn choice<T>(&mut self, what: &str, all: &'a [T]) -> Result<&'a T, PathError> {
         let index = self.long()?;
         let chosen = usize::try_from(index).ok().and_then(|index| all.get(index));
         chosen.ok_or_else(|| format!("there is no {what} with the index {index}").into())
     }
 
-    fn value(&mut self, id: Id, depth: usize) -> Result<(), Fault> {
+    fn value(&mut self, id: Id, depth: usize) -> Result<(), PathError> {
         if depth == MAX_DEPTH {
             return Err(too_deep());
         }
@@ -116,20 +116,22 @@ impl<'a> Decoder<'a> {
             Kind::Enum(of) => self
                 .choice("symbol", &of.symbols)
                 .and_then(|s| self.put(Quoted(s))),
-            Kind::Array(items) => self.blocks(['[', ']'], |this, index| {
-                this.value(*items, depth + 1)
+            Kind::Array(items) => self.blocks(['[', ']'], |decoder, index| {
+                decoder
+                    .value(*items, depth + 1)
                     .map_err(|e| e.within(&index.to_string()))
             }),
-            Kind::Map(values) => self.blocks(['{', '}'], |this, _| {
-                this.string()
-                    .and_then(|key| this.entry(key, *values, depth))
+            Kind::Map(values) => self.blocks(['{', '}'], |decoder, _| {
+                decoder
+                    .string()
+                    .and_then(|key| decoder.entry(key, *values, depth))
             }),
             Kind::Record(record) => self.record(record, depth),
             Kind::Union(union) => self.union(union, depth),
         }
     }
 
-    fn float(&mut self, number: impl Into<f64> + Copy + fmt::Debug) -> Result<(), Fault> {
+    fn float(&mut self, number: impl Into<f64> + Copy + fmt::Debug) -> Result<(), PathError> {
         match number.into() {
             f64::INFINITY => self.put(Quoted("Infinity")),
             f64::NEG_INFINITY => self.put(Quoted("-Infinity")),
@@ -138,7 +140,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn bytes(&mut self, one: &Type, length: usize) -> Result<(), Fault> {
+    fn bytes(&mut self, one: &Type, length: usize) -> Result<(), PathError> {
         if let Some(Logical::Uuid) = one.logical {
             let uuid = uuid::Uuid::from_bytes(self.chunk()?);
             return self.put(format_args!("\"{uuid}\""));
@@ -160,12 +162,12 @@ impl<'a> Decoder<'a> {
         self.put('"')
     }
 
-    fn entry(&mut self, key: &str, id: Id, depth: usize) -> Result<(), Fault> {
+    fn entry(&mut self, key: &str, id: Id, depth: usize) -> Result<(), PathError> {
         self.put(format_args!("{}:", Quoted(key)))?;
         self.value(id, depth + 1).map_err(|e| e.within(key))
     }
 
-    fn record(&mut self, record: &Record, depth: usize) -> Result<(), Fault> {
+    fn record(&mut self, record: &Record, depth: usize) -> Result<(), PathError> {
         self.put('{')?;
         for (place, field) in record.fields.iter().enumerate() {
             self.put(if place == 0 { "" } else { "," })?;
@@ -176,7 +178,7 @@ impl<'a> Decoder<'a> {
 
     /// Reads the item count of a block. A negative count is followed by the block's size, for
     /// readers that skip blocks.
-    fn block(&mut self) -> Result<u64, Fault> {
+    fn block(&mut self) -> Result<u64, PathError> {
         let count = self.long()?;
         if count < 0 {
             self.length()?;
@@ -187,8 +189,8 @@ impl<'a> Decoder<'a> {
     fn blocks(
         &mut self,
         [open, close]: [char; 2],
-        item: impl Fn(&mut Self, usize) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
+        item: impl Fn(&mut Self, usize) -> Result<(), PathError>,
+    ) -> Result<(), PathError> {
         self.put(open)?;
         let mut index = 0;
         while let count @ 1.. = self.block()? {
@@ -201,9 +203,10 @@ impl<'a> Decoder<'a> {
         self.put(close)
     }
 
-    fn union(&mut self, union: &'a Union, depth: usize) -> Result<(), Fault> {
+    fn union(&mut self, union: &'a Union, depth: usize) -> Result<(), PathError> {
         let id = *self.choice("branch", &union.branches)?;
-        let (branch, start) = (&self.types[id], self.rest);
+        let branch = &self.types[id];
+        let start = self.rest;
         let needs_name = self.needs_name(union, branch)?;
         self.rest = start;
         if !needs_name {
@@ -216,7 +219,7 @@ impl<'a> Decoder<'a> {
 
     /// Returns whether the bare value could be mistaken for another branch, or for
     /// `{"branch": value}`. Reads ahead to decide.
-    fn needs_name(&mut self, union: &Union, branch: &Type) -> Result<bool, Fault> {
+    fn needs_name(&mut self, union: &Union, branch: &Type) -> Result<bool, PathError> {
         let has_strings = !union.shaped(Shape::String).is_empty();
         Ok(match &branch.kind {
             _ if union.shaped(branch.shape()).len() > 1 => true,

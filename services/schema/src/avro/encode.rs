@@ -4,7 +4,7 @@
 
 use std::str::FromStr;
 
-use super::{Avro, Fault, Field, Id, Kind, Logical, MAX_DEPTH, Record, Shape, Type, Union};
+use super::{Avro, Field, Id, Kind, Logical, MAX_DEPTH, PathError, Record, Shape, Type, Union};
 use super::{brief, some_of, too_deep};
 use crate::Invalid;
 use crate::tree::Tree;
@@ -47,10 +47,14 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    fn spend(&mut self, cost: usize) -> Result<(), Fault> {
+    fn spend(&mut self, cost: usize) -> Result<(), PathError> {
         self.budget = self.budget.saturating_sub(cost);
         match self.budget {
-            0 => Err("too much work: write out defaults, and name the branches of unions".into()),
+            0 => Err(
+                "too much work to encode: give defaults explicitly, and name the branches of \
+                 unions"
+                    .into(),
+            ),
             _ => Ok(()),
         }
     }
@@ -69,7 +73,7 @@ impl<'a> Encoder<'a> {
         self.bytes.extend_from_slice(bytes);
     }
 
-    fn value(&mut self, id: Id, tree: &Tree, depth: usize) -> Result<(), Fault> {
+    fn value(&mut self, id: Id, tree: &Tree, depth: usize) -> Result<(), PathError> {
         if depth == MAX_DEPTH {
             return Err(too_deep());
         }
@@ -82,14 +86,17 @@ impl<'a> Encoder<'a> {
         match (&one.kind, tree) {
             (Kind::Union(union), _) => self.union(union, tree, depth),
             (Kind::Record(record), Tree::Object(entries)) => self.record(record, entries, depth),
-            (Kind::Array(of), Tree::Array(items)) => self.block(items, |this, index, item| {
-                this.value(*of, item, depth + 1)
+            (Kind::Array(of), Tree::Array(items)) => self.block(items, |encoder, index, item| {
+                encoder
+                    .value(*of, item, depth + 1)
                     .map_err(|e| e.within(&index.to_string()))
             }),
             (Kind::Map(of), Tree::Object(entries)) => {
-                self.block(entries, |this, _, (key, item)| {
-                    this.with_length(key.as_bytes());
-                    this.value(*of, item, depth + 1).map_err(|e| e.within(key))
+                self.block(entries, |encoder, _, (key, item)| {
+                    encoder.with_length(key.as_bytes());
+                    encoder
+                        .value(*of, item, depth + 1)
+                        .map_err(|e| e.within(key))
                 })
             }
             _ => self.scalar(one, tree),
@@ -99,8 +106,8 @@ impl<'a> Encoder<'a> {
     fn block<T>(
         &mut self,
         items: &[T],
-        put: impl Fn(&mut Self, usize, &T) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
+        put: impl Fn(&mut Self, usize, &T) -> Result<(), PathError>,
+    ) -> Result<(), PathError> {
         if !items.is_empty() {
             self.long(items.len() as i64);
         }
@@ -112,7 +119,7 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    fn scalar(&mut self, one: &Type, tree: &Tree) -> Result<(), Fault> {
+    fn scalar(&mut self, one: &Type, tree: &Tree) -> Result<(), PathError> {
         let unfit = || expected(one, tree);
         match (&one.kind, tree) {
             (Kind::Null, Tree::Null) => {}
@@ -152,7 +159,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Returns the content of a `bytes` or `fixed` value.
-    fn raw(&mut self, one: &Type, tree: &Tree) -> Result<Vec<u8>, Fault> {
+    fn raw(&mut self, one: &Type, tree: &Tree) -> Result<Vec<u8>, PathError> {
         match (one.logical.filter(|_| !self.in_default), tree) {
             (Some(Logical::Decimal(decimal)), Tree::Number(number)) => {
                 let bytes = decimal.bytes(number)?;
@@ -176,7 +183,7 @@ impl<'a> Encoder<'a> {
         record: &Record,
         entries: &[(String, Tree)],
         depth: usize,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), PathError> {
         self.spend(record.fields.len())?;
         let mut given = vec![None; record.fields.len()];
         for (key, value) in entries {
@@ -199,7 +206,7 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    pub(super) fn default_of(&mut self, field: &Field, depth: usize) -> Result<(), Fault> {
+    pub(super) fn default_of(&mut self, field: &Field, depth: usize) -> Result<(), PathError> {
         let default = field
             .default
             .as_ref()
@@ -207,17 +214,17 @@ impl<'a> Encoder<'a> {
         let outer = std::mem::replace(&mut self.in_default, true);
         let written = self.value(field.of, default, depth);
         self.in_default = outer;
-        written.map_err(|mut fault| {
+        written.map_err(|mut error| {
             if !outer {
-                fault
+                error
                     .reason
                     .insert_str(0, "the field's default cannot be used: ");
             }
-            fault
+            error
         })
     }
 
-    fn union(&mut self, union: &Union, tree: &Tree, depth: usize) -> Result<(), Fault> {
+    fn union(&mut self, union: &Union, tree: &Tree, depth: usize) -> Result<(), PathError> {
         let named = match tree.as_object() {
             Some([(key, value)]) if !self.in_default => union.index_of(key).zip(Some(value)),
             _ => None,
@@ -241,22 +248,22 @@ impl<'a> Encoder<'a> {
             bare.sort();
         }
         let start = self.bytes.len();
-        let mut furthest: Option<Fault> = None;
+        let mut furthest: Option<PathError> = None;
         for (place, value) in named
             .into_iter()
             .chain(bare.into_iter().map(|place| (*place, tree)))
         {
             self.long(place as i64);
-            let Err(fault) = self.value(union.branches[place], value, depth + 1) else {
+            let Err(error) = self.value(union.branches[place], value, depth + 1) else {
                 return Ok(());
             };
-            self.spend(STEP + fault.reason.len())?;
+            self.spend(STEP + error.reason.len())?;
             self.bytes.truncate(start);
             if furthest
                 .as_ref()
-                .is_none_or(|other| fault.steps.len() > other.steps.len())
+                .is_none_or(|other| error.steps.len() > other.steps.len())
             {
-                furthest = Some(fault);
+                furthest = Some(error);
             }
         }
         Err(furthest.unwrap_or_else(|| {
@@ -288,7 +295,7 @@ fn float<T: FromStr + Into<f64> + Copy>(tree: &Tree) -> Option<T> {
     }
 }
 
-fn expected(what: impl std::fmt::Display, found: &Tree) -> Fault {
+fn expected(what: impl std::fmt::Display, found: &Tree) -> PathError {
     let found = match found {
         Tree::Array(_) => "an array".to_owned(),
         Tree::Object(_) => "an object".to_owned(),

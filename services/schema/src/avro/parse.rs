@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
 
-use super::{Avro, Decimal, Enum, Fault, Field, Id, Kind, Logical, MAX_DEPTH, Name};
+use super::{Avro, Decimal, Enum, Field, Id, Kind, Logical, MAX_DEPTH, Name, PathError};
 use super::{Properties, Record, Type, Union, brief};
 use crate::tree::Tree;
 use crate::{Invalid, Referenced};
@@ -42,8 +42,11 @@ impl Avro {
         // The stored text defines each type where it is first used, which can nest types more
         // deeply than the input did.
         if is_reordered {
-            Tree::parse_within(&avro.canonical(), MAX_DEPTH)
-                .map_err(|why| Invalid(format!("with each type where it is first used, {why}")))?;
+            Tree::parse_within(&avro.canonical(), MAX_DEPTH).map_err(|why| {
+                Invalid(format!(
+                    "with each type defined where it is first used, {why}"
+                ))
+            })?;
         }
         Ok(avro)
     }
@@ -109,7 +112,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn add(&mut self, tree: &Tree, space: &Arc<str>) -> Result<Id, Fault> {
+    fn add(&mut self, tree: &Tree, space: &Arc<str>) -> Result<Id, PathError> {
         let keyword = match tree {
             Tree::String(keyword) => keyword,
             Tree::Object(_) => text(tree, "type")?,
@@ -117,7 +120,7 @@ impl<'a> Parser<'a> {
                 let union = self.union(branches, space)?;
                 return Ok(self.push(Kind::Union(union), "union", tree));
             }
-            _ => return Err("a type is a name in quotes, an object or an array".into()),
+            _ => return Err("a type must be a name in quotes, an object or an array".into()),
         };
         let kind = match (primitive(keyword), keyword, tree) {
             (Some(kind), ..) => kind,
@@ -156,16 +159,17 @@ impl<'a> Parser<'a> {
         self.avro.types.len() - 1
     }
 
-    fn find(&mut self, written: &str, space: &Arc<str>) -> Result<Id, Fault> {
+    fn find(&mut self, written: &str, space: &Arc<str>) -> Result<Id, PathError> {
         let names = [space, &Arc::default()].map(|space| Name::new(written, space));
         if let Some(id) = names.iter().find_map(|name| self.avro.named.get(name)) {
             return Ok(*id);
         }
         let below = |name: Name| Some((*self.definitions.get(&name)?, name));
         let Some((tree, name)) = names.into_iter().find_map(below) else {
-            let hint = match is_keyword(written) && written != "union" {
-                true => format!(r#"write "type": {{"type": "{written}", ...}}"#),
-                false => "define it, or add a reference to it".to_owned(),
+            let hint = if is_keyword(written) && written != "union" {
+                format!(r#"write "type": {{"type": "{written}", ...}}"#)
+            } else {
+                "define it, or add a reference to it".to_owned()
             };
             return Err(format!("the type {:?} is unknown: {hint}", brief(written)).into());
         };
@@ -177,7 +181,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Creates a named type, complete except for its fields.
-    fn declare(&mut self, name: Name, tree: &Tree) -> Result<Id, Fault> {
+    fn declare(&mut self, name: Name, tree: &Tree) -> Result<Id, PathError> {
         let keyword = text(tree, "type")?;
         let kind = match keyword {
             "enum" => Kind::Enum(enumeration(tree)?),
@@ -195,7 +199,7 @@ impl<'a> Parser<'a> {
         Ok(id)
     }
 
-    fn define(&mut self, keyword: &str, tree: &Tree, space: &Arc<str>) -> Result<Id, Fault> {
+    fn define(&mut self, keyword: &str, tree: &Tree, space: &Arc<str>) -> Result<Id, PathError> {
         let name = defined_name(tree, space)?;
         let first = self.avro.named.get(&name).copied();
         let id = match self.early.get(&name).filter(|_| first.is_none()) {
@@ -211,13 +215,18 @@ impl<'a> Parser<'a> {
             self.open.pop();
         }
         if first != id && (self.open.contains(&first) || !self.avro.is_equivalent(first, id)) {
-            let advice = "write only its name here, or give this type another";
+            let advice = "write only its name here, or give this type another name";
             return Err(format!("{name} is defined twice, and differently: {advice}").into());
         }
         Ok(first)
     }
 
-    fn record(&mut self, tree: &Tree, space: &Arc<str>, is_error: bool) -> Result<Record, Fault> {
+    fn record(
+        &mut self,
+        tree: &Tree,
+        space: &Arc<str>,
+        is_error: bool,
+    ) -> Result<Record, PathError> {
         let mut fields = Vec::new();
         for field in required(tree, "fields")?
             .as_array()
@@ -234,7 +243,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    fn field(&mut self, name: &str, tree: &Tree, space: &Arc<str>) -> Result<Field, Fault> {
+    fn field(&mut self, name: &str, tree: &Tree, space: &Arc<str>) -> Result<Field, PathError> {
         let of = self.add(required(tree, "type")?, space)?;
         let order = optional_text(tree, "order").map(|order| order.to_lowercase());
         if !matches!(
@@ -262,7 +271,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    fn union(&mut self, branches: &[Tree], space: &Arc<str>) -> Result<Union, Fault> {
+    fn union(&mut self, branches: &[Tree], space: &Arc<str>) -> Result<Union, PathError> {
         let mut union = Union::default();
         for (place, branch) in branches.iter().enumerate() {
             if branch.as_array().is_some() {
@@ -280,7 +289,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn defined_name(tree: &Tree, space: &Arc<str>) -> Result<Name, Fault> {
+fn defined_name(tree: &Tree, space: &Arc<str>) -> Result<Name, PathError> {
     let declared = tree.get("namespace").and_then(Tree::as_str).map(Arc::from);
     let name = Name::new(text(tree, "name")?, declared.as_ref().unwrap_or(space));
     check_name(&name.simple)?;
@@ -310,7 +319,7 @@ pub(super) fn is_keyword(word: &str) -> bool {
         || ["record", "enum", "fixed", "array", "map", "union"].contains(&word)
 }
 
-fn enumeration(tree: &Tree) -> Result<Enum, Fault> {
+fn enumeration(tree: &Tree) -> Result<Enum, PathError> {
     let symbols = texts(tree, "symbols")?;
     let places = places("symbol", symbols.iter())?;
     match optional_text(tree, "default") {
@@ -330,12 +339,12 @@ fn enumeration(tree: &Tree) -> Result<Enum, Fault> {
 fn places<'a>(
     what: &str,
     names: impl Iterator<Item = &'a String>,
-) -> Result<HashMap<String, usize>, Fault> {
+) -> Result<HashMap<String, usize>, PathError> {
     let mut places = HashMap::new();
     for (place, name) in names.enumerate() {
         check_name(name)?;
         if places.insert(name.clone(), place).is_some() {
-            return Err(format!("the {what} {name} is there twice").into());
+            return Err(format!("the {what} {name} appears twice").into());
         }
     }
     Ok(places)
@@ -343,28 +352,28 @@ fn places<'a>(
 
 /// Validates a name. The specification allows only ASCII letters, but Java accepts letters of every
 /// script.
-fn check_name(name: &str) -> Result<(), Fault> {
+fn check_name(name: &str) -> Result<(), PathError> {
     let begins_well = name.starts_with(|c: char| c.is_alphabetic() || c == '_');
     if !begins_well || name.contains(|c: char| !c.is_alphanumeric() && c != '_') {
-        let rule = "use letters, digits and _, and no digit first";
-        return Err(format!("{:?} is no name: {rule}", brief(name)).into());
+        let rule = "use letters, digits and _, and do not start with a digit";
+        return Err(format!("{:?} is not a valid name: {rule}", brief(name)).into());
     }
     check_length(name)
 }
 
-fn check_length(name: &str) -> Result<(), Fault> {
+fn check_length(name: &str) -> Result<(), PathError> {
     if name.len() > MAX_NAME_BYTES {
         return Err(format!("{:?} is longer than {MAX_NAME_BYTES} bytes", brief(name)).into());
     }
     Ok(())
 }
 
-fn required<'a>(tree: &'a Tree, key: &str) -> Result<&'a Tree, Fault> {
+fn required<'a>(tree: &'a Tree, key: &str) -> Result<&'a Tree, PathError> {
     tree.get(key)
         .ok_or_else(|| format!("`{key}` is missing").into())
 }
 
-fn text<'a>(tree: &'a Tree, key: &str) -> Result<&'a str, Fault> {
+fn text<'a>(tree: &'a Tree, key: &str) -> Result<&'a str, PathError> {
     required(tree, key)?
         .as_str()
         .ok_or_else(|| format!("`{key}` must be a string").into())
@@ -374,7 +383,7 @@ fn optional_text(tree: &Tree, key: &str) -> Option<String> {
     tree.get(key)?.as_str().map(str::to_owned)
 }
 
-fn texts(tree: &Tree, key: &str) -> Result<Vec<String>, Fault> {
+fn texts(tree: &Tree, key: &str) -> Result<Vec<String>, PathError> {
     let items = required(tree, key)?.as_array();
     let texts = items.and_then(|all| {
         all.iter()
@@ -391,7 +400,7 @@ pub(super) fn count(tree: &Tree, key: &str) -> Option<usize> {
     }
 }
 
-fn aliases(tree: &Tree) -> Result<Vec<String>, Fault> {
+fn aliases(tree: &Tree) -> Result<Vec<String>, PathError> {
     let aliases = tree
         .get("aliases")
         .map(|_| texts(tree, "aliases"))
@@ -417,7 +426,9 @@ fn properties(tree: &Tree, reserved: &[&str]) -> Properties {
 /// Replaces comments with spaces, so that the line and column of errors stay correct.
 fn without_comments(text: &str) -> String {
     let mut kept = String::with_capacity(text.len());
-    let (mut rest, mut quoted, mut escaped) = (text, false, false);
+    let mut rest = text;
+    let mut quoted = false;
+    let mut escaped = false;
     while let Some(next) = rest.chars().next() {
         if next == '/' && !quoted {
             let length = match rest.get(..2) {

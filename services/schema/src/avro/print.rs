@@ -30,7 +30,8 @@ impl Avro {
             .map(|id| id < first_to_define)
             .collect();
         let no_space = Arc::default();
-        let (mut text, mut stack) = (String::new(), vec![Piece::Type(self.root, &no_space)]);
+        let mut text = String::new();
+        let mut stack = vec![Piece::Type(self.root, &no_space)];
         while let Some(piece) = stack.pop() {
             match piece {
                 Piece::Text(piece) => text += &piece,
@@ -93,7 +94,7 @@ impl<'a> Definition<'a> {
     }
 
     fn entry(&mut self, key: &str, value: &Tree) {
-        let value = value.with_numbers(number_of_java);
+        let value = value.with_numbers(format_number_like_java);
         let value = if self.sorted { value.sorted() } else { value };
         self.text(&format!(",{}:{value}", Quoted(key)));
     }
@@ -197,7 +198,7 @@ fn strings(all: Vec<String>) -> Tree {
 
 /// Formats a number as Java does: integers are unchanged, and any other number is printed as a
 /// double, so 1.50 becomes 1.5 and 1e7 becomes 1.0E7.
-pub(super) fn number_of_java(text: &str) -> String {
+pub(super) fn format_number_like_java(text: &str) -> String {
     match text.parse::<f64>() {
         _ if text == "-0" => "0".to_owned(),
         _ if !text.contains(['.', 'e', 'E']) => text.to_owned(),

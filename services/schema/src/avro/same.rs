@@ -1,7 +1,7 @@
 //! Checks whether a second definition of a type is equivalent to the first. As in Java, docs and
 //! aliases may differ, and the first definition is used.
 
-use super::print::number_of_java;
+use super::print::format_number_like_java;
 use super::{Avro, Field, Id, Kind, Properties};
 use crate::tree::Tree;
 
@@ -9,7 +9,8 @@ impl Avro {
     /// Nested named types are compared by id, so the recursion is only as deep as the JSON of the
     /// two definitions.
     pub(super) fn is_equivalent(&self, first: Id, second: Id) -> bool {
-        let (first, second) = (&self.types[first], &self.types[second]);
+        let first = &self.types[first];
+        let second = &self.types[second];
         let inner =
             |a: &Id, b: &Id| a == b || !self.types[*a].is_named() && self.is_equivalent(*a, *b);
         let field = |(a, b): (&Field, &Field)| {
@@ -38,7 +39,7 @@ impl Avro {
 }
 
 fn plain(tree: &Tree) -> Tree {
-    tree.with_numbers(number_of_java).sorted()
+    tree.with_numbers(format_number_like_java).sorted()
 }
 
 fn same_properties(a: &Properties, b: &Properties) -> bool {

@@ -63,7 +63,7 @@ impl Checks {
                 });
             }
             Value::Bool(true) | Value::Object(_) => {}
-            _ => return Err("a schema is an object, true or false".to_owned()),
+            _ => return Err("a schema must be an object, true or false".to_owned()),
         }
         let plain = respelled(schema, draft);
         validate::keywords(&plain)?;

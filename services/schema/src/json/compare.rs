@@ -24,9 +24,8 @@ use self::case::Case;
 use super::graph::{At, Graph, Node, ROOT};
 use super::pattern;
 use super::values::{Types, clipped};
-use crate::Incompatibility;
+use crate::{Incompatibility, MAX_REASONS};
 
-const MAX_REASONS: usize = 100;
 const MAX_STEPS: usize = 5_000_000;
 const MAX_DEPTH: usize = 200;
 const POSTPONE_DEPTH: usize = 80;
@@ -76,7 +75,9 @@ impl Reasons {
     fn undecided(rule: &'static str, what: impl Display) -> Reasons {
         Reasons::new(
             rule,
-            format!("{what}; whether all that the writer allows fits cannot be decided"),
+            format!(
+                "{what}; whether the reader accepts all of the writer's values cannot be decided"
+            ),
         )
     }
 
@@ -127,7 +128,8 @@ impl Reasons {
 
 impl FromIterator<Reasons> for Reasons {
     fn from_iter<I: IntoIterator<Item = Reasons>>(all: I) -> Reasons {
-        let (mut all, mut sum) = (all.into_iter(), Reasons::NONE);
+        let mut all = all.into_iter();
+        let mut sum = Reasons::NONE;
         while sum.0.len() < MAX_REASONS
             && let Some(more) = all.next()
         {
@@ -167,8 +169,8 @@ struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// Compares in rounds. Each additional round knows of one more postponed comparison that is
-    /// incompatible.
+    /// Runs the comparison, and then the postponed ones. Starts again whenever a postponed
+    /// comparison turns out to be incompatible, this time with that result known.
     fn run(&self, writer: At<'a>, reader: At<'a>) -> Reasons {
         loop {
             self.strict.set(false);

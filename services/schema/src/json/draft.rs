@@ -66,7 +66,9 @@ impl Draft {
         let old_tuple = get("items").is_some_and(Value::is_array);
         if old_tuple && (self == Draft::V2020 || get("prefixItems").is_some()) {
             return Err(
-                "items must be one schema here: a tuple is listed in prefixItems".to_owned(),
+                "items must be a single schema in this draft: list a tuple's schemas in \
+                 prefixItems"
+                    .to_owned(),
             );
         }
         let spelled = |word| match word {

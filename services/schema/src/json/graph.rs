@@ -66,7 +66,8 @@ impl Graph {
     /// Finds a node that reaches itself without descending into the document. Validation against it
     /// would never terminate.
     pub(super) fn endless(&self) -> Option<usize> {
-        let (mut entered, mut left) = (vec![false; self.0.len()], vec![false; self.0.len()]);
+        let mut entered = vec![false; self.0.len()];
+        let mut left = vec![false; self.0.len()];
         let mut stack: Vec<_> = (0..self.0.len()).rev().map(|id| (id, false)).collect();
         while let Some((id, leaving)) = stack.pop() {
             if leaving {
@@ -114,7 +115,8 @@ impl Graph {
     }
 
     fn inherited(&self, id: usize, room: &mut usize) -> Option<Vec<(&'static str, String)>> {
-        let (parts, mut names) = (self.at(id).conjuncts(), Vec::new());
+        let parts = self.at(id).conjuncts();
+        let mut names = Vec::new();
         *room = room.saturating_sub(parts.len());
         for part in parts {
             for (word, name, _) in part.node().edges() {
@@ -214,7 +216,9 @@ impl<'a> At<'a> {
 
     /// Returns this node and all nodes that `allOf` and `$ref` add to it, each once.
     pub(super) fn conjuncts(self) -> Vec<At<'a>> {
-        let (mut all, mut seen, mut next) = (vec![self], HashSet::new(), 0);
+        let mut all = vec![self];
+        let mut seen = HashSet::new();
+        let mut next = 0;
         while let Some(&at) = all.get(next) {
             all.extend(at.list("allOf").filter(|part| seen.insert(part.id)));
             next += 1;

@@ -90,7 +90,7 @@ impl<'a> Loader<'a> {
             graph.0.push(self.node(schema)?);
         }
         if let Some(id) = graph.endless() {
-            let why = "it refers to itself with no property or item in between";
+            let why = "the schema refers to itself with no property or item in between";
             return Err((self.reached[id - ROOT], why.to_owned()));
         }
         graph.settle_unevaluated();
@@ -214,7 +214,8 @@ impl<'a> Loader<'a> {
 
     fn resolve(&mut self, from: &'a Value, reference: &str) -> Result<&'a Value, Wrong<'a>> {
         let wrong = |why| (from, format!("the $ref {} {why}", clipped(reference)));
-        let (scope, (url, fragment)) = (self.scope(from), split(reference));
+        let scope = self.scope(from);
+        let (url, fragment) = split(reference);
         let known = |base| self.resources.get(&join(base, url)).copied();
         let resource = match (url, known(&scope.base).or_else(|| known(""))) {
             ("", _) => scope.resource,
@@ -252,7 +253,8 @@ impl<'a> Loader<'a> {
         else {
             return Ok(target);
         };
-        let why = "several schemas have its dynamic anchor: declare that in the top one, too";
+        let why =
+            "several schemas have this dynamic anchor: declare it in the top-level schema too";
         all.get(&(self.reached[0] as Address))
             .copied()
             .ok_or_else(|| why.to_owned())

@@ -18,7 +18,9 @@ pub(super) fn translate(pattern: &str) -> Result<String, String> {
             clipped(pattern)
         )
     };
-    let (mut out, mut groups, mut in_class) = (String::new(), 0_usize, false);
+    let mut out = String::new();
+    let mut groups = 0_usize;
+    let mut in_class = false;
     let mut chars = pattern.chars();
     while let Some(c) = chars.next() {
         match c {

@@ -44,7 +44,8 @@ pub(super) fn keywords(plain: &Value) -> Result<(), String> {
 /// Describes the error that is deepest in the document. Among alternatives, that is most likely the
 /// intended one.
 fn cause(error: &ValidationError<'_, '_>) -> String {
-    let (mut stack, mut leaves) = (vec![error], Vec::new());
+    let mut stack = vec![error];
+    let mut leaves = Vec::new();
     while let Some(one) = stack.pop() {
         if one.causes.is_empty()
             || matches!(
@@ -87,7 +88,7 @@ impl Validator {
     pub(super) fn new(graph: &Graph) -> Result<Validator, String> {
         if graph.all().flat_map(patterns_of).count() > MAX_PATTERNS {
             return Err(format!(
-                "no record is checked against more than {MAX_PATTERNS} patterns"
+                "cannot validate records against a schema with more than {MAX_PATTERNS} patterns"
             ));
         }
         let mut patterns = Patterns::new();
@@ -101,7 +102,8 @@ impl Validator {
             .all()
             .map(|at| (at.id.to_string(), written(at, &patterns, &loose)))
             .collect();
-        let (mut compiler, mut schemas) = (compiler(), Schemas::new());
+        let mut compiler = compiler();
+        let mut schemas = Schemas::new();
         compiler
             .add_resource(URL, json!({ "$defs": nodes }))
             .map_err(|error| error.to_string())?;
@@ -153,7 +155,8 @@ impl Validator {
     /// take.
     fn affordable(&self, graph: &Graph, document: &Value) -> bool {
         let name = Value::from("");
-        let (mut stack, mut steps) = (vec![(graph.at(ROOT), document, 0)], 0);
+        let mut stack = vec![(graph.at(ROOT), document, 0)];
+        let mut steps = 0;
         while let Some((at, value, depth)) = stack.pop() {
             // Each of boon's errors stores its whole path, so deeper steps cost more.
             steps += 1 + depth / 4;
@@ -236,7 +239,8 @@ fn loose(graph: &Graph, patterns: &Patterns) -> Vec<bool> {
 
 /// Converts a node to a draft 2020-12 schema.
 fn written(at: At<'_>, patterns: &Patterns, loose: &[bool]) -> Value {
-    let (node, checks) = (at.node(), at.checks());
+    let node = at.node();
+    let checks = at.checks();
     let link = |id: &usize| json!({ "$ref": format!("#/$defs/{id}") });
     let mut out = serde_json::Map::new();
     let loose_under = |word: &str| at.under(word).any(|part| loose[part.id]);

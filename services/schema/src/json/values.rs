@@ -132,8 +132,5 @@ pub(super) fn spelling(value: &Value) -> String {
 
 /// Truncates user input for an error message.
 pub(super) fn clipped(text: &str) -> String {
-    match text.char_indices().nth(200) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
-    }
+    crate::truncated(text, 200)
 }

@@ -17,19 +17,19 @@ struct Comparison {
     /// The pairs of reader message and writer message that remain to be compared.
     waiting: VecDeque<(MessageDescriptor, MessageDescriptor)>,
     seen: HashSet<(String, String)>,
-    reasons: Vec<Incompatibility>,
-    warnings: Vec<Incompatibility>,
+    found: Findings,
 }
 
 pub(super) fn files(reader: &FileDescriptor, writer: &FileDescriptor) -> Findings {
     let mut all = Comparison::default();
-    let (reads, writes) = (reader.package_name(), writer.package_name());
+    let reads = reader.package_name();
+    let writes = writer.package_name();
     if reads != writes {
         let why = format!("the reader's package is \"{reads}\", the writer's \"{writes}\"");
         all.refuse("PACKAGE_CHANGED", "", "", why);
     }
     all.scope("", reader.messages(), writer.messages());
-    while all.reasons.len() < MAX_REASONS
+    while all.found.reasons.len() < MAX_REASONS
         && let Some((reads, writes)) = all.waiting.pop_front()
     {
         let path = if writes.parent_file() == *writer {
@@ -40,20 +40,16 @@ pub(super) fn files(reader: &FileDescriptor, writer: &FileDescriptor) -> Finding
         all.message(&path, &fields(&reads), &fields(&writes));
         all.scope(&path, reads.child_messages(), writes.child_messages());
     }
-    Findings {
-        reasons: all.reasons,
-        warnings: all.warnings,
-    }
+    all.found
 }
 
 impl Comparison {
     fn refuse(&mut self, rule: &'static str, path: &str, name: &str, reason: String) {
-        if self.reasons.len() < MAX_REASONS {
-            self.reasons.push(Incompatibility {
-                rule,
-                path: format!("{path}/{name}"),
-                reason,
-            });
+        if self.found.reasons.len() < MAX_REASONS {
+            let path = format!("{path}/{name}");
+            self.found
+                .reasons
+                .push(Incompatibility { rule, path, reason });
         }
     }
 
@@ -121,7 +117,8 @@ impl Comparison {
 
     fn field(&mut self, path: &str, number: u32, reader: &Field, writer: &Field) {
         let both = || {
-            let (read, written) = (reader.declaration(), writer.declaration());
+            let read = reader.declaration();
+            let written = writer.declaration();
             format!("field {number} is {read} for the reader, {written} for the writer")
         };
         if let Some(rule) = self
@@ -129,8 +126,9 @@ impl Comparison {
             .or_else(|| labels(reader, writer))
         {
             self.refuse(rule, path, reader.key(), both());
-        } else if !holds(&reader.kind(), &writer.kind()) && self.warnings.len() < MAX_REASONS {
-            self.warnings.push(Incompatibility {
+        } else if !holds(&reader.kind(), &writer.kind()) && self.found.warnings.len() < MAX_REASONS
+        {
+            self.found.warnings.push(Incompatibility {
                 rule: "VALUE_MAY_NOT_FIT",
                 path: format!("{path}/{}", reader.key()),
                 reason: both(),
@@ -160,7 +158,8 @@ impl Comparison {
                 0 | 1 => "FIELD_MOVED_TO_EXISTING_ONEOF",
                 _ => "MULTIPLE_FIELDS_MOVED_TO_ONEOF",
             };
-            let (first, other) = (first.key(), other.key());
+            let first = first.key();
+            let other = other.key();
             let why = format!("the writer may set both {first} and {other}, the reader keeps one");
             self.refuse(rule, path, &name, why);
         }

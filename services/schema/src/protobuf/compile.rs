@@ -108,7 +108,7 @@ pub(super) fn encoded(file: &FileDescriptor) -> Vec<u8> {
     let is_added =
         |number, field: &[u8]| number == SYNTAX || number == DEPENDENCY && field == added;
     [
-        without(&bytes, is_added).expect("it was just encoded"),
+        without(&bytes, is_added).expect("the descriptor was just encoded"),
         written,
     ]
     .concat()
@@ -158,7 +158,10 @@ impl Imports {
     pub(super) fn compile(mut self, text: &str) -> Result<FileDescriptor, Invalid> {
         self.add(NAME, Source::read(text)?)?;
         guard::distinct_extensions(&self.pool)?;
-        Ok(self.pool.get_file_by_name(NAME).expect("it was just added"))
+        Ok(self
+            .pool
+            .get_file_by_name(NAME)
+            .expect("the file was just added"))
     }
 
     fn add(&mut self, name: &str, source: Source) -> Result<(), Invalid> {
@@ -322,7 +325,9 @@ impl Imports {
             .filter_map(|name| self.public_paths.get(name))
             .sum::<usize>();
         if paths > MAX_PUBLIC_PATHS {
-            return refuse("too many files are passed on by `import public`: import them directly");
+            return refuse(
+                "too many files are re-exported by `import public`: import them directly",
+            );
         }
         self.public_paths.insert(name.to_owned(), paths);
         more.public_dependency = (file.dependency.len() as i32..)

@@ -119,7 +119,8 @@ impl Field {
             scalar => format!("{scalar:?}"),
         };
         if let Some(entry) = self.map_entry() {
-            let (key, value) = (entry.map_entry_key_field(), entry.map_entry_value_field());
+            let key = entry.map_entry_key_field();
+            let value = entry.map_entry_value_field();
             format!("map<{}, {}>", name(key.kind()), name(value.kind()))
         } else if let Some(group) = self.group() {
             format!("group {}", group.name())

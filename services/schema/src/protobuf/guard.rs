@@ -38,7 +38,10 @@ pub(super) static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 pub(super) fn text(text: &str) -> Result<(), Invalid> {
-    let (mut depth, mut parts, mut name_bytes, mut copied) = (0usize, 0, 0, 0);
+    let mut depth = 0usize;
+    let mut parts = 0;
+    let mut name_bytes = 0;
+    let mut copied = 0;
     // Inside an `extensions` statement: its depth, its number of commas, and whether its options
     // have started.
     let mut ranges: Option<(usize, usize, bool)> = None;
@@ -88,9 +91,10 @@ pub(super) fn with_long_lines_in_ascii(text: &str) -> String {
             continue;
         }
         for byte in line.bytes() {
-            match byte.is_ascii() {
-                true => safe.push(byte.into()),
-                false => safe += &format!("\\{byte:03o}"),
+            if byte.is_ascii() {
+                safe.push(byte.into())
+            } else {
+                safe += &format!("\\{byte:03o}")
             }
         }
     }
@@ -114,7 +118,8 @@ pub(super) fn few_extensions(
 pub(super) fn distinct_extensions(pool: &DescriptorPool) -> Result<(), Invalid> {
     let mut taken = HashSet::new();
     for one in pool.all_extensions() {
-        let (message, number) = (one.field_descriptor_proto().extendee(), one.number());
+        let message = one.field_descriptor_proto().extendee();
+        let number = one.number();
         if !taken.insert((message.to_owned(), number)) {
             return refuse(format!(
                 "two extensions of {message} have the number {number}"
@@ -188,7 +193,9 @@ fn named(scope: usize, name: &str) -> Result<usize, Invalid> {
     }
     let begins_well = name.starts_with(|c: char| !c.is_ascii_digit());
     if !begins_well || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
-        return refuse(format!("{name:?} is no name: use letters, digits and _"));
+        return refuse(format!(
+            "{name:?} is not a valid name: use letters, digits and _"
+        ));
     }
     Ok(scope + name.len() + 1)
 }
@@ -287,7 +294,7 @@ fn ranges(owner: &str, mut all: Vec<(i64, i64)>) -> Result<(), Invalid> {
         || all.windows(2).any(|two| two[0].1 >= two[1].0)
     {
         return refuse(format!(
-            "the ranges of numbers in {owner} overlap or run backwards"
+            "the number ranges in {owner} overlap or run backwards"
         ));
     }
     Ok(())

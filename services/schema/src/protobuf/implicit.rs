@@ -80,10 +80,8 @@ pub(super) fn needs_proto2(file: &FileDescriptorProto) -> bool {
 
 /// Returns the extensions that the file itself declares.
 pub(super) fn extensions(file: &FileDescriptorProto) -> Vec<&FieldDescriptorProto> {
-    let (mut all, mut left) = (
-        Vec::from_iter(&file.extension),
-        Vec::from_iter(&file.message_type),
-    );
+    let mut all = Vec::from_iter(&file.extension);
+    let mut left = Vec::from_iter(&file.message_type);
     while let Some(message) = left.pop() {
         all.extend(&message.extension);
         left.extend(&message.nested_type);
@@ -128,9 +126,12 @@ pub(super) fn is_standard(owner: &str, option: &str) -> bool {
 
 /// Converts an option to the [`UNDECLARED`] option that carries it as the text `name = value`.
 pub(super) fn as_text(owner: &str, option: &UninterpretedOption) -> UninterpretedOption {
-    let parts = option.name.iter().map(|part| match part.is_extension {
-        true => format!("({})", part.name_part),
-        false => part.name_part.clone(),
+    let parts = option.name.iter().map(|part| {
+        if part.is_extension {
+            format!("({})", part.name_part)
+        } else {
+            part.name_part.clone()
+        }
     });
     let text = |bytes: &Vec<u8>| str::from_utf8(bytes).map_or_else(|_| quoted_bytes(bytes), quoted);
     let value = (option.identifier_value.clone())

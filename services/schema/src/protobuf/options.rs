@@ -67,7 +67,8 @@ impl Options {
     }
 
     pub(super) fn of_field(&self, field: &Field) -> Result<Vec<String>, Invalid> {
-        let (proto, mut all) = (field.proto(), Vec::new());
+        let proto = field.proto();
+        let mut all = Vec::new();
         match (&proto.default_value, field.kind()) {
             (None, _) => {}
             (Some(name), Kind::Enum(_)) => all.push(format!("default = {name}")),
@@ -137,7 +138,8 @@ impl Options {
     /// clients look options up by their spelling.
     fn custom(&self, full_name: &str) -> String {
         let inner_names = self.inner_names.get_or_init(|| {
-            let (pool, mut names) = (self.file.parent_pool(), HashSet::new());
+            let pool = self.file.parent_pool();
+            let mut names = HashSet::new();
             let mut add = |name: &str| names.extend(name.split('.').skip(1).map(str::to_owned));
             pool.files().for_each(|one| add(one.package_name()));
             pool.all_messages().for_each(|one| add(one.full_name()));

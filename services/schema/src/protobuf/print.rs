@@ -117,7 +117,8 @@ impl Printer {
         extensions: impl Iterator<Item = ExtensionDescriptor>,
         enums: impl Iterator<Item = EnumDescriptor>,
     ) -> Result<Vec<Statement>, Invalid> {
-        let (mut extends, mut types) = (Vec::new(), Vec::new());
+        let mut extends = Vec::new();
+        let mut types = Vec::new();
         for field in self.ordered_fields(extensions.map(Field::Extension).collect()) {
             let Statement { text, index } = self.field(&field, &mut messages)?;
             let text = block(&format!("extend {}", field.proto().extendee()), &text);
@@ -159,7 +160,8 @@ impl Printer {
 
     fn body(&self, message: &MessageDescriptor) -> Result<String, Invalid> {
         let proto = message.descriptor_proto();
-        let (name, options) = (message.full_name(), message.options());
+        let name = message.full_name();
+        let options = message.options();
         let mut text =
             option_statements(&self.options.of_entity(EntityKind::Record, name, options)?);
         let reserved = proto
@@ -196,7 +198,8 @@ impl Printer {
     ) -> Result<Vec<Statement>, Invalid> {
         let declared = message.descriptor_proto().field.iter();
         let declared = declared.filter_map(|field| message.get_field_by_name(field.name()));
-        let (mut statements, mut oneofs) = (Vec::new(), HashSet::new());
+        let mut statements = Vec::new();
+        let mut oneofs = HashSet::new();
         // No record refers to a map entry by index, so map entries may swap indexes.
         let mut of_maps = message
             .child_messages()
@@ -212,7 +215,8 @@ impl Printer {
                 continue;
             };
             if oneofs.insert(field.proto().oneof_index) {
-                let (mut text, mut index) = (self.option_lines(&oneof.options())?, None);
+                let mut text = self.option_lines(&oneof.options())?;
+                let mut index = None;
                 for member in self.ordered_fields(oneof.fields().map(Field::Own).collect()) {
                     let statement = self.field(&member, nested)?;
                     text += &statement.text;
@@ -228,7 +232,8 @@ impl Printer {
     }
 
     fn field(&self, field: &Field, scope: &mut Unprinted) -> Result<Statement, Invalid> {
-        let (name, number) = (field.proto().name(), field.proto().number());
+        let name = field.proto().name();
+        let number = field.proto().number();
         if let Some(own) = field.group().or_else(|| field.map_entry())
             && scope.remove(own.path()).as_ref() != Some(&own)
         {
@@ -237,10 +242,8 @@ impl Printer {
                 own.full_name()
             ));
         }
-        let (kind, options) = (
-            field.declaration(),
-            bracketed(&self.options.of_field(field)?),
-        );
+        let kind = field.declaration();
+        let options = bracketed(&self.options.of_field(field)?);
         Ok(match field.group() {
             Some(group) => Statement {
                 text: block(&format!("{kind} = {number}{options}"), &self.body(&group)?),
@@ -328,7 +331,8 @@ fn interleaved(first: Vec<Statement>, second: Vec<Statement>) -> Vec<Statement> 
         .iter()
         .filter_map(|statement| statement.index)
         .collect();
-    let (mut all, mut second) = (Vec::new(), second.into_iter());
+    let mut all = Vec::new();
+    let mut second = second.into_iter();
     for statement in first {
         while waiting
             .front()

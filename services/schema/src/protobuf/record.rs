@@ -86,7 +86,12 @@ pub(super) fn encode(
     let mut reader = serde_json::Deserializer::from_str(json);
     let message = DynamicMessage::deserialize(chosen.clone(), &mut reader)
         .and_then(|message| reader.end().map(|()| message))
-        .map_err(|why| Invalid(format!("the JSON is no {}: {why}", chosen.full_name())))?;
+        .map_err(|why| {
+            Invalid(format!(
+                "the JSON is not a valid {}: {why}",
+                chosen.full_name()
+            ))
+        })?;
     complete(&message)?;
     // A descriptor path alternates between field numbers and indexes.
     let mut indexes: Vec<u64> = chosen.path().chunks(2).map(|step| step[1] as u64).collect();

@@ -12,8 +12,10 @@ use super::guard::{TOKEN, is_map_entry};
 /// protox accepts options only after a range, so `extensions 5 [..]` becomes
 /// `extensions 5 to 5 [..]`.
 pub(super) fn text(text: &str) -> String {
-    let (mut repaired, mut copied) = (String::with_capacity(text.len()), 0);
-    let (mut lists_ranges, mut last) = (false, ["", ""]);
+    let mut repaired = String::with_capacity(text.len());
+    let mut copied = 0;
+    let mut lists_ranges = false;
+    let mut last = ["", ""];
     for token in TOKEN
         .find_iter(text)
         .filter(|token| !token.as_str().starts_with(['/', '#']))
@@ -37,7 +39,8 @@ pub(super) fn file(file: &mut FileDescriptorProto) {
 }
 
 fn import_once(file: &mut FileDescriptorProto) {
-    let (mut first_places, mut places) = (HashMap::new(), Vec::new());
+    let mut first_places = HashMap::new();
+    let mut places = Vec::new();
     file.dependency.retain(|name| {
         let next = first_places.len() as i32;
         let place = *first_places.entry(name.clone()).or_insert(next);

@@ -22,11 +22,12 @@ use serde::{Deserialize, Serialize};
 
 use super::covered_range::CoveredRange;
 use super::replay::Replay;
-use super::source::{Missing, records_at};
+use super::source::remaining_at;
 use super::table::{HashKey, KeyHash};
 use super::{QueryContext, Replica};
 
-/// The key of the head entry. It cannot collide, because no hash is empty.
+/// The key of the head entry, which holds the index's range and total digest. It cannot collide,
+/// because no key hash is empty.
 const HEAD: &[u8] = b"";
 /// The maximum number of keys in one write. Queries are blocked during a write.
 const WRITE_KEYS: usize = if cfg!(test) { 3 } else { 256 };
@@ -45,7 +46,7 @@ pub struct Index {
 
 struct Inner {
     image: Box<dyn Image>,
-    /// `None` if the index is empty.
+    /// The cached head entry, or `None` if the index is empty.
     head: Option<Head>,
     /// The stable range at the previous update. The index stays one update behind, because a digest
     /// needs the index to end below a cut that was chosen a moment ago.
@@ -70,16 +71,9 @@ struct Last(i64, Option<Sum>, Option<Sum>);
 
 impl Last {
     fn new(offset: i64, digest: Digest) -> Last {
-        let Digest {
-            keys,
-            whole,
-            without_headers,
-        } = digest;
-        Last(
-            offset,
-            (keys > 0).then_some(whole),
-            (whole != without_headers).then_some(without_headers),
-        )
+        let whole = Some(digest.whole).filter(|_| digest.keys > 0);
+        let without_headers = Some(digest.without_headers).filter(|sum| *sum != digest.whole);
+        Last(offset, whole, without_headers)
     }
 
     fn digest(last: Option<Last>) -> Digest {
@@ -117,7 +111,8 @@ impl Index {
         }
         let now = CoveredRange::now(replica)?;
         let mut inner = self.inner.lock();
-        let (head, next) = (inner.head, inner.next.replace(now));
+        let head = inner.head;
+        let next = inner.next.replace(now);
         drop(inner);
         let bounds = replica.bounds()?;
         if let Some(head) = head {
@@ -189,15 +184,10 @@ impl Index {
             tombstones |= &self.scan(prefix, is_old)?.iter().map(|one| one.1).collect();
         }
         let mut kept = Offsets::default();
-        records_at(
-            replica,
-            tombstones.iter_from(0),
-            Missing::PassedOver,
-            |record| {
-                kept.insert(record.offset.0);
-                Ok(true)
-            },
-        )?;
+        remaining_at(replica, tombstones.iter_from(0), |record| {
+            kept.insert(record.offset.0);
+            Ok(true)
+        })?;
         let dropped = &tombstones - &kept;
         if head.footing.start < log_start || !dropped.is_empty() {
             for prefix in 0..=u8::MAX {
@@ -291,11 +281,8 @@ impl Index {
         basis: &Basis,
     ) -> Result<(Digest, Placements), Refusal> {
         let (inner, head) = self.enter(context.replica)?;
-        let Head {
-            footing,
-            mut digest,
-            ..
-        } = head;
+        let footing = head.footing;
+        let mut digest = head.digest;
         if !footing.is_before(basis)
             || footing.start != basis.start
             || basis.end - footing.end > BEHIND_MAX
@@ -355,19 +342,12 @@ fn sorted_lasts(
     let mut offsets = offsets.iter_from(0).peekable();
     while let Some(&first) = offsets.peek() {
         let mut lasts: Vec<Update> = Vec::new();
-        records_at(
-            replica,
-            offsets.by_ref().take(SORT_KEYS),
-            Missing::PassedOver,
-            |record| {
-                let hash = KeyHash::of(hash_key, record.key().unwrap_or_default());
-                lasts.push((
-                    hash.bytes(),
-                    Some(Last::new(record.offset.0, Digest::of(record))),
-                ));
-                Ok(true)
-            },
-        )?;
+        remaining_at(replica, offsets.by_ref().take(SORT_KEYS), |record| {
+            let hash = KeyHash::of(hash_key, record.key().unwrap_or_default());
+            let last = Last::new(record.offset.0, Digest::of(record));
+            lasts.push((hash.bytes(), Some(last)));
+            Ok(true)
+        })?;
         lasts.sort_unstable_by_key(|(hash, _)| u128::from_be_bytes(*hash));
         for lasts in lasts.chunks(WRITE_KEYS) {
             replica.reached(first)?;

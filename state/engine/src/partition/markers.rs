@@ -32,12 +32,14 @@ fn visit_within(
     } else {
         to.min(high_watermark)
     };
-    let (from, mut plain) = (from.max(first), 0);
+    let from = from.max(first);
+    let mut plain = 0;
     if from >= end {
         return Ok(());
     }
     source::walk(replica, from, |batch, _| {
-        let (offset, next) = (batch.base_offset().0, batch.last_offset().next().0);
+        let offset = batch.base_offset().0;
+        let next = batch.last_offset().next().0;
         if offset >= end {
             return Ok(None);
         }
@@ -59,7 +61,8 @@ fn visit_within(
 pub fn cut_by_stamps(
     replica: &dyn Replica,
     basis: &mut Basis,
-    (time_ms, by_timestamps): (i64, bool),
+    time_ms: i64,
+    by_timestamps: bool,
 ) -> Result<(), Refusal> {
     let skew_ms = replica.bounds()?.marker_skew_ms;
     if skew_ms.is_none() && !by_timestamps {
@@ -68,12 +71,14 @@ pub fn cut_by_stamps(
     let skew_ms = skew_ms.unwrap_or(0);
     let ahead_ms = skew_ms.saturating_add(if by_timestamps { MARKER_SPREAD_MS } else { 0 });
     let near = time_ms.saturating_sub(skew_ms)..=time_ms.saturating_add(ahead_ms);
-    let (mut later, mut end) = (Offsets::default(), basis.end);
+    let mut later = Offsets::default();
+    let mut end = basis.end;
     visit_within(replica, basis.start, near, |batch| {
         if ended_transaction(batch) == Some(true) {
-            match batch.header().max_timestamp > time_ms {
-                true => later.insert(batch.base_offset().0),
-                false => end = end.max(batch.base_offset().0 + 1),
+            if batch.header().max_timestamp > time_ms {
+                later.insert(batch.base_offset().0)
+            } else {
+                end = end.max(batch.base_offset().0 + 1)
             }
         }
         Ok(())
@@ -98,7 +103,9 @@ pub(super) fn foreign_endings(
         return Ok(Vec::new());
     }
     let is_adopted = replica.id().0.created_ms().is_none();
-    let (mut ended, mut offsets, mut open) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut ended = Vec::new();
+    let mut offsets = Vec::new();
+    let mut open = BTreeMap::new();
     visit_within(replica, 0, times_ms.clone(), |batch| {
         let header = batch.header();
         if !header.is_transactional() || !(is_adopted || header.leader_epoch.is_of_mirror()) {
@@ -120,11 +127,12 @@ pub(super) fn foreign_endings(
             ending.last_record_ms = ending.last_record_ms.max(Some(header.max_timestamp));
             open.insert(producer_id, (ending, header.base_offset.0));
         }
-        match ended.len() <= ENDINGS_MAX {
-            true => Ok(()),
-            false => Err(Refusal::Failed(format!(
-                "more than {ENDINGS_MAX} transactions lie near the cut; choose offsets"
-            ))),
+        if ended.len() <= ENDINGS_MAX {
+            Ok(())
+        } else {
+            Err(Refusal::Failed(format!(
+                "more than {ENDINGS_MAX} transactions are near the cut; specify the cut by offsets"
+            )))
         }
     })?;
     let mut all = Vec::from_iter(ended.into_iter().zip(offsets).chain(open.into_values()));
@@ -150,7 +158,8 @@ pub(super) fn times_in_states(
         return Ok(times);
     };
     source::walk(replica, *first, |batch, _| {
-        let (header, next) = (batch.header(), batch.last_offset().next().0);
+        let header = batch.header();
+        let next = batch.last_offset().next().0;
         if ended_transaction(batch).is_some() {
             for at in open.remove(&header.producer_id.0).unwrap_or_default() {
                 times[at] = Some(header.max_timestamp);
@@ -159,14 +168,16 @@ pub(super) fn times_in_states(
         let within = seen..seen + offsets[seen..].partition_point(|offset| *offset < next);
         seen = within.end;
         for at in within {
-            match header.is_transactional() {
-                true => open.entry(header.producer_id.0).or_default().push(at),
-                false => times[at] = times[at].or(Some(header.max_timestamp)),
+            if header.is_transactional() {
+                open.entry(header.producer_id.0).or_default().push(at)
+            } else {
+                times[at] = times[at].or(Some(header.max_timestamp))
             }
         }
-        Ok(match open.is_empty() {
-            true => offsets.get(seen).copied(),
-            false => Some(next).filter(|next| *next < basis.end),
+        Ok(if open.is_empty() {
+            offsets.get(seen).copied()
+        } else {
+            Some(next).filter(|next| *next < basis.end)
         })
     })?;
     Ok(times)

@@ -30,7 +30,8 @@ pub(super) fn digest(
         by_depth: [Digest::default(); _],
         placements: Placements::all(surveyor.partition_count),
     };
-    let (mut replay, mut digest) = (Replay::to_cut(source, 0, basis), Digest::default());
+    let mut replay = Replay::to_cut(source, 0, basis);
+    let mut digest = Digest::default();
     loop {
         replay.backwards(|run| {
             let mut end = basis.end;

@@ -11,7 +11,7 @@ use ottla_state::{Digest, Offsets, Refusal};
 use super::page::Packer;
 use super::replay::Replay;
 use super::snapshot::Snapshot;
-use super::source::{Missing, records_at};
+use super::source::{records_at, remaining_at};
 use super::survey::Surveyor;
 use super::table::KeyHash;
 use super::{QueryContext, Replica, check_reached, markers, newest};
@@ -33,11 +33,8 @@ pub(super) fn answer(
     };
     let by_snapshot = || {
         let work = |snapshot: &Snapshot<'_>| {
-            Rebuild {
-                snapshot: Some(snapshot),
-                ..plain
-            }
-            .answer(want)
+            let snapshot = Some(snapshot);
+            Rebuild { snapshot, ..plain }.answer(want)
         };
         context.snapshots.with_nearest(context.replica, basis, work)
     };
@@ -50,8 +47,8 @@ pub(super) fn answer(
             answer => answer,
         },
     };
-    // Check again, because records may have been removed meanwhile. The window advances before
-    // records are removed.
+    // Check again, because records may have been removed while the query ran. The state window
+    // advances before records are removed, so this check detects it.
     check(context.replica, basis, want)?;
     answer
 }
@@ -63,12 +60,12 @@ fn check(replica: &dyn Replica, basis: &Basis, want: &Want) -> Result<(), Refusa
         return Err(Refusal::Truncated);
     }
     let kept = bounds.kept();
-    let is_there = match want {
+    let is_available = match want {
         Want::Records { offsets, .. } | Want::Keys(offsets) | Want::Times(offsets)
             if offsets.last() >= Some(basis.end) =>
         {
             return Err(Refusal::Failed(
-                "offsets beyond the cut are asked for".to_owned(),
+                "the query asks for offsets beyond the cut".to_owned(),
             ));
         }
         // The offsets are already known, so a reader can continue as long as those records exist.
@@ -81,7 +78,7 @@ fn check(replica: &dyn Replica, basis: &Basis, want: &Want) -> Result<(), Refusa
                 && (basis.is_partial || kept.exact_from <= basis.whole_to())
         }
     };
-    is_there.then_some(()).ok_or(Refusal::Removed)
+    is_available.then_some(()).ok_or(Refusal::Removed)
 }
 
 struct Rebuild<'a> {
@@ -97,7 +94,7 @@ impl Rebuild<'_> {
         Ok(match want {
             Want::Survey { prefix } => Answer::Survey(self.survey(prefix)?),
             Want::Digest => Answer::Digest(self.digest()?),
-            Want::Key(key) => self.still_there(self.last_of(key)?)?,
+            Want::Key(key) => self.if_still_present(self.last_of(key)?)?,
             Want::History(key) => {
                 Answer::Offsets(Replay::to_cut(self.replica, 0, self.basis).of_key(key)?)
             }
@@ -107,11 +104,8 @@ impl Rebuild<'_> {
             Want::Keys(offsets) => Answer::Batches(self.page_of_keys(offsets)?),
             Want::Times(offsets) => {
                 let offsets = Vec::from_iter(offsets.iter_from(0).take(PAGE_RECORDS_MAX));
-                Answer::Times(markers::times_in_states(
-                    self.replica,
-                    self.basis,
-                    &offsets,
-                )?)
+                let times = markers::times_in_states(self.replica, self.basis, &offsets)?;
+                Answer::Times(times)
             }
         })
     }
@@ -119,7 +113,7 @@ impl Rebuild<'_> {
     fn by_index(&self, want: &Want) -> Result<Answer, Refusal> {
         let answer = match (self.context.index, want) {
             (Some(index), Want::Key(key)) => {
-                self.still_there(index.last_of(self.replica, self.basis, key)?)
+                self.if_still_present(index.last_of(self.replica, self.basis, key)?)
             }
             (Some(index), Want::Digest) => {
                 index.digest(self.context, self.basis).map(Answer::Digest)
@@ -127,19 +121,17 @@ impl Rebuild<'_> {
             _ => Err(Refusal::NoShortcut),
         };
         // The index has no entries below the log start offset.
-        match self.basis.start < self.replica.bounds()?.log_start || self.basis.is_partial {
-            true => Err(Refusal::NoShortcut),
-            false => answer,
+        if self.basis.start < self.replica.bounds()?.log_start || self.basis.is_partial {
+            Err(Refusal::NoShortcut)
+        } else {
+            answer
         }
     }
 
     /// Returns a replay of the part of the log that the snapshot does not cover.
     fn rest(&self) -> Replay<'_> {
-        Replay::to_cut(
-            self.replica,
-            self.snapshot.map_or(0, Snapshot::end),
-            self.basis,
-        )
+        let first = self.snapshot.map_or(0, Snapshot::end);
+        Replay::to_cut(self.replica, first, self.basis)
     }
 
     fn survey(&self, prefix: &[u8]) -> Result<Survey, Refusal> {
@@ -199,7 +191,8 @@ impl Rebuild<'_> {
         let Some(snapshot) = self.snapshot else {
             return Ok((digest_of(&values)?, placements));
         };
-        let (before, mut digest) = (&snapshot.survey().values, snapshot.digest());
+        let before = &snapshot.survey().values;
+        let mut digest = snapshot.digest();
         if self.via == Via::Snapshot {
             snapshot.check(digest_of(before)?)?;
         }
@@ -209,9 +202,10 @@ impl Rebuild<'_> {
     }
 
     fn last_of(&self, key: &[u8]) -> Result<Option<i64>, Refusal> {
-        let last = match self.may_read_backwards() {
-            true => self.rest().last_of(key)?,
-            false => self.rest().of_key(key)?.last(),
+        let last = if self.may_read_backwards() {
+            self.rest().last_of(key)?
+        } else {
+            self.rest().of_key(key)?.last()
         };
         match (last, self.snapshot) {
             (None, Some(snapshot)) => Ok(snapshot
@@ -223,18 +217,13 @@ impl Rebuild<'_> {
 
     /// Checks that the record at `offset` still exists. Snapshots and indexes may list records that
     /// retention deleted, and tombstones that compaction dropped.
-    fn still_there(&self, offset: Option<i64>) -> Result<Answer, Refusal> {
+    fn if_still_present(&self, offset: Option<i64>) -> Result<Answer, Refusal> {
         let mut found = Offsets::default();
         let offset = offset.filter(|offset| *offset >= self.basis.start);
-        records_at(
-            self.replica,
-            offset.into_iter(),
-            Missing::PassedOver,
-            |record| {
-                found.insert(record.offset.0);
-                Ok(true)
-            },
-        )?;
+        remaining_at(self.replica, offset.into_iter(), |record| {
+            found.insert(record.offset.0);
+            Ok(true)
+        })?;
         Ok(Answer::Offsets(found))
     }
 
@@ -255,19 +244,17 @@ impl Rebuild<'_> {
                 return Ok(false);
             }
         }
-        records_at(
-            self.replica,
-            offsets.iter_from(first),
-            Missing::Refused,
-            visit,
-        )
+        records_at(self.replica, offsets.iter_from(first), visit)
     }
 
     fn page(&self, offsets: &Offsets, max_bytes: u32) -> Result<Batches, Refusal> {
         let mut packer = Packer::default();
-        self.records_at(offsets, |record| match packer.has_room(record, max_bytes) {
-            true => packer.push(record).map(|()| true),
-            false => Ok(false),
+        self.records_at(offsets, |record| {
+            if packer.has_room(record, max_bytes) {
+                packer.push(record).map(|()| true)
+            } else {
+                Ok(false)
+            }
         })?;
         Ok(Batches {
             bytes: packer.take()?,
@@ -279,17 +266,12 @@ impl Rebuild<'_> {
         let offsets: Vec<i64> = offsets.iter_from(0).take(PAGE_RECORDS_MAX).collect();
         let mut times = offsets.iter().zip(self.replica.append_times(&offsets)?);
         let mut packer = Packer::default();
-        let is_whole = records_at(
-            self.replica,
-            offsets.iter().copied(),
-            Missing::PassedOver,
-            |record| {
-                let appended = times.find(|(offset, _)| **offset == record.offset.0);
-                let time_ms = appended.and_then(|(_, time_ms)| time_ms);
-                packer.push_key(record, time_ms.unwrap_or(record.timestamp))?;
-                Ok(packer.size_bytes() < PAGE_BYTES_MAX as usize)
-            },
-        )?;
+        let is_whole = remaining_at(self.replica, offsets.iter().copied(), |record| {
+            let appended = times.find(|(offset, _)| **offset == record.offset.0);
+            let time_ms = appended.and_then(|(_, time_ms)| time_ms);
+            packer.push_key(record, time_ms.unwrap_or(record.timestamp))?;
+            Ok(packer.size_bytes() < PAGE_BYTES_MAX as usize)
+        })?;
         let end = offsets.last().filter(|_| is_whole).map(|last| last + 1);
         Ok(Batches {
             bytes: packer.take()?,

@@ -99,8 +99,10 @@ impl<'a> Replay<'a> {
     /// Returns the offset of a key's last visible record. The search runs backwards and stops
     /// there, so a frequently updated key is found quickly.
     pub(super) fn last_of(mut self, key: &[u8]) -> Result<Option<i64>, Refusal> {
-        let (source, range) = (self.source, self.range.clone());
-        let (may_hold, mut last) = (may_hold(key), None);
+        let source = self.source;
+        let range = self.range.clone();
+        let may_hold = may_hold(key);
+        let mut last = None;
         self.backwards(|run| {
             for &batch in run.iter().filter(|batch| may_hold(**batch)) {
                 source::records(source, batch, range.start, |record| {
@@ -135,7 +137,8 @@ impl<'a> Replay<'a> {
         is_wanted: impl Fn(RecordBatchView<'_>) -> bool,
         mut visit: impl FnMut(&RecordRef<'_>),
     ) -> Result<(), Refusal> {
-        let (source, range) = (self.source, self.range.clone());
+        let source = self.source;
+        let range = self.range.clone();
         source::batches(source, &range, |batch| {
             // Verify skipped batches too: a flipped bit may be the reason why a key was not found.
             source::check_crc(source, batch)?;
@@ -169,7 +172,8 @@ impl<'a> Replay<'a> {
         let mut hidden = HiddenRecords::default();
         let mut open = BTreeMap::<i64, Offsets>::new();
         source::batches(self.source, &(first..self.markers_to), |batch| {
-            let (header, offset) = (batch.header(), batch.base_offset().0);
+            let header = batch.header();
+            let offset = batch.base_offset().0;
             if let Some(committed) = ended_transaction(batch) {
                 let ended = open.remove(&header.producer_id.0).unwrap_or_default();
                 if !committed {

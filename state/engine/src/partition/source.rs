@@ -14,7 +14,8 @@ use ottla_state::Refusal;
 const READ_BYTES: Range<u32> = 8 << 10..512 << 10;
 /// A backward scan reads this many bytes forwards at a time, because disks are faster at that.
 const STRETCH_BYTES: usize = if cfg!(test) { 600 } else { 16 << 20 };
-/// The size of a run, which stays in a core's cache while it is processed twice.
+/// The size of a run: the consecutive batches that a backward scan visits together. A run stays in
+/// a core's cache while it is processed twice.
 const RUN_BYTES: usize = if cfg!(test) { 250 } else { 128 << 10 };
 
 pub trait Source {
@@ -38,14 +39,16 @@ pub(super) fn walk(
 ) -> Result<(), Refusal> {
     let mut max_bytes = READ_BYTES.start;
     loop {
-        let (from, mut read_to) = (wanted, wanted);
-        let (mut used_bytes, mut read_bytes) = (0, 0);
+        let from = wanted;
+        let mut read_to = wanted;
+        let mut used_bytes = 0;
+        let mut read_bytes = 0;
         for bytes in source.read(from, max_bytes)? {
             read_bytes += bytes.len();
             let mut rest = &bytes[..];
             while !rest.is_empty() {
                 let batch = RecordBatchView::parse(rest)
-                    .map_err(|error| source.damaged(format!("behind offset {read_to}: {error}")))?;
+                    .map_err(|error| source.damaged(format!("after offset {read_to}: {error}")))?;
                 rest = &rest[batch.size_bytes()..];
                 read_to = batch.last_offset().next().0;
                 if read_to > wanted {
@@ -101,7 +104,8 @@ pub(super) fn backwards(
     let mut stride = 16;
     while !range.is_empty() {
         let mut start = range.start.max(range.end - stride);
-        let (mut stretch, mut size_bytes) = (VecDeque::<(i64, Bytes)>::new(), 0);
+        let mut stretch = VecDeque::<(i64, Bytes)>::new();
+        let mut size_bytes = 0;
         walk(source, start, |batch, buffer| {
             let next = batch.last_offset().next().0;
             if batch.base_offset().0 < range.end {
@@ -155,9 +159,10 @@ pub fn first_younger(
 }
 
 pub(super) fn check_crc(source: &dyn Source, batch: RecordBatchView<'_>) -> Result<(), Refusal> {
-    match batch.crc_is_valid() {
-        true => Ok(()),
-        false => Err(unreadable(source, batch, "its checksum is wrong")),
+    if batch.crc_is_valid() {
+        Ok(())
+    } else {
+        Err(unreadable(source, batch, "its checksum is wrong"))
     }
 }
 
@@ -182,7 +187,8 @@ pub(super) fn records(
 ) -> Result<(), Refusal> {
     let failed = |error| unreadable(source, batch, error);
     let mut records = Records::open(batch, source.record_limits()).map_err(failed)?;
-    let (mut next, last) = (batch.base_offset().0, batch.last_offset().0);
+    let mut next = batch.base_offset().0;
+    let last = batch.last_offset().0;
     loop {
         if wanted > next {
             records.skip_towards(Offset(wanted));
@@ -195,11 +201,8 @@ pub(super) fn records(
         // Compressed batches of known clients are stored without validation, and a state depends on
         // correct offsets.
         if !(next..=last).contains(&record.offset.0) {
-            return Err(unreadable(
-                source,
-                batch,
-                "its records' offsets are out of order",
-            ));
+            let why = "its records' offsets are out of order";
+            return Err(unreadable(source, batch, why));
         }
         next = record.offset.0.saturating_add(1);
         if record.offset.0 >= wanted {
@@ -208,40 +211,47 @@ pub(super) fn records(
     }
 }
 
-/// How to treat records that a survey has found but that no longer exist.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Missing {
-    Refused,
-    /// Skip them. Compaction drops old tombstones, which changes no state.
-    PassedOver,
-}
-
 /// Visits the records at the ascending `offsets` while `visit` returns true. Returns false if
-/// `visit` stopped early.
+/// `visit` stopped early, and [`Refusal::Removed`] if one of the records no longer exists.
 pub(super) fn records_at(
     source: &dyn Source,
+    offsets: impl Iterator<Item = i64>,
+    visit: impl FnMut(&RecordRef<'_>) -> Result<bool, Refusal>,
+) -> Result<bool, Refusal> {
+    visit_at(source, offsets, || Err(Refusal::Removed), visit)
+}
+
+/// Like [`records_at`], but skips the records that no longer exist. Compaction drops old
+/// tombstones, which changes no state.
+pub(super) fn remaining_at(
+    source: &dyn Source,
+    offsets: impl Iterator<Item = i64>,
+    visit: impl FnMut(&RecordRef<'_>) -> Result<bool, Refusal>,
+) -> Result<bool, Refusal> {
+    visit_at(source, offsets, || Ok(()), visit)
+}
+
+fn visit_at(
+    source: &dyn Source,
     mut offsets: impl Iterator<Item = i64>,
-    missing: Missing,
+    gone: impl Fn() -> Result<(), Refusal>,
     mut visit: impl FnMut(&RecordRef<'_>) -> Result<bool, Refusal>,
 ) -> Result<bool, Refusal> {
     let mut wanted = offsets.next();
     let Some(first) = wanted else {
         return Ok(true);
     };
-    let gone = || match missing {
-        Missing::Refused => Err(Refusal::Removed),
-        Missing::PassedOver => Ok(()),
-    };
-    let mut goes_on = true;
+    let mut should_continue = true;
     walk(source, first, |batch, _| {
         check_crc(source, batch)?;
         records(source, batch, wanted.unwrap_or(i64::MAX), |record| {
             while let Some(offset) = wanted.filter(|offset| *offset <= record.offset.0) {
-                match offset == record.offset.0 {
-                    true => goes_on = visit(record)?,
-                    false => gone()?,
+                if offset == record.offset.0 {
+                    should_continue = visit(record)?
+                } else {
+                    gone()?
                 }
-                wanted = offsets.next().filter(|_| goes_on);
+                wanted = offsets.next().filter(|_| should_continue);
             }
             Ok(wanted.unwrap_or(i64::MAX))
         })?;
@@ -250,5 +260,5 @@ pub(super) fn records_at(
     if wanted.is_some() {
         gone()?;
     }
-    Ok(goes_on)
+    Ok(should_continue)
 }

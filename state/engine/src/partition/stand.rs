@@ -32,7 +32,7 @@ pub(super) fn at(replica: &dyn Replica, edge: Edge) -> Result<Stand, Refusal> {
         ..Basis::default()
     };
     if let Edge::Stamp(time_ms) = edge {
-        cut_by_stamps(replica, &mut basis, (time_ms, by_timestamps))?;
+        cut_by_stamps(replica, &mut basis, time_ms, by_timestamps)?;
         bounds = replica.bounds()?;
     }
     let first = bounds.kept().readable_from;
@@ -66,13 +66,13 @@ fn offset_of(replica: &dyn Replica, edge: Edge, bounds: &Bounds) -> Result<(i64,
         Edge::Time(time_ms) | Edge::Stamp(time_ms) if time_ms < bounds.now_ms => {
             match replica.offset_at(time_ms)? {
                 (offset, _) if offset > bounds.high_watermark => {
-                    not_now("records of that time are not replicated yet")
+                    not_now("the records up to the requested time are not replicated yet")
                 }
                 found => Ok(found),
             }
         }
         Edge::Time(time_ms) | Edge::Stamp(time_ms) if time_ms < bounds.now_ms + AHEAD_MAX_MS => {
-            not_now("that time is not over yet")
+            not_now("the requested time has not passed yet")
         }
         Edge::Latest | Edge::Time(_) | Edge::Stamp(_) => Ok((bounds.high_watermark, false)),
     }
@@ -119,11 +119,13 @@ pub fn commits(
             };
             commits.push((commit, header.base_offset.0));
         }
-        match commits.len() <= COMMITS_MAX {
-            true => Ok(()),
-            false => Err(Refusal::Failed(format!(
-                "the cut may tear more than {COMMITS_MAX} transactions; choose offsets of one time"
-            ))),
+        if commits.len() <= COMMITS_MAX {
+            Ok(())
+        } else {
+            Err(Refusal::Failed(format!(
+                "the cut may tear more than {COMMITS_MAX} transactions; choose offsets that were \
+                 reached at the same time"
+            )))
         }
     })?;
     Ok(commits)

@@ -49,7 +49,8 @@ impl Group {
     }
 }
 
-/// The parameters of a survey: the key prefix to include, and the partition.
+/// The parameters of a survey, which finds the last record of each key: the key prefix to include,
+/// and the partition.
 #[derive(Clone, Copy)]
 pub(super) struct Surveyor<'a> {
     pub(super) limits: Limits,
@@ -73,7 +74,8 @@ impl Surveyor<'_> {
             undecided: Offsets::default(),
             placements: Placements::all(self.partition_count),
         };
-        let (mut table, mut group) = (Table::new(self.limits.memory_bytes), Group::default());
+        let mut table = Table::new(self.limits.memory_bytes);
+        let mut group = Group::default();
         loop {
             let mut on_new = |key: &[u8]| survey.placements.note(key, self.partition);
             replay.each(|record| match (record.key(), record.offset.0) {

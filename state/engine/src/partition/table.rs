@@ -52,8 +52,8 @@ struct Slots {
 
 impl Slots {
     fn new(len: usize) -> Slots {
-        let memory =
-            MmapMut::map_anon(len * size_of::<Slot>()).expect("memory for a table of keys");
+        let memory = MmapMut::map_anon(len * size_of::<Slot>())
+            .expect("could not allocate memory for the table of keys");
         let _ = memory.advise(Advice::HugePage);
         Slots { memory, len }
     }

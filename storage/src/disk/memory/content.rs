@@ -1,7 +1,7 @@
-//! One file of the memory disk: its visible bytes, its durable bytes, and the changes between.
+//! One file of the memory disk: its visible bytes, its durable bytes, and the unsynced changes.
 //!
 //! Invariant: `durable` with all of `pending` applied in order equals `visible`, until a sync
-//! fails; from then on `visible` may show bytes that no later sync will save.
+//! fails. From then on `visible` may show bytes that no later sync will save.
 
 use std::io::IoSlice;
 
@@ -171,21 +171,18 @@ impl Pending {
     }
 
     fn apply(self, to: &mut Vec<u8>, effect: CrashEffect) {
-        match (self, effect) {
-            (_, CrashEffect::Drop) => {}
-            (Pending::SetLen { len, .. }, _) => to.resize(len, 0),
-            (
-                Pending::Write {
-                    position, bytes, ..
-                },
-                CrashEffect::Keep,
-            ) => put(to, position, &bytes),
-            (
-                Pending::Write {
-                    position, bytes, ..
-                },
-                CrashEffect::Tear { unit, mut coin },
-            ) => {
+        let (position, bytes) = match self {
+            Pending::Write {
+                position, bytes, ..
+            } => (position, bytes),
+            Pending::SetLen { .. } if matches!(effect, CrashEffect::Drop) => return,
+            Pending::SetLen { len, .. } => return to.resize(len, 0),
+        };
+        match effect {
+            CrashEffect::Drop => {}
+            CrashEffect::Keep => put(to, position, &bytes),
+            CrashEffect::Grow => to.resize(to.len().max(position + bytes.len()), 0),
+            CrashEffect::Tear { unit, mut coin } => {
                 let mut at = 0;
                 while at < bytes.len() {
                     let to_boundary = unit - (position + at) % unit;
@@ -195,14 +192,6 @@ impl Pending {
                     }
                     at = end;
                 }
-            }
-            (
-                Pending::Write {
-                    position, bytes, ..
-                },
-                CrashEffect::Grow,
-            ) => {
-                to.resize(to.len().max(position + bytes.len()), 0);
             }
         }
     }

@@ -29,7 +29,7 @@ pub enum InjectedError {
     OutOfMemory,
 }
 
-/// Makes matching operations fail: the first `skip` of them pass, the next `count` fail.
+/// Makes matching operations fail: the first `skip` of them succeed, and the next `count` fail.
 #[derive(Clone, Debug)]
 pub struct Injection {
     pub operation: Operation,
@@ -42,7 +42,7 @@ pub struct Injection {
 }
 
 impl Injection {
-    /// Every such operation on every path fails.
+    /// Returns an injection that fails every operation of this kind, on any path.
     pub fn always(operation: Operation, error: InjectedError) -> Injection {
         Injection {
             operation,
@@ -53,7 +53,7 @@ impl Injection {
         }
     }
 
-    /// The next such operation on every path fails.
+    /// Returns an injection that fails the next operation of this kind, on any path.
     pub fn once(operation: Operation, error: InjectedError) -> Injection {
         Injection {
             count: 1,
@@ -79,7 +79,7 @@ pub enum Crash {
     Process,
     /// Power loss; everything that was not synced is gone.
     PowerLossOfAllUnsynced,
-    /// Power loss; the seed decides what of the unsynced changes survives and how it is torn.
+    /// Power loss. The seed determines which unsynced changes survive and how they are torn.
     PowerLoss { seed: u64 },
 }
 
@@ -130,7 +130,8 @@ impl CrashPlan {
                 let profile = match rng.below(6) {
                     0 => Profile::DropAll,
                     1 => Profile::KeepAll,
-                    // Cuts near the end are the interesting ones: older changes are synced.
+                    // Prefer a boundary among the latest changes, because older changes are usually
+                    // synced.
                     2 | 3 => {
                         let back = rng.below(operations.clamp(1, 32));
                         Profile::Prefix {
@@ -182,32 +183,28 @@ impl CrashPlan {
     }
 }
 
+#[derive(Default)]
 pub(super) struct Faults {
     rng: Rng,
-    operations: u64,
+    pub(super) operations: u64,
     halt_at: Option<u64>,
-    halted: bool,
-    injections: Vec<Injection>,
-    read_only: bool,
-    capacity_bytes: Option<u64>,
-    trace: u64,
+    pub(super) halted: bool,
+    pub(super) injections: Vec<Injection>,
+    pub(super) read_only: bool,
+    pub(super) capacity_bytes: Option<u64>,
+    pub(super) trace_hash: u64,
 }
 
 impl Faults {
     pub(super) fn new(seed: u64) -> Faults {
         Faults {
             rng: Rng(seed),
-            operations: 0,
-            halt_at: None,
-            halted: false,
-            injections: Vec::new(),
-            read_only: false,
-            capacity_bytes: None,
-            trace: FNV_OFFSET,
+            trace_hash: FNV_OFFSET,
+            ..Faults::default()
         }
     }
 
-    /// Admits one changing operation and gives it its sequence number.
+    /// Counts one modifying operation and returns its sequence number, unless a fault fails it.
     pub(super) fn begin(
         &mut self,
         operation: Operation,
@@ -216,7 +213,7 @@ impl Faults {
     ) -> io::Result<u64> {
         if self.halted || self.halt_at.is_some_and(|at| self.operations >= at) {
             self.halted = true;
-            return Err(gone());
+            return Err(crashed_error());
         }
         self.operations += 1;
         self.trace(operation as u8, path, parts);
@@ -227,10 +224,11 @@ impl Faults {
         Ok(self.operations)
     }
 
-    /// Reads are traced and may fail, but are not crash points: nothing changes between two.
+    /// Traces a read and applies injected errors. Reads are not crash points, because they do not
+    /// change the disk.
     pub(super) fn begin_read(&mut self, path: &str) -> io::Result<()> {
         if self.halted {
-            return Err(gone());
+            return Err(crashed_error());
         }
         self.trace(Operation::Read as u8, path, &[]);
         self.injected(Operation::Read, path)
@@ -269,36 +267,8 @@ impl Faults {
         }
     }
 
-    pub(super) fn operations(&self) -> u64 {
-        self.operations
-    }
-
     pub(super) fn halt_after(&mut self, count: u64) {
         self.halt_at = Some(self.operations + count);
-    }
-
-    pub(super) fn halted(&self) -> bool {
-        self.halted
-    }
-
-    pub(super) fn inject(&mut self, injection: Injection) {
-        self.injections.push(injection);
-    }
-
-    pub(super) fn clear_injections(&mut self) {
-        self.injections.clear();
-    }
-
-    pub(super) fn set_read_only(&mut self, read_only: bool) {
-        self.read_only = read_only;
-    }
-
-    pub(super) fn set_capacity_bytes(&mut self, capacity_bytes: Option<u64>) {
-        self.capacity_bytes = capacity_bytes;
-    }
-
-    pub(super) fn capacity_bytes(&self) -> Option<u64> {
-        self.capacity_bytes
     }
 
     pub(super) fn trace(&mut self, tag: u8, path: &str, parts: &[IoSlice<'_>]) {
@@ -312,12 +282,8 @@ impl Faults {
             .chain(path.as_bytes())
             .chain(fields.as_flattened())
         {
-            self.trace = (self.trace ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
+            self.trace_hash = (self.trace_hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
         }
-    }
-
-    pub(super) fn trace_hash(&self) -> u64 {
-        self.trace
     }
 }
 
@@ -337,7 +303,7 @@ impl InjectedError {
 }
 
 /// Returns the error for an operation of a crashed process.
-pub(super) fn gone() -> io::Error {
+pub(super) fn crashed_error() -> io::Error {
     io::Error::new(
         io::ErrorKind::BrokenPipe,
         "the simulated process has crashed",
@@ -348,6 +314,7 @@ const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
 /// SplitMix64, implemented here because a seed must produce the same sequence in every release.
+#[derive(Default)]
 pub(super) struct Rng(u64);
 
 impl Rng {

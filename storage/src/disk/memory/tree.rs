@@ -29,7 +29,7 @@ pub(super) struct Dir {
 pub(super) struct Tree {
     tracked: bool,
     root: Arc<Mutex<Dir>>,
-    /// Changes of names that no `sync_dir` has covered, oldest first.
+    /// The creations, renames and removals that no `sync_dir` has made durable yet, oldest first.
     pending: Vec<Change>,
 }
 
@@ -52,10 +52,6 @@ impl Tree {
             root: Arc::default(),
             pending: Vec::new(),
         }
-    }
-
-    pub(super) fn new_dir(&self) -> Node {
-        Node::Dir(Arc::default())
     }
 
     pub(super) fn node(&self, path: &str) -> io::Result<Node> {
@@ -87,37 +83,23 @@ impl Tree {
     pub(super) fn list(&self, path: &str) -> io::Result<Vec<DirEntry>> {
         let dir = self.dir(path)?;
         let dir = dir.lock();
-        let entry = |(name, node): (&String, &Node)| match node {
-            Node::File(content) => {
-                let len_bytes = content.lock().len_bytes();
-                DirEntry {
-                    name: name.clone(),
-                    is_dir: false,
-                    len_bytes,
-                }
-            }
-            Node::Dir(_) => DirEntry {
-                name: name.clone(),
-                is_dir: true,
-                len_bytes: 0,
+        let entry = |(name, node): (&String, &Node)| DirEntry {
+            name: name.clone(),
+            is_dir: matches!(node, Node::Dir(_)),
+            len_bytes: match node {
+                Node::File(content) => content.lock().len_bytes(),
+                Node::Dir(_) => 0,
             },
         };
         Ok(dir.visible.iter().map(entry).collect())
     }
 
     pub(super) fn insert(&mut self, path: &str, node: Node, sequence: u64) -> io::Result<()> {
-        let (dir, name) = self.place(path)?;
-        if dir.lock().visible.contains_key(name) {
+        let entry = self.entry(path, Some(node))?;
+        if entry.dir.lock().visible.contains_key(&entry.name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        self.apply(
-            sequence,
-            vec![Entry {
-                dir,
-                name: name.to_owned(),
-                node: Some(node),
-            }],
-        );
+        self.apply(sequence, vec![entry]);
         Ok(())
     }
 
@@ -128,26 +110,18 @@ impl Tree {
         {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
-        let (dir, name) = self.place(path)?;
-        self.apply(
-            sequence,
-            vec![Entry {
-                dir,
-                name: name.to_owned(),
-                node: None,
-            }],
-        );
+        self.apply(sequence, vec![self.entry(path, None)?]);
         Ok(())
     }
 
     pub(super) fn rename(&mut self, from: &str, to: &str, sequence: u64) -> io::Result<()> {
         let node = self.node(from)?;
-        let (from_dir, from_name) = self.place(from)?;
-        let (to_dir, to_name) = self.place(to)?;
+        let old = self.entry(from, None)?;
+        let new = self.entry(to, Some(node.clone()))?;
         if from == to {
             return Ok(());
         }
-        let replaced = to_dir.lock().visible.get(to_name).cloned();
+        let replaced = new.dir.lock().visible.get(&new.name).cloned();
         match (&node, replaced) {
             (_, None) | (Node::File(_), Some(Node::File(_))) => {}
             (Node::Dir(_), Some(Node::Dir(dir))) if dir.lock().visible.is_empty() => {}
@@ -159,17 +133,7 @@ impl Tree {
             }
             (Node::File(_), Some(Node::Dir(_))) => return Err(io::ErrorKind::IsADirectory.into()),
         }
-        let take = Entry {
-            dir: from_dir,
-            name: from_name.to_owned(),
-            node: None,
-        };
-        let give = Entry {
-            dir: to_dir,
-            name: to_name.to_owned(),
-            node: Some(node),
-        };
-        self.apply(sequence, vec![take, give]);
+        self.apply(sequence, vec![old, new]);
         Ok(())
     }
 
@@ -214,13 +178,17 @@ impl Tree {
         used_bytes(&self.root)
     }
 
-    /// Splits a path into its parent directory and its name.
-    fn place<'a>(&self, path: &'a str) -> io::Result<(Arc<Mutex<Dir>>, &'a str)> {
+    /// Returns the change that sets `path` to `node`, or removes it if that is `None`.
+    fn entry(&self, path: &str, node: Option<Node>) -> io::Result<Entry> {
         let name = path.rsplit('/').next().unwrap_or_default();
         if name.is_empty() {
             return Err(io::ErrorKind::InvalidInput.into());
         }
-        Ok((self.dir(parent(path))?, name))
+        Ok(Entry {
+            dir: self.dir(parent(path))?,
+            name: name.to_owned(),
+            node,
+        })
     }
 
     fn apply(&mut self, sequence: u64, entries: Vec<Entry>) {

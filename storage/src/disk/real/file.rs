@@ -45,7 +45,7 @@ const NOT_BEGUN: [Errno; 7] = [
 ];
 
 pub(super) struct RealFile {
-    this: Weak<RealFile>,
+    weak_self: Weak<RealFile>,
     shared: Arc<Shared>,
     path: Mutex<String>,
     removed: AtomicBool,
@@ -81,7 +81,8 @@ impl OpenFile {
         }
     }
 
-    /// Opens an existing file; on a read-only file system what is there can still be read.
+    /// Opens an existing file for reading and writing, or only for reading on a read-only file
+    /// system.
     pub(super) fn open(shared: &Shared, path: &str, permit: Permit) -> io::Result<OpenFile> {
         match shared.open_file(path, OFlags::RDWR) {
             Ok(descriptor) => Ok(OpenFile::new(descriptor, true, permit)),
@@ -116,17 +117,18 @@ impl OpenFile {
     }
 
     fn to_write(&self) -> io::Result<&OwnedFd> {
-        match self.writable {
-            true => Ok(&self.descriptor),
-            false => Err(ErrorKind::ReadOnlyFilesystem.into()),
+        if self.writable {
+            Ok(&self.descriptor)
+        } else {
+            Err(ErrorKind::ReadOnlyFilesystem.into())
         }
     }
 }
 
 impl RealFile {
     pub(super) fn new(shared: &Arc<Shared>, path: &str) -> Arc<RealFile> {
-        Arc::new_cyclic(|this| RealFile {
-            this: Weak::clone(this),
+        Arc::new_cyclic(|weak_self| RealFile {
+            weak_self: Weak::clone(weak_self),
             shared: Arc::clone(shared),
             path: Mutex::new(path.to_owned()),
             removed: AtomicBool::new(false),
@@ -142,8 +144,8 @@ impl RealFile {
     /// Acquires a permit for one descriptor of this file. Takes none of this file's locks, but may
     /// run evictions.
     pub(super) fn permit(&self) -> Permit {
-        let this: Weak<RealFile> = Weak::clone(&self.this);
-        self.shared.budget.files.acquire(this)
+        let weak_self: Weak<RealFile> = Weak::clone(&self.weak_self);
+        self.shared.budget.files.acquire(weak_self)
     }
 
     pub(super) fn set_open(&self, file: OpenFile) {
@@ -169,7 +171,7 @@ impl RealFile {
         if let Some(file) = &*self.open.lock() {
             return Ok(Arc::clone(file));
         }
-        self.shared.with_room(|| {
+        self.shared.with_eviction_retry(|| {
             let permit = self.permit();
             // The registry is held so that a rename cannot come between the path and the open.
             let _registry = self.shared.registry.lock();
@@ -195,7 +197,7 @@ impl RealFile {
     /// reader requests the next range before it drops the previous one.
     fn map(&self, position: u64) -> io::Result<Arc<Map>> {
         let start = chunk_start(position);
-        // Held against a truncation that looks for live maps at the same time.
+        // Hold the lock, because a concurrent truncation must see every live map.
         let mut maps = self.maps.lock();
         if let Some(map) = maps.get(&start).and_then(Weak::upgrade) {
             return Ok(map);
@@ -213,7 +215,7 @@ impl RealFile {
     /// the old file.
     fn replace_by_copy(&self, old: &OpenFile, len_bytes: u64) -> io::Result<()> {
         self.shared
-            .with_room(|| self.try_to_replace(old, len_bytes))
+            .with_eviction_retry(|| self.try_to_replace(old, len_bytes))
     }
 
     fn try_to_replace(&self, old: &OpenFile, len_bytes: u64) -> io::Result<()> {
@@ -251,7 +253,7 @@ impl RealFile {
 
     fn sync(&self, file: &OpenFile) -> io::Result<()> {
         self.check_writes(|| {
-            // Cleared first: a write during the sync leaves it dirty.
+            // Clear the dirty flag first, so that a write during the sync sets it again.
             file.dirty.store(false, Relaxed);
             rustix::fs::fdatasync(&file.descriptor)?;
             self.set_synced();
@@ -281,9 +283,7 @@ impl RealFile {
             }
         })
     }
-}
 
-impl RealFile {
     /// Closes the descriptor if it is clean and unused since the budget's logical time `since`.
     /// Returns true if it was closed.
     pub(super) fn close_if_idle(&self, since: u64) -> bool {
@@ -306,7 +306,7 @@ impl Evict for RealFile {
             && let Some(file) = &*open
             && file.dirty.load(Relaxed)
         {
-            // A hint; failures show at the sync.
+            // Starting the write-back is only a hint. The sync reports any failure.
             let _ = self.begin_write_back(file, 0..WHOLE_FILE_BYTES);
         }
     }
@@ -337,7 +337,7 @@ impl Drop for RealFile {
         let path = self.path.get_mut();
         if registry
             .get(path)
-            .is_some_and(|known| Weak::ptr_eq(known, &self.this))
+            .is_some_and(|known| Weak::ptr_eq(known, &self.weak_self))
         {
             registry.remove(path);
         }
@@ -418,7 +418,7 @@ impl DiskFile for RealFile {
         }
         match self.opened() {
             Ok(file) => self.sync(&file),
-            // Removed and closed: there is nothing left that could be lost.
+            // The file was removed and its descriptor is closed, so there is no data left to sync.
             Err(_) if self.removed.load(Relaxed) => Ok(()),
             Err(error) => Err(error),
         }
@@ -437,13 +437,9 @@ impl DiskFile for RealFile {
 
     fn forget_clean(&self) -> io::Result<()> {
         let file = self.opened()?;
-        // No length: to the end of the file.
-        Ok(rustix::fs::fadvise(
-            &file.descriptor,
-            0,
-            None,
-            Advice::DontNeed,
-        )?)
+        // Without a length, the advice applies up to the end of the file.
+        rustix::fs::fadvise(&file.descriptor, 0, None, Advice::DontNeed)?;
+        Ok(())
     }
 
     fn forget_range(&self, range: Range<u64>) -> io::Result<()> {
@@ -451,13 +447,8 @@ impl DiskFile for RealFile {
             return Ok(());
         };
         let file = self.opened()?;
-        let advice = Advice::DontNeed;
-        Ok(rustix::fs::fadvise(
-            &file.descriptor,
-            range.start,
-            Some(len),
-            advice,
-        )?)
+        rustix::fs::fadvise(&file.descriptor, range.start, Some(len), Advice::DontNeed)?;
+        Ok(())
     }
 
     fn view(&self, range: Range<u64>) -> io::Result<Bytes> {
@@ -564,9 +555,10 @@ impl DiskFile for PinnedFile {
         }
     }
     fn set_direct(&self, is_direct: bool) {
-        let flags = match is_direct {
-            true => OFlags::DIRECT,
-            false => OFlags::empty(),
+        let flags = if is_direct {
+            OFlags::DIRECT
+        } else {
+            OFlags::empty()
         };
         // A file system without direct I/O rejects the flag and keeps using the page cache.
         let _ = rustix::fs::fcntl_setfl(&self.open.descriptor, flags);

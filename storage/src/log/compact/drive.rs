@@ -1,4 +1,5 @@
-//! Runs a whole compaction round in the only safe order. The log's lock is released between steps.
+//! Runs the steps of a compaction round in the only safe order. The log's lock is released between
+//! steps.
 
 use std::sync::Arc;
 
@@ -54,7 +55,7 @@ pub fn compact(
     }
     round.move_window(None)?;
     locked(access, |log| log.finish_compaction(&round))?;
-    Ok(round.stats())
+    Ok(round.stats)
 }
 
 fn swap_in(

@@ -20,7 +20,7 @@ pub(crate) type KeyHash = [u64; 2];
 /// The two halves of the hash, and the offset plus one. All zeroes marks a free slot.
 type Slot = [u64; 3];
 
-/// Bytes per key.
+/// The memory that one key takes in the table.
 const SLOT_BYTES: usize = size_of::<Slot>();
 
 pub(crate) struct OffsetMap {
@@ -36,7 +36,8 @@ impl OffsetMap {
     /// A table for `wanted` keys from `first_dirty` on, or for as many as fit `memory_bytes`,
     /// filled up to `load_factor`. There is always room for one key.
     pub(crate) fn new(
-        (first_dirty, wanted): (Offset, u64),
+        first_dirty: Offset,
+        wanted: u64,
         memory_bytes: usize,
         load_factor: f64,
         key: (u64, u64),
@@ -104,7 +105,7 @@ impl OffsetMap {
         std::hint::black_box(seen.fold(0, |all, slot| all ^ slot[0] ^ slot[2]));
     }
 
-    /// Whether a later record has the key of this one.
+    /// Whether a record with the same key exists at a higher offset.
     pub(crate) fn is_superseded(&self, key: &[u8], offset: Offset, batch_last: Offset) -> bool {
         match self.bit_of(offset).filter(|_| offset <= batch_last) {
             Some((byte, bit)) => self.superseded[byte] & bit != 0,
@@ -136,7 +137,7 @@ impl OffsetMap {
         ((u128::from(hash[0]) * self.slots.len() as u128) >> 64) as usize
     }
 
-    /// The slot of a hash, or the free one where it would go.
+    /// Returns the slot that holds this hash, or the free slot where it would be inserted.
     fn find(&self, hash: KeyHash) -> usize {
         let slots = self.slots.len();
         let mut at = self.home(hash);
@@ -158,7 +159,7 @@ mod tests {
 
     #[test]
     fn the_last_offset_of_each_key_is_found_as_in_a_map() {
-        let mut map = OffsetMap::new((Offset(1_001), 17_000), 1 << 20, 0.9, (1, 2));
+        let mut map = OffsetMap::new(Offset(1_001), 17_000, 1 << 20, 0.9, (1, 2));
         let mut model = BTreeMap::new();
         for n in 0..20_000u64 {
             let key = (n.wrapping_mul(0x9e37_79b9) % 5_000).to_be_bytes();
@@ -186,7 +187,7 @@ mod tests {
 
     #[test]
     fn records_that_claim_one_offset_do_not_share_their_fate() {
-        let mut map = OffsetMap::new((Offset(0), 100), 1 << 20, 0.9, (1, 2));
+        let mut map = OffsetMap::new(Offset(0), 100, 1 << 20, 0.9, (1, 2));
         let keys = [(b"a", 0), (b"b", 0), (b"a", 2)].map(|(key, at)| (map.hash(key), Offset(at)));
         map.check_offsets(&keys, Offset(2));
         assert!(keys.iter().all(|(key, offset)| map.put(*key, *offset)));
@@ -196,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_full_table_takes_known_keys_and_no_new_ones() {
-        let mut map = OffsetMap::new((Offset(0), u64::MAX), 100 * SLOT_BYTES, 0.5, (3, 4));
+        let mut map = OffsetMap::new(Offset(0), u64::MAX, 100 * SLOT_BYTES, 0.5, (3, 4));
         for n in 0..50u8 {
             assert!(map.put(map.hash(&[n]), Offset(0)), "{n}");
         }
@@ -209,7 +210,7 @@ mod tests {
     #[test]
     fn memory_follows_the_number_of_keys_and_is_bounded() {
         let bytes = |wanted, memory| {
-            OffsetMap::new((Offset(0), wanted), memory, 0.9, (0, 0))
+            OffsetMap::new(Offset(0), wanted, memory, 0.9, (0, 0))
                 .slots
                 .len()
                 * 24
@@ -217,7 +218,7 @@ mod tests {
         assert!(bytes(100, 1 << 30) < 4 << 10);
         assert!(bytes(u64::MAX, 1 << 20) <= 1 << 20);
         // The smallest table still takes a key.
-        let mut smallest = OffsetMap::new((Offset(0), 0), 0, 0.0, (0, 0));
+        let mut smallest = OffsetMap::new(Offset(0), 0, 0, 0.0, (0, 0));
         let key = smallest.hash(b"k");
         assert!(smallest.put(key, Offset(0)));
     }

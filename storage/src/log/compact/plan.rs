@@ -8,7 +8,7 @@ use ottla_protocol::types::Offset;
 use crate::log::Log;
 use crate::log::error::LogError;
 
-/// When records of a log may be compacted, and when they must.
+/// The bounds on how soon and how late a log's records are compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionPolicy {
     /// The minimum compaction lag. Segments with younger records are not compacted.
@@ -38,7 +38,7 @@ pub struct Cleanable {
     pub clean_bytes: u64,
     /// The size of the segments between `first_dirty` and `first_uncleanable`.
     pub dirty_bytes: u64,
-    /// A record has been waiting for longer than the policy allows.
+    /// Whether a record has stayed uncompacted for longer than the maximum compaction lag.
     pub overdue: bool,
 }
 
@@ -67,15 +67,17 @@ impl Log {
     ) -> Result<Cleanable, LogError> {
         self.check_usable()?;
         let start = self.window_start();
-        let first_dirty = match (start..=self.log_end_offset).contains(&self.compacted_to) {
-            true => self.compacted_to,
-            false => start,
+        let first_dirty = if (start..=self.log_end_offset).contains(&self.compacted_to) {
+            self.compacted_to
+        } else {
+            start
         };
         // Exclude records that could still be truncated, belong to an open transaction, or be lost
         // in a crash.
         let decided_to = self.last_stable_offset(high_watermark);
         let bound = decided_to.min(self.checkpointed);
-        let (mut clean_bytes, mut dirty_bytes) = (0, 0);
+        let mut clean_bytes = 0;
+        let mut dirty_bytes = 0;
         let mut first_uncleanable = self.segments_start();
         for at in 0..self.segments.len().saturating_sub(1) {
             let end = self.segment_end(at);
@@ -145,7 +147,8 @@ pub(crate) fn groups(
 ) -> Vec<Range<usize>> {
     let entries = |size_bytes: u64| size_bytes / (index_interval_bytes + 1) + 1;
     let mut groups: Vec<Range<usize>> = Vec::new();
-    let (mut size_bytes, mut base) = (0, Offset::ZERO);
+    let mut size_bytes = 0;
+    let mut base = Offset::ZERO;
     for (at, extent) in extents.iter().enumerate() {
         let together = size_bytes + extent.size_bytes;
         let fits = together <= segment_size_bytes

@@ -39,11 +39,11 @@ pub(crate) struct Counts {
     pub(crate) keyless: u64,
     /// Batches whose records cannot be read; they are copied as they are.
     pub(crate) unreadable: u64,
-    /// A commit marker was removed.
+    /// Whether a commit marker was removed.
     pub(crate) lost_commit: bool,
-    /// All expired tombstones and markers were below this offset.
+    /// All tombstones and markers that this pass removed as expired were below this offset.
     pub(crate) purged_below: Offset,
-    /// Whether a tombstone was kept because the guard has not cleared it.
+    /// Whether a tombstone was kept because the [`TombstoneGuard`] does not allow it to expire.
     pub(crate) is_guarded: bool,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Counts {
 /// must be kept, or that value would reappear.
 pub struct TombstoneGuard {
     may_expire: Box<dyn Fn(Offset) -> bool + Send + Sync>,
-    /// Retention may move the log start up to here.
+    /// Retention may advance the log start offset up to this offset.
     pub cleared_to: Offset,
 }
 
@@ -124,7 +124,7 @@ impl ActiveProducers {
 /// The state of one rewrite pass.
 pub(crate) struct Rewrite<'a> {
     pub(crate) map: &'a OffsetMap,
-    /// The last offset in the map. Records above it are kept.
+    /// The last offset in the offset map. Records above it are kept.
     pub(crate) latest: Offset,
     pub(crate) producers: &'a ActiveProducers,
     pub(crate) transactions: &'a mut PassedTransactions,
@@ -138,7 +138,7 @@ pub(crate) struct Rewrite<'a> {
     pub(crate) aborted: &'a mut Vec<AbortedTransaction>,
 }
 
-/// A marker contradicts the transaction indexes.
+/// The error for an abort marker whose transaction is in no transaction index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnknownAbort;
 
@@ -203,13 +203,12 @@ impl Rewrite<'_> {
             let marked = self.rebuild(view, &[true], true);
             return Ok(marked.map_or(Decision::Copy, Decision::Replace));
         }
-        Ok(match self.now_ms >= header.base_timestamp {
-            true => {
-                self.counts.lost_commit |= end.committed;
-                self.counts.purged_below = header.base_offset.next();
-                emptied(header, ends_log)
-            }
-            false => Decision::Copy,
+        Ok(if self.now_ms >= header.base_timestamp {
+            self.counts.lost_commit |= end.committed;
+            self.counts.purged_below = header.base_offset.next();
+            emptied(header, ends_log)
+        } else {
+            Decision::Copy
         })
     }
 
@@ -218,7 +217,8 @@ impl Rewrite<'_> {
         let header = view.header();
         let mut records = Records::open(view, self.record_limits)?;
         let mut keep = Vec::with_capacity(header.record_count.clamp(0, 1 << 16) as usize);
-        let (mut keyless, mut tombstones) = (0, false);
+        let mut keyless = 0;
+        let mut tombstones = false;
         while let Some(record) = records.next_ref() {
             let record = record?;
             let past = record.offset > self.latest;
@@ -289,7 +289,8 @@ impl Rewrite<'_> {
             if !keep.next().is_some_and(|kept| *kept) {
                 continue;
             }
-            let (delta, timestamp) = (record.offset_delta, record.timestamp);
+            let delta = record.offset_delta;
+            let timestamp = record.timestamp;
             if set_horizon {
                 let headers: Vec<_> = record.headers().collect();
                 builder.append_at(delta, timestamp, record.key(), record.value(), &headers);

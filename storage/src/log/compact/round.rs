@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordBatchView};
-use ottla_protocol::record::{RecordError, RecordLimits, Records};
+use ottla_protocol::record::{RecordError, Records};
 use ottla_protocol::types::Offset;
 
 use super::CompactionError;
@@ -20,21 +20,25 @@ use super::plan::{Cleanable, Extent, groups};
 use super::read_buffer::ReadBuffer;
 use super::rewrite::{ActiveProducers, Counts, Decision, Rewrite, TombstoneGuard};
 use super::transactions::{Marker, PassedTransactions};
-use crate::disk::{Disk, DiskFile, read_file};
+use crate::disk::{Disk, DiskFile, open_empty, read_file, remove_if_exists};
 use crate::layout::SegmentFile;
-use crate::log::checkpoint::{open_or_create, remove_if_there};
-use crate::log::error::{Fault, LogError};
+use crate::log::error::{AtPath, Fault, LogError};
 use crate::log::headers::Headers;
 use crate::log::index::{self, AbortedTransaction, SegmentIndex};
+use crate::log::scan::Found;
 use crate::log::segment::path;
-use crate::log::{Edge, Log, Timeline, control};
+use crate::log::{Edge, Log, LogConfig, Timeline, control};
 
 /// The suffix of an output file that is being written, as in Kafka.
-pub(super) const CLEANED_SUFFIX: &str = ".cleaned";
+const CLEANED_SUFFIX: &str = ".cleaned";
 /// Batches are found and read through a buffer of at least this size.
 const BUFFER_BYTES_MIN: usize = 64 << 10;
 const WRITE_BACK_BYTES: u64 = 1 << 20;
 const TRANSACTION_INDEX_BYTES_MAX: u64 = 256 << 20;
+
+pub(super) fn cleaned_path(dir: &str, base: Offset) -> String {
+    format!("{}{CLEANED_SUFFIX}", path(dir, base, SegmentFile::Log))
+}
 
 /// The resource limits of a round, and the current time.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +58,7 @@ pub struct CompactionLimits {
 /// sleep, and returns false to abort the round.
 pub type Pace<'a> = &'a mut dyn FnMut(u64) -> bool;
 
-/// The statistics of a round.
+/// The statistics of a compaction round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionStats {
     pub read_bytes: u64,
@@ -64,22 +68,22 @@ pub struct CompactionStats {
     pub keyless: u64,
     /// Batches that were copied because their records cannot be read.
     pub unreadable: u64,
-    /// Keys in the map.
+    /// The number of keys in the offset map.
     pub keys: u64,
-    /// Whether the map filled up before the end of the dirty part. The next round continues from
-    /// there.
+    /// Whether the offset map filled up before the end of the dirty part. The next round continues
+    /// from there.
     pub map_full: bool,
     /// Whether a tombstone was kept because the [`TombstoneGuard`] has not cleared it.
     pub is_guarded: bool,
 }
 
-/// A source segment of the round.
+/// A segment that the compaction round reads.
 #[derive(Clone, Debug)]
 struct Source {
     extent: Extent,
     /// See [`Cleanable::period_ms`]. An empty segment inherits the period of the previous one.
     period: i64,
-    /// Entries of aborted transactions, if they were in memory.
+    /// The segment's transaction index entries, if they were in memory.
     aborted: Option<Vec<AbortedTransaction>>,
 }
 
@@ -89,18 +93,15 @@ pub(super) struct Compaction {
     dir: Arc<str>,
     limits: CompactionLimits,
     pub(super) guard: Option<Arc<TombstoneGuard>>,
-    segment_size_bytes: u32,
-    segment_index_bytes: u32,
-    index_interval_bytes: u32,
-    record_limits: RecordLimits,
+    config: LogConfig,
     sources: Vec<Source>,
     /// The segments after the sources, which may hold markers of transactions that began in the
     /// sources.
     later: Vec<Source>,
     first_dirty: Offset,
     /// The offset at which the round ends. It is lowered when the map fills up.
-    end_offset: Offset,
-    /// Offsets above are not in the map.
+    pub(super) end_offset: Offset,
+    /// The last offset that the offset map covers.
     latest: Offset,
     producers: ActiveProducers,
     map: OffsetMap,
@@ -111,20 +112,22 @@ pub(super) struct Compaction {
     /// The last non-empty source, if no batch follows the round's range.
     last_source: Option<usize>,
     pub(super) truncations: u64,
-    stats: CompactionStats,
+    pub(super) stats: CompactionStats,
     window: Window,
 }
 
-/// The effect of a round on the range of cuts that can be rebuilt.
+/// The effect of a compaction round on the log's window: the range of past points (cuts) at which
+/// the state of its keys can be rebuilt exactly.
 struct Window {
     timeline: Option<Arc<Timeline>>,
     /// The batch headers from the dirty part to the log end.
     headers: Headers,
     decided_to: Offset,
     decided_ms: i64,
-    /// The offset after the last marker of the transactions in the map.
+    /// The offset after the last marker of the transactions whose records are in the offset map.
     markers_end: Offset,
-    /// Whether the round dropped data that an earlier cut needs.
+    /// Whether the round removed records that the state at an earlier point needs, so that the
+    /// window must advance.
     moves: bool,
     purged_below: Offset,
 }
@@ -162,9 +165,10 @@ impl Window {
                 && header.base_offset >= end
                 && let Some(first) = unfinished.remove(&header.producer_id.0)
             {
-                match header.base_offset < self.decided_to {
-                    true => self.markers_end = header.base_offset.next(),
-                    false => undecided.push(first),
+                if header.base_offset < self.decided_to {
+                    self.markers_end = header.base_offset.next()
+                } else {
+                    undecided.push(first)
                 }
             }
         }
@@ -181,21 +185,12 @@ pub(super) struct Rewritten {
     pub(super) truncations: u64,
 }
 
-impl std::fmt::Debug for Rewritten {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "Rewritten({:?} in {} bytes)",
-            self.extents, self.size_bytes
-        )
-    }
-}
-
 impl Log {
     fn sources(&mut self, period_ms: Option<i64>) -> Result<Vec<Source>, LogError> {
-        let (mut all, mut period) = (Vec::with_capacity(self.segments.len()), 0);
+        let mut all = Vec::with_capacity(self.segments.len());
+        let mut period = 0;
         for at in 0..self.segments.len() {
-            self.know_aborted(at)?;
+            self.ensure_aborted_known(at)?;
             if let Some(period_ms) = period_ms
                 && self.segments[at].size_bytes > 0
             {
@@ -234,10 +229,7 @@ impl Log {
         Ok(Compaction {
             disk: Arc::clone(&self.disk),
             dir: Arc::clone(&self.dir),
-            segment_size_bytes: self.config.segment_size_bytes,
-            segment_index_bytes: self.config.segment_index_bytes,
-            index_interval_bytes: self.config.index_interval_bytes,
-            record_limits: self.config.record_limits,
+            config: self.config.clone(),
             sources: all,
             later,
             first_dirty: cleanable.first_dirty,
@@ -245,7 +237,8 @@ impl Log {
             latest: Offset(end_offset.0 - 1),
             producers: ActiveProducers::of(self),
             map: OffsetMap::new(
-                (cleanable.first_dirty, wanted),
+                cleanable.first_dirty,
+                wanted,
                 limits.map_memory_bytes,
                 limits.map_load_factor,
                 limits.hash_key,
@@ -261,12 +254,10 @@ impl Log {
             window: Window::of(self, cleanable),
         })
     }
-}
 
-impl Log {
     /// Ensures that a segment's aborted transactions are known, rebuilding its indexes if a crash
     /// lost them.
-    pub(in crate::log) fn know_aborted(&mut self, at: usize) -> Result<(), LogError> {
+    pub(in crate::log) fn ensure_aborted_known(&mut self, at: usize) -> Result<(), LogError> {
         if self.lacks_index(at)? {
             self.index(at)?;
         }
@@ -290,10 +281,7 @@ impl Log {
         // The offset index is written last, so if it exists, a missing transaction index means that
         // there are no aborted transactions.
         let path = path(&self.dir, segment.base_offset, SegmentFile::OffsetIndex);
-        let exists = self.disk.exists(&path);
-        exists
-            .map(|exists| !exists)
-            .map_err(|error| LogError::io(path, error))
+        Ok(!self.disk.exists(&path).at_path(&path)?)
     }
 }
 
@@ -305,8 +293,9 @@ impl Compaction {
         let unfinished = self.fill_map(&aborted, pace)?;
         let end = self.end_offset;
         if let Some(first) = self.window.first_undecided(unfinished, end, pace)? {
-            // Rebuild the map up to that transaction. Any transaction unfinished at that point has
-            // its marker below the old end, or among those just found.
+            // Rebuild the offset map up to the first undecided transaction. Any transaction
+            // unfinished at that point has its marker below the old end, or among the markers just
+            // found.
             self.window.markers_end = self.window.markers_end.max(end);
             self.end_offset = first.max(self.first_dirty);
             self.latest = Offset(self.end_offset.0 - 1);
@@ -322,8 +311,8 @@ impl Compaction {
         Ok(())
     }
 
-    /// Fills the map. Returns the first offsets of the transactions whose markers come after the
-    /// part that was read.
+    /// Fills the offset map with the keys of the dirty part. Returns the first offsets of the
+    /// transactions whose markers come after the part that was read.
     fn fill_map(
         &mut self,
         aborted: &[AbortedTransaction],
@@ -354,8 +343,9 @@ impl Compaction {
         Ok(passed.into_unfinished())
     }
 
-    /// Moves the window. Call it before swapping in a group that ends at `group_end`, and at the
-    /// end of the round. Blocks on disk I/O.
+    /// Advances the log's window past the states that this round makes impossible to rebuild. Call
+    /// it before swapping in a group that ends at `group_end`, and at the end of the round. Blocks
+    /// on disk I/O.
     pub(super) fn move_window(&self, group_end: Option<Offset>) -> Result<(), CompactionError> {
         let Some(timeline) = &self.window.timeline else {
             return Ok(());
@@ -372,7 +362,8 @@ impl Compaction {
         Ok(timeline.note_compaction(edge, self.window.purged_below)?)
     }
 
-    /// Adds a batch's keys to the map. If the map fills up, returns the last offset that it covers.
+    /// Adds a batch's keys to the offset map. If the map fills up, returns the last offset that it
+    /// covers.
     fn map_batch(
         &mut self,
         view: RecordBatchView<'_>,
@@ -408,7 +399,7 @@ impl Compaction {
     /// Returns the key hashes of a batch, or an error if any record is unreadable.
     fn keys_of(&self, view: RecordBatchView<'_>) -> Result<Vec<(KeyHash, Offset)>, RecordError> {
         let mut keys = Vec::new();
-        let mut records = Records::open(view, self.record_limits)?;
+        let mut records = Records::open(view, self.config.record_limits)?;
         while let Some(record) = records.next_ref() {
             let record = record?;
             if let Some(key) = record.key()
@@ -429,10 +420,12 @@ impl Compaction {
         let holds = |extent: &Extent| extent.size_bytes > 0;
         let followed = self.followed || self.sources[count..].iter().any(|one| holds(&one.extent));
         self.last_source = extents.iter().rposition(holds).filter(|_| !followed);
-        let entries_max = u64::from(self.segment_index_bytes) / index::TIME_ENTRY_BYTES as u64;
-        let size_bytes_max = u64::from(self.segment_size_bytes.min(i32::MAX as u32));
-        let interval_bytes = u64::from(self.index_interval_bytes);
-        let (mut all, mut first) = (Vec::new(), 0);
+        let entries_max =
+            u64::from(self.config.segment_index_bytes) / index::TIME_ENTRY_BYTES as u64;
+        let size_bytes_max = u64::from(self.config.segment_size_bytes.min(i32::MAX as u32));
+        let interval_bytes = u64::from(self.config.index_interval_bytes);
+        let mut all = Vec::new();
+        let mut first = 0;
         for same in self.sources[..count].chunk_by(|one, next| one.period == next.period) {
             let extents = &extents[first..first + same.len()];
             let found = groups(extents, size_bytes_max, entries_max, interval_bytes);
@@ -484,14 +477,11 @@ impl Compaction {
     ) -> Result<Option<Rewritten>, CompactionError> {
         while let Some(group) = self.groups.next() {
             let base = self.sources[group.start].extent.base_offset;
-            let path = format!(
-                "{}{CLEANED_SUFFIX}",
-                path(&self.dir, base, SegmentFile::Log)
-            );
+            let path = cleaned_path(&self.dir, base);
             let result = self.rewrite_group(group, &path, pace);
             if !matches!(result, Ok(Some(_))) {
                 // A failure is harmless, because recovery also removes the file.
-                let _ = remove_if_there(&*self.disk, &path);
+                let _ = remove_if_exists(&*self.disk, &path);
             }
             if let Some(rewritten) = result? {
                 return Ok(Some(rewritten));
@@ -508,7 +498,8 @@ impl Compaction {
     ) -> Result<Option<Rewritten>, CompactionError> {
         let base = self.sources[group.start].extent.base_offset;
         let mut output = Output::create(self, path, base)?;
-        let (mut counts, mut aborted) = (Counts::default(), Vec::new());
+        let mut counts = Counts::default();
+        let mut aborted = Vec::new();
         let mut changed = group.len() > 1;
         for at in group.clone() {
             changed |= self.rewrite_source(at, &mut output, &mut counts, &mut aborted, pace)?;
@@ -538,7 +529,8 @@ impl Compaction {
         }))
     }
 
-    /// Rewrites one source. Returns true if any batch was dropped or replaced.
+    /// Rewrites one source segment into the output. Returns true if any batch was dropped or
+    /// replaced.
     fn rewrite_source(
         &mut self,
         at: usize,
@@ -560,7 +552,7 @@ impl Compaction {
                 now_ms: self.limits.now_ms,
                 delete_retention_ms: self.limits.delete_retention_ms,
                 guard: self.guard.as_deref(),
-                record_limits: self.record_limits,
+                record_limits: self.config.record_limits,
                 counts,
                 aborted,
             };
@@ -581,18 +573,9 @@ impl Compaction {
         let path = path(&self.dir, base, SegmentFile::Log);
         self.disk.modified_ms(&path).ok().flatten()
     }
-
-    /// Returns the offset at which the next round begins, once all groups are swapped in.
-    pub(super) fn end_offset(&self) -> Offset {
-        self.end_offset
-    }
-
-    pub(super) fn stats(&self) -> CompactionStats {
-        self.stats
-    }
 }
 
-/// Reads one source's batches and verifies their CRCs.
+/// Reads the batches of one source segment and verifies their CRCs.
 struct Reader {
     file: Arc<dyn DiskFile>,
     path: String,
@@ -614,13 +597,8 @@ impl Reader {
     fn open(compaction: &Compaction, at: usize) -> Result<Reader, CompactionError> {
         let extent = compaction.sources[at].extent;
         let path = path(&compaction.dir, extent.base_offset, SegmentFile::Log);
-        let file = match compaction.disk.open(&path) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(CompactionError::Overtaken);
-            }
-            Err(error) => return Err(CompactionError::io(&path, error)),
-        };
+        let file = compaction.disk.open(&path);
+        let file = file.map_err(|error| CompactionError::io_or_overtaken(&path, error))?;
         Ok(Reader {
             file,
             path,
@@ -647,7 +625,9 @@ impl Reader {
         let position = self.position;
         let head = self.window(BATCH_HEADER_BYTES, pace, stats)?;
         let header = BatchHeader::parse(head).map_err(|error| self.bad(error.into()))?;
-        self.check(&header).map_err(|fault| self.bad(fault))?;
+        let checked =
+            Found { position, header }.check(self.size_bytes, self.base_offset, self.expected);
+        checked.map_err(|fault| self.bad(fault))?;
         let batch = self.window(header.size_bytes(), pace, stats)?;
         let sound = RecordBatchView::parse(batch).is_ok_and(|view| view.crc_is_valid());
         if !sound {
@@ -657,22 +637,6 @@ impl Reader {
         self.expected = header.last_offset().next();
         self.current = position..self.position;
         Ok(true)
-    }
-
-    fn check(&self, header: &BatchHeader) -> Result<(), Fault> {
-        let end = self.position + header.size_bytes() as u64;
-        if end > self.size_bytes {
-            return Err(Fault::CutOff);
-        }
-        let last = i64::from(header.last_offset_delta);
-        let last = header.base_offset.checked_add(last);
-        let fits =
-            |last: Offset| last.0 < i64::MAX && last.0 - self.base_offset.0 <= i64::from(i32::MAX);
-        let sound = header.base_offset >= self.expected
-            && header.last_offset_delta >= 0
-            && header.record_count >= 0
-            && last.is_some_and(fits);
-        sound.then_some(()).ok_or(Fault::Offsets)
     }
 
     /// Returns the current batch.
@@ -703,10 +667,7 @@ impl Reader {
                 return Err(CompactionError::Stopped);
             }
             let read = self.view.read(&*self.file, self.position, want);
-            read.map_err(|error| match error.kind() {
-                io::ErrorKind::NotFound => CompactionError::Overtaken,
-                _ => CompactionError::io(&self.path, error),
-            })?;
+            read.map_err(|error| CompactionError::io_or_overtaken(&self.path, error))?;
             self.start = self.position;
             stats.read_bytes += want as u64;
         }
@@ -733,7 +694,7 @@ impl Reader {
     }
 }
 
-/// The file that a group is written to.
+/// The `.cleaned` file into which a group of segments is rewritten.
 struct Output {
     disk: Arc<dyn Disk>,
     path: String,
@@ -753,23 +714,15 @@ impl Output {
         base_offset: Offset,
     ) -> Result<Output, CompactionError> {
         let disk = Arc::clone(&compaction.disk);
-        let create = || {
-            let file = open_or_create(&*disk, path)?;
-            file.truncate(0)?;
-            Ok(file)
-        };
-        let file = create().map_err(|error: io::Error| match error.kind() {
-            // The directory is gone.
-            io::ErrorKind::NotFound => CompactionError::Overtaken,
-            _ => CompactionError::io(path, error),
-        })?;
+        let file = open_empty(&*disk, path);
+        let file = file.map_err(|error| CompactionError::io_or_overtaken(path, error))?;
         Ok(Output {
             disk,
             path: path.to_owned(),
             file,
             base_offset,
             index: SegmentIndex::empty(),
-            index_interval_bytes: compaction.index_interval_bytes,
+            index_interval_bytes: compaction.config.index_interval_bytes,
             written: 0,
             buffer: Vec::new(),
             buffer_bytes: compaction.limits.io_buffer_bytes.max(BUFFER_BYTES_MIN),
@@ -802,9 +755,10 @@ impl Output {
         self.index
             .observe(position as u32, relative, largest, interval_bytes);
         self.buffer.extend_from_slice(bytes);
-        match self.buffer.len() >= self.buffer_bytes {
-            true => self.write(pace),
-            false => Ok(()),
+        if self.buffer.len() >= self.buffer_bytes {
+            self.write(pace)
+        } else {
+            Ok(())
         }
     }
 
@@ -817,8 +771,8 @@ impl Output {
         written.map_err(|error| CompactionError::io(&self.path, error))?;
         let piece_start = |position: u64| position - position % WRITE_BACK_BYTES;
         let whole = piece_start(self.written)..piece_start(self.position());
-        // A hint, so that the disk works while the next batches are read. Failures show at the
-        // sync.
+        // Start the write-back, so that the disk works while the next batches are read. The sync
+        // reports any failure.
         let _ = self.file.start_write_back(whole);
         self.written += self.buffer.len() as u64;
         self.buffer.clear();

@@ -19,21 +19,19 @@
 //! them again.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 
 use ottla_protocol::types::Offset;
 
 use super::CompactionError;
-use super::round::{CLEANED_SUFFIX, Compaction, Rewritten};
-use crate::disk::{DirEntry, Disk, DiskFile};
+use super::round::{Compaction, Rewritten, cleaned_path};
+use crate::disk::{DirEntry, Disk, DiskFile, remove_if_exists};
 use crate::layout::SegmentFile;
 use crate::log::Log;
-use crate::log::checkpoint::remove_if_there;
-use crate::log::error::LogError;
+use crate::log::error::{AtPath, LogError};
 use crate::log::journaled::JournalLink;
 use crate::log::retain::OldFiles;
-use crate::log::scan::WALK_BYTES;
+use crate::log::scan::{ScanError, WALK_BYTES};
 use crate::log::segment::{INDEX_FILES, Segment, path};
 use crate::sync::Mutex;
 
@@ -44,7 +42,7 @@ fn swap_path(dir: &str, base: Offset) -> String {
     format!("{}{SWAP_SUFFIX}", path(dir, base, SegmentFile::Log))
 }
 
-/// The log's record of a swap in progress.
+/// The log's record that a group of segments is being replaced by its compacted output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::log) struct PendingSwap {
     base: Offset,
@@ -52,7 +50,7 @@ pub(in crate::log) struct PendingSwap {
     installed: bool,
 }
 
-/// A swap under way.
+/// The replacement of a group of segments by its compacted output, in progress.
 pub(super) struct Swap {
     disk: Arc<dyn Disk>,
     dir: Arc<str>,
@@ -67,18 +65,12 @@ pub(super) struct Swap {
     output: Option<Rewritten>,
 }
 
-impl std::fmt::Debug for Swap {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Swap({} in {})", self.base, self.dir)
-    }
-}
-
 /// The result of [`Log::install`].
 #[derive(Debug)]
 pub(super) enum Installed {
-    /// The files of the sources, to be removed later.
+    /// The output is installed. Holds the source segments' files, to be removed later.
     Done(OldFiles),
-    /// A checkpoint is being written: try again.
+    /// A checkpoint is being written, so the caller must try again.
     Busy,
 }
 
@@ -98,16 +90,10 @@ impl Swap {
             released.map_err(|error| CompactionError::io(&self.dir, error))?;
         }
         let to = swap_path(&self.dir, self.base);
-        let from = format!(
-            "{}{CLEANED_SUFFIX}",
-            path(&self.dir, self.base, SegmentFile::Log)
-        );
+        let from = cleaned_path(&self.dir, self.base);
         match self.disk.rename(&from, &to) {
             Ok(()) => self.sync(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Err(CompactionError::Overtaken)
-            }
-            Err(error) => Err(CompactionError::io(&to, error)),
+            Err(error) => Err(CompactionError::io_or_overtaken(&to, error)),
         }
     }
 
@@ -125,7 +111,7 @@ impl Swap {
         drop(self.writer.lock());
     }
 
-    /// Makes the last step durable. Blocks on the disk.
+    /// Syncs the log's directory, which makes the preceding renames durable. Blocks on disk I/O.
     pub(super) fn sync(&self) -> Result<(), CompactionError> {
         let synced = self.disk.sync_dir(&self.dir);
         synced.map_err(|error| CompactionError::io(&self.dir, error))
@@ -160,10 +146,7 @@ impl Log {
     /// Returns the segment indexes of the sources, if they still exist unchanged.
     fn sources_of(&self, output: &Rewritten) -> Option<std::ops::Range<usize>> {
         let base = output.extents.first()?.base_offset;
-        let first = self
-            .segments
-            .binary_search_by_key(&base, |segment| segment.base_offset)
-            .ok()?;
+        let first = self.segment_at(base)?;
         let end = first + output.extents.len();
         let same = |(at, extent): (usize, &super::plan::Extent)| {
             self.segments.get(at).is_some_and(|segment| {
@@ -213,7 +196,7 @@ impl Log {
         self.forget_damaged();
         *writer = self.generation;
         let mut old = OldFiles::none(&self.disk);
-        if let Err(error) = self.take_sources_away(&output, &mut old) {
+        if let Err(error) = self.retire_sources(&output, &mut old) {
             self.poisoned = true;
             return Err(error.into());
         }
@@ -222,7 +205,8 @@ impl Log {
             swap.base,
             output.size_bytes,
             first.created_ms,
-            (Arc::clone(&output.file), output.index),
+            Arc::clone(&output.file),
+            output.index,
         );
         self.size_bytes += u64::from(output.size_bytes);
         for removed in self.segments.splice(places, [segment]) {
@@ -247,7 +231,7 @@ impl Log {
 
     /// Renames the sources away. The first one keeps its name, which the output takes over, and
     /// only loses its indexes.
-    fn take_sources_away(&self, output: &Rewritten, old: &mut OldFiles) -> Result<(), LogError> {
+    fn retire_sources(&self, output: &Rewritten, old: &mut OldFiles) -> Result<(), LogError> {
         for extent in output.extents.iter().skip(1) {
             self.rename_segment_files(extent.base_offset, &mut old.paths)?;
         }
@@ -274,10 +258,7 @@ impl Log {
             self.poisoned = true;
             return Err(LogError::io(from, error));
         }
-        if let Ok(at) = self
-            .segments
-            .binary_search_by_key(&base, |segment| segment.base_offset)
-        {
+        if let Some(at) = self.segment_at(base) {
             self.segments[at].set_final_name();
         }
         self.swap = None;
@@ -295,24 +276,21 @@ impl Log {
         } else {
             for from in [
                 swap_path(&self.dir, pending.base),
-                format!(
-                    "{}{CLEANED_SUFFIX}",
-                    path(&self.dir, pending.base, SegmentFile::Log)
-                ),
+                cleaned_path(&self.dir, pending.base),
             ] {
-                remove_if_there(&*self.disk, &from).map_err(|e| LogError::io(from, e))?;
+                remove_if_exists(&*self.disk, &from).at_path(&from)?;
             }
             self.swap = None;
         }
         self.sync_directory()
     }
 
-    /// Records the end of a round whose groups are all swapped in.
+    /// Records the end of a compaction round whose groups are all swapped in.
     pub(super) fn finish_compaction(&mut self, round: &Compaction) -> Result<(), CompactionError> {
         if round.truncations != self.truncations {
             return Err(CompactionError::Overtaken);
         }
-        self.set_compacted_to(round.end_offset());
+        self.set_compacted_to(round.end_offset);
         Ok(())
     }
 
@@ -354,7 +332,7 @@ pub(in crate::log) fn complete_swaps(
             // Index files are rebuilt, so discard their swap files.
             _ => {
                 let path = format!("{dir}/{}", entry.name);
-                remove_if_there(disk, &path).map_err(|error| LogError::io(path, error))?;
+                remove_if_exists(disk, &path).at_path(&path)?;
             }
         }
     }
@@ -373,7 +351,7 @@ fn complete_swap(
     let Some(end) = end_of(disk, dir, entry, base)? else {
         // The swap file is empty or, since it was synced before its rename, corrupt. Keep the
         // sources, which are still valid.
-        return remove_if_there(disk, &from).map_err(io);
+        return remove_if_exists(disk, &from).map_err(io);
     };
     let sources: BTreeSet<Offset> = entries
         .iter()
@@ -385,10 +363,10 @@ fn complete_swap(
     for source in &sources {
         let log = path(dir, *source, SegmentFile::Log);
         if *source != base {
-            remove_if_there(disk, &log).map_err(io)?;
+            remove_if_exists(disk, &log).map_err(io)?;
         }
         for kind in INDEX_FILES {
-            remove_if_there(disk, &path(dir, *source, kind)).map_err(io)?;
+            remove_if_exists(disk, &path(dir, *source, kind)).map_err(io)?;
         }
     }
     disk.sync_dir(dir).map_err(io)?;
@@ -408,7 +386,7 @@ fn end_of(
     let Ok(size_bytes) = u32::try_from(entry.len_bytes) else {
         return Ok(None);
     };
-    let file = disk.open(&path).map_err(|e| LogError::io(&*path, e))?;
+    let file = disk.open(&path).at_path(&path)?;
     let segment = Segment::existing(base, size_bytes, 0);
     let mut buffer = vec![0; WALK_BYTES];
     let mut scan = segment.scan(&*file, 0, &mut buffer);
@@ -416,17 +394,11 @@ fn end_of(
     loop {
         match scan.next() {
             Ok(None) => return Ok((size_bytes > 0).then_some(end)),
-            Ok(Some(found)) => {
-                let sound = scan.crc_is_valid(&found);
-                if !sound.map_err(|e| LogError::io(&*path, e))? {
-                    return Ok(None);
-                }
+            Ok(Some(found)) if scan.crc_is_valid(&found).at_path(&path)? => {
                 end = found.header.last_offset().next();
             }
-            Err(crate::log::scan::ScanError::Bad { .. }) => return Ok(None),
-            Err(crate::log::scan::ScanError::Io(error)) => {
-                return Err(LogError::io(path, error));
-            }
+            Ok(Some(_)) | Err(ScanError::Bad { .. }) => return Ok(None),
+            Err(ScanError::Io(error)) => return Err(LogError::io(path, error)),
         }
     }
 }

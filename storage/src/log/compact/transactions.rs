@@ -12,7 +12,7 @@ use ottla_protocol::types::Offset;
 use crate::log::control::EndTransaction;
 use crate::log::index::AbortedTransaction;
 
-/// The state of one pass.
+/// The transaction state of one pass of compaction over the log.
 #[derive(Default)]
 pub(crate) struct PassedTransactions {
     /// The aborted transactions not reached yet, by first offset and then marker offset.
@@ -29,7 +29,7 @@ pub(crate) struct PassedTransactions {
 pub(crate) enum Marker {
     /// Batches of its transaction remain in the log. For an abort, this holds its index entry.
     Needed(Option<AbortedTransaction>),
-    /// Nothing is left of its transaction.
+    /// No batch of the marker's transaction remains in the log.
     Unneeded,
     /// An abort marker follows batches that no transaction index lists as aborted.
     Contradiction,
@@ -71,9 +71,10 @@ impl PassedTransactions {
         let id = header.producer_id.0;
         let met_committed = self.committed.remove(&id).is_some();
         if end.committed {
-            return match met_committed {
-                true => Marker::Needed(None),
-                false => Marker::Unneeded,
+            return if met_committed {
+                Marker::Needed(None)
+            } else {
+                Marker::Unneeded
             };
         }
         match self.aborted.remove(&id) {

@@ -10,14 +10,15 @@ use ottla_protocol::types::Offset;
 use super::timeline::Memory;
 use crate::log::Log;
 
-/// The maximum number of earlier start offsets. The oldest are dropped.
+/// The maximum number of earlier log start offsets that a log remembers. The oldest are dropped.
 const EARLIER_MAX: usize = 1 << 16;
 /// The maximum number of earlier start offsets sent to a follower in one response.
 const SENT_MAX: usize = 256;
 /// The maximum time for which readers can pin expired records.
 const PINNED_MAX_MS: i64 = 60 * 60 * 1_000;
 
-/// A reader's pin on a log start offset, with its expiry.
+/// A state reader's claim on the records from a log start offset on, which delays their deletion
+/// until it expires.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pin {
     until_ms: i64,
@@ -30,10 +31,10 @@ pub(super) struct Pin {
 pub struct Kept {
     /// The lowest offset from which ongoing reads can continue.
     pub readable_from: Offset,
-    /// The start of the window: the log start offset at that point, the oldest cut and the earliest
-    /// time.
+    /// The oldest state that can be rebuilt: the log start offset, the log end offset and the time
+    /// at that point.
     pub oldest: Edge,
-    /// The oldest cut that is unaffected by compaction.
+    /// The lowest offset at which the state is unaffected by compaction.
     pub exact_from: Offset,
 }
 
@@ -44,14 +45,15 @@ impl Log {
         &memory.earlier[memory.earlier.partition_point(|edge| edge.below < first)..]
     }
 
-    /// The log start at the beginning of the window.
+    /// Returns the log start offset of the oldest state that can still be rebuilt.
     pub fn window_start(&self) -> Offset {
         let memory = self.timeline().memory.lock();
         let oldest = self.earlier(&memory).first().map(|edge| edge.below);
         oldest.map_or(self.log_start_offset, |at| at.min(self.log_start_offset))
     }
 
-    /// Returns the lowest offset needed by the window or a pin. Segments below it may be deleted.
+    /// Returns the lowest offset needed for past states or by a reader in progress. Segments below
+    /// it may be deleted.
     pub fn readable_from(&self) -> Offset {
         let start = self.window_start();
         let memory = self.timeline().memory.lock();
@@ -59,7 +61,8 @@ impl Log {
         pinned.map_or(start, |(at, _)| start.min(*at))
     }
 
-    /// Returns how far back the log reaches. `stable_end` is the latest cut.
+    /// Returns how far back the log reaches. `stable_end` is the highest offset at which a state
+    /// can be read.
     pub fn kept(&self, stable_end: Offset, now_ms: i64) -> Kept {
         let readable_from = self.readable_from();
         let memory = self.timeline().memory.lock();
@@ -76,7 +79,8 @@ impl Log {
         }
     }
 
-    /// The log start after the last deletion that `has_happened`, or the oldest that is known.
+    /// Returns the log start offset after the last deletion for which `has_happened` is true, or
+    /// else the oldest known one.
     pub fn start_after(&self, has_happened: impl Fn(&Edge) -> bool) -> Offset {
         let memory = self.timeline().memory.lock();
         if memory.deletion.below != self.log_start_offset || has_happened(&memory.deletion) {
@@ -88,7 +92,8 @@ impl Log {
         then.map_or(self.log_start_offset, |edge| edge.below)
     }
 
-    /// Pins the records from `start` on for a reader, if they still exist.
+    /// Keeps the records from `start` on from being deleted until `until_ms`, for a state reader,
+    /// if they still exist.
     pub fn pin(&self, start: Offset, until_ms: i64) {
         if !(self.readable_from()..=self.log_start_offset).contains(&start) {
             return;
@@ -99,7 +104,7 @@ impl Log {
     }
 
     /// On a leader, records that retention has advanced the log start offset. With `has_window`,
-    /// the previous start stays in the window.
+    /// the records from the previous start on stay available for past states.
     pub fn note_expiry(&mut self, has_window: bool, stable_end: Offset, now_ms: i64) {
         let mut memory = self.timeline().memory.lock();
         let now_ms = memory.tick(now_ms);
@@ -107,9 +112,10 @@ impl Log {
             return;
         };
         let before = std::mem::replace(&mut memory.deletion, edge);
-        match has_window && before.below < edge.below {
-            true => memory.earlier.push(before),
-            false => memory.earlier.clear(),
+        if has_window && before.below < edge.below {
+            memory.earlier.push(before)
+        } else {
+            memory.earlier.clear()
         }
         let excess = memory.earlier.len().saturating_sub(EARLIER_MAX);
         memory.earlier.drain(..excess);

@@ -8,7 +8,7 @@ use ottla_protocol::wire::Reader;
 
 /// The page size. No frame crosses a page boundary, so a reader can start at any page.
 pub(super) const PAGE_BYTES: u64 = 1 << 10;
-/// Length and CRC.
+/// The size of a frame's header: a length and a CRC.
 const FRAME_HEAD_BYTES: usize = 6;
 
 /// The data that one write added to a page.
@@ -19,10 +19,11 @@ pub(super) struct Frame {
     pub(super) spans: Vec<Span>,
 }
 
-/// A frame with the first edge, which is all that release 46b5426 reads. Behind it stand a length
-/// of 32 bits, a CRC-32C, the first edge again and `more`.
+/// Encodes a window file. It starts with a frame that holds the first edge, which is all that
+/// release 46b5426 reads. A 32-bit length, a CRC-32C, the first edge again and `more` follow.
 pub(super) fn encode_edges(first: &Edge, more: &[Edge]) -> BytesMut {
-    let (mut body, mut out) = (BytesMut::new(), BytesMut::new());
+    let mut body = BytesMut::new();
+    let mut out = BytesMut::new();
     first.put(&mut body);
     put_frame(&mut out, &body);
     more.iter().for_each(|edge| edge.put(&mut body));
@@ -65,7 +66,8 @@ fn checked<'a>(reader: &mut Reader<'a>, len: usize) -> Option<Reader<'a>> {
 
 /// Encodes spans as frames to be written at `position` in the append times file.
 pub(super) fn encode_frames(position: u64, skew_ms: Option<i64>, mut spans: &[Span]) -> BytesMut {
-    let (mut out, mut body) = (BytesMut::new(), BytesMut::new());
+    let mut out = BytesMut::new();
+    let mut body = BytesMut::new();
     while !spans.is_empty() {
         let room = (PAGE_BYTES - (position + out.len() as u64) % PAGE_BYTES) as usize;
         body.clear();

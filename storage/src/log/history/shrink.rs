@@ -14,30 +14,31 @@ use ottla_protocol::types::Offset;
 use super::format::PAGE_BYTES;
 use super::timeline::Timeline;
 use super::times_file::{NAME, TimesFile};
+use crate::disk::{open_empty, remove_if_exists};
 use crate::log::Log;
-use crate::log::checkpoint::{open_or_create, remove_if_there};
 use crate::log::error::LogError;
 use crate::log::headers::Headers;
 
 /// The number of spans written at a time.
 const STEP_COUNT: usize = 1 << 14;
 
-/// A pending rewrite. It runs on the compaction thread, because segments must not be replaced in
-/// the meantime.
+/// A pending rewrite of the append times file. It runs on the compaction thread, because segments
+/// must not be replaced in the meantime.
 pub struct Shrinking {
     timeline: Arc<Timeline>,
-    /// The offsets from the log start to the window, whose unused times can be dropped.
+    /// The compacted offsets, in which the times of removed batches can be dropped.
     thinned: Range<Offset>,
     headers: Headers,
     /// The offsets of the current batch.
     batch: Range<Offset>,
     kept: Vec<Span>,
     /// Whether no batch needs the last span in `kept`.
-    is_spare: bool,
+    is_unused: bool,
 }
 
 impl Log {
-    /// Prepares a rewrite. Returns `None` if nothing was removed since the last one.
+    /// Prepares a rewrite of the append times file. Returns `None` if no records were removed since
+    /// the last one.
     pub fn begin_shrinking(&self) -> Option<Shrinking> {
         let start = self.readable_from();
         let memory = self.timeline().memory.lock();
@@ -49,16 +50,17 @@ impl Log {
             thinned,
             batch: Range::default(),
             kept: Vec::new(),
-            is_spare: false,
+            is_unused: false,
         })
     }
 }
 
 impl Shrinking {
-    /// Rewrites the file, blocking on disk I/O, as long as `goes_on` returns true. After an error
-    /// the file is unchanged.
-    pub fn run(mut self, goes_on: &dyn Fn() -> bool) -> Result<(), LogError> {
-        let (timeline, end) = (Arc::clone(&self.timeline), self.thinned.end);
+    /// Rewrites the file, blocking on disk I/O, as long as `should_continue` returns true. After
+    /// an error the file is unchanged.
+    pub fn run(mut self, should_continue: &dyn Fn() -> bool) -> Result<(), LogError> {
+        let timeline = Arc::clone(&self.timeline);
+        let end = self.thinned.end;
         timeline.memory.lock().shrunk_to = end;
         let due = timeline.with_files(|files| {
             if files.len_bytes <= PAGE_BYTES {
@@ -70,35 +72,35 @@ impl Shrinking {
                 .page_of(|span| span.end < end)?
                 .saturating_sub(files.thin_pages);
             let is_due = 2 * dead.max(thick) >= old.pages();
-            Ok(is_due.then(|| (old, files.cuts, files.path(NAME) + ".tmp")))
+            Ok(is_due.then(|| (old, files.truncations, files.path(NAME) + ".tmp")))
         })?;
-        let Some((old, cuts, path)) = due else {
+        let Some((old, truncations, path)) = due else {
             return Ok(());
         };
-        let done = self.rewrite(old, cuts, &path, goes_on);
+        let done = self.rewrite(old, truncations, &path, should_continue);
         // A failure is harmless, because the next startup also removes the file.
-        let _ = remove_if_there(&*timeline.disk, &path);
+        let _ = remove_if_exists(&*timeline.disk, &path);
         done
     }
 
     fn rewrite(
         &mut self,
         mut old: TimesFile,
-        cuts: u64,
+        truncations: u64,
         path: &str,
-        goes_on: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
     ) -> Result<(), LogError> {
-        let (timeline, io) = (Arc::clone(&self.timeline), |e| LogError::io(path, e));
+        let timeline = Arc::clone(&self.timeline);
+        let io = |e| LogError::io(path, e);
         let skew_ms = || timeline.memory.lock().marker_skew_ms;
-        let file = open_or_create(&*timeline.disk, path).map_err(io)?;
-        file.truncate(0).map_err(io)?;
+        let file = open_empty(&*timeline.disk, path).map_err(io)?;
         let mut new = TimesFile { file, len_bytes: 0 };
         let first = old
             .page_of(|span| span.end < self.thinned.start)
             .map_err(io)?;
         let last = old.pages() - 1;
         for page in first..last {
-            if !goes_on() {
+            if !should_continue() {
                 return Ok(());
             }
             for span in old.spans(page).map_err(io)? {
@@ -112,7 +114,7 @@ impl Shrinking {
         }
         new.file.sync_data().map_err(io)?;
         timeline.with_files(|files| {
-            if files.cuts != cuts {
+            if files.truncations != truncations {
                 return Ok(());
             }
             old.len_bytes = files.len_bytes;
@@ -130,14 +132,14 @@ impl Shrinking {
 
     /// Adds a span. One that no batch needs is merged into the next.
     fn take(&mut self, mut span: Span) -> Result<(), LogError> {
-        let is_spare =
+        let is_unused =
             span.from < span.end && span.end < self.thinned.end && !self.is_used(&span)?;
-        let joins = |last: &mut Span| self.is_spare && last.end == span.from;
+        let joins = |last: &mut Span| self.is_unused && last.end == span.from;
         if let Some(last) = self.kept.pop_if(joins) {
             span.from = last.from;
         }
         self.kept.push(span);
-        self.is_spare = is_spare;
+        self.is_unused = is_unused;
         Ok(())
     }
 

@@ -17,9 +17,8 @@ use parking_lot::Mutex;
 use super::expired::Pin;
 use super::format::PAGE_BYTES;
 use super::times_file::{NAME, TimesFile};
-use crate::disk::Disk;
-use crate::log::checkpoint::open_or_create;
-use crate::log::error::LogError;
+use crate::disk::{Disk, open_or_create};
+use crate::log::error::{AtPath, LogError};
 
 /// The maximum number of unwritten spans. While the disk rejects writes, further times are dropped.
 const UNWRITTEN_MAX: usize = 1 << 16;
@@ -51,26 +50,26 @@ pub(super) struct Files {
     pub(super) dir: Arc<str>,
     pub(super) len_bytes: u64,
     /// The number of times the append times file was truncated.
-    pub(super) cuts: u64,
+    pub(super) truncations: u64,
     pub(super) times_unsynced: bool,
     pub(super) deletion: Edge,
     pub(super) earlier: Vec<Edge>,
     pub(super) deletion_unsynced: bool,
     pub(super) compaction: Edge,
     pub(super) purged_below: Offset,
-    /// The number of leading pages that contain nothing to drop.
+    /// The number of leading pages of the append times file that have no times left to drop.
     pub(super) thin_pages: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Memory {
-    /// The span before `recent`.
+    /// The last span before those in `recent`.
     before: Span,
     recent: Vec<Span>,
     /// The number of `recent` spans that are in the file. `sealed` also counts those being written.
     written: usize,
     sealed: usize,
-    /// The latest time that was handed out.
+    /// The latest append time assigned or reported. Later appends never get an earlier one.
     pub(super) clock_ms: i64,
     /// The log end offset and the time at which the log was opened.
     opened: Span,
@@ -78,10 +77,10 @@ pub(super) struct Memory {
     pub(super) deletion: Edge,
     /// The deletions before `deletion` whose records are kept for state reads, oldest first.
     pub(super) earlier: Vec<Edge>,
-    /// The readers' pins, by the log start offset they began with.
+    /// The state readers' claims on expired records, by the log start offset that they read from.
     pub(super) pins: BTreeMap<Offset, Pin>,
     pub(super) compaction: Edge,
-    /// All expired tombstones and markers were below this offset.
+    /// All tombstones and markers that compaction removed as expired were below this offset.
     pub(super) purged_below: Offset,
     /// The offset below which the file has been checked for unneeded times.
     pub(super) shrunk_to: Offset,
@@ -131,7 +130,9 @@ impl Memory {
 
     /// Records an append, and returns the time assigned to the offsets.
     pub(super) fn appended(&mut self, offsets: Range<Offset>, now_ms: i64) -> i64 {
-        let (from, end, time_ms) = (offsets.start, offsets.end, self.tick(now_ms));
+        let from = offsets.start;
+        let end = offsets.end;
+        let time_ms = self.tick(now_ms);
         if self.unwritten() < UNWRITTEN_MAX {
             self.recent.extend(self.bound());
             self.push(Span { from, end, time_ms });
@@ -152,8 +153,10 @@ impl Memory {
             return;
         }
         for span in spans.iter().take_while(|span| span.from < log_end) {
-            let (last, time_ms) = (self.last(), span.time_ms);
-            let (from, end) = (span.from.max(last.end), span.end.min(log_end));
+            let last = self.last();
+            let time_ms = span.time_ms;
+            let from = span.from.max(last.end);
+            let end = span.end.min(log_end);
             if end > last.end && time_ms >= last.time_ms {
                 self.push(Span { from, end, time_ms });
                 self.tick(time_ms);
@@ -226,11 +229,11 @@ impl Timeline {
         f: impl FnOnce(&mut Files) -> io::Result<T>,
     ) -> Result<T, LogError> {
         let mut files = self.files.lock();
-        let done = self.check_here().and_then(|()| f(&mut files));
-        done.map_err(|error| LogError::io(&*files.dir, error))
+        let done = self.check_not_dropped().and_then(|()| f(&mut files));
+        done.at_path(&files.dir)
     }
 
-    fn check_here(&self) -> io::Result<()> {
+    fn check_not_dropped(&self) -> io::Result<()> {
         match self.memory.lock().is_gone {
             true => Err(io::ErrorKind::NotFound.into()),
             false => Ok(()),
@@ -247,10 +250,11 @@ impl Timeline {
             }
             other => other?,
         };
-        self.check_here()?;
-        let len_bytes = match file.len_bytes()? < files.len_bytes {
-            true => files.len_bytes.next_multiple_of(PAGE_BYTES),
-            false => files.len_bytes,
+        self.check_not_dropped()?;
+        let len_bytes = if file.len_bytes()? < files.len_bytes {
+            files.len_bytes.next_multiple_of(PAGE_BYTES)
+        } else {
+            files.len_bytes
         };
         Ok(TimesFile { file, len_bytes })
     }
@@ -265,7 +269,7 @@ impl Timeline {
             self.with_files(|files| {
                 let mut file = self.open(files)?;
                 file.len_bytes = file.file.len_bytes()?;
-                self.cut_file(files, file, end)
+                self.truncate_file(files, file, end)
             })?;
         }
         let mut memory = self.memory.lock();
@@ -286,7 +290,7 @@ impl Timeline {
             drop(memory);
             if files.len_bytes > 0 || !unwritten.is_empty() {
                 let file = self.open(files)?;
-                self.cut_file(files, file, end)?;
+                self.truncate_file(files, file, end)?;
             }
             let mut memory = self.memory.lock();
             memory.copied(&unwritten, end);
@@ -298,8 +302,10 @@ impl Timeline {
 
     /// Truncates the file after the last whole frame below `end`, and rewrites the surviving part
     /// of the next frame.
-    fn cut_file(&self, files: &mut Files, mut file: TimesFile, end: Offset) -> io::Result<()> {
-        let (mut len_bytes, mut before, mut skew_ms) = (0, Span::default(), None);
+    fn truncate_file(&self, files: &mut Files, mut file: TimesFile, end: Offset) -> io::Result<()> {
+        let mut len_bytes = 0;
+        let mut before = Span::default();
+        let mut skew_ms = None;
         let mut rest = Vec::new();
         'pages: for page in (0..=file.page_of(|span| span.from < end)?).rev() {
             for frame in file.frames(page)?.into_iter().rev() {
@@ -311,7 +317,7 @@ impl Timeline {
                 rest = frame.spans;
             }
         }
-        files.cuts += 1;
+        files.truncations += 1;
         let mut kept = Memory {
             before,
             ..Memory::default()
@@ -335,7 +341,8 @@ impl Timeline {
         Ok(())
     }
 
-    /// Whether more times wait for [`Timeline::write`] than a leader makes in a few seconds.
+    /// Whether more append times are waiting for [`Timeline::write`] than a leader produces in a
+    /// few seconds.
     pub fn is_crowded(&self) -> bool {
         self.memory.lock().unwritten() >= UNWRITTEN_MAX / 16
     }
@@ -351,15 +358,13 @@ impl Timeline {
     }
 
     fn write_files(&self, files: &mut Files, syncs: bool) -> io::Result<()> {
-        // Write the window first, because an append times file implies that the window was
+        // Write the window files first, because an append times file implies that they were
         // maintained.
         self.write_window(files, syncs)?;
         let mut memory = self.memory.lock();
         memory.sealed = memory.recent.len();
-        let (spans, skew_ms) = (
-            memory.recent[memory.written..].to_vec(),
-            memory.marker_skew_ms,
-        );
+        let spans = memory.recent[memory.written..].to_vec();
+        let skew_ms = memory.marker_skew_ms;
         drop(memory);
         if spans.is_empty() && !(syncs && files.times_unsynced) {
             return Ok(());
@@ -399,7 +404,8 @@ impl Timeline {
         }
         drop(memory);
         self.with_files(|files| {
-            let (file, mut spans) = (self.open(files)?, Vec::new());
+            let file = self.open(files)?;
+            let mut spans = Vec::new();
             for page in file.page_of(&is_before)?..file.pages() {
                 spans.extend(file.spans(page)?);
                 if spans.len() >= STEP_COUNT && !spans.last().is_some_and(&is_before) {
@@ -419,7 +425,7 @@ impl Timeline {
         let most = after.first().map_or(log.end, |next| next.from);
         let most = most.clamp(log.start, log.end);
         let memory = self.memory.lock();
-        // A window edge also shows how long the log was at its time.
+        // A recorded deletion or compaction also shows the log end offset at its time.
         let edges = [memory.deletion, memory.compaction].into_iter();
         let passed = edges.filter(|edge| edge.time_ms.is_some_and(|at| at <= time_ms));
         let least = passed.map(|edge| edge.cut).fold(before.end, Offset::max);
@@ -468,7 +474,8 @@ impl Timeline {
         if let Some(append_metadata) = self.append_times_resident(offsets) {
             return append_metadata;
         }
-        let (mut spans, mut next) = (Vec::new(), offsets.start);
+        let mut spans = Vec::new();
+        let mut next = offsets.start;
         while next < offsets.end
             && spans.len() < APPEND_METADATA_MAX
             && let Ok((_, more)) = self.around(|span| is_below(span, next))

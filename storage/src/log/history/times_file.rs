@@ -35,20 +35,23 @@ impl TimesFile {
         Ok(frames.flat_map(|frame| frame.spans).collect())
     }
 
-    /// The page with the last span that `is_before`, or the first page.
+    /// Returns the page with the last span for which `is_before` is true, or else the first page.
     pub(super) fn page_of(&self, is_before: impl Fn(&Span) -> bool) -> io::Result<u64> {
-        let (mut low, mut high) = (0, self.pages());
+        let mut low = 0;
+        let mut high = self.pages();
         // Most queries concern the end, so probe the last page first.
         let mut middle = high.saturating_sub(1);
         while low + 1 < high {
-            let (mut page, mut first) = (middle, None);
+            let mut page = middle;
+            let mut first = None;
             while first.is_none() && page < high {
                 first = self.spans(page)?.first().copied();
                 page += 1;
             }
-            match first.as_ref().is_some_and(&is_before) {
-                true => low = page - 1,
-                false => high = middle,
+            if first.as_ref().is_some_and(&is_before) {
+                low = page - 1
+            } else {
+                high = middle
             }
             middle = low.midpoint(high);
         }

@@ -1,7 +1,7 @@
-//! The two files that record where a log's window begins. The compaction file is replaced
-//! atomically before any record is removed. The deletion file is overwritten in place, and synced
-//! only if it has earlier start offsets, because the log start offset reveals when it is lost or
-//! stale.
+//! The two files that record where a log's window, the range of past states that can be rebuilt
+//! exactly, begins. The compaction file is replaced atomically before any record is removed. The
+//! deletion file is overwritten in place, and synced only if it has earlier start offsets, because
+//! the log start offset reveals when it is lost or stale.
 
 use std::io::{self, IoSlice};
 
@@ -10,19 +10,18 @@ use ottla_protocol::types::Offset;
 
 use super::format::{decode_edges, encode_edges};
 use super::timeline::{Files, Timeline};
-use crate::disk::{Disk, read_file, write_file_atomically};
-use crate::log::checkpoint::open_or_create;
-use crate::log::error::LogError;
+use crate::disk::{Disk, open_or_create, read_file, write_file_atomically};
+use crate::log::error::{AtPath, LogError};
 
 pub(super) const AFTER_COMPACTION: &str = "window-after-compaction";
 pub(super) const AFTER_DELETION: &str = "window-after-deletion";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Invalidates the window of a closed log from which records are about to be removed. The window
-/// will begin at the next startup, as after any damage to this file.
+/// Invalidates the compaction window file of a closed log from which records are about to be
+/// removed. No state before the next startup will count as exact, as after any damage to this file.
 pub(in crate::log) fn close_window(disk: &dyn Disk, dir: &str) -> Result<(), LogError> {
     let path = format!("{dir}/{AFTER_COMPACTION}");
-    write_file_atomically(disk, &path, &[0]).map_err(|error| LogError::io(path, error))
+    write_file_atomically(disk, &path, &[0]).at_path(&path)
 }
 
 /// Returns the offset below which a closed log was compacted, or zero if its file does not record
@@ -46,7 +45,8 @@ impl Timeline {
                 let len = file.read_at(0, &mut bytes)?;
                 Ok(decode_edges(&bytes[..len]))
             };
-            let (deletion, compaction) = (read(AFTER_DELETION)?, read(AFTER_COMPACTION)?);
+            let deletion = read(AFTER_DELETION)?;
+            let compaction = read(AFTER_COMPACTION)?;
             let is_sound = compaction.is_some();
             (files.deletion, files.earlier) = deletion.unwrap_or_default();
             let (compaction, purged) = compaction.unwrap_or_default();
@@ -69,9 +69,10 @@ impl Timeline {
         self.memory.lock().purged_below
     }
 
-    /// Moves the window before records are compacted, or before compacted batches are appended to a
-    /// copy, whose directory must exist. Blocks on disk I/O if the window changes. All removed
-    /// tombstones and markers are below `purged_below`.
+    /// Advances the start of the window (the past states that can be rebuilt) before records are
+    /// compacted, or before compacted batches are appended to a copy, whose directory must exist.
+    /// Blocks on disk I/O if the window changes. All removed tombstones and markers are below
+    /// `purged_below`.
     pub fn note_compaction(&self, edge: Edge, purged_below: Offset) -> Result<(), LogError> {
         let mut memory = self.memory.lock();
         memory.compaction = memory.compaction.max(edge);
@@ -83,7 +84,8 @@ impl Timeline {
 
     pub(super) fn write_window(&self, files: &mut Files, syncs: bool) -> io::Result<()> {
         let memory = self.memory.lock();
-        let (deletion, compaction) = (memory.deletion, memory.compaction);
+        let deletion = memory.deletion;
+        let compaction = memory.compaction;
         let purged_below = memory.purged_below;
         let earlier = (memory.earlier != files.earlier).then(|| memory.earlier.clone());
         drop(memory);

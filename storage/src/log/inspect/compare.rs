@@ -33,9 +33,10 @@ pub(super) fn snapshot_problem(
         let Some(theirs) = written.get(id) else {
             // The producer may be missing only because it has expired, or because the scan began
             // after its records.
-            match first.is_some() && whole {
-                true => return Some("an open transaction of the log is not in it"),
-                false => continue,
+            if first.is_some() && whole {
+                return Some("the snapshot lacks a transaction that is open in the log");
+            } else {
+                continue;
             }
         };
         let last = |entry: &ProducerEntry| {
@@ -44,10 +45,10 @@ pub(super) fn snapshot_problem(
         };
         let both = last(entry).is_some() && last(theirs).is_some();
         if theirs.epoch != entry.epoch || (both && last(theirs) != last(entry)) {
-            return Some("the last batch of a producer is another one in the log");
+            return Some("a producer's last batch differs between the snapshot and the log");
         }
         if whole && theirs.current_transaction_first_offset != first {
-            return Some("it disagrees with the log about an open transaction");
+            return Some("the snapshot disagrees with the log about an open transaction");
         }
     }
     None
@@ -59,7 +60,9 @@ pub(super) fn snapshot_problem(
 pub(super) fn epochs_problem(
     entries: &[EpochEntry],
     runs: &[EpochRun],
-    (start, durable, end): (Offset, Offset, Offset),
+    start: Offset,
+    durable: Offset,
+    end: Offset,
 ) -> Option<String> {
     let epoch_of = |offset: Offset| {
         let after = entries.partition_point(|entry| entry.start_offset <= offset);
@@ -80,8 +83,9 @@ pub(super) fn epochs_problem(
         }
     }
     let beyond = entries.last().filter(|last| last.start_offset > end)?;
-    let (epoch, start) = (beyond.epoch.0, beyond.start_offset);
+    let epoch = beyond.epoch.0;
+    let start = beyond.start_offset;
     Some(format!(
-        "epoch {epoch} starts at {start}, behind the log end"
+        "epoch {epoch} starts at {start}, beyond the log end offset"
     ))
 }

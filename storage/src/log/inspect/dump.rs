@@ -8,13 +8,14 @@ use std::io;
 use bytes::Bytes;
 use ottla_protocol::batch::{BatchHeader, RecordBatchView};
 use ottla_protocol::record::{Record, RecordError, RecordLimits, Records};
-use ottla_protocol::types::{Offset, ProducerId};
+use ottla_protocol::types::Offset;
 
 use crate::disk::{Disk, DiskFile, read_exact_at};
+use crate::log::AbortedTransaction;
 use crate::log::error::Fault;
-use crate::log::producers::snapshot;
+use crate::log::index::{aborted_entry, be_i64, be_u32};
+use crate::log::producers::{Producers, snapshot};
 use crate::log::scan::{Scan, ScanError, WALK_BYTES};
-use crate::log::{AbortedTransaction, ProducerBatch};
 
 /// One item in a segment file.
 #[derive(Clone, Debug)]
@@ -30,7 +31,7 @@ pub enum Item {
         until: u64,
         fault: Fault,
     },
-    /// Zeros up to the end of the file: written ahead, no damage.
+    /// Zeros up to the end of the file. They were written ahead of the data and are not damage.
     Zeros { position: u64, until: u64 },
 }
 
@@ -76,7 +77,7 @@ pub fn segment(
     }
 }
 
-/// The records of the batch at a position.
+/// Reads and decodes the records of the batch at a position.
 pub fn records(
     file: &dyn DiskFile,
     position: u64,
@@ -97,58 +98,32 @@ fn open_records(bytes: &[u8]) -> Result<Vec<Record>, RecordError> {
     Ok(all)
 }
 
-/// Relative offset and position of each entry.
+/// Returns the relative offset and position of each entry in an offset index.
 pub fn offset_index(bytes: &[u8]) -> Vec<(u32, u32)> {
     let (entries, _) = bytes.as_chunks::<8>();
     entries
         .iter()
-        .map(|entry| (u32_at(entry, 0), u32_at(entry, 4)))
+        .map(|entry| (be_u32(entry, 0), be_u32(entry, 4)))
         .collect()
 }
 
-/// Timestamp and relative offset of each entry.
+/// Returns the timestamp and relative offset of each entry in a time index.
 pub fn time_index(bytes: &[u8]) -> Vec<(i64, u32)> {
     let (entries, _) = bytes.as_chunks::<12>();
     entries
         .iter()
-        .map(|entry| (i64_at(entry, 0), u32_at(entry, 8)))
+        .map(|entry| (be_i64(entry, 0), be_u32(entry, 8)))
         .collect()
 }
 
 pub fn transaction_index(bytes: &[u8]) -> Vec<AbortedTransaction> {
     let (entries, _) = bytes.as_chunks::<34>();
-    let entry = |entry: &[u8; 34]| AbortedTransaction {
-        producer_id: ProducerId(i64_at(entry, 2)),
-        first_offset: Offset(i64_at(entry, 10)),
-        last_offset: Offset(i64_at(entry, 18)),
-        last_stable_offset: Offset(i64_at(entry, 26)),
-    };
-    entries.iter().map(entry).collect()
-}
-
-/// One producer of a snapshot.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Producer {
-    pub producer_id: ProducerId,
-    pub epoch: i16,
-    pub coordinator_epoch: i32,
-    pub last_timestamp: i64,
-    pub transaction_first_offset: Option<Offset>,
-    pub batches: Vec<ProducerBatch>,
+    entries.iter().map(aborted_entry).collect()
 }
 
 /// The producers in a snapshot of `offset`; `None` when it is damaged.
-pub fn producer_snapshot(bytes: &[u8], offset: Offset) -> Option<Vec<Producer>> {
-    let producers = snapshot::decode(bytes, offset)?;
-    let all = producers.iter().map(|(producer_id, entry)| Producer {
-        producer_id,
-        epoch: entry.epoch,
-        coordinator_epoch: entry.coordinator_epoch,
-        last_timestamp: entry.last_timestamp,
-        transaction_first_offset: entry.current_transaction_first_offset,
-        batches: entry.batches().to_vec(),
-    });
-    Some(all.collect())
+pub fn producer_snapshot(bytes: &[u8], offset: Offset) -> Option<Producers> {
+    snapshot::decode(bytes, offset)
 }
 
 /// Returns every file under a directory, ordered by name. Descends only one level from the root,
@@ -167,12 +142,4 @@ pub fn files(disk: &dyn Disk, dir: &str) -> io::Result<Vec<String>> {
         }
     }
     Ok(found)
-}
-
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
-}
-
-fn i64_at(bytes: &[u8], at: usize) -> i64 {
-    (i64::from(u32_at(bytes, at)) << 32) | i64::from(u32_at(bytes, at + 4))
 }

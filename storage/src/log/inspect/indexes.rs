@@ -11,14 +11,12 @@ use ottla_protocol::types::Offset;
 use crate::disk::{Disk, read_file};
 use crate::layout::SegmentFile;
 use crate::log::index::{self, AbortedTransaction, OffsetEntry, TimeEntry};
-use crate::log::segment::path;
-
-const INDEX_FILE_BYTES_MAX: u64 = 256 << 20;
+use crate::log::segment::{INDEX_FILE_BYTES_MAX, path};
 
 /// One index file's entries, and the scan's progress through them.
 enum State<T> {
     Missing,
-    Refused,
+    Invalid,
     Entries { entries: Vec<T>, next: usize },
 }
 
@@ -37,7 +35,7 @@ pub(super) struct Indexes {
 }
 
 /// A problem in an index file, with its byte range.
-pub(super) struct Wrong {
+pub(super) struct IndexProblem {
     pub(super) kind: SegmentFile,
     pub(super) missing: bool,
     pub(super) bytes: Option<(u64, u64)>,
@@ -125,10 +123,10 @@ impl Indexes {
 
     /// Returns the problems found. `aborted` has the segment's aborted transactions from the scan,
     /// and `end` is its end offset.
-    pub(super) fn finish(self, aborted: &[AbortedTransaction], end: Offset) -> Vec<Wrong> {
+    pub(super) fn finish(self, aborted: &[AbortedTransaction], end: Offset) -> Vec<IndexProblem> {
         let mut wrong = Vec::new();
         let mut push = |kind, missing, bytes, what| {
-            wrong.push(Wrong {
+            wrong.push(IndexProblem {
                 kind,
                 missing,
                 bytes,
@@ -138,11 +136,11 @@ impl Indexes {
         let kind = SegmentFile::OffsetIndex;
         match self.offsets {
             State::Missing => push(kind, true, None, "the file is missing"),
-            State::Refused => push(kind, false, None, "the file breaks the rules of its format"),
+            State::Invalid => push(kind, false, None, "the file has an invalid format"),
             State::Entries { entries, next } => {
                 let left = (next < entries.len()).then(|| place(next, 8));
                 if let Some(bytes) = self.wrong_offset.or(left) {
-                    let what = "an entry does not lead to the batch it names";
+                    let what = "an entry does not point to the batch with its offset";
                     push(kind, false, Some(bytes), what);
                 }
             }
@@ -150,7 +148,7 @@ impl Indexes {
         let kind = SegmentFile::TimeIndex;
         match self.times {
             State::Missing => push(kind, true, None, "the file is missing"),
-            State::Refused => push(kind, false, None, "the file breaks the rules of its format"),
+            State::Invalid => push(kind, false, None, "the file has an invalid format"),
             State::Entries { entries, next } => {
                 let left = (next < entries.len()).then(|| place(next, 12));
                 if let Some(bytes) = self.wrong_time.or(left) {
@@ -171,25 +169,26 @@ fn compare_aborted(
     found: &[AbortedTransaction],
     end: Offset,
 ) -> Option<(bool, &'static str)> {
-    let key = |entry: &AbortedTransaction| (entry.producer_id, entry.first_offset);
+    let key = |one: &AbortedTransaction| (one.producer_id, one.first_offset, one.last_offset);
     let entries = match file {
         State::Missing if found.is_empty() => return None,
-        State::Missing => return Some((true, "aborted transactions are in the log, and no file")),
-        State::Refused => return Some((false, "the file breaks the rules of its format")),
+        State::Missing => {
+            return Some((
+                true,
+                "the file is missing, but the segment has aborted transactions",
+            ));
+        }
+        State::Invalid => return Some((false, "the file has an invalid format")),
         State::Entries { entries, .. } => entries,
     };
     if entries.iter().any(|entry| entry.last_offset >= end) {
-        return Some((false, "an entry speaks of another segment"));
+        return Some((false, "an entry refers to another segment"));
     }
-    let named = |wanted: &AbortedTransaction| {
-        let same = |entry: &&AbortedTransaction| {
-            key(entry) == key(wanted) && entry.last_offset == wanted.last_offset
-        };
-        entries.iter().find(same).is_some()
-    };
-    match found.iter().all(named) {
-        true => None,
-        false => Some((false, "an aborted transaction is missing")),
+    let named = |wanted| entries.iter().any(|entry| key(entry) == key(wanted));
+    if found.iter().all(named) {
+        None
+    } else {
+        Some((false, "an aborted transaction is missing"))
     }
 }
 
@@ -198,7 +197,7 @@ fn state<T>(bytes: std::io::Result<Vec<u8>>, decode: impl Fn(&[u8]) -> Option<Ve
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => State::Missing,
         bytes => match bytes.ok().and_then(|bytes| decode(&bytes)) {
             Some(entries) => State::Entries { entries, next: 0 },
-            None => State::Refused,
+            None => State::Invalid,
         },
     }
 }

@@ -15,15 +15,14 @@ use crate::checkpoint::{EpochEntry, LEADER_EPOCHS, parse_leader_epochs};
 use crate::disk::{Disk, read_file};
 use crate::layout::{self, SegmentFile};
 use crate::log::epochs::EpochHistory;
-use crate::log::error::{Fault, LogError};
+use crate::log::error::{AtPath, Fault, LogError};
 use crate::log::history::compacted_below;
 use crate::log::index::{self, AbortedTransaction, SegmentIndex};
 use crate::log::producers::{Producers, UNKNOWN_TIME, snapshot};
+use crate::log::recover::{EPOCH_FILE_BYTES_MAX, SNAPSHOT_BYTES_MAX};
 use crate::log::scan::{Found, Scan, ScanError, WALK_BYTES};
 use crate::log::segment::{Segment, path};
 
-const SNAPSHOT_BYTES_MAX: u64 = 256 << 20;
-const EPOCH_FILE_BYTES_MAX: u64 = 16 << 20;
 const PROGRESS_STEP_BYTES: u64 = 4 << 20;
 
 /// The correct content of a derived file.
@@ -65,7 +64,7 @@ pub(crate) struct Walk<'a> {
 
 /// The aborted transactions and the index derived from one segment.
 #[derive(Default)]
-struct FoundHere {
+struct SegmentFindings {
     aborted: Vec<AbortedTransaction>,
     index: Option<SegmentIndex>,
 }
@@ -77,8 +76,9 @@ impl<'a> Walk<'a> {
         expected: Expected,
         progress: &'a mut dyn FnMut(u64),
     ) -> Result<Walk<'a>, LogError> {
-        let entries = disk.list(dir).map_err(|error| LogError::io(dir, error))?;
-        let (mut segments, mut snapshots) = (Vec::new(), BTreeSet::new());
+        let entries = disk.list(dir).at_path(dir)?;
+        let mut segments = Vec::new();
+        let mut snapshots = BTreeSet::new();
         for entry in entries.iter().filter(|entry| !entry.is_dir) {
             match SegmentFile::parse(&entry.name) {
                 Some((base, SegmentFile::Log)) => segments.push((base, entry.len_bytes)),
@@ -92,7 +92,8 @@ impl<'a> Walk<'a> {
         let start = segments
             .first()
             .map_or(expected.log_start_offset, |first| first.0);
-        // The cleaner checkpoint is updated seconds after a compaction, but the window before it.
+        // The cleaner checkpoint is updated seconds after a compaction, whereas the compaction
+        // window file is written before it.
         let compacted_to = expected.compacted_to.max(compacted_below(disk, dir));
         let expected = Expected {
             compacted_to,
@@ -126,12 +127,12 @@ impl<'a> Walk<'a> {
             let kept = entry.name.ends_with(".salvaged");
             let swap = entry.name.ends_with(".swap") || entry.name.ends_with(".cleaned");
             let what = match (kept, swap) {
-                (true, _) => "records that an earlier recovery cut off are kept here",
+                (true, _) => "this file holds records that an earlier recovery truncated",
                 (_, true) => "a compaction was interrupted; the next start completes or undoes it",
                 _ => continue,
             };
             let path = format!("{}/{}", self.dir, entry.name);
-            self.find(path, Severity::Note, Subject::Records, what.to_owned());
+            self.report(&path, Severity::Note, Subject::Records, what);
         }
     }
 
@@ -213,17 +214,12 @@ impl<'a> Walk<'a> {
         };
         if missing && !self.check.findings.iter().any(reported) {
             let what = format!(
-                "the log ends at {}, and was durable up to {} once",
+                "the log ends at offset {}, but was once durable up to offset {}",
                 self.end, self.expected.recovery_point
             );
             let lost = (self.end, Some(self.expected.recovery_point));
-            self.find(
-                self.dir.to_owned(),
-                Severity::Damage,
-                Subject::Records,
-                what,
-            );
-            self.last().offsets = Some(lost);
+            let finding = self.report(self.dir, Severity::Damage, Subject::Records, &what);
+            finding.offsets = Some(lost);
         }
         self.check.start_offset = start.max(self.expected.log_start_offset);
         self.check.end_offset = self.end.max(self.check.start_offset);
@@ -254,39 +250,30 @@ impl<'a> Walk<'a> {
         let log = path(self.dir, base, SegmentFile::Log);
         self.check.bytes += size_bytes;
         let Ok(size) = u32::try_from(size_bytes).map(|size| size.min(i32::MAX as u32)) else {
-            let what = "the file is larger than a segment can be".to_owned();
-            self.find(log, Severity::Damage, Subject::Records, what);
+            let what = "the file exceeds the maximum size of a segment";
+            self.report(&log, Severity::Damage, Subject::Records, what);
             return Ok(());
         };
         if base < self.end {
             let what = format!(
-                "it starts at {base}, below {} where the one before ends",
+                "the segment starts at offset {base}, but the previous segment ends at {}",
                 self.end
             );
-            self.find(log.clone(), Severity::Damage, Subject::Records, what);
+            self.report(&log, Severity::Damage, Subject::Records, &what);
         } else {
             self.note_gap(&log, 0, base);
         }
         self.end = base;
-        let file = self
-            .disk
-            .open(&log)
-            .map_err(|error| LogError::io(&*log, error))?;
+        let file = self.disk.open(&log).at_path(&log)?;
         let segment = Segment::existing(base, size, 0);
         let mut indexes = Indexes::load(self.disk, self.dir, base, size);
-        let mut found = FoundHere {
+        let mut found = SegmentFindings {
             index: self.derived.as_ref().map(|_| SegmentIndex::empty()),
-            ..FoundHere::default()
+            ..SegmentFindings::default()
         };
         let mut scan = segment.scan(&*file, 0, buffer);
-        let walked = self.batches(
-            &mut scan,
-            &log,
-            (base, size, next),
-            &mut indexes,
-            &mut found,
-        );
-        walked.map_err(|error| LogError::io(&*log, error))?;
+        let walked = self.batches(&mut scan, &log, base, next, &mut indexes, &mut found);
+        walked.at_path(&log)?;
         (self.progress)(u64::from(size) - self.reported);
         self.reported = 0;
         self.compare_indexes(base, next, indexes, &found.aborted);
@@ -302,9 +289,10 @@ impl<'a> Walk<'a> {
         &mut self,
         scan: &mut Scan<'_>,
         log: &str,
-        (base, size, next): (Offset, u32, Option<Offset>),
+        base: Offset,
+        next: Option<Offset>,
         indexes: &mut Indexes,
-        here: &mut FoundHere,
+        here: &mut SegmentFindings,
     ) -> std::io::Result<()> {
         loop {
             let (position, fault) = match scan.next() {
@@ -325,19 +313,14 @@ impl<'a> Walk<'a> {
                 self.end == next
             });
             if whole && scan.is_zero_from(position)? {
-                self.written_ahead(log, (position, u64::from(size)));
+                self.written_ahead(log, (position, scan.end));
                 return Ok(());
             }
             scan.expected = self.end;
             let valid = scan.find_valid(position + 1)?;
-            let until = valid.map_or_else(|| u64::from(size), |found| found.position);
+            let until = valid.map_or(scan.end, |found| found.position);
             let until_offset = valid.map(|found| found.header.base_offset).or(next);
-            self.damage(
-                log,
-                (position, until),
-                fault,
-                (until_offset, next.is_none()),
-            );
+            self.damage(log, (position, until), fault, until_offset);
             scan.position = until;
             let resume = until_offset.unwrap_or(self.end);
             indexes.skip(
@@ -372,7 +355,7 @@ impl<'a> Walk<'a> {
         scan: &mut Scan<'_>,
         found: &Found,
         indexes: &mut Indexes,
-        here: &mut FoundHere,
+        here: &mut SegmentFindings,
     ) -> std::io::Result<()> {
         let header = &found.header;
         indexes.observe(found.position, header);
@@ -400,7 +383,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    fn index(&self, base: Offset, found: &Found, here: &mut FoundHere) {
+    fn index(&self, base: Offset, found: &Found, here: &mut SegmentFindings) {
         if let (Some(index), Some((_, interval_bytes))) = (&mut here.index, &self.derived) {
             let last = (found.header.last_offset().0 - base.0) as u32;
             let position = found.position as u32;
@@ -409,43 +392,26 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn damage(
-        &mut self,
-        log: &str,
-        bytes: (u64, u64),
-        fault: Fault,
-        (until, is_last): (Option<Offset>, bool),
-    ) {
-        let nothing_after = until.is_none() && is_last;
-        let torn = nothing_after && self.end >= self.expected.recovery_point;
-        let (severity, what) = match torn {
-            true => (
-                Severity::TornTail,
-                format!("an unfinished write at the end ({fault})"),
-            ),
-            false => (Severity::Damage, fault.to_string()),
-        };
-        self.find(log.to_owned(), severity, Subject::Records, what);
+    /// Reports a corrupt byte range. `until` is the offset at which the log continues, if it does.
+    fn damage(&mut self, log: &str, bytes: (u64, u64), fault: Fault, until: Option<Offset>) {
         let end = self.end;
-        let last = self.last();
-        last.bytes = Some(bytes);
-        last.offsets = Some((end, until));
-        if severity == Severity::Damage {
-            let at = self.check.findings.len() - 1;
+        let finding = if until.is_none() && end >= self.expected.recovery_point {
+            let what = format!("an unfinished write at the end ({fault})");
+            self.report(log, Severity::TornTail, Subject::Records, &what)
+        } else {
+            let at = self.check.findings.len();
             self.damaged.push((at, self.check.batches));
-        }
+            self.report(log, Severity::Damage, Subject::Records, &fault.to_string())
+        };
+        finding.bytes = Some(bytes);
+        finding.offsets = Some((end, until));
     }
 
     /// Reports zeros that Ottla, or Kafka with `preallocate`, wrote ahead of the records.
     fn written_ahead(&mut self, log: &str, bytes: (u64, u64)) {
-        let what = "zeros behind the records, written ahead; the next start cuts them off";
-        self.find(
-            log.to_owned(),
-            Severity::Note,
-            Subject::Records,
-            what.to_owned(),
-        );
-        self.last().bytes = Some(bytes);
+        let what = "zeros were written ahead of the records; the next start truncates them";
+        let finding = self.report(log, Severity::Note, Subject::Records, what);
+        finding.bytes = Some(bytes);
         self.check.bytes -= bytes.1 - bytes.0;
     }
 
@@ -472,10 +438,9 @@ impl<'a> Walk<'a> {
             _ => return,
         };
         let lost = (self.end, Some(base));
-        self.find(log.to_owned(), severity, Subject::Records, what.to_owned());
-        let last = self.last();
-        last.bytes = Some((position, position));
-        last.offsets = Some(lost);
+        let finding = self.report(log, severity, Subject::Records, what);
+        finding.bytes = Some((position, position));
+        finding.offsets = Some(lost);
     }
 
     fn compare_indexes(
@@ -485,9 +450,10 @@ impl<'a> Walk<'a> {
         indexes: Indexes,
         aborted: &[AbortedTransaction],
     ) {
-        let (inexact, end) = (indexes.inexact, next.unwrap_or(Offset(i64::MAX)));
+        let inexact = indexes.inexact;
+        let end = next.unwrap_or(Offset(i64::MAX));
         for wrong in indexes.finish(aborted, end) {
-            // The active segment's indexes are written by checkpoints, so they may not be there.
+            // The active segment's indexes are written by checkpoints, so they may not exist yet.
             if wrong.missing && next.is_none() {
                 continue;
             }
@@ -497,13 +463,14 @@ impl<'a> Walk<'a> {
                 _ => Subject::OffsetIndex,
             };
             let path = path(self.dir, base, wrong.kind);
-            self.find(path, Severity::Derived, subject, wrong.what.to_owned());
-            self.last().bytes = wrong.bytes;
+            let finding = self.report(&path, Severity::Derived, subject, wrong.what);
+            finding.bytes = wrong.bytes;
         }
         if inexact {
             let path = path(self.dir, base, SegmentFile::OffsetIndex);
-            let what = "entries of an older Kafka: correct, and slower to look up".to_owned();
-            self.find(path, Severity::Note, Subject::OffsetIndex, what);
+            let what =
+                "the index was written by an older Kafka: it is correct, but lookups are slower";
+            self.report(&path, Severity::Note, Subject::OffsetIndex, what);
         }
     }
 
@@ -518,7 +485,7 @@ impl<'a> Walk<'a> {
             let problem = match bytes {
                 None => Some("the file cannot be read"),
                 Some(_) if reached.0 == i64::MAX && offset > self.end => {
-                    Some("it speaks of an offset behind the log end")
+                    Some("the snapshot's offset is beyond the log end offset")
                 }
                 Some(bytes) if comparable => {
                     snapshot_problem(&bytes, offset, &self.producers, self.whole)
@@ -528,8 +495,7 @@ impl<'a> Walk<'a> {
                     .then_some("the file is damaged"),
             };
             if let Some(problem) = problem {
-                let subject = Subject::ProducerSnapshot;
-                self.find(path, Severity::Derived, subject, problem.to_owned());
+                self.report(&path, Severity::Derived, Subject::ProducerSnapshot, problem);
             }
         }
     }
@@ -550,11 +516,11 @@ impl<'a> Walk<'a> {
             Err(error) => Some(error.to_string()),
             Ok(bytes) => match parse_leader_epochs(&bytes) {
                 Err((line, problem)) => Some(format!("line {line}: {problem}")),
-                Ok(entries) => epochs_problem(&entries, &self.epochs, (start, durable, self.end)),
+                Ok(entries) => epochs_problem(&entries, &self.epochs, start, durable, self.end),
             },
         };
         if let Some(problem) = problem {
-            self.find(path, Severity::Derived, Subject::LeaderEpochs, problem);
+            self.report(&path, Severity::Derived, Subject::LeaderEpochs, &problem);
         }
     }
 
@@ -562,27 +528,25 @@ impl<'a> Walk<'a> {
         let path = format!("{}/{}", self.dir, layout::PARTITION_METADATA);
         let what = match layout::read_partition_metadata(self.disk, self.dir) {
             Ok(Some(_)) => return,
-            Ok(None) => "the file is missing; the name decides which topic this is".to_owned(),
+            Ok(None) => {
+                "the file is missing, so the topic is identified by the folder's name".to_owned()
+            }
             Err(error) => error.to_string(),
         };
-        self.find(path, Severity::Note, Subject::Metadata, what);
+        self.report(&path, Severity::Note, Subject::Metadata, &what);
     }
 
-    fn find(&mut self, path: String, severity: Severity, subject: Subject, what: String) {
-        self.check.findings.push(Finding {
-            path,
-            severity,
-            subject,
-            bytes: None,
-            offsets: None,
-            readable_after: None,
-            what,
-        });
-    }
-
-    /// The finding that was just made.
-    fn last(&mut self) -> &mut Finding {
-        let at = self.check.findings.len() - 1;
-        &mut self.check.findings[at]
+    /// Adds a finding, and returns it so that the caller can add its byte range and offsets.
+    fn report(
+        &mut self,
+        path: &str,
+        severity: Severity,
+        subject: Subject,
+        what: &str,
+    ) -> &mut Finding {
+        let findings = &mut self.check.findings;
+        let at = findings.len();
+        findings.push(Finding::new(path, severity, subject, what));
+        &mut findings[at]
     }
 }

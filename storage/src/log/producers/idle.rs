@@ -21,15 +21,14 @@ use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::{Offset, ProducerId};
 
 use super::{ProducerEntry, Producers, UNKNOWN_TIME, snapshot};
-use crate::disk::{Disk, DiskFile, read_exact_at, write_file_atomically};
-use crate::log::checkpoint::remove_if_there;
+use crate::disk::{Disk, DiskFile, read_exact_at, remove_if_exists, write_file_atomically};
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
 
 const SUFFIX: &str = ".idle-producers";
-/// "ottla idle", version 1.
+/// The magic number of an idle producer file, including format version 1.
 const MAGIC: u32 = 0x6f74_6901;
 const PREFIX_BYTES: u64 = 4 + 4 + 8;
 const BLOCK_HEAD_BYTES: u64 = 8 + 8 + 4;
@@ -37,7 +36,8 @@ const CRC_BYTES: u64 = 4;
 /// The number of producers per block. A lookup reads one block from each file whose id range
 /// contains the id.
 const BLOCK_PRODUCERS: usize = 64;
-/// Bounds the disk space and the time of a look-up that clients can cause.
+/// The maximum number of idle producer files per log. It bounds the disk space and the lookup time
+/// that clients can cause.
 const FILES_MAX: usize = 1_024;
 
 /// The folder of a log.
@@ -59,7 +59,7 @@ pub(crate) struct IdleFile {
     unwritten: Option<Bytes>,
 }
 
-/// The files of one log.
+/// The idle producer files of one log.
 #[derive(Clone, Default)]
 pub(crate) struct IdleProducers {
     files: BTreeMap<Offset, IdleFile>,
@@ -79,8 +79,11 @@ impl IdleProducers {
         };
         let path = path(dir, offset);
         let Some(file) = IdleFile::open(&*disk.open(&path)?, offset)? else {
-            tracing::error!(path, "a file is damaged: its idle producers are forgotten");
-            return remove_if_there(disk, &path);
+            tracing::error!(
+                path,
+                "an idle producer file is damaged: its idle producers are forgotten"
+            );
+            return remove_if_exists(disk, &path);
         };
         self.files.insert(offset, file);
         Ok(())
@@ -190,8 +193,8 @@ impl IdleProducers {
             if goes && !has_expired {
                 tracing::warn!(
                     log = folder.1,
-                    "too many producer ids: the oldest are forgotten before they expire; \
-                     look for a client that makes a new producer for each record"
+                    "too many producer ids: the oldest are forgotten before they expire; look for \
+                     a client that creates a new producer for each record"
                 );
             }
             count -= usize::from(goes);
@@ -238,7 +241,8 @@ impl IdleFile {
     fn of(producers: Producers, offset: Offset) -> IdleFile {
         let times = producers.entries.values().map(|entry| entry.written_ms);
         let written_ms = times.max().unwrap_or(UNKNOWN_TIME);
-        let (mut blocks, mut body) = (Vec::new(), Vec::new());
+        let mut blocks = Vec::new();
+        let mut body = Vec::new();
         let mut entries = producers.entries.into_iter().peekable();
         while let Some(&(first, _)) = entries.peek() {
             let some = Producers {
@@ -268,7 +272,9 @@ impl IdleFile {
             return Ok(None);
         }
         let mut prefix = read_exact_at(file, 0..PREFIX_BYTES)?;
-        let (magic, count, written_ms) = (prefix.get_u32(), prefix.get_u32(), prefix.get_i64());
+        let magic = prefix.get_u32();
+        let count = prefix.get_u32();
+        let written_ms = prefix.get_i64();
         let head_bytes = head_bytes(count.into());
         if magic != MAGIC || head_bytes > len_bytes {
             return Ok(None);
@@ -278,7 +284,8 @@ impl IdleFile {
         head.advance(PREFIX_BYTES as usize);
         let mut end = 0;
         let blocks = (0..count).map(|_| {
-            let (ids, start) = (head.get_i64()..=head.get_i64(), end);
+            let ids = head.get_i64()..=head.get_i64();
+            let start = end;
             end += u64::from(head.get_u32());
             Block {
                 ids,
@@ -326,11 +333,12 @@ impl IdleFile {
         let bytes = self.read(folder, &block.bytes)?;
         Ok(
             snapshot::decode_block(&bytes, self.offset).unwrap_or_else(|| {
-                let (path, ids) = (self.path(folder.1), &block.ids);
+                let path = self.path(folder.1);
+                let ids = &block.ids;
                 tracing::error!(
                     path,
                     ?ids,
-                    "a file is damaged: some idle producers are forgotten"
+                    "an idle producer file is damaged: some idle producers are forgotten"
                 );
                 Producers::default()
             }),
@@ -338,7 +346,7 @@ impl IdleFile {
     }
 
     fn remove(&self, (disk, dir): Folder<'_>) -> io::Result<()> {
-        remove_if_there(disk, &self.path(dir))
+        remove_if_exists(disk, &self.path(dir))
     }
 
     fn path(&self, dir: &str) -> String {

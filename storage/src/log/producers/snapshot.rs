@@ -13,10 +13,11 @@ use ottla_protocol::types::Offset;
 use super::{ProducerBatch, ProducerEntry, Producers, RING_BATCHES, UNKNOWN_TIME};
 
 const VERSION: i16 = 1;
-/// Version and CRC.
+/// The size of the version and the CRC at the start of a snapshot.
 const PREFIX_BYTES: usize = 6;
 const ENTRY_BYTES: usize = 8 + 2 + 4 + 8 + 4 + 8 + 4 + 8;
-/// "ottla rings", version 2; version 1 lacks the times, and producers without batches.
+/// The magic number of Ottla's extension with each producer's recent batches, version 2. Version 1
+/// lacks the write times, and the producers without batches.
 const RINGS_MAGIC: u32 = 0x6f74_7202;
 const RINGS_MAGIC_1: u32 = 0x6f74_7201;
 const WRITTEN_BYTES: usize = 8;
@@ -120,7 +121,7 @@ pub(super) fn decode_block(mut bytes: &[u8], end: Offset) -> Option<Producers> {
     Some(producers)
 }
 
-/// The caller has checked that the bytes are there.
+/// Decodes one of Kafka's producer entries. The caller has checked that `buf` is long enough.
 fn decode_entry(buf: &mut &[u8], end: Offset) -> Option<(i64, ProducerEntry)> {
     let id = buf.get_i64();
     let mut entry = ProducerEntry::new(buf.get_i16());

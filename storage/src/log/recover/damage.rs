@@ -2,16 +2,15 @@
 //! separate files, and the steps are ordered so that a crash leaves no gap.
 
 use std::collections::VecDeque;
-use std::io::{self, IoSlice};
+use std::io;
 
 use super::Walk;
-use crate::layout::SegmentFile;
+use crate::disk::{open_empty, remove_if_exists};
 use crate::log::Log;
-use crate::log::checkpoint::{open_or_create, remove_if_there};
-use crate::log::error::{Fault, LogError};
+use crate::log::error::{AtPath, Fault, LogError};
+use crate::log::repair::records::copy_bytes;
 use crate::log::report::{Damage, DamageKind};
-use crate::log::scan::WALK_BYTES;
-use crate::log::segment::{Segment, path};
+use crate::log::segment::{InSegment, Segment};
 
 const SALVAGED_SUFFIX: &str = ".salvaged";
 
@@ -40,7 +39,7 @@ impl Log {
         }
         let mut salvaged = Vec::new();
         if valid_batches_after > 0 && in_last {
-            salvaged.extend(self.salvage_end(position)?);
+            salvaged.push(self.salvage_end(position)?);
         }
         for segment in later.iter().rev() {
             walk.report.truncated_bytes += u64::from(segment.size_bytes);
@@ -77,8 +76,7 @@ impl Log {
         let mut count = 0;
         let mut position = from;
         loop {
-            let found = scan.find_valid(position);
-            let found = found.map_err(|error| LogError::io(segment.path(&self.dir), error))?;
+            let found = scan.find_valid(position).in_segment(&self.dir, segment)?;
             let Some(found) = found else { return Ok(count) };
             count += 1;
             position = found.end();
@@ -86,37 +84,29 @@ impl Log {
     }
 
     /// Copies the end of the last segment into a separate file and syncs it.
-    fn salvage_end(&self, position: u64) -> Result<Option<String>, LogError> {
+    fn salvage_end(&self, position: u64) -> Result<String, LogError> {
         let last = &self.segments[self.segments.len() - 1];
         let path = format!("{}{SALVAGED_SUFFIX}", last.path(&self.dir));
         let copy = || -> io::Result<()> {
             let from = self.disk.open(&last.path(&self.dir))?;
-            let to = open_or_create(&*self.disk, &path)?;
-            to.truncate(0)?;
-            let mut buffer = vec![0; WALK_BYTES];
-            let mut at = position;
-            loop {
-                let read = from.read_at(at, &mut buffer)?;
-                if read == 0 {
-                    return to.sync_data();
-                }
-                to.write_at(at - position, &[IoSlice::new(&buffer[..read])])?;
-                at += read as u64;
-            }
+            let to = open_empty(&*self.disk, &path)?;
+            copy_bytes(&*from, position..u64::MAX, &*to, 0)?;
+            to.sync_data()
         };
-        copy().map_err(|error| LogError::io(&*path, error))?;
-        Ok(Some(path))
+        copy().at_path(&path)?;
+        Ok(path)
     }
 
     /// Removes a segment durably before the next is removed, so that a crash cannot leave a gap.
     fn drop_segment(&self, segment: &Segment, keep: bool) -> Result<Option<String>, LogError> {
         let path = segment.path(&self.dir);
         let salvaged = format!("{path}{SALVAGED_SUFFIX}");
-        let removed = match keep {
-            true => self.disk.rename(&path, &salvaged),
-            false => remove_if_there(&*self.disk, &path),
+        let removed = if keep {
+            self.disk.rename(&path, &salvaged)
+        } else {
+            remove_if_exists(&*self.disk, &path)
         };
-        removed.map_err(|error| LogError::io(path, error))?;
+        removed.at_path(&path)?;
         self.remove_segment_files(segment.base_offset)?;
         self.sync_directory()?;
         Ok(keep.then_some(salvaged))
@@ -128,12 +118,7 @@ impl Log {
         let file = segment.file(&*self.disk, &self.dir)?;
         file.truncate(position)
             .and_then(|()| file.sync_data())
-            .map_err(|error| {
-                LogError::io(
-                    path(&self.dir, segment.base_offset, SegmentFile::Log),
-                    error,
-                )
-            })?;
+            .in_segment(&self.dir, segment)?;
         let cut = u64::from(segment.size_bytes) - position;
         segment.size_bytes = position as u32;
         Ok(cut)

@@ -2,7 +2,6 @@
 //! truncation point, and the aborted transactions of a segment whose index is lost.
 
 use std::io;
-use std::ops::Range;
 
 use ottla_protocol::types::Offset;
 
@@ -13,8 +12,8 @@ use crate::log::error::LogError;
 use crate::log::index::AbortedTransaction;
 use crate::log::producers::{Producers, UNKNOWN_TIME, snapshot};
 use crate::log::report::RecoveryReport;
-use crate::log::scan::{Found, ScanError, WALK_BYTES};
-use crate::log::segment::Segment;
+use crate::log::scan::{Found, WALK_BYTES};
+use crate::log::segment::{InSegment, Segment};
 
 impl Log {
     /// Returns the producer state at a batch boundary, from the newest valid snapshot and the
@@ -33,17 +32,16 @@ impl Log {
             .or(written)
             .unwrap_or_else(|| (self.segments_start(), Producers::default()));
         let folder = (&*self.disk, &*self.dir);
-        self.walk_headers(
-            self.segment_of(from)..self.segments.len().min(self.segment_of(end) + 1),
-            |found, marker| {
-                if (from..end).contains(&found.header.base_offset) {
-                    self.idle_producers
-                        .retrace(folder, &mut producers, &found.header)?;
-                    producers.replay(&found.header, marker.as_ref(), UNKNOWN_TIME);
-                }
-                Ok(())
-            },
-        )?;
+        let end_segment = self.segments.len().min(self.segment_of(end) + 1);
+        let segments = self.segments[self.segment_of(from)..end_segment].iter();
+        walk_headers(&*self.disk, &self.dir, segments, |found, marker| {
+            if (from..end).contains(&found.header.base_offset) {
+                self.idle_producers
+                    .retrace(folder, &mut producers, &found.header)?;
+                producers.replay(&found.header, marker.as_ref(), UNKNOWN_TIME);
+            }
+            Ok(())
+        })?;
         Ok(producers)
     }
 
@@ -55,15 +53,6 @@ impl Log {
         let segments: Vec<_> = self.segments[..=at].iter().collect();
         let count_max = self.config.producer_count_max;
         aborted_in_last(&*self.disk, &self.dir, &segments, count_max)
-    }
-
-    fn walk_headers(
-        &self,
-        segments: Range<usize>,
-        visit: impl FnMut(&Found, Option<EndTransaction>) -> io::Result<()>,
-    ) -> Result<(), LogError> {
-        let segments = self.segments[segments].iter();
-        walk_headers(&*self.disk, &self.dir, segments, visit)
     }
 }
 
@@ -101,24 +90,11 @@ fn walk_headers<'a>(
 ) -> Result<(), LogError> {
     let mut buffer = vec![0; WALK_BYTES];
     for segment in segments {
-        let io = |error| LogError::io(segment.path(dir), error);
         let file = segment.file(disk, dir)?;
         let mut scan = segment.scan(&**file, 0, &mut buffer);
-        loop {
-            match scan.next() {
-                Ok(Some(found)) => {
-                    let marker = scan.marker(&found).map_err(io)?;
-                    visit(&found, marker).map_err(io)?;
-                }
-                Ok(None) => break,
-                Err(ScanError::Io(error)) => return Err(io(error)),
-                Err(ScanError::Bad { position, .. }) => {
-                    match scan.find_valid(position + 1).map_err(io)? {
-                        Some(found) => scan.position = found.position,
-                        None => break,
-                    }
-                }
-            }
+        while let Some(found) = scan.next_readable().in_segment(dir, segment)? {
+            let marker = scan.marker(&found).in_segment(dir, segment)?;
+            visit(&found, marker).in_segment(dir, segment)?;
         }
     }
     Ok(())

@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::Offset;
 
 use super::{OnDamage, Repair, RepairError, segment_base};
-use crate::disk::DiskFile;
+use crate::disk::{DiskFile, remove_if_exists};
 use crate::layout::SegmentFile;
-use crate::log::error::LogError;
+use crate::log::error::{AtPath, LogError};
 use crate::log::inspect::{Finding, PartitionCheck, Severity, Subject};
 use crate::log::scan::WALK_BYTES;
 use crate::log::segment::{INDEX_FILES, path};
@@ -83,28 +84,27 @@ fn hole(
         return Err(impossible());
     };
     let missing_before = bytes == (0, 0);
-    let (base, bytes) = match missing_before {
-        false => (base, bytes),
+    let (base, bytes) = if missing_before {
         // Append the empty batch to the previous segment.
-        true => {
-            let before = check.bases.iter().rev().find(|one| one.0 < base);
-            let (before, size) = *before.ok_or_else(impossible)?;
-            (before, (size, size))
-        }
+        let before = check.bases.iter().rev().find(|one| one.0 < base);
+        let (before, size) = *before.ok_or_else(impossible)?;
+        (before, (size, size))
+    } else {
+        (base, bytes)
     };
     let fits = |offset: Offset| offset.0 - base.0 <= i64::from(i32::MAX);
     let offsets = (from, to);
-    match to >= from && fits(to) {
-        true => Ok((base, Hole { bytes, offsets })),
-        false => Err(impossible()),
+    if to >= from && fits(to) {
+        Ok((base, Hole { bytes, offsets }))
+    } else {
+        Err(impossible())
     }
 }
 
 impl Repair<'_> {
     /// Truncates the log at a position, after removing later segments from newest to oldest.
     pub(super) fn cut(&mut self, base: Offset, position: u64) -> Result<(), LogError> {
-        let entries = self.disk.list(self.dir);
-        let entries = entries.map_err(|error| LogError::io(self.dir, error))?;
+        let entries = self.disk.list(self.dir).at_path(self.dir)?;
         let mut later: Vec<Offset> = entries
             .iter()
             .filter_map(|entry| match SegmentFile::parse(&entry.name)? {
@@ -114,7 +114,7 @@ impl Repair<'_> {
             .collect();
         later.sort_unstable();
         for segment in later.into_iter().rev() {
-            self.set_segment_aside(segment)?;
+            self.quarantine_segment(segment)?;
         }
         if position > 0 {
             self.cut_segment(base, position)?;
@@ -126,24 +126,23 @@ impl Repair<'_> {
         for entry in entries.iter().filter(|entry| beyond(&entry.name)) {
             let file = format!("{}/{}", self.dir, entry.name);
             self.wrong.remove(&file);
-            self.set_aside(&file, "speaks of offsets that are cut off")?;
+            self.quarantine(&file, "refers to offsets that are truncated")?;
         }
         Ok(())
     }
 
-    fn set_segment_aside(&mut self, base: Offset) -> Result<(), LogError> {
+    fn quarantine_segment(&mut self, base: Offset) -> Result<(), LogError> {
         let log = path(self.dir, base, SegmentFile::Log);
-        self.set_aside(&log, "is taken out of the log")?;
+        self.quarantine(&log, "is removed from the log")?;
         self.rewrite.remove(&base);
-        self.set_indexes_aside(base)
+        self.quarantine_indexes(base)
     }
 
-    fn set_indexes_aside(&mut self, base: Offset) -> Result<(), LogError> {
+    fn quarantine_indexes(&mut self, base: Offset) -> Result<(), LogError> {
         for kind in INDEX_FILES {
             let file = path(self.dir, base, kind);
-            let there = self.disk.exists(&file);
-            if there.map_err(|error| LogError::io(&*file, error))? {
-                self.set_aside(&file, "belongs to bytes that are gone")?;
+            if self.disk.exists(&file).at_path(&file)? {
+                self.quarantine(&file, "indexes bytes that are removed")?;
             }
         }
         Ok(())
@@ -155,7 +154,7 @@ impl Repair<'_> {
         let file = self.disk.open(&log).map_err(io)?;
         let size = file.len_bytes().map_err(io)?;
         let kept = self.keep(&*file, base, (position, size))?;
-        self.set_indexes_aside(base)?;
+        self.quarantine_indexes(base)?;
         if !self.options.dry_run {
             file.truncate(position)
                 .and_then(|()| file.sync_data())
@@ -163,7 +162,7 @@ impl Repair<'_> {
         }
         self.rewrite.insert(base);
         let what = format!(
-            "is cut at {position}; {} bytes are set aside",
+            "is truncated at position {position}; {} bytes are quarantined",
             size - position
         );
         self.step(&log, &what, Some(kept));
@@ -178,15 +177,15 @@ impl Repair<'_> {
         bytes: (u64, u64),
     ) -> Result<String, LogError> {
         let log = SegmentFile::Log.name(base);
-        let kept = self.place_for(&format!("{log}.{}-{}", bytes.0, bytes.1))?;
+        let kept = self.quarantine_path(&format!("{log}.{}-{}", bytes.0, bytes.1))?;
         if !self.options.dry_run {
             let copy = || -> io::Result<()> {
                 let to = self.disk.create(&kept)?;
-                copy_bytes(file, bytes, &*to, 0)?;
+                copy_bytes(file, bytes.0..bytes.1, &*to, 0)?;
                 to.sync_data()?;
                 self.disk.sync_dir(crate::disk::parent(&kept))
             };
-            copy().map_err(|error| LogError::io(&*kept, error))?;
+            copy().at_path(&kept)?;
         }
         Ok(kept)
     }
@@ -198,18 +197,19 @@ impl Repair<'_> {
         let file = self.disk.open(&log).map_err(io)?;
         for hole in holes {
             let (from, until) = hole.bytes;
-            let kept = match from < until {
-                true => Some(self.keep(&*file, base, hole.bytes)?),
-                false => None,
+            let kept = if from < until {
+                Some(self.keep(&*file, base, hole.bytes)?)
+            } else {
+                None
             };
             let what = format!(
-                "bytes {from}..{until} become an empty batch of the offsets {}..{}",
+                "bytes {from}..{until} are replaced by an empty batch for the offsets {}..{}",
                 hole.offsets.0, hole.offsets.1
             );
             self.step(&log, &what, kept);
         }
         self.rewrite.insert(base);
-        self.set_indexes_aside(base)?;
+        self.quarantine_indexes(base)?;
         if self.options.dry_run {
             return Ok(());
         }
@@ -224,13 +224,14 @@ impl Repair<'_> {
     }
 
     fn write_repaired(&self, from: &dyn DiskFile, new: &str, holes: &[Hole]) -> io::Result<()> {
-        super::super::checkpoint::remove_if_there(self.disk, new)?;
+        remove_if_exists(self.disk, new)?;
         let to = self.disk.create(new)?;
-        let (mut read, mut written) = (0, 0);
+        let mut read = 0;
+        let mut written = 0;
         for hole in holes {
-            written = copy_bytes(from, (read, hole.bytes.0), &*to, written)?;
+            written = copy_bytes(from, read..hole.bytes.0, &*to, written)?;
             if hole.offsets.0 < hole.offsets.1 {
-                let filler = self.filler(hole.offsets)?;
+                let filler = self.filler(hole.offsets.0, hole.offsets.1)?;
                 to.write_at(written, &[IoSlice::new(&filler)])?;
                 written += filler.len() as u64;
             }
@@ -238,12 +239,12 @@ impl Repair<'_> {
         }
         // An earlier edit may have truncated the file.
         let end = from.len_bytes()?.max(read);
-        copy_bytes(from, (read, end), &*to, written)?;
+        copy_bytes(from, read..end, &*to, written)?;
         to.sync_data()
     }
 
     /// Builds an empty batch, like the one compaction leaves in place of a producer's last records.
-    fn filler(&self, (from, to): (Offset, Offset)) -> io::Result<Vec<u8>> {
+    fn filler(&self, from: Offset, to: Offset) -> io::Result<Vec<u8>> {
         let batch = BatchBuilder::new()
             .base_offset(from)
             .leader_epoch(self.epoch_at(from))
@@ -254,16 +255,18 @@ impl Repair<'_> {
     }
 }
 
-/// Returns the position in `to` at which the copy ends.
+/// Copies a byte range of `from` to `position` in `to`, and returns the position in `to` at which
+/// the copy ends.
 pub(in crate::log) fn copy_bytes(
     from: &dyn DiskFile,
-    (mut at, until): (u64, u64),
+    range: Range<u64>,
     to: &dyn DiskFile,
     mut position: u64,
 ) -> io::Result<u64> {
     let mut buffer = vec![0; WALK_BYTES];
-    while at < until {
-        let want = buffer.len().min((until - at) as usize);
+    let mut at = range.start;
+    while at < range.end {
+        let want = (range.end - at).min(WALK_BYTES as u64) as usize;
         let read = from.read_at(at, &mut buffer[..want])?;
         if read == 0 {
             break;

@@ -176,7 +176,7 @@ fn what_the_disk_cannot_read_is_named_with_its_file_and_its_place() {
     disk.inject(error.on("t-0/00000000000000000000.log"));
     let error = work.run(&mut |_| true).unwrap_err().to_string();
     assert!(
-        error.starts_with("t-0/00000000000000000000.log cannot be read from 0 on"),
+        error.starts_with("t-0/00000000000000000000.log cannot be read at position 0:"),
         "{error}"
     );
 }

@@ -10,18 +10,19 @@ use ottla_sim::cluster::states::{self, Counts};
 use ottla_sim::cluster::{self, Defect};
 
 const USAGE: &str =
-    "usage: sim [SEED] [COUNT]\n       sim cluster|state|bank [SEED] [COUNT] [DEFECT]";
+    "usage: sim [SEED] [COUNT]\n       sim cluster|state|bank|operations [SEED] [COUNT] [DEFECT]";
 
 #[allow(clippy::disallowed_methods)] // measures the real duration of the run
 fn main() -> ExitCode {
     let mut arguments: Vec<String> = std::env::args().skip(1).collect();
     let (run, defects): (Run, &[Defect]) = match arguments.first().map(String::as_str) {
         Some("cluster") => (of_several, &Defect::ALL),
-        Some("state") => (of_states, &Defect::OF_STATES),
-        Some("bank") => (of_banks, &Defect::OF_BANKS),
+        Some("state") => (of_states, &Defect::FOR_STATES),
+        Some("bank") => (of_banks, &Defect::FOR_BANK),
+        Some("operations") => (of_operations, &[]),
         _ => (of_one, &[]),
     };
-    if !defects.is_empty() {
+    if !defects.is_empty() || arguments.first().is_some_and(|first| first == "operations") {
         arguments.remove(0);
     }
     let number = |at: usize, default: u64| match arguments.get(at) {
@@ -83,7 +84,7 @@ fn counts(acked: u64, simulated_ms: u64) -> Counts {
 }
 
 fn of_one(seed: u64, _: Option<Defect>) -> Ran {
-    let ran = ottla_sim::run(seed).map_err(|violation| violation.to_string())?;
+    let ran = cluster::single::run(seed).map_err(|violation| violation.to_string())?;
     Ok((counts(ran.acked, ran.simulated_ms), format!("{ran:#?}")))
 }
 
@@ -100,4 +101,10 @@ fn of_banks(seed: u64, defect: Option<Defect>) -> Ran {
 fn of_states(seed: u64, defect: Option<Defect>) -> Ran {
     let ran = states::run(seed, defect).map_err(|failure| failure.to_string())?;
     Ok((ran.clone(), format!("{ran:#?}")))
+}
+
+fn of_operations(seed: u64, _: Option<Defect>) -> Ran {
+    let counts = cluster::operations::run(seed).map_err(|failure| failure.to_string())?;
+    let summary = format!("{counts:#?}");
+    Ok((counts, summary))
 }

@@ -1,6 +1,6 @@
-//! A bank workload on a cluster under fault injection. Its tellers read balances that other tellers
-//! have committed and move money in transactions, while partitions are added, configurations
-//! change, logs are compacted and clocks are skewed.
+//! A bank workload on a cluster under fault injection. Its tellers, which are transactional
+//! producers, read balances that other tellers have committed and move money in transactions, while
+//! partitions are added, configurations change, logs are compacted and clocks are skewed.
 //!
 //! The oracle is the application's own invariant: at any time the accounts add up to zero, and the
 //! two counters that a teller writes with each transfer are equal. The oracle does not depend on
@@ -24,15 +24,15 @@ use ottla_state::topic::ResolvedCut;
 use ottla_state::{At, Brokers, StateError, TopicLayout};
 use rand::Rng;
 
-use super::asking::{answers, layout_of_any};
-use super::seat::Machine;
+use super::machine::Machine;
+use super::requests::{answers, layout_of_any};
 use super::states::Counts;
 use super::{Defect, Failure, World, config, create};
 use crate::model::Violation;
 use books::Books;
 use teller::Teller;
 
-const STORM: Duration = Duration::from_secs(20);
+const FAULT_PHASE: Duration = Duration::from_secs(20);
 const TIMEOUT_MS: i64 = 1_000;
 const TOPICS: [&str; 2] = ["checking", "savings"];
 const PARTITIONS_MAX: usize = 5;
@@ -55,7 +55,7 @@ struct Bank {
 /// Runs the simulation for one seed to completion.
 pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
     let mut bank = Bank::new(seed, defect);
-    match bank.live() {
+    match bank.simulate() {
         Ok(()) => Ok(bank.counts),
         Err(violation) => Err(Failure {
             violation,
@@ -72,19 +72,22 @@ impl Bank {
         let rng = &mut world.rng;
         let skew_ms = [0, THINK_MS - 5, 10 * THINK_MS][seed as usize % 3];
         let more = [("transaction.state.log.num.partitions", "3")];
-        for seat in &mut world.seats {
+        for machine in &mut world.machines {
             let config = config(
-                seat.id.0,
+                machine.id.0,
                 world.plan.brokers,
                 crate::node::journal_bytes(seed),
                 &more,
             );
-            *seat = Machine::new(seat.id, config, &world.clock, rng.random());
-            seat.clock.set_wall_error_ms(rng.random_range(0..=skew_ms));
+            *machine = Machine::new(machine.id, config, &world.clock, rng.random());
+            machine
+                .clock
+                .set_wall_error_ms(rng.random_range(0..=skew_ms));
         }
-        for seat in &mut world.seats {
-            // The model must see each compaction, and a check of tombstones needs time to pass.
-            seat.taken_over = &["cleaner", "state-tombstones"];
+        for machine in &mut world.machines {
+            // The simulation runs these background tasks itself: the model must see each
+            // compaction, and a check of tombstones needs simulated time to pass.
+            machine.taken_over = &["cleaner", "state-tombstones"];
         }
         Bank {
             books: Books::new(&TOPICS[..rng.random_range(1..=2)]),
@@ -101,7 +104,7 @@ impl Bank {
         *self.counts.entry(what).or_default() += times.into();
     }
 
-    fn live(&mut self) -> Result<(), Violation> {
+    fn simulate(&mut self) -> Result<(), Violation> {
         self.world.found()?;
         let mut wanted = create(&TOPICS.map(str::to_owned));
         for topic in &mut wanted.topics {
@@ -118,8 +121,8 @@ impl Bank {
                 .extend(configs.map(|(key, value)| (key.into(), value.into())));
         }
         self.world.create_topics(wanted)?;
-        let storm_ends = self.world.clock.elapsed() + STORM;
-        while self.world.clock.elapsed() < storm_ends {
+        let faults_end = self.world.clock.elapsed() + FAULT_PHASE;
+        while self.world.clock.elapsed() < faults_end {
             self.step()?;
             match self.world.rng.random_range(0..600) {
                 0 => self.add_partition(),
@@ -139,25 +142,26 @@ impl Bank {
     }
 
     fn step(&mut self) -> Result<(), Violation> {
-        self.world.strike();
+        self.world.inject_faults();
         let at = self.world.victim();
         if self.world.rng.random_ratio(1, 300) {
             let stall = Duration::from_millis(self.world.rng.random_range(50..300));
-            let until = &mut self.world.seats[at].frozen_until;
+            let until = &mut self.world.machines[at].frozen_until;
             *until = (self.world.clock.elapsed() + stall).max(*until);
         }
         let now = self.world.clock.elapsed();
         if self.world.markers_wait.1 < now && self.world.rng.random_ratio(1, 50) {
-            self.world.markers_wait = (self.world.seats[at].id, now + Duration::from_millis(400));
+            self.world.markers_wait =
+                (self.world.machines[at].id, now + Duration::from_millis(400));
         }
-        self.world.turn()?;
+        self.world.step()?;
         for teller in &mut self.tellers {
             teller.act(&mut self.world, &mut self.books)?;
         }
         self.books.read(&self.world)?;
-        let seat = &self.world.seats[at];
+        let machine = &self.world.machines[at];
         if self.world.rng.random_ratio(1, 30)
-            && let Some(broker) = seat.broker().filter(|_| !seat.is_frozen())
+            && let Some(broker) = machine.broker().filter(|_| !machine.is_frozen())
         {
             if self.world.defect != Some(Defect::TombstonesExpireAlone) {
                 broker.replicas.tombstones.serve();
@@ -206,8 +210,8 @@ impl Bank {
     /// Runs a random broker's tombstone check, which has a background thread in production.
     fn check_tombstones(&mut self) {
         let at = self.world.victim();
-        let seat = &self.world.seats[at];
-        if let Some(broker) = seat.broker().filter(|_| !seat.is_frozen()).cloned() {
+        let machine = &self.world.machines[at];
+        if let Some(broker) = machine.broker().filter(|_| !machine.is_frozen()).cloned() {
             self.asked_ms = self.world.clock.wall_ms();
             broker.states.tombstones.run(&broker.states, self);
         }
@@ -224,13 +228,14 @@ impl Bank {
             return Ok(());
         };
         let value = |key: [u8; 2]| state.get(&key[..]).copied().unwrap_or(0);
-        let is_whole = (0..TELLERS).all(|teller| value([b'l', teller]) == value([b'r', teller]));
+        let is_fully_replicated =
+            (0..TELLERS).all(|teller| value([b'l', teller]) == value([b'r', teller]));
         let accounts = state.iter().filter(|(key, _)| key[0] == b'a');
         let sum: i64 = accounts.clone().map(|(_, balance)| balance).sum();
         let is_causal = self.skew_ms < THINK_MS;
         self.count("sums", is_causal && accounts.count() > 0);
         self.count("states beyond the skew", !is_causal);
-        match is_whole && (sum == 0 || !is_causal) {
+        match is_fully_replicated && (sum == 0 || !is_causal) {
             true => Ok(()),
             false => Err(Violation::Answer {
                 what: format!(

@@ -31,30 +31,31 @@ pub(super) struct Client {
 
 impl World {
     /// Delivers, after a random delay, the requests that clients left on abandoned connections.
-    pub(super) fn hear_ghosts(&mut self) {
-        for at in (0..self.ghosts.len()).rev() {
-            let (link, seat, process) = &mut self.ghosts[at];
-            let seat = &self.seats[*seat];
-            let is_gone = seat.broker().is_none() || seat.number != *process;
-            if !is_gone && (seat.is_frozen() || !self.rng.random_ratio(1, 50)) {
+    pub(super) fn read_abandoned_connections(&mut self) {
+        for at in (0..self.abandoned.len()).rev() {
+            let (link, machine, process) = &mut self.abandoned[at];
+            let machine = &self.machines[*machine];
+            let is_gone = machine.broker().is_none() || machine.number != *process;
+            if !is_gone && (machine.is_frozen() || !self.rng.random_ratio(1, 50)) {
                 continue;
             }
             if !is_gone {
-                link.deliver(usize::MAX, seat.clock.now());
+                link.deliver(usize::MAX, machine.clock.now());
             }
-            self.ghosts.swap_remove(at);
+            self.abandoned.swap_remove(at);
         }
     }
 
     /// Points a transactional client at the leader that its next request needs.
-    fn turn_to_leader(&mut self, at: usize) {
+    fn connect_to_leader(&mut self, at: usize) {
         let client = &mut self.clients[at];
         let Role::Transactor(transactor) = &mut client.role else {
             return;
         };
         let topic = transactor.asks_leader_of();
         let leader = topic.and_then(|topic| Some(self.known.get(topic)?.first()?.leader));
-        let leader = leader.and_then(|id| self.seats.iter().position(|seat| seat.id == id));
+        let leader =
+            leader.and_then(|id| self.machines.iter().position(|machine| machine.id == id));
         if transactor.waits() || leader.is_none_or(|leader| leader == client.at) {
             return;
         }
@@ -70,7 +71,8 @@ impl World {
             return false;
         };
         let named = member.coordinator.take();
-        let place = named.and_then(|id| self.seats.iter().position(|seat| seat.id.0 == id));
+        let place =
+            named.and_then(|id| self.machines.iter().position(|machine| machine.id.0 == id));
         let Some(place) = place.filter(|place| *place != client.at) else {
             return false;
         };
@@ -80,24 +82,24 @@ impl World {
     }
 
     /// Runs one step of a client: sends its requests and reads the responses.
-    pub(super) fn visit(&mut self, at: usize) -> Result<(), Violation> {
-        self.turn_to_leader(at);
+    pub(super) fn step_client(&mut self, at: usize) -> Result<(), Violation> {
+        self.connect_to_leader(at);
         let client = &mut self.clients[at];
-        let seat = &self.seats[client.at];
-        let is_same = |line: &(Link, u64)| line.1 == seat.number;
-        let Some(broker) = seat
+        let machine = &self.machines[client.at];
+        let is_same = |line: &(Link, u64)| line.1 == machine.number;
+        let Some(broker) = machine
             .broker()
             .filter(|_| client.line.as_ref().is_none_or(is_same))
         else {
             if client.line.take().is_some() {
                 client.role.disconnected();
             }
-            client.move_on(&mut self.rng, self.seats.len());
+            client.pick_broker(&mut self.rng, self.machines.len());
             return Ok(());
         };
         let number = u16::try_from(at).unwrap_or(u16::MAX);
         let open = || Link::open(broker, number, ListenerName::new("PLAINTEXT"));
-        let (link, _) = client.line.get_or_insert_with(|| (open(), seat.number));
+        let (link, _) = client.line.get_or_insert_with(|| (open(), machine.number));
         if let Role::Member(member) = &mut client.role
             && self.rng.random_ratio(1, 40)
         {
@@ -115,13 +117,13 @@ impl World {
         // Delay a transactional client's request, so that it arrives after the client has retried
         // it.
         if matches!(client.role, Role::Transactor(_)) && self.rng.random_ratio(1, 60) {
-            self.ghosts.extend(client.give_up_line());
+            self.abandoned.extend(client.abandon_connection());
             client.role.disconnected();
             return Ok(());
         }
         let mut is_open = true;
-        if !seat.is_frozen() {
-            is_open = link.deliver(usize::MAX, seat.clock.now());
+        if !machine.is_frozen() {
+            is_open = link.deliver(usize::MAX, machine.clock.now());
         }
         self.read_answers(at)?;
         if self.follow_coordinator(at) {
@@ -129,10 +131,10 @@ impl World {
         }
         let client = &mut self.clients[at];
         // Occasionally the client also times out.
-        if !is_open || client.role.is_troubled() || self.rng.random_ratio(1, 1_000) {
-            self.ghosts.extend(client.give_up_line());
+        if !is_open || client.role.has_failed() || self.rng.random_ratio(1, 1_000) {
+            self.abandoned.extend(client.abandon_connection());
             client.role.disconnected();
-            client.move_on(&mut self.rng, self.seats.len());
+            client.pick_broker(&mut self.rng, self.machines.len());
         }
         Ok(())
     }
@@ -160,7 +162,7 @@ impl World {
 
 impl Client {
     /// Abandons the connection. Returns it if the broker may still read requests from it.
-    fn give_up_line(&mut self) -> Option<(Link, usize, u64)> {
+    fn abandon_connection(&mut self) -> Option<(Link, usize, u64)> {
         let (link, process) = self.line.take()?;
         let is_late = matches!(&self.role, Role::Transactor(one) if one.may_be_late());
         let is_ghost = is_late && link.outstanding_bytes() > 0;
@@ -168,7 +170,7 @@ impl Client {
     }
 
     /// Sometimes picks a random broker for the next connection.
-    pub(super) fn move_on(&mut self, rng: &mut StdRng, brokers: usize) {
+    pub(super) fn pick_broker(&mut self, rng: &mut StdRng, brokers: usize) {
         if rng.random_bool(0.3) {
             self.at = rng.random_range(0..brokers);
         }
@@ -204,10 +206,10 @@ impl Role {
         }
     }
 
-    pub(super) fn is_troubled(&mut self) -> bool {
+    pub(super) fn has_failed(&mut self) -> bool {
         std::mem::take(match self {
-            Role::Producer(producer) => &mut producer.is_troubled,
-            Role::Consumer(consumer) => &mut consumer.is_troubled,
+            Role::Producer(producer) => &mut producer.has_failed,
+            Role::Consumer(consumer) => &mut consumer.has_failed,
             // These clients look up their coordinator periodically instead.
             Role::Member(_) | Role::Transactor(_) => return false,
         })

@@ -12,8 +12,8 @@ use ottla_replica::assignments::assignment;
 use ottla_replica::partition::Assignment;
 use ottla_replica::trust::Trust;
 
-use super::seat::Machine;
-use super::wires::What;
+use super::machine::Machine;
+use super::network::Payload;
 
 /// The lag at which `LeadersShrinkAlone` drops a follower from the ISR.
 const SLOW: Duration = Duration::from_millis(100);
@@ -83,7 +83,8 @@ pub enum Defect {
     /// Followers record the time at which they received records instead of the leader's append
     /// time.
     FollowersKeepTheirOwnTimes,
-    /// `ottla.state.window.ms` is not applied to the topic.
+    /// The topic is created without `ottla.state.window.ms`, so compaction removes records that
+    /// past states still need.
     CompactionIgnoresTheWindow,
     /// Leaders do not report since when their log start offsets apply.
     WindowsAreNotTold,
@@ -123,7 +124,7 @@ impl Defect {
         Defect::ReassignmentsIgnoreMinIsr,
     ];
     /// The defects that the [`states`] simulation detects.
-    pub const OF_STATES: [Defect; 5] = [
+    pub const FOR_STATES: [Defect; 5] = [
         Defect::MarkersHaveNoStamp,
         Defect::FollowersKeepTheirOwnTimes,
         Defect::CompactionIgnoresTheWindow,
@@ -131,7 +132,7 @@ impl Defect {
         Defect::TornTransactionsCount,
     ];
     /// The defects that the [`super::bank`] simulation detects.
-    pub const OF_BANKS: [Defect; 2] = [Defect::CutsGoByMarkers, Defect::TombstonesExpireAlone];
+    pub const FOR_BANK: [Defect; 2] = [Defect::CutsGoByMarkers, Defect::TombstonesExpireAlone];
 
     pub(super) fn settings(self) -> &'static [(&'static str, &'static str)] {
         match self {
@@ -147,7 +148,7 @@ impl Defect {
 
     /// Applies the defect to the partitions that `broker` leads. Called in each of the broker's
     /// steps.
-    pub(super) fn mislead(self, broker: &Arc<Broker>, is_round: bool, now: Instant) {
+    pub(super) fn apply_to_broker(self, broker: &Arc<Broker>, is_round: bool, now: Instant) {
         let image = broker.metadata.image();
         let epoch_of = |id| Some((id, image.brokers.get(id)?.epoch));
         for replica in broker.replicas.partitions.all() {
@@ -159,7 +160,7 @@ impl Defect {
             match self {
                 Defect::ProposedFollowersDoNotCount => replica.isr_refused(known.partition_epoch),
                 Defect::LeadersShrinkAlone => {
-                    let mut role = assignment(&broker.replicas, known);
+                    let mut role = assignment(broker.replicas.node_id, known);
                     for (follower, lag) in replica.lags(now) {
                         role.isr.retain(|id| *id != follower || lag < SLOW);
                     }
@@ -192,7 +193,7 @@ impl Defect {
     }
 
     /// Applies the defect to a broker's report of its log ends.
-    pub(super) fn spoil_report(self, broker: &Broker, report: &mut Command) {
+    pub(super) fn corrupt_report(self, broker: &Broker, report: &mut Command) {
         let Command::ElectLongest { partitions } = report else {
             return;
         };
@@ -213,12 +214,12 @@ impl Defect {
 
     /// Applies the defect to a message before `receiver` reads it. Returns false to drop the
     /// message.
-    pub(super) fn falsify(self, what: &mut What, receiver: &Machine) -> bool {
+    pub(super) fn corrupt_message(self, what: &mut Payload, receiver: &Machine) -> bool {
         match (self, what) {
-            (Defect::SnapshotsMissNewMembers, What::Raft(message)) => {
+            (Defect::SnapshotsMissNewMembers, Payload::Raft(message)) => {
                 !message.starts_with(&SNAPSHOT)
             }
-            (Defect::StaleProposalsCount, What::Command { command, .. }) => {
+            (Defect::StaleProposalsCount, Payload::Command { command, .. }) => {
                 let image = receiver.broker().map(|broker| broker.metadata.image());
                 if let (Command::AlterPartitions(asked), Some(image)) = (command, image) {
                     for change in &mut asked.partitions {
@@ -242,7 +243,7 @@ pub(super) fn trust_all(broker: &Broker) {
     for replica in broker.replicas.partitions.all() {
         let topic = image.topics.by_id(replica.topic_id);
         if let Some(topic) = topic.filter(|_| replica.trust() != Trust::Proven) {
-            let role = assignment(&broker.replicas, &topic.partitions[0]);
+            let role = assignment(broker.replicas.node_id, &topic.partitions[0]);
             let outside = Assignment {
                 leader: BrokerId::NONE,
                 isr: Vec::new(),

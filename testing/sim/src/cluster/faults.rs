@@ -19,7 +19,7 @@ pub(super) struct Plan {
     pub(super) topics: u32,
     /// Whether the first topic has durability class `memory`. All other topics have class `commit`.
     pub(super) is_class_memory: bool,
-    pub(super) habits: OperatorPlan,
+    pub(super) operator_plan: OperatorPlan,
     kills: u32,
     stops: u32,
     freezes: u32,
@@ -33,7 +33,7 @@ pub(super) struct Plan {
 }
 
 /// Picks a random fault interval. Returns 0 half of the time, which disables that kind of fault.
-pub(super) fn often(rng: &mut StdRng, every: u32) -> u32 {
+pub(super) fn fault_interval(rng: &mut StdRng, every: u32) -> u32 {
     match rng.random_bool(0.5) {
         true => every * rng.random_range(1..=4),
         false => 0,
@@ -46,17 +46,17 @@ impl Plan {
             brokers: [3, 3, 3, 5][rng.random_range(0..4)],
             topics: rng.random_range(1..=3),
             is_class_memory: false,
-            habits: OperatorPlan::default(),
-            kills: often(rng, 500),
-            stops: often(rng, 1_000),
-            freezes: often(rng, 700),
-            power_cuts: often(rng, 700),
-            blackouts: often(rng, 2_500),
-            new_disks: often(rng, 1_000),
-            disk_faults: often(rng, 1_500),
-            cuts: often(rng, 400),
-            clock_jumps: often(rng, 1_000),
-            slow_disks: often(rng, 200),
+            operator_plan: OperatorPlan::default(),
+            kills: fault_interval(rng, 500),
+            stops: fault_interval(rng, 1_000),
+            freezes: fault_interval(rng, 700),
+            power_cuts: fault_interval(rng, 700),
+            blackouts: fault_interval(rng, 2_500),
+            new_disks: fault_interval(rng, 1_000),
+            disk_faults: fault_interval(rng, 1_500),
+            cuts: fault_interval(rng, 400),
+            clock_jumps: fault_interval(rng, 1_000),
+            slow_disks: fault_interval(rng, 200),
         }
     }
 
@@ -65,6 +65,21 @@ impl Plan {
         Plan {
             is_class_memory: false,
             clock_jumps: 0,
+            ..self
+        }
+    }
+
+    /// Adapts the plan to the simulation of operations, which moves the leaders that class `memory`
+    /// relies on.
+    pub(super) fn for_operations(self, brokers: i32) -> Plan {
+        Plan {
+            brokers,
+            blackouts: if self.is_class_memory {
+                0
+            } else {
+                self.blackouts
+            },
+            is_class_memory: false,
             ..self
         }
     }
@@ -85,60 +100,60 @@ impl Plan {
 }
 
 impl World {
-    pub(super) fn strikes(&mut self, every: u32) -> bool {
+    pub(super) fn occurs(&mut self, every: u32) -> bool {
         every > 0 && self.rng.random_ratio(1, every)
     }
 
     pub(super) fn victim(&mut self) -> usize {
-        self.rng.random_range(0..self.seats.len())
+        self.rng.random_range(0..self.machines.len())
     }
 
     /// Randomly injects or heals faults in this step.
-    pub(super) fn strike(&mut self) {
+    pub(super) fn inject_faults(&mut self) {
         let plan = self.plan.clone();
-        if self.strikes(plan.kills) {
+        if self.occurs(plan.kills) {
             let at = self.victim();
             self.summary.kills += 1;
             self.crash(at, Crash::Process);
         }
-        if self.strikes(plan.stops) {
+        if self.occurs(plan.stops) {
             let at = self.victim();
-            if let Some(up) = self.seats[at].up_mut() {
+            if let Some(up) = self.machines[at].up_mut() {
                 up.leave();
                 self.summary.stops += 1;
                 self.note(format!("broker {} is to stop", at + 1));
             }
         }
-        if self.strikes(plan.freezes) {
+        if self.occurs(plan.freezes) {
             let at = self.victim();
             let ms = self.rng.random_range(100..6_000);
-            self.seats[at].frozen_until = self.clock.elapsed() + Duration::from_millis(ms);
+            self.machines[at].frozen_until = self.clock.elapsed() + Duration::from_millis(ms);
             self.note(format!("broker {} freezes for {ms} ms", at + 1));
             self.summary.freezes += 1;
         }
-        if self.strikes(plan.power_cuts) {
+        if self.occurs(plan.power_cuts) {
             let at = self.victim();
             self.cut_power(at);
             self.summary.power_cuts += 1;
         }
-        if self.strikes(plan.blackouts) {
-            self.black_out();
+        if self.occurs(plan.blackouts) {
+            self.crash_all();
         }
-        if self.strikes(plan.new_disks) {
+        if self.occurs(plan.new_disks) {
             self.replace_disk();
         }
-        self.strike_others(&plan);
+        self.inject_other_faults(&plan);
     }
 
-    fn strike_others(&mut self, plan: &Plan) {
-        if self.strikes(plan.disk_faults) {
+    fn inject_other_faults(&mut self, plan: &Plan) {
+        if self.occurs(plan.disk_faults) {
             let (operation, error) = [
                 (Operation::Write, InjectedError::NoSpace),
                 (Operation::Write, InjectedError::Io),
                 (Operation::Sync, InjectedError::Io),
             ][self.rng.random_range(0..3)];
             let at = self.victim();
-            let disks = self.seats[at].disks();
+            let disks = self.machines[at].disks();
             if let Some(disk) = disks.choose(&mut self.rng) {
                 disk.inject(Injection::once(operation, error));
             }
@@ -148,47 +163,47 @@ impl World {
             ));
             self.summary.disk_faults += 1;
         }
-        if self.strikes(plan.cuts) {
+        if self.occurs(plan.cuts) {
             self.cut_network();
         } else if self.rng.random_ratio(1, 400) {
-            self.wires.mend();
+            self.network.reconnect();
             self.note("the network is whole");
         }
-        if self.strikes(plan.slow_disks) {
+        if self.occurs(plan.slow_disks) {
             let at = self.victim();
             let ms = self.rng.random_range(10..2_000);
-            self.seats[at].slow_until = self.clock.elapsed() + Duration::from_millis(ms);
+            self.machines[at].slow_until = self.clock.elapsed() + Duration::from_millis(ms);
             self.summary.slow_disks += 1;
         }
-        if self.strikes(plan.clock_jumps) {
+        if self.occurs(plan.clock_jumps) {
             let at = self.victim();
             let error_ms = self.rng.random_range(-3_600_000..3_600_000);
-            self.seats[at].clock.set_wall_error_ms(error_ms);
+            self.machines[at].clock.set_wall_error_ms(error_ms);
             self.summary.clock_jumps += 1;
         }
         if self.rng.random_ratio(1, 500) {
             let loss_every = [0, 0, 3, 30][self.rng.random_range(0..4)];
             let delay_max_ms = [1, 5, 50, 300][self.rng.random_range(0..4)];
-            self.wires.set_weather(loss_every, delay_max_ms);
+            self.network.set_conditions(loss_every, delay_max_ms);
         }
     }
 
     /// Cuts one direction between two brokers, both directions, or all links of one broker.
     fn cut_network(&mut self) {
         let (one, other) = (self.victim(), self.victim());
-        let (one, other) = (self.seats[one].id, self.seats[other].id);
+        let (one, other) = (self.machines[one].id, self.machines[other].id);
         let kind = self.rng.random_range(0..3);
         self.note(format!("cut of kind {kind}: {one} {other}"));
         match kind {
-            0 => self.wires.cut(one, other),
+            0 => self.network.cut(one, other),
             1 => {
-                self.wires.cut(one, other);
-                self.wires.cut(other, one);
+                self.network.cut(one, other);
+                self.network.cut(other, one);
             }
             _ => {
-                for seat in &self.seats {
-                    self.wires.cut(one, seat.id);
-                    self.wires.cut(seat.id, one);
+                for machine in &self.machines {
+                    self.network.cut(one, machine.id);
+                    self.network.cut(machine.id, one);
                 }
             }
         }
@@ -196,25 +211,25 @@ impl World {
     }
 
     /// Crashes all brokers at once.
-    fn black_out(&mut self) {
-        let (mut spared, is_whole) = (None, self.is_in_sync());
+    fn crash_all(&mut self) {
+        let (mut spared, is_fully_replicated) = (None, self.is_in_sync());
         if self.plan.is_class_memory {
             let Some(longest) = self.longest_log() else {
                 return;
             };
             spared = Some(longest);
         }
-        for at in 0..self.seats.len() {
+        for at in 0..self.machines.len() {
             if spared == Some(at) {
                 self.crash(at, Crash::Process);
             } else if self.defect == Some(Defect::UncleanStartsAreTrusted) {
                 // No write is torn, so the false clean-shutdown marker is the only fault.
-                let image = self.seats[at]
+                let image = self.machines[at]
                     .broker()
                     .map(|broker| broker.metadata.image());
-                let own = image.and_then(|image| image.brokers.get(self.seats[at].id).cloned());
+                let own = image.and_then(|image| image.brokers.get(self.machines[at].id).cloned());
                 self.crash(at, Crash::PowerLossOfAllUnsynced);
-                for (disk, own) in self.seats[at].disks().zip(own.iter().cycle()) {
+                for (disk, own) in self.machines[at].disks().zip(own.iter().cycle()) {
                     // Writing the marker fails on a full disk.
                     let _ = layout::write_clean_shutdown(disk, own.epoch.0);
                 }
@@ -225,10 +240,10 @@ impl World {
         self.summary.blackouts += 1;
         // One machine that lost power may stay off for a while and also lose its disks.
         let at = self.victim();
-        if spared.is_some_and(|spared| spared != at) && is_whole && self.rng.random() {
+        if spared.is_some_and(|spared| spared != at) && is_fully_replicated && self.rng.random() {
             self.is_copy_missing = true;
             self.wipe(at);
-            self.seats[at].off_until = self.clock.elapsed() + Duration::from_secs(4);
+            self.machines[at].off_until = self.clock.elapsed() + Duration::from_secs(4);
         }
     }
 
@@ -237,8 +252,15 @@ impl World {
     fn longest_log(&self) -> Option<usize> {
         let topic = self.topics.first()?;
         let leader = self.known.get(topic)?.first()?.leader;
-        let at = self.seats.iter().position(|seat| seat.id == leader)?;
-        let replica = self.seats[at].broker()?.replicas.partitions.get(topic, 0)?;
+        let at = self
+            .machines
+            .iter()
+            .position(|machine| machine.id == leader)?;
+        let replica = self.machines[at]
+            .broker()?
+            .replicas
+            .partitions
+            .get(topic, 0)?;
         replica.is_led_here().then_some(at)
     }
 
@@ -250,20 +272,19 @@ impl World {
     pub(super) fn crash(&mut self, at: usize, crash: Crash) {
         self.note(format!("broker {}: {crash:?}", at + 1));
         self.end_process(at, matches!(crash, Crash::Process));
-        self.seats[at].disks().for_each(|disk| disk.crash(crash));
+        self.machines[at].disks().for_each(|disk| disk.crash(crash));
     }
 
     /// Cleans up after a broker's process has ended for any reason.
     pub(super) fn end_process(&mut self, at: usize, machine_runs: bool) {
-        let seat = &mut self.seats[at];
-        seat.process = super::Process::Down;
-        seat.disks().for_each(|disk| disk.crash(Crash::Process));
-        seat.hung_until = Duration::ZERO;
-        seat.frozen_until = Duration::ZERO;
-        let id = seat.id;
-        let others = self.seats.iter().map(|seat| seat.id);
+        let machine = &mut self.machines[at];
+        machine.crash(Crash::Process);
+        machine.hung_until = Duration::ZERO;
+        machine.frozen_until = Duration::ZERO;
+        let id = machine.id;
+        let others = self.machines.iter().map(|machine| machine.id);
         let others: Vec<_> = others.filter(|other| *other != id).collect();
-        self.wires.process_ended(id, &others, machine_runs);
+        self.network.process_ended(id, &others, machine_runs);
     }
 
     /// Returns whether a machine may lose data now, and if so records the loss. Acknowledged
@@ -276,8 +297,11 @@ impl World {
 
     pub(super) fn wipe(&mut self, at: usize) {
         self.crash(at, Crash::Process);
-        let seat = &mut self.seats[at];
-        for disk in [&mut seat.disk].into_iter().chain(&mut seat.second_disk) {
+        let machine = &mut self.machines[at];
+        for disk in [&mut machine.disk]
+            .into_iter()
+            .chain(&mut machine.second_disk)
+        {
             *disk = MemoryDisk::with_seed(self.rng.random());
         }
         self.summary.disks_lost += 1;
@@ -300,20 +324,22 @@ impl World {
     }
 
     /// Heals all faults.
-    pub(super) fn calm_down(&mut self) {
+    pub(super) fn heal_faults(&mut self) {
         self.note("all is calm");
-        self.wires.mend();
-        self.wires.set_weather(0, 2);
-        for at in 0..self.seats.len() {
-            for disk in self.seats[at].disks() {
+        self.network.reconnect();
+        self.network.set_conditions(0, 2);
+        for at in 0..self.machines.len() {
+            for disk in self.machines[at].disks() {
                 disk.clear_injections();
                 disk.set_capacity_bytes(None);
             }
-            self.seats[at].hung_until = Duration::ZERO;
-            self.seats[at].frozen_until = Duration::ZERO;
-            self.seats[at].slow_until = Duration::ZERO;
+            self.machines[at].hung_until = Duration::ZERO;
+            self.machines[at].frozen_until = Duration::ZERO;
+            self.machines[at].slow_until = Duration::ZERO;
             // Partitions that went offline with a failed disk need a broker restart to come back.
-            if self.summary.disk_faults + self.summary.full_disks > 0 && !self.seats[at].is_down() {
+            if self.summary.disk_faults + self.summary.full_disks > 0
+                && !self.machines[at].is_down()
+            {
                 self.crash(at, Crash::Process);
             }
         }

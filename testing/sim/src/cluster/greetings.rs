@@ -29,12 +29,12 @@ impl World {
         if is_round {
             self.next_greeting = now + heartbeats::interval(SESSION);
         }
-        let hurried = self.wires.take_hurried();
-        for (at, from) in self.seats.iter().enumerate() {
-            if from.is_paused() || !(is_round || hurried.contains(&from.id)) {
+        let expedited = self.network.take_expedited();
+        for (at, from) in self.machines.iter().enumerate() {
+            if from.is_paused() || !(is_round || expedited.contains(&from.id)) {
                 continue;
             }
-            for (other, to) in self.seats.iter().enumerate() {
+            for (other, to) in self.machines.iter().enumerate() {
                 if other != at
                     && self.are_connected(from, to)
                     && let Some(mut greeting) = from.greeting(to.id)
@@ -54,7 +54,7 @@ impl World {
                     self.greetings.push(InFlightHeartbeat {
                         from: (at, from.number),
                         to: (other, to.number),
-                        due: now + self.wires.delay(),
+                        due: now + self.network.delay(),
                         greeting,
                     });
                 }
@@ -63,17 +63,19 @@ impl World {
     }
 
     pub(super) fn deliver_greetings(&mut self) {
-        let (seats, now) = (&self.seats, self.clock.elapsed());
-        let runs = |(at, number): (usize, u64)| seats[at].number == number && !seats[at].is_down();
+        let (machines, now) = (&self.machines, self.clock.elapsed());
+        let runs =
+            |(at, number): (usize, u64)| machines[at].number == number && !machines[at].is_down();
         self.greetings.retain(|one| runs(one.from) && runs(one.to));
-        let is_read = |one: &mut InFlightHeartbeat| one.due <= now && !seats[one.to.0].is_paused();
+        let is_read =
+            |one: &mut InFlightHeartbeat| one.due <= now && !machines[one.to.0].is_paused();
         for one in self.greetings.extract_if(.., is_read) {
-            let to = &seats[one.to.0];
+            let to = &machines[one.to.0];
             let Some(event_queue) = to.event_queue() else {
                 continue;
             };
             if event_queue.greeted(one.greeting, to.clock.now()) {
-                self.wires.hurry(to.id);
+                self.network.expedite(to.id);
             }
             if self.defect == Some(Defect::LeasesCountFromHearing) {
                 let end = to.clock.now() + SESSION - SESSION / 8;
@@ -86,7 +88,10 @@ impl World {
     /// leases are disabled, gives every broker an unlimited lease instead.
     pub(super) fn check_leases(&self) -> Result<(), Violation> {
         if !self.has_leases {
-            let mailboxes = self.seats.iter().filter_map(|seat| seat.event_queue());
+            let mailboxes = self
+                .machines
+                .iter()
+                .filter_map(|machine| machine.event_queue());
             mailboxes.for_each(|event_queue| event_queue.lease().lasts_until(None));
             return Ok(());
         }
@@ -94,10 +99,10 @@ impl World {
             return Ok(());
         };
         for fenced in image.brokers.iter().filter(|broker| broker.fenced) {
-            let seat = machine_of(&self.seats, fenced.id);
+            let machine = machine_of(&self.machines, fenced.id);
             // A broker that is shutting down has asked to be fenced.
-            let Some(up) = seat
-                .and_then(|seat| seat.up())
+            let Some(up) = machine
+                .and_then(|machine| machine.up())
                 .filter(|up| !up.is_leaving())
             else {
                 continue;

@@ -18,17 +18,18 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
-use super::faults::often;
+use super::faults::fault_interval;
 use super::{Defect, World};
 
-/// How often each kind happens: once in so many turns, or never.
+/// How often each kind of operator action occurs: once in that many steps on average, or never if
+/// the value is 0.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OperatorPlan {
     /// Each broker has two log directories.
     pub(super) has_two_dirs: bool,
     pub(super) losses: u32,
     reassignments: u32,
-    full_disks: u32,
+    pub(super) full_disks: u32,
     hung_disks: u32,
     /// The rate of attempts to finalise the feature level. If nonzero, the cluster starts at level
     /// 0.
@@ -39,10 +40,10 @@ impl OperatorPlan {
     pub(super) fn of(rng: &mut StdRng) -> OperatorPlan {
         OperatorPlan {
             has_two_dirs: rng.random_ratio(1, 3),
-            losses: often(rng, 300),
-            reassignments: often(rng, 500),
-            full_disks: often(rng, 1_500),
-            hung_disks: often(rng, 1_500),
+            losses: fault_interval(rng, 300),
+            reassignments: fault_interval(rng, 500),
+            full_disks: fault_interval(rng, 1_500),
+            hung_disks: fault_interval(rng, 1_500),
             upgrades: if rng.random_ratio(1, 5) { 3_000 } else { 0 },
         }
     }
@@ -51,34 +52,36 @@ impl OperatorPlan {
 impl World {
     /// Randomly performs operator actions in this step.
     pub(super) fn operate(&mut self) {
-        let habits = self.plan.habits.clone();
-        if self.strikes(habits.losses) {
+        let operator_plan = self.plan.operator_plan.clone();
+        if self.occurs(operator_plan.losses) {
             self.lose_data();
         }
-        if self.strikes(habits.reassignments) {
+        if self.occurs(operator_plan.reassignments) {
             self.reassign();
             self.elect_preferred();
         }
-        if self.strikes(habits.full_disks) {
+        if self.occurs(operator_plan.full_disks) {
             let (at, has_room) = (self.victim(), self.rng.random());
             let lasts = Duration::from_millis(self.rng.random_range(500..9_000));
             self.fill_disk(at, has_room, lasts);
         }
-        if self.strikes(habits.hung_disks) {
+        if self.occurs(operator_plan.hung_disks) {
             let at = self.victim();
             let lasts = Duration::from_millis(self.rng.random_range(500..9_000));
             self.hang_disk(at, lasts);
         }
-        if self.strikes(habits.upgrades) {
+        if self.occurs(operator_plan.upgrades) {
             self.finalize();
         }
-        for seat in &mut self.seats {
-            if seat
+        for machine in &mut self.machines {
+            if machine
                 .full_until
                 .take_if(|until| *until <= self.clock.elapsed())
                 .is_some()
             {
-                seat.disks().for_each(|disk| disk.set_capacity_bytes(None));
+                machine
+                    .disks()
+                    .for_each(|disk| disk.set_capacity_bytes(None));
             }
         }
     }
@@ -86,9 +89,9 @@ impl World {
     /// Fills a machine's disks. With `has_room` some space stays free, but less than the threshold
     /// at which records are rejected.
     pub(super) fn fill_disk(&mut self, at: usize, has_room: bool, lasts: Duration) {
-        let seat = &mut self.seats[at];
-        seat.full_until = Some(self.clock.elapsed() + lasts);
-        for disk in seat.disks() {
+        let machine = &mut self.machines[at];
+        machine.full_until = Some(self.clock.elapsed() + lasts);
+        for disk in machine.disks() {
             disk.set_capacity_bytes(Some(u64::MAX));
             let used = u64::MAX - disk.free_bytes().expect("the disk works");
             let left = if has_room { super::REJECT_BYTES / 2 } else { 0 };
@@ -99,8 +102,8 @@ impl World {
     }
 
     pub(super) fn hang_disk(&mut self, at: usize, lasts: Duration) {
-        if self.seats[at].up().is_some() {
-            self.seats[at].hung_until = self.clock.elapsed() + lasts;
+        if self.machines[at].up().is_some() {
+            self.machines[at].hung_until = self.clock.elapsed() + lasts;
             self.summary.hung_disks += 1;
             self.note(format!("broker {}: its disks hang for {lasts:?}", at + 1));
         }
@@ -108,15 +111,16 @@ impl World {
 
     /// Returns the event queue of the active controller, if it is running.
     pub(super) fn controller(&self) -> Option<&Arc<ControllerQueue>> {
-        let running = self.seats.iter().filter(|seat| !seat.is_frozen());
-        let mut leaders = running.filter_map(|seat| Some((seat.id, &seat.up()?.event_queue)));
+        let running = self.machines.iter().filter(|machine| !machine.is_frozen());
+        let mut leaders =
+            running.filter_map(|machine| Some((machine.id, &machine.up()?.event_queue)));
         let found = leaders.find(|(id, event_queue)| event_queue.quorum().leader == Some(*id));
         found.map(|(_, event_queue)| event_queue)
     }
 
     pub(super) fn command(&self, command: Command) {
         if let Some(controller) = self.controller() {
-            controller.submit_foreign(command, Box::new(drop));
+            controller.submit_forwarded(command, Box::new(drop));
         }
     }
 
@@ -138,7 +142,7 @@ impl World {
         let Some(topic) = image.topics.by_name(name) else {
             return;
         };
-        let mut replicas: Vec<BrokerId> = self.seats.iter().map(|seat| seat.id).collect();
+        let mut replicas: Vec<BrokerId> = self.machines.iter().map(|machine| machine.id).collect();
         replicas.shuffle(&mut self.rng);
         replicas.truncate(self.rng.random_range(2..=3));
         self.note(format!("{} is to move to {replicas:?}", topic.name));
@@ -158,8 +162,10 @@ impl World {
                 topic_id: topic.id,
                 partition: 0,
                 replicas: Some(replicas),
+                expected: None,
             }],
             may_change_factor: true,
+            is_limited: false,
         });
         if is_careless {
             self.command(min_isr(ConfigOp::Delete));
@@ -168,20 +174,20 @@ impl World {
     }
 
     /// Whether all nodes have the whole metadata log, and agree on its leader.
-    fn is_quorum_whole(&self) -> bool {
+    fn is_quorum_caught_up(&self) -> bool {
         let Some(quorum) = self.controller().map(|event_queue| event_queue.quorum()) else {
             return false;
         };
-        let agrees = |seat: &super::Machine| {
-            let known = seat
+        let agrees = |machine: &super::Machine| {
+            let known = machine
                 .event_queue()
                 .map(|event_queue| event_queue.quorum().leader_epoch);
             known == Some(quorum.leader_epoch)
         };
         let mut ends = quorum.voters.iter().map(|voter| voter.log_end_offset);
-        quorum.voters.len() == self.seats.len()
+        quorum.voters.len() == self.machines.len()
             && ends.all(|end| end == Some(quorum.high_watermark))
-            && self.seats.iter().all(agrees)
+            && self.machines.iter().all(agrees)
     }
 
     /// Makes one broker lose data, or takes a disk snapshot for a later restore. The next loss must
@@ -189,12 +195,15 @@ impl World {
     fn lose_data(&mut self) {
         let at = self.victim();
         let kind = self.rng.random_range(0..5);
-        if kind >= 3 && self.seats[at].snapshot.is_none() {
-            let copies = self.seats[at].disks().map(|disk| copy(disk, 0)).collect();
-            self.seats[at].snapshot = Some(copies);
+        if kind >= 3 && self.machines[at].snapshot.is_none() {
+            let copies = self.machines[at]
+                .disks()
+                .map(|disk| copy(disk, 0))
+                .collect();
+            self.machines[at].snapshot = Some(copies);
             return;
         }
-        if !self.is_quorum_whole() || !self.may_lose_a_copy() {
+        if !self.is_quorum_caught_up() || !self.may_lose_a_copy() {
             return;
         }
         if kind == 0 {
@@ -204,19 +213,19 @@ impl World {
         // Usually crash all brokers: if the others keep running, this broker simply returns as a
         // follower.
         match self.rng.random_bool(0.7) {
-            true => (0..self.seats.len()).for_each(|at| self.crash(at, Crash::Process)),
+            true => (0..self.machines.len()).for_each(|at| self.crash(at, Crash::Process)),
             false => self.crash(at, Crash::Process),
         }
-        if let Some(snapshot) = self.seats[at].snapshot.take_if(|_| kind >= 3) {
+        if let Some(snapshot) = self.machines[at].snapshot.take_if(|_| kind >= 3) {
             return self.restore(at, &snapshot);
         }
-        let (seat, seed) = (&mut self.seats[at], self.rng.random());
-        if let Some(second) = seat.second_disk.as_mut().filter(|_| kind == 1) {
+        let (machine, seed) = (&mut self.machines[at], self.rng.random());
+        if let Some(second) = machine.second_disk.as_mut().filter(|_| kind == 1) {
             *second = MemoryDisk::with_seed(seed);
             self.summary.logs_lost += 1;
             self.note(format!("broker {} loses its second directory", at + 1));
         } else {
-            seat.disks().for_each(|disk| remove_folder(disk, "t0-0"));
+            machine.disks().for_each(|disk| remove_folder(disk, "t0-0"));
             self.summary.logs_lost += 1;
             self.note(format!("broker {} loses the folder of t0", at + 1));
         }
@@ -224,16 +233,16 @@ impl World {
 
     /// Restores the disks of a broker that is down from `snapshot`.
     pub(super) fn restore(&mut self, at: usize, snapshot: &[MemoryDisk]) {
-        let (seat, seed) = (&mut self.seats[at], self.rng.random());
-        seat.disk = copy(&snapshot[0], seed);
-        seat.second_disk = snapshot.get(1).map(|disk| copy(disk, seed));
+        let (machine, seed) = (&mut self.machines[at], self.rng.random());
+        machine.disk = copy(&snapshot[0], seed);
+        machine.second_disk = snapshot.get(1).map(|disk| copy(disk, seed));
         self.summary.disks_restored += 1;
         self.note(format!("broker {} is restored from a snapshot", at + 1));
     }
 
     /// Unregisters the broker. A machine with empty disks then reuses its ID.
     fn reuse_id(&mut self, at: usize) {
-        let broker_id = self.seats[at].id;
+        let broker_id = self.machines[at].id;
         self.wipe(at);
         let Some(controller) = self.controller().cloned() else {
             return;
@@ -241,9 +250,9 @@ impl World {
         // Keeps the machine down until the callback is dropped: on the response, or when the
         // controller's process ends.
         let pending = Arc::new(());
-        self.seats[at].kept_down = Arc::downgrade(&pending);
+        self.machines[at].kept_down = Arc::downgrade(&pending);
         let done = move |_| drop(pending);
-        controller.submit_foreign(Command::UnregisterBroker { broker_id }, Box::new(done));
+        controller.submit_forwarded(Command::UnregisterBroker { broker_id }, Box::new(done));
         self.summary.ids_reused += 1;
         self.note(format!("broker {broker_id} is unregistered"));
     }

@@ -5,8 +5,8 @@
 //!
 //! The expiry of tombstones whose key occurs in several partitions is tested in [`super::bank`].
 
-mod questions;
-mod truth;
+mod queries;
+mod reference;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -23,14 +23,14 @@ use ottla_state::query::{Answer, Reply, Request};
 use ottla_state::{Brokers, StateError, TopicLayout};
 use rand::Rng;
 
-use super::asking::{answers, layout_of_any};
-use super::seat::Machine;
+use super::machine::Machine;
+use super::requests::{answers, layout_of_any};
 use super::{Defect, Failure, World, config, create, machine_of};
 use crate::model::Violation;
-use truth::ReferenceModel;
+use reference::ReferenceModel;
 use writer::Writer;
 
-const STORM: Duration = Duration::from_secs(25);
+const FAULT_PHASE: Duration = Duration::from_secs(25);
 const TIMEOUT_MS: i64 = 1_000;
 const HEAL_MAX: Duration = Duration::from_secs(120);
 const TOPICS: [&str; 2] = ["accounts", "orders"];
@@ -41,9 +41,9 @@ const KEYS: u8 = 24;
 const TIMESTAMP_ERROR_MS: i64 = 200;
 
 /// A topic index and a partition index.
-type Home = (usize, usize);
+type TopicPartition = (usize, usize);
 
-fn homes() -> impl Iterator<Item = Home> {
+fn topic_partitions() -> impl Iterator<Item = TopicPartition> {
     (0..TOPICS.len()).flat_map(|topic| (0..PARTITIONS).map(move |index| (topic, index)))
 }
 
@@ -52,7 +52,7 @@ pub type Counts = BTreeMap<&'static str, u64>;
 
 struct States {
     world: World,
-    truth: ReferenceModel,
+    reference: ReferenceModel,
     writers: Vec<Writer>,
     /// Whether a key may be written to any partition. Tombstones expire only if this is false.
     scatters: bool,
@@ -67,7 +67,7 @@ struct States {
     has_asked_deposed: bool,
     /// Two brokers that are partitioned from each other until the given time, which is long enough
     /// for one to lose its leaderships.
-    feud: Option<([BrokerId; 2], Duration)>,
+    disconnected_pair: Option<([BrokerId; 2], Duration)>,
     is_stormy: bool,
     /// A violation that occurred while a query was waiting.
     broken: Option<Violation>,
@@ -77,7 +77,7 @@ struct States {
 /// Runs the simulation for one seed to completion.
 pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
     let mut states = States::new(seed, defect);
-    match states.live() {
+    match states.simulate() {
         Ok(()) => Ok(states.counts),
         Err(violation) => Err(Failure {
             violation,
@@ -92,17 +92,18 @@ fn wrong<T>(what: String) -> Result<T, Violation> {
 
 impl World {
     /// Returns the machine of a partition's leader according to the newest metadata.
-    fn leader_seat(&self, topic: &str, index: usize) -> Option<&Machine> {
-        machine_of(&self.seats, self.known.get(topic)?.get(index)?.leader)
+    fn leader_machine(&self, topic: &str, index: usize) -> Option<&Machine> {
+        machine_of(&self.machines, self.known.get(topic)?.get(index)?.leader)
     }
 
-    fn leader_replica(&self, home: Home) -> Option<Arc<Partition>> {
-        replica(self.leader_seat(TOPICS[home.0], home.1)?, home)
+    fn leader_replica(&self, tp: TopicPartition) -> Option<Arc<Partition>> {
+        replica(self.leader_machine(TOPICS[tp.0], tp.1)?, tp)
     }
 }
 
-fn replica(seat: &Machine, (topic, index): Home) -> Option<Arc<Partition>> {
-    seat.broker()?
+fn replica(machine: &Machine, (topic, index): TopicPartition) -> Option<Arc<Partition>> {
+    machine
+        .broker()?
         .replicas
         .partitions
         .get(TOPICS[topic], index as i32)
@@ -123,22 +124,25 @@ impl States {
                 ["240", "100000"][rng.random_range(0..2)],
             ),
         ];
-        for seat in &mut world.seats {
+        for machine in &mut world.machines {
             let config = config(
-                seat.id.0,
+                machine.id.0,
                 world.plan.brokers,
                 crate::node::journal_bytes(seed),
                 &more,
             );
-            *seat = Machine::new(seat.id, config, &world.clock, rng.random());
-            seat.clock.set_wall_error_ms(rng.random_range(0..=skew_ms));
+            *machine = Machine::new(machine.id, config, &world.clock, rng.random());
+            machine
+                .clock
+                .set_wall_error_ms(rng.random_range(0..=skew_ms));
         }
-        for seat in &mut world.seats {
-            // The model must see each compaction, and a check of tombstones needs time to pass.
-            seat.taken_over = &["cleaner", "state-tombstones"];
+        for machine in &mut world.machines {
+            // The simulation runs these background tasks itself: the model must see each
+            // compaction, and a check of tombstones needs simulated time to pass.
+            machine.taken_over = &["cleaner", "state-tombstones"];
         }
         States {
-            truth: ReferenceModel::new(skew_ms),
+            reference: ReferenceModel::new(skew_ms),
             writers: (0..5).map(Writer::new).collect(),
             scatters: rng.random_ratio(1, 3),
             windows_ms: [(); 2].map(|()| [0, 1_500, 6_000][rng.random_range(0..3)]),
@@ -146,7 +150,7 @@ impl States {
             created_ms: 0,
             asked_ms: 0,
             has_asked_deposed: false,
-            feud: None,
+            disconnected_pair: None,
             is_stormy: true,
             broken: None,
             counts: Counts::new(),
@@ -158,28 +162,32 @@ impl States {
         *self.counts.entry(what).or_default() += times.into();
     }
 
-    fn live(&mut self) -> Result<(), Violation> {
+    fn simulate(&mut self) -> Result<(), Violation> {
         self.begin()?;
-        let storm_ends = self.world.clock.elapsed() + STORM;
-        while self.world.clock.elapsed() < storm_ends {
+        let faults_end = self.world.clock.elapsed() + FAULT_PHASE;
+        while self.world.clock.elapsed() < faults_end {
             self.step()?;
             if self.world.rng.random_ratio(1, 15) {
-                self.question()?;
+                self.run_query()?;
             }
         }
         self.is_stormy = false;
-        self.world.calm_down();
-        while self.world.seats.iter().any(|seat| seat.up().is_none())
-            && self.world.clock.elapsed() < storm_ends + HEAL_MAX
+        self.world.heal_faults();
+        while self
+            .world
+            .machines
+            .iter()
+            .any(|machine| machine.up().is_none())
+            && self.world.clock.elapsed() < faults_end + HEAL_MAX
         {
             self.step()?;
         }
         let mut in_a_row = 0;
         while in_a_row < 30 {
             self.step()?;
-            match self.question()? {
+            match self.run_query()? {
                 None => in_a_row += 1,
-                Some(why) if self.world.clock.elapsed() > storm_ends + HEAL_MAX => {
+                Some(why) if self.world.clock.elapsed() > faults_end + HEAL_MAX => {
                     let what = format!("{why}: {}", self.world.state());
                     return Err(Violation::Stuck { what });
                 }
@@ -191,7 +199,9 @@ impl States {
         self.count("changes of leaders", leaderships.sum::<u32>());
         self.count(
             "records",
-            homes().map(|home| self.truth.end(home) as u64).sum::<u64>(),
+            topic_partitions()
+                .map(|tp| self.reference.end(tp) as u64)
+                .sum::<u64>(),
         );
         self.count(
             "simulated ms",
@@ -231,7 +241,7 @@ impl States {
                 .configs
                 .extend(configs.map(|(key, value)| (key.into(), value.into())));
         }
-        self.truth.began_ms = self.world.clock.wall_ms();
+        self.reference.began_ms = self.world.clock.wall_ms();
         self.world.create_topics(wanted)?;
         self.created_ms = self.world.clock.wall_ms();
         Ok(())
@@ -240,51 +250,51 @@ impl States {
     fn step(&mut self) -> Result<(), Violation> {
         self.count("steps", true);
         if self.is_stormy {
-            self.world.strike();
-            self.keep_feud();
+            self.world.inject_faults();
+            self.keep_pair_disconnected();
         }
-        self.world.turn()?;
+        self.world.step()?;
         for writer in &mut self.writers {
-            writer.act(&mut self.world, &mut self.truth, self.scatters)?;
+            writer.act(&mut self.world, &mut self.reference, self.scatters)?;
         }
-        self.truth.observe(&self.world)?;
+        self.reference.observe(&self.world)?;
         if self.world.rng.random_ratio(1, 100) {
             self.compact()?;
         }
         Ok(())
     }
 
-    fn keep_feud(&mut self) {
+    fn keep_pair_disconnected(&mut self) {
         let world = &mut self.world;
         let now = world.clock.elapsed();
         if world.rng.random_ratio(1, 4_000) {
             let pair = [(); 2].map(|()| BrokerId(world.rng.random_range(1..=world.plan.brokers)));
-            self.feud = Some((pair, now + Duration::from_secs(4)));
+            self.disconnected_pair = Some((pair, now + Duration::from_secs(4)));
             world.note(format!("{pair:?} do not hear each other for 4 s"));
         }
-        if let Some(([one, other], _)) = self.feud.filter(|(_, until)| now < *until) {
-            world.wires.cut(one, other);
-            world.wires.cut(other, one);
+        if let Some(([one, other], _)) = self.disconnected_pair.filter(|(_, until)| now < *until) {
+            world.network.cut(one, other);
+            world.network.cut(other, one);
         }
     }
 
     fn compact(&mut self) -> Result<(), Violation> {
-        let is_copied = |home: Home| {
-            let assigned = &self.world.known.get(TOPICS[home.0])?[home.1].replicas;
+        let is_copied = |tp: TopicPartition| {
+            let assigned = &self.world.known.get(TOPICS[tp.0])?[tp.1].replicas;
             let (mut compacted, mut copied) = (Offset::ZERO, Offset(i64::MAX));
             for id in assigned {
-                let replica = replica(machine_of(&self.world.seats, *id)?, home)?;
+                let replica = replica(machine_of(&self.world.machines, *id)?, tp)?;
                 compacted = compacted.max(replica.checkpoint_marks()?.compacted_to);
                 copied = copied.min(replica.marks().ok()?.high_watermark);
             }
             Some(compacted <= copied)
         };
-        if !self.scatters && !homes().all(|home| is_copied(home) == Some(true)) {
+        if !self.scatters && !topic_partitions().all(|tp| is_copied(tp) == Some(true)) {
             return Ok(());
         }
         let rng = &mut self.world.rng;
-        let seat = &self.world.seats[rng.random_range(0..self.world.seats.len())];
-        let Some(broker) = seat.broker().filter(|_| !seat.is_frozen()).cloned() else {
+        let machine = &self.world.machines[rng.random_range(0..self.world.machines.len())];
+        let Some(broker) = machine.broker().filter(|_| !machine.is_frozen()).cloned() else {
             return Ok(());
         };
         let (replicas, cleaner) = (&broker.replicas, &broker.replicas.cleaner);
@@ -293,10 +303,10 @@ impl States {
             let _ = cleaner.compact_topic(TOPICS[topic]);
             // A forced compaction syncs first, and could remove the records that this sync commits
             // before the model has seen them.
-            for own in (0..PARTITIONS).filter_map(|index| replica(seat, (topic, index))) {
+            for own in (0..PARTITIONS).filter_map(|index| replica(machine, (topic, index))) {
                 replicas.flush.run(Job::Checkpoint(own));
             }
-            self.truth.observe(&self.world)?;
+            self.reference.observe(&self.world)?;
         }
         let before = cleaner.sample().rounds;
         broker
@@ -321,10 +331,10 @@ impl Brokers for States {
             self.pause(Duration::from_millis(1));
         }
         let mut answers = answers(&self.world, id, request)?;
-        let seat = machine_of(&self.world.seats, id);
-        self.has_asked_deposed |= homes().any(|home| {
-            let leader = self.world.leader_seat(TOPICS[home.0], home.1);
-            let own = seat.and_then(|seat| replica(seat, home));
+        let machine = machine_of(&self.world.machines, id);
+        self.has_asked_deposed |= topic_partitions().any(|tp| {
+            let leader = self.world.leader_machine(TOPICS[tp.0], tp.1);
+            let own = machine.and_then(|machine| replica(machine, tp));
             leader.is_none_or(|leader| leader.id != id) && own.is_some_and(|own| own.is_led_here())
         });
         for answer in answers.iter_mut().flatten() {

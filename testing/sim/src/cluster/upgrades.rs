@@ -16,17 +16,17 @@ use ottla_protocol::types::BrokerId;
 use ottla_storage::disk::memory::Crash;
 use rand::Rng as _;
 
-use super::seat::Machine;
-use super::wires::What;
+use super::machine::Machine;
+use super::network::Payload;
 use super::{World, machine_of};
 use crate::model::Violation;
 
 impl World {
     /// Randomly upgrades or rolls back a node's binary before it restarts.
     pub(super) fn choose_binary(&mut self, at: usize) {
-        let seat = &mut self.seats[at];
-        if self.plan.habits.upgrades > 0 && seat.number > 0 && self.rng.random() {
-            seat.is_old = !seat.is_old && !self.is_finalizing;
+        let machine = &mut self.machines[at];
+        if self.plan.operator_plan.upgrades > 0 && machine.number > 0 && self.rng.random() {
+            machine.is_old = !machine.is_old && !self.is_finalizing;
         }
     }
 
@@ -34,7 +34,8 @@ impl World {
     /// node is rolled back after this call.
     pub(super) fn finalize(&mut self) {
         // A controller of level 0 does not know the feature.
-        let is_new = |id: BrokerId| machine_of(&self.seats, id).is_some_and(|seat| !seat.is_old);
+        let is_new =
+            |id: BrokerId| machine_of(&self.machines, id).is_some_and(|machine| !machine.is_old);
         let controller = self.controller().cloned();
         let Some(controller) = controller.filter(|one| one.quorum().leader.is_some_and(is_new))
         else {
@@ -49,7 +50,7 @@ impl World {
             }],
             validate_only: false,
         };
-        controller.submit_foreign(command, Box::new(drop));
+        controller.submit_forwarded(command, Box::new(drop));
     }
 
     fn is_finalized(&self) -> bool {
@@ -59,21 +60,21 @@ impl World {
 
     /// Upgrades the remaining nodes of the recovered cluster and finalises the feature level.
     pub(super) fn finish_upgrade(&mut self) -> Result<(), Violation> {
-        if self.plan.habits.upgrades == 0 {
+        if self.plan.operator_plan.upgrades == 0 {
             return Ok(());
         }
         self.is_finalizing = true;
-        while let Some(at) = self.seats.iter().position(|seat| seat.is_old) {
+        while let Some(at) = self.machines.iter().position(|machine| machine.is_old) {
             if self.is_finalized() {
                 let what = format!("the level is finalised, and node {} is old", at + 1);
                 return Err(Violation::Answer { what });
             }
             self.crash(at, Crash::Process);
-            self.seats[at].is_old = false;
+            self.machines[at].is_old = false;
             // Let the other nodes first learn that this node's process has ended.
-            self.seats[at].off_until = self.clock.elapsed() + Duration::from_millis(100);
-            self.run_until("upgraded node", |world| world.seats[at].up().is_some())?;
-            self.judge()?;
+            self.machines[at].off_until = self.clock.elapsed() + Duration::from_millis(100);
+            self.run_until("upgraded node", |world| world.machines[at].up().is_some())?;
+            self.verify()?;
         }
         // The controller refuses until it has a heartbeat from every node.
         for _ in 0..5 {
@@ -93,6 +94,7 @@ pub(super) fn downgrade_greeting(greeting: &mut Greeting, from: &Machine, to: &M
     }
     if from.is_old || to.is_old {
         greeting.log_end = None;
+        greeting.settings = None;
     }
     if let Some(heartbeat) = greeting
         .heartbeat
@@ -104,13 +106,13 @@ pub(super) fn downgrade_greeting(greeting: &mut Greeting, from: &Machine, to: &M
 }
 
 /// Clears the fields unknown to level 0 in a command from or to an old node.
-pub(super) fn downgrade_letter(what: &mut What) {
+pub(super) fn downgrade_message(what: &mut Payload) {
     match what {
-        What::Command {
+        Payload::Command {
             command: Command::DoubtLogs { is_intact, .. },
             ..
         } => *is_intact = false,
-        What::Command {
+        Payload::Command {
             command: Command::ElectLongest { partitions },
             ..
         } => {

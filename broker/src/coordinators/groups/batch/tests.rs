@@ -84,6 +84,7 @@ fn batches(broker: &TestBroker) -> Vec<i32> {
         isolation: Isolation::ReadUncommitted,
         current_leader_epoch: LeaderEpoch::NONE,
         last_fetched_epoch: LeaderEpoch::NONE,
+        allows_follower: false,
     });
     let mut counts = Vec::new();
     for data in read.unwrap().data {

@@ -1,5 +1,5 @@
-//! The stamp that identifies the log from which an image was built, and its validation against the
-//! current log.
+//! Validates an image, the stored coordinator state of one partition, against the partition's log.
+//! The image contains a stamp that identifies the log from which it was built.
 //!
 //! The stamp is written with every update of an image. An image is rebuilt if it belongs to another
 //! topic, if it is ahead of the log, if the records it needs next have been deleted, if the record
@@ -25,34 +25,39 @@ pub(super) struct Stamp {
     written_ms: i64,
 }
 
-/// The reason why an image cannot be used.
+/// The reason why the stored state of a partition cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Mismatch {
-    #[error("its stamp is missing or invalid")]
+    #[error("the stored state has no valid stamp that identifies its log")]
     Stamp,
-    #[error("it belongs to a different topic with the same name")]
+    #[error("the stored state belongs to a different topic with the same name")]
     OtherTopic,
-    #[error("it is at offset {applied_to}, ahead of the log's end, {log_end_offset}")]
+    #[error(
+        "the stored state is at offset {applied_to}, beyond the log end offset {log_end_offset}"
+    )]
     Ahead {
         applied_to: Offset,
         log_end_offset: Offset,
     },
-    #[error("it is at offset {applied_to}, and the log begins at {log_start_offset} now")]
+    #[error(
+        "the stored state is at offset {applied_to}, below the log start offset \
+         {log_start_offset}"
+    )]
     Behind {
         applied_to: Offset,
         log_start_offset: Offset,
     },
     #[error(
-        "its last record has leader epoch {image}, but the log has leader epoch {log} at that \
-         offset"
+        "the last stored record has leader epoch {image}, but the log has leader epoch {log} at \
+         that offset"
     )]
     OtherTail {
         image: LeaderEpoch,
         log: LeaderEpoch,
     },
     #[error(
-        "it was last written {age_ms} ms ago, so tombstones may since have been removed from \
-         the log"
+        "the stored state was last written {age_ms} ms ago, so tombstones may since have been \
+         removed from the log"
     )]
     Old { age_ms: i64 },
 }
@@ -107,7 +112,7 @@ struct Log {
 
 /// Returns the reason why the image does not match the partition's log, or `None` if it matches or
 /// is new.
-pub(super) fn distrust(
+pub(super) fn find_mismatch(
     image: &dyn Image,
     partition: &Partition,
     now_ms: i64,
@@ -132,11 +137,11 @@ pub(super) fn distrust(
         now_ms,
         delete_retention_ms: partition.config().delete_retention_ms,
     };
-    Ok(stamp.disagrees(applied_to, &log))
+    Ok(stamp.mismatch_with(applied_to, &log))
 }
 
 impl Stamp {
-    fn disagrees(&self, applied_to: Offset, log: &Log) -> Option<Mismatch> {
+    fn mismatch_with(&self, applied_to: Offset, log: &Log) -> Option<Mismatch> {
         let age_ms = log.now_ms.saturating_sub(self.written_ms);
         // Tombstones stay in the log for at least `delete.retention.ms`. Using half of that leaves
         // a margin for clock adjustments and for a slow rebuild.
@@ -159,7 +164,8 @@ impl Stamp {
             });
         }
         if self.leader_epoch != log.leader_epoch {
-            let (image, log) = (self.leader_epoch, log.leader_epoch);
+            let image = self.leader_epoch;
+            let log = log.leader_epoch;
             return Some(Mismatch::OtherTail { image, log });
         }
         let all_seen = applied_to == log.log_end_offset;
@@ -228,7 +234,7 @@ mod tests {
     #[test]
     fn an_image_that_fits_its_log_is_trusted() {
         for applied_to in [10, 11, 49, 50] {
-            assert_eq!(stamp().disagrees(Offset(applied_to), &log()), None);
+            assert_eq!(stamp().mismatch_with(Offset(applied_to), &log()), None);
         }
     }
 
@@ -239,11 +245,11 @@ mod tests {
             topic_id,
             ..stamp()
         };
-        let told = other_topic.disagrees(Offset(50), &log());
+        let told = other_topic.mismatch_with(Offset(50), &log());
         assert_eq!(told, Some(Mismatch::OtherTopic));
-        let told = stamp().disagrees(Offset(51), &log());
+        let told = stamp().mismatch_with(Offset(51), &log());
         assert!(matches!(told, Some(Mismatch::Ahead { .. })), "{told:?}");
-        let told = stamp().disagrees(Offset(9), &log());
+        let told = stamp().mismatch_with(Offset(9), &log());
         assert!(matches!(told, Some(Mismatch::Behind { .. })), "{told:?}");
         for epoch in [2, 4] {
             let leader_epoch = LeaderEpoch(epoch);
@@ -251,7 +257,7 @@ mod tests {
                 leader_epoch,
                 ..log()
             };
-            let told = stamp().disagrees(Offset(40), &log);
+            let told = stamp().mismatch_with(Offset(40), &log);
             assert!(matches!(told, Some(Mismatch::OtherTail { .. })), "{told:?}");
         }
     }
@@ -271,15 +277,15 @@ mod tests {
                 written_ms,
                 ..stamp()
             };
-            let told = old.disagrees(Offset(40), &log());
+            let told = old.mismatch_with(Offset(40), &log());
             assert_eq!(told.is_none(), trusted, "{age_ms}: {told:?}");
             // The image has applied the whole log, so it cannot have missed a tombstone.
-            assert_eq!(old.disagrees(Offset(50), &log()), None, "{age_ms}");
+            assert_eq!(old.mismatch_with(Offset(50), &log()), None, "{age_ms}");
         }
         let never = Log {
             delete_retention_ms: 0,
             ..log()
         };
-        assert!(stamp().disagrees(Offset(40), &never).is_some());
+        assert!(stamp().mismatch_with(Offset(40), &never).is_some());
     }
 }

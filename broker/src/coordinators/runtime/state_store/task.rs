@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ottla_replica::partition::Partition;
-use ottla_replica::task::{Executor, Notifier, Task};
+use ottla_replica::task::{self, Task};
 
 use crate::coordinators::runtime::{Coordinator, CoordinatorRuntime};
 
@@ -14,19 +14,23 @@ const FOLLOWER_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl<C: Coordinator> CoordinatorRuntime<C> {
     /// Returns the task that calls [`Self::update_state_store`].
-    pub fn state_store_task(self: &Arc<Self>) -> Box<dyn Task> {
-        Box::new(StateStoreTask(Arc::clone(self)))
+    pub fn state_store_task(self: Arc<Self>) -> impl Task {
+        let notifier = Arc::clone(&self.state_store.notifier);
+        task::from_fn(Some(notifier), move |executor| {
+            self.update_state_store(executor.now())
+        })
     }
 
-    /// Applies committed records to the state store if that is due, and returns when to run again
-    /// at the latest. It blocks for as long as the store does.
+    /// Applies committed records to the state store if an update is due, and returns the latest
+    /// time at which to run again. Blocks on the store.
     pub fn update_state_store(&self, now: Instant) -> Option<Instant> {
         let times = (now, self.resources.clock.wall_ms());
         let replicas = self.local_replicas();
         if replicas.iter().all(|partition| partition.is_led_here()) {
             return self.state_store.run(&replicas, times);
         }
-        // Followers keep up so that they can take over quickly. Their appends send no notification.
+        // Followers keep their store up to date so that they can take over quickly. They poll,
+        // because replicated appends send no notification.
         self.state_store.check_for_records(&replicas);
         let poll = now + FOLLOWER_POLL_INTERVAL;
         let next = self.state_store.run(&replicas, times);
@@ -53,22 +57,10 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         shards.map(|shard| Arc::clone(&shard.partition)).collect()
     }
 
-    /// The partitions of the topic on this broker, including those that it follows.
+    /// Returns this broker's replicas of the coordinator's topic, both leaders and followers.
     fn local_replicas(&self) -> Vec<Arc<Partition>> {
         let topic = self.resources.partitions.topic(C::TOPIC);
         let partitions = topic.iter().flat_map(|topic| &topic.partitions);
         partitions.flatten().cloned().collect()
-    }
-}
-
-struct StateStoreTask<C: Coordinator>(Arc<CoordinatorRuntime<C>>);
-
-impl<C: Coordinator> Task for StateStoreTask<C> {
-    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
-        self.0.update_state_store(executor.now())
-    }
-
-    fn notifier(&self) -> Option<Arc<Notifier>> {
-        Some(Arc::clone(&self.0.state_store.notifier))
     }
 }

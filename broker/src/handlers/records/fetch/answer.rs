@@ -74,33 +74,48 @@ impl Writer {
 
     /// Builds the response, consuming the read results.
     pub(super) fn write(&self, pass: FetchState) -> Answer {
-        let FetchState { plan, found, .. } = pass;
-        let told: Vec<(usize, Found)> = found
+        let FetchState {
+            plan,
+            found,
+            throttle,
+            ..
+        } = pass;
+        if let Some(throttle) = throttle {
+            let now = self.broker.clock.now();
+            for (target, found) in plan.targets.iter().zip(&found) {
+                if let (Some(partition), Found::Read(read)) = (&target.hosted, found)
+                    && read.size_bytes > 0
+                {
+                    throttle.spend(partition, read.size_bytes, now);
+                }
+            }
+        }
+        let included: Vec<(usize, Found)> = found
             .into_iter()
             .enumerate()
             .filter(|(index, found)| {
-                let said = found.said();
-                let news = !plan.incremental || plan.targets[*index].must_include(&said);
-                if news {
-                    plan.told(*index, &said);
+                let session_state = found.session_state();
+                let is_included =
+                    !plan.incremental || plan.targets[*index].must_include(&session_state);
+                if is_included {
+                    plan.told(*index, &session_state);
                 }
-                news
+                is_included
             })
             .collect();
         let targets = &plan.targets;
         let same_topic =
             |a: &(usize, Found), b: &(usize, Found)| targets[a.0].topic == targets[b.0].topic;
-        let topic_count = told.chunk_by(same_topic).count();
-        let counts: Vec<usize> = told.chunk_by(same_topic).map(<[_]>::len).collect();
-        let leaders: Vec<CurrentLeader> = told.iter().filter_map(|(_, f)| f.leader()).collect();
+        let counts: Vec<usize> = included.chunk_by(same_topic).map(<[_]>::len).collect();
+        let leaders: Vec<CurrentLeader> = included.iter().filter_map(|(_, f)| f.leader()).collect();
         let head = FetchResponseHead {
             session_id: plan.session_id,
             ..FetchResponseHead::default()
         };
-        let mut writer = FetchWriter::new(self.correlation_id, self.version, head, topic_count);
-        let mut told = told.into_iter();
+        let mut writer = FetchWriter::new(self.correlation_id, self.version, head, counts.len());
+        let mut included = included.into_iter();
         for count in counts {
-            for (n, (index, found)) in told.by_ref().take(count).enumerate() {
+            for (n, (index, found)) in included.by_ref().take(count).enumerate() {
                 let target = &targets[index];
                 if n == 0 {
                     writer.topic(target.topic.name(), target.topic.id(), count);
@@ -124,6 +139,13 @@ impl Writer {
                     ..self.read_response(target, &read, &aborted)
                 };
                 writer.partition(&response, read.data);
+            }
+            Found::Redirected(preferred_read_replica, nothing) => {
+                let response = FetchPartitionResponse {
+                    preferred_read_replica,
+                    ..self.read_response(target, &nothing, &[])
+                };
+                writer.partition(&response, []);
             }
             Found::Failed(error, current_leader) => {
                 self.broker.metrics.request_error(FETCH_KEY, error.code());
@@ -153,7 +175,8 @@ impl Writer {
         let Some(partition) = &target.hosted else {
             return;
         };
-        let (from, to) = (target.offset.0, read.next_offset.0);
+        let from = target.offset.0;
+        let to = read.next_offset.0;
         if self.is_follower {
             partition.counters.fetched(0, 0);
             self.broker.metrics.replicated_bytes(read.size_bytes);

@@ -12,13 +12,14 @@ use ottla_replica::purgatory::{FetchWait, Waiter, WatchKey};
 
 use super::answer::Writer;
 use super::pass::FetchState;
-use super::prefetch::{ColdTarget, Prefetch};
+use super::prefetch::{self, ColdTarget, Prefetch};
 use crate::context::RequestContext;
 use crate::reply::{Answer, Parked, Reply};
 
 pub(super) fn park(
     ctx: &RequestContext<'_>,
-    (pass, cold): (FetchState, Option<ColdTarget>),
+    pass: FetchState,
+    cold: Option<ColdTarget>,
     writer: Writer,
     min_bytes: u64,
     max_wait_ms: i32,
@@ -55,7 +56,7 @@ struct LongPoll {
     /// The registrations with the partitions. Empty until every partition has been read once.
     watches: Vec<(Arc<Partition>, WatchKey)>,
     is_follower: bool,
-    /// The read that is waiting for the disk, if any.
+    /// The read that is waiting for the disk because its data is not in memory, if any.
     cold: Option<Arc<Prefetch>>,
     min_bytes: u64,
     deadline: Instant,
@@ -64,7 +65,7 @@ struct LongPoll {
 impl LongPoll {
     fn warm(&mut self, cold: ColdTarget) {
         let broker = self.writer.broker();
-        self.cold = Some(Prefetch::begin(broker, self.wait.waiter(), cold));
+        self.cold = Some(prefetch::begin(broker, self.wait.waiter(), cold));
     }
 
     fn watch(&mut self, pass: &FetchState) {
@@ -74,9 +75,10 @@ impl LongPoll {
         if self.watches.is_empty() {
             self.is_follower = pass.follower().is_some();
             let watch = |(partition, seen): (&Arc<Partition>, u64)| {
-                let key = match self.is_follower {
-                    true => partition.watch_appends(&self.wait, seen),
-                    false => partition.watch(&self.wait, seen),
+                let key = if self.is_follower {
+                    partition.watch_appends(&self.wait, seen)
+                } else {
+                    partition.watch(&self.wait, seen)
                 };
                 (Arc::clone(partition), key)
             };
@@ -110,11 +112,11 @@ impl Parked<Answer> for LongPoll {
                 pass.cold_result(cold_result);
                 true
             }
-            None => pass.take_back_changed(),
+            None => pass.discard_changed(),
         };
-        // Bytes that become readable between a read and `expect` would be counted towards the old
-        // total. The fetch may therefore wait again only after a check finds that nothing changed
-        // since the last read.
+        // Bytes that become readable between a read and the call to `expect` would be counted
+        // against the previous number of missing bytes. The fetch may therefore wait again only
+        // after a check finds that no partition has changed since the last read.
         loop {
             if let Some(cold) = pass.read_unread(&logs) {
                 self.warm(cold);
@@ -122,6 +124,9 @@ impl Parked<Answer> for LongPoll {
             }
             if warmed && pass.refresh_marks() {
                 continue;
+            }
+            if let Some(wait) = pass.throttle.as_ref().and_then(|throttle| throttle.wait) {
+                self.deadline = self.deadline.min(now + wait);
             }
             if now >= self.deadline || pass.is_complete(self.min_bytes) {
                 return Some(self.writer.write(pass));
@@ -131,7 +136,7 @@ impl Parked<Answer> for LongPoll {
             }
             self.wait.expect(missing(&pass, self.min_bytes));
             self.watch(&pass);
-            changed = pass.take_back_changed();
+            changed = pass.discard_changed();
         }
         self.pass = Some(pass);
         None
@@ -141,9 +146,10 @@ impl Parked<Answer> for LongPoll {
 impl Drop for LongPoll {
     fn drop(&mut self) {
         for (partition, key) in self.watches.drain(..) {
-            match self.is_follower {
-                true => partition.unwatch_appends(key),
-                false => partition.unwatch(key),
+            if self.is_follower {
+                partition.unwatch_appends(key)
+            } else {
+                partition.unwatch(key)
             }
         }
     }

@@ -21,16 +21,20 @@ use crate::handlers::records::hosted;
 use crate::views::{Page, View};
 
 use super::prefetch::{ColdReadResult, ColdTarget, Outcome, Part};
+use super::throttle::{Allowance, FetchThrottle};
 use of_view::{Awaited, Look};
 
-/// The limit on view records in one response. They need a limit of their own because they are
-/// copied into memory.
+/// The limit on the bytes of view records in one response. A view is a topic's state at a point in
+/// time, which is read like a topic. Its records need a limit of their own because they are copied
+/// into memory.
 const VIEWED_BYTES_MAX: u32 = 8 << 20;
 
 /// The read result for one fetch target.
 pub(super) enum Found {
     NotRead,
     Read(PartitionRead),
+    /// The consumer should read from this follower instead. The result has no records.
+    Redirected(BrokerId, Box<PartitionRead>),
     Failed(ErrorCode, Option<CurrentLeader>),
 }
 
@@ -43,32 +47,44 @@ pub(super) struct FetchState {
     max_bytes: u32,
     isolation: Isolation,
     size_bytes: u64,
-    /// The bytes of view reads that only take a consumer to the end of the view. They count neither
-    /// towards `min_bytes` nor against the limits of other partitions.
+    /// The bytes of the view reads that reach the end of their view. They count neither towards
+    /// `min_bytes` nor against the limits of other partitions.
     ending_bytes: u64,
     /// Whether the response must be sent immediately, regardless of its size.
     urgent: bool,
-    /// The result of the completed cold read.
+    /// The result of a read that had to wait for the disk, until the next read attempt uses it.
     cold_result: Option<ColdReadResult>,
     pub(super) awaited: Vec<Awaited>,
+    /// Set for the fetch of a follower while replication may be throttled.
+    pub(super) throttle: Option<Box<FetchThrottle>>,
+    /// Whether a follower may serve this consumer.
+    pub(super) allows_follower: bool,
+    /// The brokers in the consumer's rack, unless this broker is in it too.
+    pub(super) rack_brokers: Vec<BrokerId>,
+    /// Whether a new high watermark completes this fetch of a follower, whose consumers wait for
+    /// it.
+    pub(super) reports_commits: bool,
 }
 
 impl FetchState {
     pub(super) fn new(plan: Plan, max_bytes: u32, isolation: Isolation) -> FetchState {
         let found = plan.targets.iter().map(|_| Found::NotRead).collect();
         let seen = vec![0; plan.targets.len()];
-        let (size_bytes, urgent) = (0, false);
         FetchState {
             plan,
             found,
             seen,
             max_bytes,
             isolation,
-            size_bytes,
+            size_bytes: 0,
             ending_bytes: 0,
-            urgent,
+            urgent: false,
             cold_result: None,
             awaited: Vec::new(),
+            throttle: None,
+            allows_follower: false,
+            rack_brokers: Vec::new(),
+            reports_commits: false,
         }
     }
 
@@ -82,8 +98,9 @@ impl FetchState {
         }
     }
 
-    /// Reads the unread targets, stopping at and returning the first one that needs a cold read.
-    /// The first target with data returns at least one batch.
+    /// Reads the targets (requested partitions) that have no result yet. Stops at the first one
+    /// whose data is not in memory, and returns it. The first target with data returns at least one
+    /// batch.
     pub(super) fn read_unread(&mut self, logs: &Logs<'_>) -> Option<ColdTarget> {
         for index in 0..self.plan.targets.len() {
             if matches!(self.found[index], Found::NotRead)
@@ -95,7 +112,7 @@ impl FetchState {
         None
     }
 
-    /// Stores the result of a cold read for the next read attempt.
+    /// Stores the result of a read that waited for the disk, for the next read attempt.
     pub(super) fn cold_result(&mut self, cold_result: ColdReadResult) {
         self.cold_result = Some(cold_result);
     }
@@ -116,7 +133,7 @@ impl FetchState {
             match partition.marks() {
                 Ok(marks) if partition.is_hosted() => read.marks = marks,
                 _ => {
-                    self.take_back(index);
+                    self.discard_result(index);
                     any = true;
                 }
             }
@@ -125,7 +142,7 @@ impl FetchState {
     }
 
     /// Discards the results of targets whose partitions have changed. Returns false if none has.
-    pub(super) fn take_back_changed(&mut self) -> bool {
+    pub(super) fn discard_changed(&mut self) -> bool {
         let mut any = false;
         for awaited in self.awaited.extract_if(.., |awaited| awaited.has_changed()) {
             self.found[awaited.index] = Found::NotRead;
@@ -137,14 +154,14 @@ impl FetchState {
                 None => false,
             };
             if changed {
-                self.take_back(index);
+                self.discard_result(index);
                 any = true;
             }
         }
         any
     }
 
-    fn take_back(&mut self, index: usize) {
+    fn discard_result(&mut self, index: usize) {
         if let Found::Read(read) = std::mem::replace(&mut self.found[index], Found::NotRead) {
             self.size_bytes -= read.size_bytes;
         }
@@ -154,8 +171,20 @@ impl FetchState {
         let found = match self.partition(index, logs) {
             Ok(partition) => {
                 self.seen[index] = self.seen_before(index, &partition);
-                match self.read_partition(index, &partition, logs) {
-                    Ok(read) => {
+                if !self.rack_brokers.is_empty() && self.redirect(index, &partition, logs) {
+                    return Ok(());
+                }
+                let mut from = self.read_from(index);
+                let allowance = match &mut self.throttle {
+                    None => Allowance::Unlimited,
+                    Some(throttle) => throttle.limit(&partition, &mut from, logs.clock.now()),
+                };
+                match self.read_partition(index, &from, &partition, logs) {
+                    Ok(mut read) => {
+                        if let Some(throttle) = &mut self.throttle {
+                            let now = logs.clock.now();
+                            throttle.note_read(&partition, allowance, from.offset, &mut read, now);
+                        }
                         let follower = self.follower();
                         if follower.is_some_and(|follower| partition.can_expand_isr(follower)) {
                             logs.broker.replicas.isr_changes.want(&partition);
@@ -178,13 +207,31 @@ impl FetchState {
         Ok(())
     }
 
+    /// Sends the consumer to a follower in its rack. Returns false if none is suitable.
+    #[cold]
+    fn redirect(&mut self, index: usize, partition: &Partition, logs: &Logs<'_>) -> bool {
+        let from = self.read_from(index);
+        let chosen = partition.preferred_read_replica(&from, &self.rack_brokers, logs.clock.now());
+        chosen
+            .map(|(id, nothing)| self.keep(index, Found::Redirected(id, nothing.into())))
+            .is_some()
+    }
+
+    #[cold]
+    fn note_commit(&mut self, index: usize, found: &Found) {
+        self.urgent |= self.plan.targets[index].must_include(&found.session_state());
+    }
+
     fn keep(&mut self, index: usize, found: Found) {
         match &found {
             Found::Read(read) => {
                 self.size_bytes += read.size_bytes;
                 self.urgent |= read.diverging.is_some() || read.is_partial;
+                if self.reports_commits {
+                    self.note_commit(index, &found);
+                }
             }
-            Found::Failed(..) => self.urgent = true,
+            Found::Redirected(..) | Found::Failed(..) => self.urgent = true,
             Found::NotRead => {}
         }
         self.found[index] = found;
@@ -196,7 +243,8 @@ impl FetchState {
         view: Arc<View>,
         logs: &Logs<'_>,
     ) -> Result<(), Box<ColdTarget>> {
-        let (from, seen) = (self.read_from(index), view.changes());
+        let from = self.read_from(index);
+        let seen = view.changes();
         let size_bytes = u32::try_from(self.size_bytes).unwrap_or(u32::MAX);
         let room_bytes = self
             .max_bytes
@@ -222,7 +270,7 @@ impl FetchState {
                 self.found[index] = Found::Read(read);
             }
             Look::Found(found) => self.keep(index, found),
-            Look::Meanwhile(found) => {
+            Look::Pending(found) => {
                 self.found[index] = found;
                 self.awaited.push(Awaited { index, view, seen });
             }
@@ -252,11 +300,13 @@ impl FetchState {
             isolation: self.isolation,
             current_leader_epoch: target.current_leader_epoch,
             last_fetched_epoch: target.last_fetched_epoch,
+            allows_follower: self.allows_follower,
         }
     }
 
-    /// Returns the change counter to associate with a read. A cold read uses the counter from when
-    /// it began, because its result does not reflect later changes.
+    /// Returns the partition's change counter to store with a read result. A read that waited for
+    /// the disk uses the counter from when it began, because its result does not reflect later
+    /// changes.
     fn seen_before(&self, index: usize, partition: &Partition) -> u64 {
         match &self.cold_result {
             Some(cold_result) if cold_result.index == index => cold_result.seen,
@@ -282,13 +332,14 @@ impl FetchState {
         index: usize,
         logs: &Logs<'_>,
     ) -> Result<Arc<Partition>, (ErrorCode, Option<CurrentLeader>)> {
-        let target = &mut self.plan.targets[index];
-        if let Some(partition) = &target.hosted
+        if let Some(partition) = &self.plan.targets[index].hosted
             && partition.is_hosted()
         {
             return Ok(Arc::clone(partition));
         }
-        let topic = hosted::topic(logs, &target.topic);
+        let is_follower = self.follower().is_some();
+        let target = &mut self.plan.targets[index];
+        let topic = hosted::topic_for(logs, &target.topic, is_follower);
         let found = hosted::partition(logs, &target.topic, topic.as_deref(), target.partition)?;
         target.hosted = Some(Arc::clone(&found));
         Ok(found)
@@ -297,12 +348,12 @@ impl FetchState {
     fn read_partition(
         &mut self,
         index: usize,
+        from: &ReadFrom,
         partition: &Arc<Partition>,
         logs: &Logs<'_>,
     ) -> Result<PartitionRead, ReadRefused> {
-        let from = self.read_from(index);
         if !logs.cold_reads.is_served() {
-            return Ok(partition.read(&from)?);
+            return Ok(partition.read(from)?);
         }
         let (attempts, warmed) = match self
             .cold_result
@@ -315,14 +366,14 @@ impl FetchState {
                 Outcome::Lost | Outcome::Viewed(_) => return Err(ReadRefused::Lost),
             },
         };
-        match partition.read_resident(&from, warmed)? {
+        match partition.read_resident(from, warmed)? {
             Reading::Found(read) => Ok(read),
             Reading::Cold(part) => Err(ReadRefused::Cold(Box::new(ColdTarget {
                 index,
                 attempts,
                 seen: self.seen[index],
                 partition: Arc::clone(partition),
-                from,
+                from: *from,
                 part: Part::OfLog(part),
             }))),
         }
@@ -374,7 +425,7 @@ impl ReadRefused {
 
 impl Found {
     /// Returns the parts of the result that the fetch session tracks.
-    pub(super) fn said(&self) -> PartitionState {
+    pub(super) fn session_state(&self) -> PartitionState {
         match self {
             Found::Read(read) => PartitionState {
                 has_records: read.size_bytes > 0,
@@ -382,7 +433,7 @@ impl Found {
                 high_watermark: read.marks.high_watermark,
                 log_start_offset: read.marks.log_start_offset,
             },
-            Found::NotRead | Found::Failed(..) => PartitionState {
+            Found::NotRead | Found::Redirected(..) | Found::Failed(..) => PartitionState {
                 has_records: false,
                 must_be_sent: true,
                 high_watermark: Offset(-1),

@@ -8,9 +8,10 @@ use ottla_replica::partition::{
     ColdPart, Partition, PartitionError, PartitionRead, ReadFrom, Warmed,
 };
 use ottla_replica::purgatory::Waiter;
-use ottla_replica::sync::Mutex;
 
 use crate::broker::Broker;
+use crate::handlers::records::result_slot::ResultSlot;
+use crate::state::States;
 use crate::views::Page;
 
 /// The log may change during a read that does not hold the partition's lock. After this many
@@ -35,7 +36,7 @@ pub(super) enum Part {
     OfView(Page),
 }
 
-/// The outcome of a cold read.
+/// The outcome of a cold read, which is a read that had to wait for the disk.
 pub(super) enum Outcome {
     Warmed(Warmed),
     /// The whole read was performed under the partition's lock.
@@ -53,11 +54,9 @@ pub(super) struct ColdReadResult {
     pub(super) outcome: Outcome,
 }
 
-/// A cold read in progress. If it is dropped before the read starts, the read is skipped.
-pub(super) struct Prefetch {
-    waiter: Arc<Waiter>,
-    cold_result: Mutex<Option<ColdReadResult>>,
-}
+/// A read that is queued for, or running on, a thread that may block on the disk. If this handle is
+/// dropped before the read starts, the read is skipped.
+pub(super) type Prefetch = ResultSlot<ColdReadResult>;
 
 impl Outcome {
     fn size_bytes(&self) -> u64 {
@@ -70,78 +69,53 @@ impl Outcome {
 }
 
 impl ColdTarget {
-    fn read(self, broker: &Broker) -> Outcome {
+    fn read(self, states: &States) -> Outcome {
         match self.part {
             Part::OfLog(part) if self.attempts < ATTEMPTS_MAX => {
                 Outcome::Warmed(self.partition.warm(part))
             }
             Part::OfLog(_) => Outcome::Read(self.partition.read(&self.from)),
-            Part::OfView(page) => Outcome::Viewed(page.read(&broker.states, &self.from)),
+            Part::OfView(page) => Outcome::Viewed(page.read(states, &self.from)),
         }
     }
 }
 
-impl Prefetch {
-    pub(super) fn begin(
-        broker: &Arc<Broker>,
-        waiter: &Arc<Waiter>,
-        cold: ColdTarget,
-    ) -> Arc<Prefetch> {
-        let warming = Arc::new(Prefetch {
-            waiter: Arc::clone(waiter),
-            cold_result: Mutex::new(None),
-        });
-        let wanted = Arc::downgrade(&warming);
-        let (reader, began) = (Arc::downgrade(broker), broker.clock.now());
-        let line = broker.replicas.flush.line_of(&cold.partition.log_dir());
-        broker.replicas.cold_reads.push(line, move || {
-            if let Some(broker) = reader.upgrade()
-                && let Some(found_bytes) = carry_out(&broker, &wanted, cold)
-            {
-                let waited = broker.clock.now().saturating_duration_since(began);
-                broker.metrics.cold_read(waited, found_bytes);
-            }
-        });
-        warming
-    }
-
-    /// Takes the result, or returns `None` while the read is in progress.
-    pub(super) fn take(&self) -> Option<ColdReadResult> {
-        self.cold_result.lock().take()
-    }
+/// Queues the read. `waiter` fires when its result is available.
+pub(super) fn begin(broker: &Arc<Broker>, waiter: &Arc<Waiter>, cold: ColdTarget) -> Arc<Prefetch> {
+    let prefetch = Prefetch::new(Arc::clone(waiter));
+    let wanted = Arc::downgrade(&prefetch);
+    // A weak reference, so that a queued job does not keep the logs of a stopped broker open.
+    let states = Arc::downgrade(&broker.states);
+    let clock = Arc::clone(&broker.clock);
+    let metrics = Arc::clone(&broker.metrics);
+    let began = broker.clock.now();
+    let line = broker.replicas.flush.line_of(&cold.partition.log_dir());
+    broker.replicas.cold_reads.push(line, move || {
+        if let Some(states) = states.upgrade()
+            && let Some(found_bytes) = run_read(&states, &wanted, cold)
+        {
+            let waited = clock.now().saturating_duration_since(began);
+            metrics.cold_read(waited, found_bytes);
+        }
+    });
+    prefetch
 }
 
-/// Performs the read and returns the number of bytes found, or `None` if the connection was closed
-/// first.
-fn carry_out(broker: &Broker, wanted: &Weak<Prefetch>, cold: ColdTarget) -> Option<u64> {
-    let warming = wanted.upgrade()?;
-    let mut notifier = NotifyOnDrop {
-        warming,
-        cold_result: Some(ColdReadResult {
-            index: cold.index,
-            attempts: cold.attempts + 1,
-            seen: cold.seen,
-            outcome: Outcome::Lost,
-        }),
+/// Performs the read and returns the number of bytes found, or `None` if the client's connection
+/// was closed before the read started.
+fn run_read(states: &States, wanted: &Weak<Prefetch>, cold: ColdTarget) -> Option<u64> {
+    let prefetch = wanted.upgrade()?;
+    let result = move |outcome| ColdReadResult {
+        index: cold.index,
+        attempts: cold.attempts + 1,
+        seen: cold.seen,
+        outcome,
     };
-    let outcome = cold.read(broker);
-    let found_bytes = outcome.size_bytes();
-    if let Some(cold_result) = &mut notifier.cold_result {
-        cold_result.outcome = outcome;
-    }
+    let mut found_bytes = 0;
+    prefetch.fill(result(Outcome::Lost), || {
+        let outcome = cold.read(states);
+        found_bytes = outcome.size_bytes();
+        result(outcome)
+    });
     Some(found_bytes)
-}
-
-/// Stores the result and wakes the fetch when dropped, so that the fetch also completes if the read
-/// panics.
-struct NotifyOnDrop {
-    warming: Arc<Prefetch>,
-    cold_result: Option<ColdReadResult>,
-}
-
-impl Drop for NotifyOnDrop {
-    fn drop(&mut self) {
-        *self.warming.cold_result.lock() = self.cold_result.take();
-        self.warming.waiter.fire();
-    }
 }

@@ -4,8 +4,8 @@
 //!
 //! Any other request (several partitions, acks=0, slow validation) takes the normal path, after the
 //! requests coalesced before it have been appended. The connection keeps the responses in request
-//! order. If the disk's dirty-bytes budget runs out in the middle of a run, the run is still
-//! completed and the next request waits.
+//! order. If the disk reaches its limit of unflushed bytes in the middle of a coalesced append,
+//! that append is still completed and the next request waits.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,7 +17,7 @@ use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::{ConnectionSignal, LazyWait};
 
-use super::{ALL_IN_SYNC, Produce, Records, Refused, reply, sender, topic_key};
+use super::{ALL_IN_SYNC, Produce, Records, Refused, reply, sender};
 use crate::authorize::{self, Requester};
 use crate::context::RequestContext;
 use crate::handlers::records::hosted;
@@ -52,16 +52,18 @@ impl ProduceCoalescer {
         };
         let mut produce = Produce::new(ctx, &view);
         produce.topics.push((key, 1));
-        let (index, timeout_ms, now) = (asked.index, view.timeout_ms, ctx.now);
+        let index = asked.index;
+        let timeout_ms = view.timeout_ms;
+        let now = ctx.now;
         let taken = Records { body, consumed: 0 }.take(asked, &view);
         let now_ms = ctx.broker.logs().clock.wall_ms();
-        let looked_at = taken.and_then(|batch| {
+        let validated = taken.and_then(|batch| {
             produce.link(&batch);
             let work = partition.record_validator();
             let kept = work.run(batch, produce.sender, now_ms);
             kept.map_err(Refused::from)
         });
-        match looked_at {
+        match validated {
             Ok(batch) => self.push(
                 Single {
                     produce,
@@ -84,7 +86,11 @@ impl ProduceCoalescer {
     }
 
     fn push(&mut self, single: Single, signal: &Arc<ConnectionSignal>) {
-        if self.run.last().is_some_and(|last| !last.goes_with(&single)) {
+        if self
+            .run
+            .last()
+            .is_some_and(|last| !last.has_same_partition(&single))
+        {
             self.append(signal);
         }
         self.run.push(single);
@@ -133,7 +139,7 @@ fn simple(
         return None;
     }
     let logs = ctx.broker.logs();
-    let key = topic_key(ctx, topic.topic_id, topic.name(body));
+    let key = hosted::topic_key(ctx, topic, body);
     let hosted = hosted::topic(&logs, &key)?;
     if is_internal(&hosted.name) {
         return None;
@@ -151,8 +157,8 @@ fn simple(
 }
 
 impl Single {
-    /// Whether both requests can be appended in the same run.
-    fn goes_with(&self, next: &Single) -> bool {
+    /// Whether both requests are for the same partition, so that they can be appended together.
+    fn has_same_partition(&self, next: &Single) -> bool {
         Arc::ptr_eq(&self.partition, &next.partition)
     }
 

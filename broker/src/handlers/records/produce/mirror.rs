@@ -1,6 +1,6 @@
-//! Handles a Produce request that carries [orders](Order) for mirror topics. It may be many
-//! megabytes long, so a validation pool thread validates and appends it. It then waits for its
-//! commit like any other Produce request.
+//! Handles a Produce request from a cluster link or a restore, which carries one mirror operation
+//! ([`Order`]) per partition. The request may be many megabytes long, so a validation pool thread
+//! validates and appends it. It then waits for its commit like any other Produce request.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,13 +18,13 @@ use ottla_storage::log::BatchRange;
 use parking_lot::Mutex;
 
 use super::validation::{NotifyOnDrop, ParkedProduce};
-use super::{ALL_IN_SYNC, Outcome, Produce, topic_key};
+use super::{ALL_IN_SYNC, Outcome, Produce};
 use crate::authorize::{self, Requester};
 use crate::context::RequestContext;
 use crate::handlers::records::hosted;
 use crate::reply::{Answer, CloseReason, Parked, Reply};
 
-/// The order to execute for the partition at index `place` of the request.
+/// The mirror operation to execute for the partition at index `place` of the request.
 struct Task {
     place: usize,
     partition: Arc<Partition>,
@@ -44,38 +44,39 @@ pub(super) fn handle(
         return Reply::Close(CloseReason::BadRequest);
     };
     let mut wait = LazyWait::new(ctx.signal);
-    let (work, done) = (wait.add_one(), Arc::new(Mutex::new(None)));
+    let work = wait.add_one();
+    let done = Arc::new(Mutex::new(None));
     let _ = wait.finish();
-    let (notifier, result) = (NotifyOnDrop(Arc::clone(&work)), Arc::clone(&done));
+    let notifier = NotifyOnDrop(Arc::clone(&work));
+    let result = Arc::clone(&done);
     ctx.broker.validation_pool.push(0, move || {
-        let starts = produce.carry_out(tasks, notifier.0.waiter());
+        let starts = produce.run_tasks(tasks, notifier.0.waiter());
         *result.lock() = Some((produce, starts));
         drop(notifier);
     });
-    let mut parked = ParkedOrders {
+    let parked = ParkedOrders {
         work,
         done,
         timeout_ms: view.timeout_ms,
         committing: None,
     };
-    match parked.resume(ctx.now) {
-        Some(answer) => Reply::Now(answer),
-        None => Reply::Parked(Box::new(parked)),
-    }
+    Reply::now_or_parked(parked, ctx.now)
 }
 
-/// Builds a task for each local partition. Returns `None` unless the request has exactly one order
-/// per partition.
+/// Builds a task for each local partition. Returns `None` unless the request has exactly one mirror
+/// operation per partition.
 fn tasks(
     ctx: &RequestContext<'_>,
     view: &ProduceView,
     mut body: BytesMut,
     produce: &mut Produce,
 ) -> Option<Vec<Task>> {
-    let (logs, requester) = (ctx.broker.logs(), Requester::of(ctx));
-    let (mut orders, mut tasks) = (Reader::new(body.get(view.orders.clone()?)?), Vec::new());
+    let logs = ctx.broker.logs();
+    let requester = Requester::of(ctx);
+    let mut orders = Reader::new(body.get(view.orders.clone()?)?);
+    let mut tasks = Vec::new();
     for topic in view.topics() {
-        let key = topic_key(ctx, topic.topic_id, topic.name(&body));
+        let key = hosted::topic_key(ctx, topic, &body);
         let refusal = requester
             .as_ref()
             .and_then(|requester| authorize::records::mirror(requester, &key));
@@ -115,11 +116,13 @@ fn tasks(
 impl Produce {
     /// Executes the tasks. Returns a handle to the pending write of the log start offsets that
     /// advanced.
-    fn carry_out(&mut self, tasks: Vec<Task>, waiter: &Arc<Waiter>) -> Arc<Writing> {
-        let (mut wait, mut dirs) = (LazyWait::on(waiter), Vec::<Arc<LogDir>>::new());
+    fn run_tasks(&mut self, tasks: Vec<Task>, waiter: &Arc<Waiter>) -> Arc<Writing> {
+        let mut wait = LazyWait::on(waiter);
+        let mut dirs = Vec::<Arc<LogDir>>::new();
         for task in tasks {
-            let (place, partition) = (task.place, Arc::clone(&task.partition));
-            let appended = self.obey(task).map(|(appended, has_risen)| {
+            let place = task.place;
+            let partition = Arc::clone(&task.partition);
+            let appended = self.run_task(task).map(|(appended, has_risen)| {
                 if has_risen && !dirs.iter().any(|dir| partition.is_in(dir)) {
                     dirs.push(partition.log_dir());
                 }
@@ -133,9 +136,11 @@ impl Produce {
         replicas.log_starts.write_soon(dirs, Arc::clone(waiter))
     }
 
-    fn obey(&self, task: Task) -> Result<(Appended, bool), PartitionError> {
-        let (clock, flush) = (&self.broker.clock, &self.broker.replicas.flush);
-        let (partition, times) = (task.partition, (clock.now(), clock.wall_ms()));
+    fn run_task(&self, task: Task) -> Result<(Appended, bool), PartitionError> {
+        let clock = &self.broker.clock;
+        let flush = &self.broker.replicas.flush;
+        let partition = task.partition;
+        let times = (clock.now(), clock.wall_ms());
         match task.order {
             Order::GetEnd => Ok((partition.end_with_condition(false)?, false)),
             Order::GetEndIfReleased => {
@@ -143,9 +148,9 @@ impl Produce {
                 Ok((partition.end_with_condition(true)?, false))
             }
             Order::Append(at) => {
-                let stretch = BatchRange::check(at, task.batches, times.1)?;
+                let range = BatchRange::check(at, task.batches, times.1)?;
                 let arrange = |done| flush.arrange_replicated(&partition, done);
-                partition.append_batch_range(stretch, arrange, times)
+                partition.append_batch_range(range, arrange, times)
             }
         }
     }
@@ -173,7 +178,7 @@ impl Parked<Answer> for ParkedOrders {
         if self.committing.is_none() {
             self.waiter().rearm();
             let mut done = self.work.is_complete().then(|| self.done.lock())?;
-            // The job panicked.
+            // There is no result, so the job on the validation pool panicked.
             let Some((_, starts)) = &*done else {
                 return Some(Answer::Close(CloseReason::BadRequest));
             };

@@ -60,14 +60,14 @@ impl Produce {
         }
     }
 
-    /// Asks the coordinator to add or verify all partitions in `beginnings`.
+    /// Asks the coordinator to add or verify all partitions in `txn_starts`.
     pub(super) fn join(
         &self,
         waiter: &Arc<Waiter>,
         now: Instant,
-        beginnings: &[(&Partition, TransactionStart)],
+        txn_starts: &[(&Partition, TransactionStart)],
     ) -> Reply<Result<(), ErrorCode>> {
-        let (Some((_, first)), Some(id)) = (beginnings.first(), &self.transactional_id) else {
+        let (Some((_, first)), Some(id)) = (txn_starts.first(), &self.transactional_id) else {
             return Reply::Now(Ok(()));
         };
         let generation = self.generation();
@@ -76,14 +76,14 @@ impl Produce {
             return Reply::Now(Ok(()));
         }
         // All batches of a request must come from the same producer.
-        if beginnings
+        if txn_starts
             .iter()
             .any(|(_, one)| one.producer() != first.producer())
         {
             return Reply::Now(Err(ErrorCode::INVALID_TXN_STATE));
         }
         let mut partitions = Partitions::default();
-        for (partition, _) in beginnings {
+        for (partition, _) in txn_starts {
             partitions.add(&Partitions::one(&partition.topic, partition.index));
         }
         let joining = Joining {
@@ -96,32 +96,38 @@ impl Produce {
         transactions.add_or_verify(waiter, now, joining)
     }
 
-    /// Appends the first batch of a transaction, or rejects it, depending on the coordinator's
-    /// reply.
+    /// Returns the first batch of a transaction if the coordinator has accepted its partition and
+    /// the batch is valid. Otherwise notifies the partition that the batch will not be appended.
+    pub(super) fn check_joined(
+        &self,
+        partition: &Partition,
+        txn_start: TransactionStart,
+        joined: Result<(), ErrorCode>,
+        validated: Result<RecordBatch, Refused>,
+    ) -> Result<RecordBatch, Refused> {
+        let knows_abortable = self.version >= ABORTABLE_FROM;
+        joined
+            .map_err(|error| Refused::Transaction(produce_error(error, knows_abortable)))
+            .and(validated)
+            .inspect_err(|_| partition.put_off(&txn_start.header))
+    }
+
+    /// Appends the first batch of a transaction.
     pub(super) fn append_first(
         &self,
-        (partition, index): (&Arc<Partition>, i32),
-        (beginning, joined): (TransactionStart, Result<(), ErrorCode>),
-        opened: Result<RecordBatch, Refused>,
+        partition: &Arc<Partition>,
+        index: i32,
+        txn_start: TransactionStart,
+        batch: RecordBatch,
         times: (Instant, i64),
         wait: &mut LazyWait<'_>,
     ) -> Outcome {
-        if joined.is_err() || opened.is_err() {
-            partition.put_off(&beginning.header);
-        }
-        if let Err(error) = joined {
-            let told = produce_error(error, self.version >= ABORTABLE_FROM);
-            return self.refused(partition, index, &Refused::Transaction(told));
-        }
         let commit = (self.acks != 0).then_some(&mut *wait);
         let guard = match self.generation() {
-            Generation::Explicit => Guard::Marker(beginning.last_marker),
+            Generation::Explicit => Guard::Marker(txn_start.last_marker),
             Generation::Implicit => Guard::Epoch,
         };
-        let appended = match opened {
-            Ok(batch) => partition.append_participant(batch, times, commit, guard),
-            Err(refused) => return self.refused(partition, index, &refused),
-        };
+        let appended = partition.append_participant(batch, times, commit, guard);
         self.appended(partition, index, appended, wait)
     }
 }

@@ -32,8 +32,8 @@ use crate::reply::{Answer, CloseReason, Parked, Reply};
 /// One batch that is being validated.
 pub(super) struct Validation {
     partition: Arc<Partition>,
-    beginning: Option<TransactionStart>,
-    opened: Mutex<Option<Result<RecordBatch, Refused>>>,
+    txn_start: Option<TransactionStart>,
+    validated: Mutex<Option<Result<RecordBatch, Refused>>>,
 }
 
 /// Notifies the request when dropped, so that the request also completes if the job panics.
@@ -48,17 +48,20 @@ impl Drop for NotifyOnDrop {
 impl Validation {
     pub(super) fn begin(
         produce: &Produce,
-        (partition, beginning): (&Arc<Partition>, Option<TransactionStart>),
-        (work, batch): (Arc<RecordValidator>, RecordBatch),
+        partition: &Arc<Partition>,
+        txn_start: Option<TransactionStart>,
+        work: Arc<RecordValidator>,
+        batch: RecordBatch,
         now_ms: i64,
         wait: Arc<ProduceWait>,
     ) -> Arc<Validation> {
         let validation = Arc::new(Validation {
             partition: Arc::clone(partition),
-            beginning,
-            opened: Mutex::new(None),
+            txn_start,
+            validated: Mutex::new(None),
         });
-        let (result, sender) = (Arc::clone(&validation), produce.sender);
+        let result = Arc::clone(&validation);
+        let sender = produce.sender;
         let plain_bytes_max = work.plain_bytes_max(&batch);
         let broker = Arc::downgrade(&produce.broker);
         produce
@@ -73,7 +76,7 @@ impl Validation {
                     Ok(batch) if broker.schemas.check(&result.partition, &batch).is_err() => {
                         result.check_schemas_again(&broker, batch, notifier);
                     }
-                    opened => *result.opened.lock() = Some(opened.map_err(Refused::from)),
+                    validated => *result.validated.lock() = Some(validated.map_err(Refused::from)),
                 }
             });
         validation
@@ -87,25 +90,26 @@ impl Validation {
     ) {
         let weak = Arc::downgrade(broker);
         broker.schemas.after_catching_up(move |caught_up| {
-            let _tell = notifier;
+            let _notifier = notifier;
             let Some(broker) = weak.upgrade() else { return };
             let checked = caught_up
                 .inspect_err(|_| self.partition.put_off(batch.header()))
                 .and_then(|()| broker.schemas.check(&self.partition, &batch));
-            *self.opened.lock() = Some(checked.map(|()| batch).map_err(Refused::from));
+            *self.validated.lock() = Some(checked.map(|()| batch).map_err(Refused::from));
         });
     }
 
     /// Creates an entry for a batch that is already validated and waits only for the transaction
     /// coordinator.
     pub(super) fn done(
-        (partition, beginning): (&Arc<Partition>, Option<TransactionStart>),
-        opened: Result<RecordBatch, Refused>,
+        partition: &Arc<Partition>,
+        txn_start: Option<TransactionStart>,
+        validated: Result<RecordBatch, Refused>,
     ) -> Arc<Validation> {
         Arc::new(Validation {
             partition: Arc::clone(partition),
-            beginning,
-            opened: Mutex::new(Some(opened)),
+            txn_start,
+            validated: Mutex::new(Some(validated)),
         })
     }
 }
@@ -136,33 +140,33 @@ pub(super) struct ParkedProduce {
     waiter: Arc<Waiter>,
     timeout_ms: i32,
     /// Waits for the batches that are being validated. `None` once everything is appended.
-    opens: Option<Arc<ProduceWait>>,
+    validations: Option<Arc<ProduceWait>>,
     joining: Joining,
-    /// The deadline for partitions that wait for a flush only because of the dirty-bytes budget,
-    /// not because of their durability class.
+    /// The deadline for partitions that wait for a flush only because their disk has too many
+    /// unflushed bytes, not because the topic's durability class requires it.
     slowed_until: Option<Instant>,
     /// The deadline for replication to the followers. `None` without followers, because the wait
     /// for the local disk has no timeout.
     give_up_at: Option<Instant>,
     /// The time to poll again, because registering the waiter with a partition may have failed.
-    look_again: Option<Instant>,
+    poll_at: Option<Instant>,
 }
 
 impl ParkedProduce {
     pub(super) fn validation(
         produce: Produce,
-        opens: Arc<ProduceWait>,
+        validations: Arc<ProduceWait>,
         timeout_ms: i32,
     ) -> ParkedProduce {
         ParkedProduce {
             produce,
-            waiter: Arc::clone(opens.waiter()),
+            waiter: Arc::clone(validations.waiter()),
             timeout_ms,
-            opens: Some(opens),
+            validations: Some(validations),
             joining: Joining::NotAsked,
             slowed_until: None,
             give_up_at: None,
-            look_again: None,
+            poll_at: None,
         }
     }
 
@@ -173,23 +177,17 @@ impl ParkedProduce {
         timeout_ms: i32,
     ) -> ParkedProduce {
         let slowed = produce.partitions.iter().any(|o| o.slowed.is_some());
-        let (until, followed) = (deadline_after_ms(now, timeout_ms), awaits_others(&produce));
+        let until = deadline_after_ms(now, timeout_ms);
+        let followed = awaits_others(&produce);
         ParkedProduce {
             produce,
             waiter: Arc::clone(commits.waiter()),
             timeout_ms,
-            opens: None,
+            validations: None,
             joining: Joining::Over(Ok(())),
             slowed_until: slowed.then_some(until),
             give_up_at: followed.then_some(until),
-            look_again: None,
-        }
-    }
-
-    pub(super) fn begin(mut self, now: Instant) -> Reply<Answer> {
-        match self.resume(now) {
-            Some(answer) => Reply::Now(answer),
-            None => Reply::Parked(Box::new(self)),
+            poll_at: None,
         }
     }
 
@@ -197,12 +195,12 @@ impl ParkedProduce {
     /// while the reply is pending.
     fn join(&mut self, now: Instant) -> Option<Result<(), ErrorCode>> {
         if matches!(self.joining, Joining::NotAsked) {
-            let openings = self.produce.partitions.iter();
-            let openings = openings.filter_map(|outcome| outcome.validation.as_ref());
-            let beginnings: Vec<_> = openings
-                .filter_map(|validation| Some((&*validation.partition, validation.beginning?)))
+            let validations = self.produce.partitions.iter();
+            let validations = validations.filter_map(|outcome| outcome.validation.as_ref());
+            let txn_starts: Vec<_> = validations
+                .filter_map(|validation| Some((&*validation.partition, validation.txn_start?)))
                 .collect();
-            self.joining = match self.produce.join(&self.waiter, now, &beginnings) {
+            self.joining = match self.produce.join(&self.waiter, now, &txn_starts) {
                 Reply::Parked(asked) => Joining::Asked(asked),
                 Reply::Now(answer) => Joining::Over(answer),
                 Reply::NoReply | Reply::Close(_) => {
@@ -244,19 +242,24 @@ impl ParkedProduce {
                 continue;
             };
             let index = outcome.index;
-            let opened = validation.opened.lock().take();
-            let (times, partition) = ((now, now_ms), &validation.partition);
-            self.produce.partitions[at] = match (opened, validation.beginning) {
-                (Some(opened), Some(beginning)) => {
-                    let place = (partition, index);
-                    let joined = (beginning, joined);
-                    self.produce
-                        .append_first(place, joined, opened, times, &mut commits)
+            let validated = validation.validated.lock().take();
+            let times = (now, now_ms);
+            let partition = &validation.partition;
+            self.produce.partitions[at] = match (validated, validation.txn_start) {
+                (Some(validated), Some(txn_start)) => {
+                    let produce = &self.produce;
+                    match produce.check_joined(partition, txn_start, joined, validated) {
+                        Ok(batch) => {
+                            let wait = &mut commits;
+                            produce.append_first(partition, index, txn_start, batch, times, wait)
+                        }
+                        Err(refused) => produce.refused(partition, index, &refused),
+                    }
                 }
-                (Some(opened), None) => {
+                (Some(validated), None) => {
                     let wait = &mut commits;
                     self.produce
-                        .append_validated(partition, index, opened, times, wait)
+                        .append_validated(partition, index, validated, times, wait)
                 }
                 (None, _) => Outcome::failed(index, ErrorCode::UNKNOWN_SERVER_ERROR),
             };
@@ -269,15 +272,17 @@ impl ParkedProduce {
 
     /// Checks the outstanding commits and flushes. Returns true if any are still pending.
     fn is_pending(&mut self, now: Instant) -> bool {
-        let (mut slowed, mut pending) = (false, false);
+        let mut slowed = false;
+        let mut pending = false;
         let in_time = self.slowed_until.is_some_and(|until| now < until);
         let is_over = self.give_up_at.is_some_and(|until| now >= until);
         for outcome in &mut self.produce.partitions {
             if let Some((partition, end_offset)) = &outcome.slowed {
                 match partition.is_flushed(*end_offset) {
                     Ok(false) | Err(PartitionError::DiskStalled) if in_time => slowed = true,
-                    // Flushed, or throttled long enough: the guarantee of the durability class is
-                    // already met.
+                    // The batch is flushed, or the producer has been throttled long enough.
+                    // Responding is safe, because the topic's durability class does not require
+                    // this flush.
                     Ok(_) | Err(PartitionError::DiskStalled) => outcome.slowed = None,
                     Err(error) => outcome.not_committed(error.error_code(), None),
                 }
@@ -302,7 +307,7 @@ impl ParkedProduce {
         }
         self.slowed_until = self.slowed_until.filter(|_| slowed);
         self.give_up_at = self.give_up_at.filter(|_| !is_over);
-        self.look_again = pending.then(|| now + LOOK_AGAIN);
+        self.poll_at = pending.then(|| now + LOOK_AGAIN);
         slowed || pending
     }
 }
@@ -317,18 +322,18 @@ impl Parked<Answer> for ParkedProduce {
             Joining::Asked(asked) => asked.deadline(),
             _ => None,
         };
-        let all = [self.slowed_until, self.look_again, self.give_up_at, joining];
+        let all = [self.slowed_until, self.poll_at, self.give_up_at, joining];
         all.into_iter().flatten().min()
     }
 
     fn resume(&mut self, now: Instant) -> Option<Answer> {
         self.waiter.rearm();
-        if let Some(opens) = &self.opens {
-            if !opens.is_complete() {
+        if let Some(validations) = &self.validations {
+            if !validations.is_complete() {
                 return None;
             }
             let joined = self.join(now)?;
-            self.opens = None;
+            self.validations = None;
             self.append(now, joined);
         }
         if self.is_pending(now) {
@@ -337,13 +342,14 @@ impl Parked<Answer> for ParkedProduce {
         if self.produce.acks != 0 {
             return Some(self.produce.write());
         }
-        Some(match self.produce.failed() {
-            true => Answer::Close(CloseReason::ProduceFailedWithoutAcks),
-            false => Answer::Pieces(Vec::new()),
+        Some(if self.produce.failed() {
+            Answer::Close(CloseReason::ProduceFailedWithoutAcks)
+        } else {
+            Answer::Pieces(Vec::new())
         })
     }
 
     fn holds_back(&self) -> bool {
-        self.opens.is_some() || self.slowed_until.is_some()
+        self.validations.is_some() || self.slowed_until.is_some()
     }
 }

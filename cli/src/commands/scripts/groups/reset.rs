@@ -61,12 +61,13 @@ pub(super) struct ResetArgs {
 }
 
 pub(super) fn run(all: &GroupsArgs, cluster: &mut Cluster, groups: &[String]) -> Outcome {
-    let (args, scope) = (&all.reset, scope::parse(&all.topic)?);
+    let args = &all.reset;
+    let scope = scope::parse(&all.topic)?;
     if scope.is_empty() && !args.all_topics && args.from_file.is_none() {
-        return Err(Fault::usage("no topic is named").hint("add --topic or --all-topics"));
+        return Err(Fault::usage("no topic was specified").hint("add --topic or --all-topics"));
     }
     if !args.execute && !args.dry_run {
-        log_notice("WARN: nothing is moved without --execute");
+        log_notice("WARN: no offsets are changed without --execute");
     }
     let mut rows = Vec::new();
     let mut reset = |group: &String| {
@@ -137,7 +138,7 @@ fn parts<'a, const N: usize>(pattern: &str, text: &'a str) -> Option<[&'a str; N
 }
 
 fn datetime_ms(text: &str) -> Result<i64, &'static str> {
-    let wrong = "write for example 2026-11-24T09:00:00.000";
+    let wrong = "expected a time such as 2026-11-24T09:00:00.000";
     let pattern = "^([0-9-]+T[0-9:.]+)(?:Z|([+-])([0-9]{2}):?([0-9]{2})?)?$";
     let [local, sign, hours, minutes] = parts(pattern, text).ok_or(wrong)?;
     let [hours, minutes] =
@@ -151,5 +152,5 @@ fn period(text: &str) -> Result<Duration, &'static str> {
     let units = parts::<4>(pattern, &text.to_lowercase()).map(|units| units.concat());
     units
         .and_then(|units| humantime::parse_duration(&units).ok())
-        .ok_or("write for example P1DT2H30M")
+        .ok_or("expected a duration such as P1DT2H30M")
 }

@@ -18,9 +18,9 @@ type Fields<'a> = BTreeMap<&'a str, &'a str>;
 
 pub(super) fn record(argument: &str) -> Outcome<MetadataRecord> {
     let (mechanism, fields) = parse(argument).ok_or_else(|| {
-        refused("its form is wrong").why(format!(
-            "the mechanism is SCRAM-SHA-256 or SCRAM-SHA-512, the keys are {}, and no value has \
-             a comma",
+        refused("invalid syntax").why(format!(
+            "the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512, the valid keys are {}, and a \
+             value must not contain a comma",
             KEYS.join(", ")
         ))
     })?;
@@ -32,7 +32,7 @@ pub(super) fn record(argument: &str) -> Outcome<MetadataRecord> {
 }
 
 fn refused(problem: &str) -> Fault {
-    Fault::usage(format!("--add-scram is refused: {problem}"))
+    Fault::usage(format!("invalid --add-scram value: {problem}"))
         .hint("write it as 'SCRAM-SHA-256=[name=admin,password=secret]'")
 }
 
@@ -59,7 +59,7 @@ fn credential(mechanism: ScramMechanism, fields: &Fields<'_>) -> Outcome<ScramCr
         .map_or(Some(min), |text| text.parse().ok());
     let iterations = iterations
         .filter(|count| ITERATIONS.contains(count))
-        .ok_or_else(|| refused(&format!("iterations are from {min} to {max}")))?;
+        .ok_or_else(|| refused(&format!("iterations must be between {min} and {max}")))?;
     let bytes = |key: &str| {
         let decoded = fields.get(key).map(|text| {
             let bytes = BASE64_STANDARD.decode(text).ok();
@@ -84,7 +84,7 @@ fn credential(mechanism: ScramMechanism, fields: &Fields<'_>) -> Outcome<ScramCr
             mechanism, &salted, &salt, iterations,
         )),
         _ => Err(refused(
-            "it needs a password, or a saltedpassword and its salt",
+            "a password, or a saltedpassword and its salt, is required",
         )),
     }
 }

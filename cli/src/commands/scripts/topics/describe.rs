@@ -44,7 +44,8 @@ impl Only {
     }
 
     fn shows(&self, partition: &MetadataResponsePartition, factor: usize, min_isr: usize) -> bool {
-        let (in_sync, is_led) = (partition.isr_nodes.len(), partition.leader_id.0 >= 0);
+        let in_sync = partition.isr_nodes.len();
+        let is_led = partition.leader_id.0 >= 0;
         !(self.chooses_partitions() || self.topics_with_overrides)
             || self.under_replicated_partitions && in_sync < factor
             || self.unavailable_partitions && !is_led
@@ -67,7 +68,8 @@ pub(super) fn print(cluster: &mut Cluster, name: &str, only: &Only) -> Outcome {
     let min_isr = min_isr
         .and_then(|entry| entry.value.as_ref()?.parse().ok())
         .unwrap_or(1);
-    let (moving, eligible) = (moving(cluster, name), eligible(cluster, name)?);
+    let moving = moving(cluster, name);
+    let eligible = eligible(cluster, name)?;
     let factor = |one: &MetadataResponsePartition| {
         let adding = moving
             .get(&one.partition_index)
@@ -76,7 +78,8 @@ pub(super) fn print(cluster: &mut Cluster, name: &str, only: &Only) -> Outcome {
     };
     let set = not_default(config);
     if !(only.chooses_partitions() || only.topics_with_overrides && set.is_empty()) {
-        let (id, count) = (TopicId(topic.topic_id), topic.partitions.len());
+        let id = TopicId(topic.topic_id);
+        let count = topic.partitions.len();
         let factor = topic.partitions.first().map_or(0, factor);
         put(&format!(
             "Topic: {name}\tTopicId: {id}\tPartitionCount: {count}\t\
@@ -88,17 +91,16 @@ pub(super) fn print(cluster: &mut Cluster, name: &str, only: &Only) -> Outcome {
         .iter()
         .filter(|one| only.shows(one, factor(one), min_isr))
     {
-        let (index, replicas, isr) = (
-            one.partition_index,
-            ids(&one.replica_nodes),
-            ids(&one.isr_nodes),
-        );
+        let index = one.partition_index;
+        let replicas = ids(&one.replica_nodes);
+        let isr = ids(&one.isr_nodes);
         let leader = match one.leader_id.0 {
             ..0 => "none".to_owned(),
             id => id.to_string(),
         };
         let moves = moving.get(&index).map_or_else(String::new, |it| {
-            let (adding, removing) = (ids(&it.adding_replicas), ids(&it.removing_replicas));
+            let adding = ids(&it.adding_replicas);
+            let removing = ids(&it.removing_replicas);
             format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")
         });
         let [elr, last] = eligible

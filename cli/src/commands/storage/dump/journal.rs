@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::super::directory::disk_fault;
 use super::{DumpArgs, Printer};
 use crate::fault::Outcome;
-use crate::output::log_notice;
+use crate::output::{cells, notice};
 
 const ENTRY: &[&str] = &[
     "position",
@@ -45,10 +45,10 @@ pub(super) fn is_journal(name: &str) -> bool {
 pub(super) fn hint_at(folder: &Path) {
     let journal = folder.join("..").join(FILES[0]);
     if journal.exists() {
-        log_notice(&format!(
+        notice!(
             "after a power cut the last records may be only in the journal, {}",
             journal.display()
-        ));
+        );
     }
 }
 
@@ -59,16 +59,18 @@ pub(super) fn dump(
     path: &str,
     printer: &mut Printer,
 ) -> Outcome<bool> {
-    let file = disk.open(path).map_err(|error| disk_fault(&error))?;
-    let (mut left, mut unreadable) = (args.limit.unwrap_or(u64::MAX), false);
+    let file = disk.open(path).map_err(disk_fault)?;
+    let mut left = args.limit.unwrap_or(u64::MAX);
+    let mut unreadable = false;
     let mut visit = |end: u64, record: Record<'_>| -> io::Result<()> {
         let (place, batches) = match record {
             Record::Append { place, batches } => (place, batches),
             Record::Release { .. } if args.records || left == 0 => return Ok(()),
             Record::Release { folder, below } => {
-                let segments = match below == ALL_SEGMENTS {
-                    true => "all".to_owned(),
-                    false => format!("below {below}"),
+                let segments = if below == ALL_SEGMENTS {
+                    "all".to_owned()
+                } else {
+                    format!("below {below}")
                 };
                 let cells = [
                     Value::Null,
@@ -98,7 +100,7 @@ pub(super) fn dump(
         }
         Ok(())
     };
-    let damaged = journal::records(disk, path, &mut visit).map_err(|error| disk_fault(&error))?;
+    let damaged = journal::records(disk, path, &mut visit).map_err(disk_fault)?;
     for (from, until) in damaged.iter().map(|block| block.bytes) {
         let mut cells = padded([json!(from), json!("damaged")]);
         cells[ENTRY.len() - 1] = json!(until - from);
@@ -116,7 +118,8 @@ fn padded(cells: impl IntoIterator<Item = Value>) -> Vec<Value> {
 fn headers(batches: &[u8]) -> impl Iterator<Item = (usize, BatchHeader)> {
     let mut next = 0;
     std::iter::from_fn(move || {
-        let (at, batch) = (next, RecordBatchView::parse(&batches[next..]).ok()?);
+        let at = next;
+        let batch = RecordBatchView::parse(&batches[next..]).ok()?;
         next += batch.size_bytes();
         Some((at, *batch.header()))
     })
@@ -128,15 +131,15 @@ fn batch_cells(
     at: usize,
     header: &BatchHeader,
 ) -> Vec<Value> {
-    vec![
-        json!(position),
-        json!("batch"),
-        json!(place.folder),
-        json!(SegmentFile::Log.name(place.base_offset)),
-        json!(u64::from(place.position) + at as u64),
-        json!(header.base_offset.0),
-        json!(header.last_offset().0),
-        json!(header.record_count),
-        json!(header.size_bytes()),
+    cells![
+        position,
+        "batch",
+        place.folder,
+        SegmentFile::Log.name(place.base_offset),
+        u64::from(place.position) + at as u64,
+        header.base_offset.0,
+        header.last_offset().0,
+        header.record_count,
+        header.size_bytes()
     ]
 }

@@ -13,6 +13,7 @@ use serde::Deserialize;
 use crate::decode::Decode;
 use crate::input::check_topic;
 use crate::problem::{Answer, Problem};
+use crate::rebuilds::Rebuild;
 
 // Unknown parameters are rejected. If a misspelled one were ignored, the client would get the
 // latest state instead of an earlier one.
@@ -24,8 +25,8 @@ pub(crate) struct When {
     /// An alternative to `at`: for each partition, the first offset that is not included
     /// (`0:120,1:98`).
     offsets: Option<String>,
-    /// For a cut before the window, returns what the log still has. `Ottla-Partial` then gives the
-    /// offsets before which records may be missing. Needs no value.
+    /// For a cut older than the oldest exact one, returns what the log still has. `Ottla-Partial`
+    /// then gives the offsets before which records may be missing. Needs no value.
     partial: Option<String>,
 }
 
@@ -68,7 +69,7 @@ pub(crate) struct Between {
     pub(super) from: String,
     /// The second cut. The default is `latest`.
     pub(super) to: Option<String>,
-    /// For a cut before the window, uses what the log still has. Needs no value.
+    /// For a cut older than the oldest exact one, uses what the log still has. Needs no value.
     partial: Option<String>,
     /// Only keys with this prefix.
     pub(super) prefix: Option<String>,
@@ -92,7 +93,14 @@ impl When {
         is_on(self.partial.as_deref())
     }
 
-    pub(super) fn parse(&self) -> Answer<At> {
+    /// Resolves the requested cut to offsets of `topic`.
+    pub(super) async fn resolve(&self, topic: &str, rebuild: &mut Rebuild) -> Answer<ResolvedCut> {
+        rebuild
+            .resolve_cut(topic, self.parse()?, self.is_partial())
+            .await
+    }
+
+    fn parse(&self) -> Answer<At> {
         match (&self.at, &self.offsets) {
             (None, None) => Ok(At::Latest),
             (Some(at), None) => Ok(cut::parse(at)?),
@@ -129,7 +137,8 @@ impl Listing {
         let read = |after: &str| {
             let (place, at) = after.split_once('@')?;
             let (partition, offset) = place.split_once(':')?;
-            let (partition, offset) = (partition.parse().ok()?, offset.parse().ok()?);
+            let partition = partition.parse().ok()?;
+            let offset = offset.parse().ok()?;
             Some((
                 cut::parse(at).ok()?,
                 Some(RecordPosition { partition, offset }),

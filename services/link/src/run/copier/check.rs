@@ -19,13 +19,13 @@ use crate::layout::{Layout, LocalTopic};
 use crate::report::{Health, Progress, sentence};
 
 /// A link that has had no response from the source for this long counts as interrupted.
-const BREAK_MS: i64 = 10_000;
+const INTERRUPTION_MS: i64 = 10_000;
 
 pub(super) struct CheckFailure(pub(super) Health, pub(super) String);
 
 impl From<Error> for CheckFailure {
-    fn from(fault: Error) -> CheckFailure {
-        CheckFailure(Health::Retrying, sentence(&fault))
+    fn from(error: Error) -> CheckFailure {
+        CheckFailure(Health::Retrying, sentence(&error))
     }
 }
 
@@ -34,7 +34,8 @@ impl Copier<'_> {
         &mut self,
         link: &Link,
         layout: &Layout,
-        (at, topic): (&At, &LocalTopic),
+        at: &At,
+        topic: &LocalTopic,
         fetched: Outcome<BatchRange>,
     ) -> Result<BatchRange, CheckFailure> {
         if let Some(cause) = layout.stops(link, topic) {
@@ -49,24 +50,24 @@ impl Copier<'_> {
         }
         let FetchState { end, checked, .. } = self.states[at];
         let how = match fetched {
-            Ok(stretch) if stretch.high_watermark < end => {
+            Ok(range) if range.high_watermark < end => {
                 let cause =
                     format!("the source has not yet committed all records below offset {end}");
                 return Err(CheckFailure(Health::Retrying, cause));
             }
-            Ok(stretch) if checked == leader || self.continues(at, end)? => {
+            Ok(range) if checked == leader || self.continues(at, end)? => {
                 self.states
                     .entry(at.clone())
                     .and_modify(|state| state.checked = leader);
                 if link.state == State::Following {
-                    self.check_retention(at, topic, &stretch)?;
-                    self.check_compaction(at, topic, &stretch)?;
+                    self.check_retention(at, topic, &range)?;
+                    self.check_compaction(at, topic, &range)?;
                 }
-                return Ok(stretch);
+                return Ok(range);
             }
-            Ok(_) => "has other records",
-            Err(fault) if fault.reason == Reason::SourceEndsEarlier => "ends",
-            Err(fault) => return Err(fault.into()),
+            Ok(_) => "has different records",
+            Err(error) if error.reason == Reason::SourceEndsEarlier => "ends",
+            Err(error) => return Err(error.into()),
         };
         let index = at.1;
         let cause = format!("the source was truncated: partition {index} {how} below offset {end}");
@@ -85,13 +86,15 @@ impl Copier<'_> {
         Ok(both.and_then(|(ours, theirs)| ours.is_same(&theirs)) != Some(false))
     }
 
-    fn check_retention(&mut self, at: &At, topic: &LocalTopic, stretch: &BatchRange) -> Outcome {
-        let (from, last) = (stretch.from, stretch.end - 1);
-        if !stretch.is_lost || from == 0 {
+    fn check_retention(&mut self, at: &At, topic: &LocalTopic, range: &BatchRange) -> Outcome {
+        let from = range.from;
+        let last = range.end - 1;
+        if !range.is_lost || from == 0 {
             return Ok(());
         }
-        let loss =
-            format!("has a gap: the source removed offsets {from} to {last} before they came here");
+        let loss = format!(
+            "has a gap: the source removed offsets {from} to {last} before they were copied"
+        );
         self.record_loss(at, topic, "offsets", &loss)
     }
 
@@ -101,26 +104,27 @@ impl Copier<'_> {
         &mut self,
         at: &At,
         topic: &LocalTopic,
-        stretch: &BatchRange,
+        range: &BatchRange,
     ) -> Result<(), CheckFailure> {
-        let (from, now_ms) = (stretch.from, now_ms());
-        let (compacted_below, purged_below) = stretch.compaction().unzip();
+        let from = range.from;
+        let now_ms = now_ms();
+        let (compacted_below, purged_below) = range.compaction().unzip();
         // The source's log starts at or after the end of the copy, so none of the copy's existing
         // records remain.
-        if from <= stretch.log_start_offset {
+        if from <= range.log_start_offset {
             self.run.note(at, |one| {
                 (one.fresh_ms, one.is_watched) = (Some(now_ms), true);
                 one.compacted_below = compacted_below.unwrap_or(0);
             });
             return Ok(());
         }
-        let records = stretch.headers().map(|one| i64::from(one.record_count));
-        let is_dense = records.sum::<i64>() >= stretch.end - from;
+        let records = range.headers().map(|one| i64::from(one.record_count));
+        let is_dense = records.sum::<i64>() >= range.end - from;
         let known = self.run.note(at, |one| one.clone()).unwrap_or_default();
         let (why, is_sure) = match (purged_below, topic.delete_retention_ms()) {
             _ if is_dense => return Ok(()),
             (Some(below), _) if below > from.max(known.compacted_below) => {
-                ("the source let some expire before they came here", true)
+                ("the source removed some before they were copied", true)
             }
             (None, Some(retention_ms)) => {
                 match self.possible_loss_on_kafka(at, from, &known, retention_ms)? {
@@ -176,29 +180,30 @@ impl Copier<'_> {
             let ours = last_before(&mut self.here, self.run.node.id(), at, from)?;
             if !is_in_time(ours.headers().last().map(|one| one.max_timestamp)) {
                 return Ok(Some((
-                    "it was behind for longer than delete.retention.ms",
+                    "the copy was behind for longer than delete.retention.ms",
                     true,
                 )));
             }
         }
-        let is_watched = known.is_watched && known.heard_ms.is_none_or(|ms| now_ms - ms < BREAK_MS);
-        let why = "the source was compacted during a break, when delete.retention.ms was not seen";
+        let is_watched = known.is_watched
+            && known
+                .heard_ms
+                .is_none_or(|ms| now_ms - ms < INTERRUPTION_MS);
+        let why = "the source was compacted while the link was interrupted and could not observe \
+             delete.retention.ms";
         Ok((!is_watched).then_some((why, false)))
     }
 
     fn stop<T>(&mut self, topic: &LocalTopic, cause: String) -> Result<T, CheckFailure> {
-        let stop = [(format!("{STOPPED_PREFIX}{}", topic.id), Some(cause.clone()))];
-        stored::change(&mut self.here, &self.run.name, stop)?;
+        self.store(format!("{STOPPED_PREFIX}{}", topic.id), cause.clone())?;
         Err(CheckFailure(Health::Stopped, cause))
     }
 
     /// Logs a loss. Only a topic's first loss of each kind is stored, so that a slow link does not
     /// flood the metadata.
     fn record_loss(&mut self, at: &At, topic: &LocalTopic, kind: &str, loss: &str) -> Outcome {
-        let (key, loss) = (
-            format!("{}.{kind}", topic.id),
-            format!("{}-{} {loss}", at.0, at.1),
-        );
+        let key = format!("{}.{kind}", topic.id);
+        let loss = format!("{}-{} {loss}", at.0, at.1);
         tracing::warn!(link = self.run.name, "{loss}");
         self.run.fail(at, Health::Well, &loss);
         if self
@@ -208,12 +213,13 @@ impl Copier<'_> {
         {
             return Ok(());
         }
-        let note = format!("{loss} (the brokers' logs name any more of this topic)");
-        stored::change(
-            &mut self.here,
-            &self.run.name,
-            [(format!("{MISSED_PREFIX}{key}"), Some(note))],
-        )
+        let note = format!("{loss} (see the brokers' logs for any further losses in this topic)");
+        self.store(format!("{MISSED_PREFIX}{key}"), note)
+    }
+
+    /// Sets one key of the link's metadata.
+    fn store(&mut self, key: String, value: String) -> Outcome {
+        stored::change(&mut self.here, &self.run.name, [(key, Some(value))])
     }
 }
 

@@ -15,7 +15,7 @@ impl<'a> Comparison<'a> {
         if reader.checks().unique && most > 1 && !case.all.iter().any(|one| one.checks().unique) {
             reasons = reasons.and(Reasons::new(
                 "UNIQUE_ITEMS_ADDED",
-                "the writer allows an item twice, the reader does not",
+                "the writer allows duplicate items, the reader does not",
             ));
         }
         reasons.and(self.contains(case, reader, most))
@@ -27,18 +27,14 @@ impl<'a> Comparison<'a> {
         };
         let written: Vec<_> = case.all.iter().filter_map(|one| one.item(index)).collect();
         let reasons = self.compare(&written, wanted);
-        let (open, closed) = (
-            written.iter().all(|one| one.accepts_anything()),
-            wanted.accepts_nothing(),
-        );
+        let open = written.iter().all(|one| one.accepts_anything());
+        let closed = wanted.accepts_nothing();
         let listed = (
             index < case.longest("prefixItems"),
             index < reader.list("prefixItems").len(),
         );
-        let (added, removed) = (
-            "only the reader lists this item",
-            "only the writer lists this item",
-        );
+        let added = "only the reader lists this item";
+        let removed = "only the writer lists this item";
         let further = "the writer allows further items";
         let reasons = match listed {
             (false, true) if open => reasons.summed_up("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", added),
@@ -85,7 +81,7 @@ impl<'a> Comparison<'a> {
         };
         let rule = |word, added, tightened| {
             let had = written().any(|one| count(one.0, word).is_some());
-            let why = format!("the writer does not promise the reader's {word}");
+            let why = format!("the writer does not guarantee the reader's {word}");
             Reasons::new(if had { tightened } else { added }, why)
         };
         let fitting = written().filter(|one| self.compare(&[one.1], wanted).is_empty());

@@ -94,8 +94,10 @@ pub(super) fn most_items(case: &Case<'_>) -> usize {
 
 /// Returns whether no value of these types lies between the bounds.
 pub(super) fn cross(case: &Case<'_>, types: Types) -> bool {
-    let (upper, lower) = (limit(case, types, UPPER), limit(case, types, LOWER));
-    let (most, least) = ((upper.near, upper.rest), (-lower.near, -lower.rest));
+    let upper = limit(case, types, UPPER);
+    let lower = limit(case, types, LOWER);
+    let most = (upper.near, upper.rest);
+    let least = (-lower.near, -lower.rest);
     most < least || (most == least && !(upper.inclusive && lower.inclusive))
 }
 

@@ -122,8 +122,8 @@ impl<'a> Comparison<'a> {
         {
             reasons = reasons.and(self.fits(&case.clone().but_not([condition]), otherwise));
         }
-        let what = "the reader's if, then and else are not the writer's, \
-                    and it cannot be decided that they hold";
+        let what = "the reader's if, then and else differ from the writer's, and it cannot be \
+             decided that they hold";
         reasons.summed_up("CONDITION_CHANGED", what)
     }
 
@@ -135,7 +135,8 @@ impl<'a> Comparison<'a> {
         if let Some(index) = self.counterpart(case, &near) {
             near.swap(0, index);
         }
-        let (mut misses, mut overlaps) = (Vec::new(), false);
+        let mut misses = Vec::new();
+        let mut overlaps = false;
         for &one in &near {
             let reasons = self.fits(case, one);
             if !reasons.is_empty() {
@@ -164,7 +165,7 @@ impl<'a> Comparison<'a> {
                 format!("the writer's {what} may fit several alternatives of the reader's oneOf");
             return Reasons::undecided("COMBINED_TYPE_CHANGED", what);
         }
-        let why = format!("no alternative of the reader's {word} takes the writer's {what}");
+        let why = format!("no alternative of the reader's {word} accepts the writer's {what}");
         let fewer = reader.list(word).len() < case.longest("anyOf").max(case.longest("oneOf"));
         let closest = misses
             .into_iter()
@@ -207,9 +208,12 @@ impl<'a> Comparison<'a> {
                     .is_some_and(|one| self.same(*tag, one))
             })
         };
-        near.iter().position(|one| match tags.is_empty() {
-            true => self.has_schema(case, *one),
-            false => self.conjuncts(*one).into_iter().any(tagged),
+        near.iter().position(|one| {
+            if tags.is_empty() {
+                self.has_schema(case, *one)
+            } else {
+                self.conjuncts(*one).into_iter().any(tagged)
+            }
         })
     }
 

@@ -49,7 +49,8 @@ impl<'a> Comparison<'a> {
 
     /// Compares a property that one or both sides name.
     fn named(&self, case: &Case<'a>, reader: At<'a>, name: &str) -> Reasons {
-        let (written, wanted) = (self.property(case, name), reader.named("properties", name));
+        let written = self.property(case, name);
+        let wanted = reader.named("properties", name);
         let mut reasons = wanted
             .map(|wanted| self.compare(&written, wanted))
             .unwrap_or_default();
@@ -102,7 +103,7 @@ impl<'a> Comparison<'a> {
                 !self.spend(text.len() / 64) || pattern::exclude_each_other(text, other)
             };
             let what = format!(
-                "only the reader has the pattern {} for names",
+                "only the reader has the pattern {} for property names",
                 clipped(text)
             );
             self.others(case, wanted, &apart)
@@ -169,18 +170,19 @@ impl<'a> Comparison<'a> {
             .filter(|name| !written.contains(name.as_str()) && !has_default(name));
         let reasons = missing.map(|name| {
             let known = !case.named("properties", name).is_empty();
-            let rule = match known
+            let rule = if known
                 || self
                     .property(case, name)
                     .into_iter()
                     .all(At::accepts_anything)
             {
-                true => "REQUIRED_ATTRIBUTE_ADDED",
-                false => "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",
+                "REQUIRED_ATTRIBUTE_ADDED"
+            } else {
+                "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL"
             };
             Reasons::new(
                 rule,
-                "the reader requires it without a default, and the writer may omit it",
+                "the reader requires this property without a default, and the writer may omit it",
             )
             .under(name)
         });
@@ -209,7 +211,7 @@ impl<'a> Comparison<'a> {
                 false => "DEPENDENCY_ARRAY_CHANGED",
             };
             let why = format!(
-                "beside it the reader requires {}, the writer does not",
+                "with this property the reader also requires {}, the writer does not",
                 clipped(missing)
             );
             Some(Reasons::new(rule, why).under(name))
@@ -227,7 +229,7 @@ impl<'a> Comparison<'a> {
             if !written.is_empty() {
                 return reasons;
             }
-            let what = "only the reader asks more of an object that has this property";
+            let what = "only the reader has a dependent schema for this property";
             reasons
                 .summed_up("DEPENDENCY_SCHEMA_ADDED", what)
                 .under(name)

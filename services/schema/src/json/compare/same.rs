@@ -12,7 +12,9 @@ impl<'a> Comparison<'a> {
         }
         let mut known = self.same.borrow_mut();
         // Each pair has the index of the pair that led to it.
-        let (mut pairs, mut seen, mut next) = (vec![(one, other, None)], HashSet::new(), 0);
+        let mut pairs = vec![(one, other, None)];
+        let mut seen = HashSet::new();
+        let mut next = 0;
         while let Some(&(one, other, _)) = pairs.get(next) {
             let key = (one.key(), other.key());
             let verdict = known.get(&key).copied();
@@ -36,7 +38,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn same_checks(&self, one: At<'a>, other: At<'a>) -> bool {
-        let (one, other) = (one.checks(), other.checks());
+        let one = one.checks();
+        let other = other.checks();
         one.weight() == other.weight() && self.spend(one.weight() / 4) && one == other
     }
 
@@ -54,7 +57,8 @@ impl<'a> Comparison<'a> {
     pub(super) fn unchanged(&self, case: &Case<'a>, reader: At<'a>, words: &[&str]) -> bool {
         case.all.iter().any(|writer| {
             words.iter().all(|word| {
-                let (old, new) = (writer.under(word), reader.under(word));
+                let old = writer.under(word);
+                let new = reader.under(word);
                 old.size_hint() == new.size_hint()
                     && old.zip(new).all(|(old, new)| self.same(old, new))
             })

@@ -5,7 +5,8 @@ use serde_json::{Number, Value};
 use super::{At, Case, Comparison, Reasons, Types, clipped};
 
 pub(super) fn types(case: &Case<'_>, reader: At<'_>) -> Reasons {
-    let (written, read) = (case.types, reader.checks().types);
+    let written = case.types;
+    let read = reader.checks().types;
     if written.without(read).is_empty() {
         return Reasons::NONE;
     }
@@ -68,7 +69,7 @@ fn values(case: &Case<'_>, reader: At<'_>) -> Option<Reasons> {
     let Some(written) = &case.values else {
         return Some(Reasons::new(
             "ENUM_ARRAY_NARROWED",
-            "the reader takes only the values that it lists, and the writer lists none",
+            "the reader accepts only the values that it lists, and the writer lists none",
         ));
     };
     let lost: Vec<_> = written

@@ -158,7 +158,10 @@ impl Folder {
             Some((all @ [FORMAT, body @ ..], crc)) if crc32c::crc32c(all).to_be_bytes() == *crc => {
                 Ok((decode(body).map_err(|why| bad(name, why))?, bytes.len()))
             }
-            _ => Err(bad(name, "its checksum or its format is wrong")),
+            _ => Err(bad(
+                name,
+                "the file has a wrong checksum or an unknown format",
+            )),
         }
     }
 }

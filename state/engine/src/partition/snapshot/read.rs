@@ -12,7 +12,7 @@ use ottla_storage::disk::{DiskFile, read_exact_at};
 
 use super::files::{CONTENTS, Contents, Folder, KEY_BYTES, KEYS, Summary, bad};
 use crate::partition::Replica;
-use crate::partition::source::{Missing, Source, records_at};
+use crate::partition::source::{Source, records_at};
 use crate::partition::table::{HashKey, KeyHash};
 
 pub(in crate::partition) struct Snapshot<'a> {
@@ -62,9 +62,10 @@ impl<'a> Snapshot<'a> {
         self.folder.load::<Contents>(CONTENTS)?;
         let blocks = self.contents.blocks.iter();
         self.offsets_of(blocks.map(|block| KeyHash(block.last_hash.0, block.last_hash.1)))?;
-        match of_records == self.digest() {
-            true => Ok(()),
-            false => Err(self.damaged("its records do not have its digest".to_owned())),
+        if of_records == self.digest() {
+            Ok(())
+        } else {
+            Err(self.damaged("the snapshot's records do not match its digest".to_owned()))
         }
     }
 
@@ -74,8 +75,11 @@ impl<'a> Snapshot<'a> {
         &self,
         hashes: impl IntoIterator<Item = KeyHash>,
     ) -> Result<Offsets, Refusal> {
-        let (file, blocks) = (self.folder.open(KEYS)?, &self.contents.blocks);
-        let (mut found, mut at_hand, mut bytes) = (Offsets::default(), None, Bytes::new());
+        let file = self.folder.open(KEYS)?;
+        let blocks = &self.contents.blocks;
+        let mut found = Offsets::default();
+        let mut at_hand = None;
+        let mut bytes = Bytes::new();
         for hash in hashes {
             let at = blocks.partition_point(|block| block.last_hash < (hash.0, hash.1));
             let Some(block) = blocks.get(at) else { break };
@@ -88,7 +92,8 @@ impl<'a> Snapshot<'a> {
                     return Err(bad(KEYS, "its checksum is wrong"));
                 }
             }
-            let (entries, wanted) = (bytes.as_chunks::<KEY_BYTES>().0, hash.bytes());
+            let entries = bytes.as_chunks::<KEY_BYTES>().0;
+            let wanted = hash.bytes();
             if let Ok(at) = entries.binary_search_by(|entry| entry[..16].cmp(&wanted)) {
                 found.insert((&entries[at][16..]).get_i64());
             }
@@ -102,7 +107,7 @@ impl<'a> Snapshot<'a> {
         offsets: impl Iterator<Item = i64>,
         visit: impl FnMut(&RecordRef<'_>) -> Result<bool, Refusal>,
     ) -> Result<bool, Refusal> {
-        match records_at(self, offsets, Missing::Refused, visit) {
+        match records_at(self, offsets, visit) {
             Err(Refusal::Removed) => Err(self.damaged("records are missing".to_owned())),
             other => other,
         }
@@ -135,10 +140,8 @@ impl Source for Snapshot<'_> {
         for &(last, next) in batches[first..].iter().take_while(|(_, next)| *next <= end) {
             let header = BatchHeader::parse(&bytes[(position - start) as usize..]);
             if !header.is_ok_and(|header| header.last_offset().0 == last) {
-                return Err(bad(
-                    &segment.name(),
-                    format!("the batch at byte {position} is wrong"),
-                ));
+                let why = format!("the batch at byte {position} is corrupt");
+                return Err(bad(&segment.name(), why));
             }
             position = next;
         }

@@ -12,7 +12,7 @@ use super::files::{Block, CONTENTS, Contents, Folder, KEYS, SUMMARY, Segment, Su
 use crate::partition::covered_range::CoveredRange;
 use crate::partition::page::Packer;
 use crate::partition::replay::Replay;
-use crate::partition::source::{Missing, records_at};
+use crate::partition::source::records_at;
 use crate::partition::{QueryContext, Replica};
 
 const BLOCK_KEYS: usize = if cfg!(test) { 3 } else { 1024 };
@@ -31,7 +31,8 @@ pub(super) fn snapshot(
     let replica = context.replica;
     let taken_ms = replica.bounds()?.now_ms;
     folder.create()?;
-    let (mut keys, mut blocks) = (Output::create(replica, folder, KEYS)?, Vec::new());
+    let mut keys = Output::create(replica, folder, KEYS)?;
+    let mut blocks = Vec::new();
     let mut replay = Replay::new(replica, footing.start..footing.end, footing.settled);
     let survey = context
         .surveyor(partition_count)
@@ -56,14 +57,12 @@ pub(super) fn snapshot(
     let (segments, digest) = segments(replica, folder, &survey.values)?;
     let ends = segments.iter().filter_map(|segment| segment.batches.last());
     let mut size_bytes = keys.size_bytes + ends.map(|(_, end)| end).sum::<u64>();
-    size_bytes += folder.store(
-        CONTENTS,
-        &Contents {
-            survey,
-            segments,
-            blocks,
-        },
-    )?;
+    let contents = Contents {
+        survey,
+        segments,
+        blocks,
+    };
+    size_bytes += folder.store(CONTENTS, &contents)?;
     let summary = Summary {
         of: replica.id(),
         footing,
@@ -73,9 +72,10 @@ pub(super) fn snapshot(
         digest,
     };
     folder.store(SUMMARY, &summary)?;
-    match footing.fits(replica, &replica.bounds()?)? {
-        true => Ok(summary),
-        false => Err(Refusal::Removed),
+    if footing.fits(replica, &replica.bounds()?)? {
+        Ok(summary)
+    } else {
+        Err(Refusal::Removed)
     }
 }
 
@@ -84,7 +84,9 @@ fn segments(
     folder: &Folder,
     values: &Offsets,
 ) -> Result<(Vec<Segment>, Digest), Refusal> {
-    let (mut segments, mut digest, mut packer) = (Vec::new(), Digest::default(), Packer::default());
+    let mut segments = Vec::new();
+    let mut digest = Digest::default();
+    let mut packer = Packer::default();
     while let Some(base_offset) = values.iter_from(packer.next_offset).next() {
         let mut segment = Segment {
             base_offset,
@@ -92,7 +94,8 @@ fn segments(
         };
         let mut output = Output::create(replica, folder, &segment.name())?;
         let mut flush = |packer: &mut Packer| {
-            let (bytes, mut at) = (packer.take()?, 0);
+            let bytes = packer.take()?;
+            let mut at = 0;
             while let Ok(header) = BatchHeader::parse(&bytes[at..]) {
                 at += header.size_bytes();
                 segment
@@ -102,16 +105,11 @@ fn segments(
             output.append(&bytes)?;
             Ok::<_, Refusal>(output.size_bytes < SEGMENT_BYTES)
         };
-        records_at(
-            replica,
-            values.iter_from(base_offset),
-            Missing::Refused,
-            |record| {
-                digest += Digest::of(record);
-                packer.push(record)?;
-                Ok(packer.size_bytes() < WRITE_BYTES || flush(&mut packer)?)
-            },
-        )?;
+        records_at(replica, values.iter_from(base_offset), |record| {
+            digest += Digest::of(record);
+            packer.push(record)?;
+            Ok(packer.size_bytes() < WRITE_BYTES || flush(&mut packer)?)
+        })?;
         flush(&mut packer)?;
         output.sync()?;
         segments.push(segment);
@@ -151,9 +149,10 @@ impl<'a> Output<'a> {
         let written = self.file.write_at(self.size_bytes, &[IoSlice::new(bytes)]);
         written.map_err(|error| self.folder.failed(&error))?;
         self.size_bytes += bytes.len() as u64;
-        match self.size_bytes - self.synced_bytes >= SYNC_BYTES {
-            true => self.sync(),
-            false => Ok(()),
+        if self.size_bytes - self.synced_bytes >= SYNC_BYTES {
+            self.sync()
+        } else {
+            Ok(())
         }
     }
 

@@ -80,7 +80,10 @@ fn look(file: &dyn DiskFile) {
         thread::yield_now();
         let _ = file.len_bytes();
         thread::yield_now();
-        assert!(bytes == first, "bytes changed in the hands of their holder");
+        assert!(
+            bytes == first,
+            "the bytes of a view changed while it was held"
+        );
     }
 }
 
@@ -211,7 +214,7 @@ fn what_is_written_to_the_file_after_a_cut_stays_unsynced_when_the_one_before_it
         write(&*file, 10, b'2', 10);
         let synced = syncer.join().unwrap();
         if !Arc::ptr_eq(&synced, &inner.opened().unwrap()) {
-            assert!(inner.is_costly(), "it would be closed without a sync");
+            assert!(inner.is_costly(), "the file would be closed without a sync");
         }
         assert!(held.iter().all(|byte| *byte == b'1'));
     });
@@ -238,9 +241,9 @@ fn a_lost_write_is_told_to_all_who_ask_at_the_same_time() {
         for asker in askers {
             assert!(
                 asker.join().unwrap().is_err(),
-                "it took silence for success"
+                "a sync succeeded although a write was lost"
             );
         }
-        assert!(inner.sync_data().is_err(), "nor is it forgotten");
+        assert!(inner.sync_data().is_err(), "a later sync must fail too");
     });
 }

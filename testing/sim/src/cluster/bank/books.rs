@@ -114,7 +114,7 @@ impl Books {
 
     /// Reads newly committed records. Call it after every step, before compaction can remove any.
     pub(super) fn read(&mut self, world: &World) -> Result<(), Violation> {
-        for broker in world.seats.iter().filter_map(|seat| seat.broker()) {
+        for broker in world.machines.iter().filter_map(|machine| machine.broker()) {
             for (topic, index) in self
                 .topics
                 .iter()
@@ -184,6 +184,7 @@ fn batch_at(replica: &Partition, offset: Offset) -> bytes::Bytes {
         isolation: Isolation::Copy,
         current_leader_epoch: LeaderEpoch::NONE,
         last_fetched_epoch: LeaderEpoch::NONE,
+        allows_follower: false,
     });
     match read.ok().and_then(|read| read.data.into_iter().next()) {
         Some(RecordData::Bytes(bytes)) => bytes,

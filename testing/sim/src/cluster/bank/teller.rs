@@ -14,7 +14,7 @@ use rand::Rng;
 
 use super::World;
 use super::books::{Books, Transfer};
-use crate::cluster::asking::{Progress, Sent};
+use crate::cluster::requests::{Progress, Sent};
 use crate::model::Violation;
 use crate::producer::{decode, encode};
 use crate::transactor::topic_name;
@@ -64,7 +64,7 @@ impl Teller {
         if let (None, Some(&step)) = (&self.awaited, self.steps.last()) {
             self.awaited = self.send(step, world);
             if self.awaited.is_none() {
-                self.begin_anew();
+                self.reinitialize();
             }
         }
         match self.awaited.as_mut().map(|sent| sent.poll(world)) {
@@ -72,15 +72,15 @@ impl Teller {
             Some(Progress::Answered(frame)) => match self.read(frame)? {
                 ErrorCode::NONE => drop(self.steps.pop()),
                 ErrorCode::CONCURRENT_TRANSACTIONS => {}
-                _ => self.begin_anew(),
+                _ => self.reinitialize(),
             },
-            Some(Progress::Lost) => self.begin_anew(),
+            Some(Progress::Lost) => self.reinitialize(),
         }
         self.awaited = None;
         Ok(())
     }
 
-    fn begin_anew(&mut self) {
+    fn reinitialize(&mut self) {
         self.steps = vec![Step::Init, Step::Find];
     }
 
@@ -118,7 +118,7 @@ impl Teller {
             Step::Find => {
                 let (request, at) = (api::FindCoordinatorRequest::default(), world.victim());
                 (
-                    world.seats[at].id,
+                    world.machines[at].id,
                     encode(1, 3, &request.with_key(id.0).with_key_type(1)),
                 )
             }

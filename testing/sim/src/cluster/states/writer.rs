@@ -19,9 +19,9 @@ use ottla_replica::clock::Clock as _;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::truth::ReferenceModel;
-use super::{Home, KEYS, PARTITIONS, TIMESTAMP_ERROR_MS, TOPICS, World};
-use crate::cluster::asking::{Progress, Sent};
+use super::reference::ReferenceModel;
+use super::{KEYS, PARTITIONS, TIMESTAMP_ERROR_MS, TOPICS, TopicPartition, World};
+use crate::cluster::requests::{Progress, Sent};
 use crate::model::Violation;
 use crate::producer::{decode, encode};
 use crate::transactor::topic_name;
@@ -30,22 +30,22 @@ use crate::transactor::topic_name;
 enum Step {
     Find,
     Init,
-    Add(Home),
-    Write(Home),
+    Add(TopicPartition),
+    Write(TopicPartition),
     End,
-    DeleteRecords(Home),
+    DeleteRecords(TopicPartition),
 }
 
 #[derive(Default)]
 pub(super) struct Writer {
     id: Option<api::TransactionalId>,
-    /// Whether it uses transaction protocol version 2: partitions are added implicitly, and each
-    /// transaction has its own producer epoch.
+    /// Whether this writer uses transaction protocol version 2: partitions are added implicitly,
+    /// and each transaction has its own producer epoch.
     is_new: bool,
     /// Records written with `acks=1` may be lost with their leader.
     acks: i16,
     producer: Option<(api::ProducerId, i16)>,
-    sequences: BTreeMap<Home, i32>,
+    sequences: BTreeMap<TopicPartition, i32>,
     /// The number of the current transaction, which every record carries in a header.
     number: usize,
     /// A stack of the remaining steps: the last element runs next.
@@ -55,7 +55,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Writers 0 and 1 are not transactional.
+    /// Creates the writer with this number. Writers 0 and 1 are not transactional.
     pub(super) fn new(number: u32) -> Writer {
         let id = api::TransactionalId(StrBytes::from_string(format!("writer-{number}")));
         Writer {
@@ -69,7 +69,7 @@ impl Writer {
     pub(super) fn act(
         &mut self,
         world: &mut World,
-        truth: &mut ReferenceModel,
+        reference: &mut ReferenceModel,
         scatters: bool,
     ) -> Result<(), Violation> {
         if self.awaited.is_none()
@@ -78,42 +78,42 @@ impl Writer {
                 .random_ratio(1, if self.id.is_some() { 2 } else { 8 })
         {
             if self.steps.is_empty() {
-                self.plan(&mut world.rng, truth);
+                self.plan(&mut world.rng, reference);
             }
-            self.awaited = self.send(world, truth, scatters);
+            self.awaited = self.send(world, reference, scatters);
         }
         match self.awaited.as_mut().map(|sent| sent.poll(world)) {
             None | Some(Progress::Waiting) => return Ok(()),
             Some(Progress::Answered(frame)) => match self.read(frame)? {
                 ErrorCode::NONE => drop(self.steps.pop()),
                 ErrorCode::CONCURRENT_TRANSACTIONS => {}
-                _ => self.begin_anew(),
+                _ => self.reinitialize(),
             },
-            Some(Progress::Lost) => self.begin_anew(),
+            Some(Progress::Lost) => self.reinitialize(),
         }
         self.awaited = None;
         Ok(())
     }
 
-    fn begin_anew(&mut self) {
+    fn reinitialize(&mut self) {
         (self.producer, self.steps) = (None, Vec::new());
     }
 
-    fn plan(&mut self, rng: &mut StdRng, truth: &mut ReferenceModel) {
+    fn plan(&mut self, rng: &mut StdRng, reference: &mut ReferenceModel) {
         let any = |rng: &mut StdRng| (rng.random_range(0..2), rng.random_range(0..PARTITIONS));
         self.steps = match (&self.id, self.producer) {
             (None, _) if rng.random_ratio(1, 300) => vec![Step::DeleteRecords((1, any(rng).1))],
             (None, _) => vec![Step::Write(any(rng))],
             (Some(_), None) => vec![Step::Init, Step::Find],
             (Some(_), Some(_)) => {
-                let (mut steps, mut homes) = (vec![Step::End], BTreeSet::new());
+                let (mut steps, mut topic_partitions) = (vec![Step::End], BTreeSet::new());
                 for _ in 0..rng.random_range(1..=5) {
-                    let home = any(rng);
-                    homes.insert(home);
-                    steps.push(Step::Write(home));
-                    steps.extend((!self.is_new).then_some(Step::Add(home)));
+                    let tp = any(rng);
+                    topic_partitions.insert(tp);
+                    steps.push(Step::Write(tp));
+                    steps.extend((!self.is_new).then_some(Step::Add(tp)));
                 }
-                self.number = truth.begin_transaction(homes);
+                self.number = reference.begin_transaction(topic_partitions);
                 steps
             }
         };
@@ -124,30 +124,33 @@ impl Writer {
         if self.is_new { (12, 5) } else { (9, 3) }
     }
 
-    fn send(&mut self, world: &mut World, truth: &ReferenceModel, scatters: bool) -> Option<Sent> {
+    fn send(
+        &mut self,
+        world: &mut World,
+        reference: &ReferenceModel,
+        scatters: bool,
+    ) -> Option<Sent> {
         let step = *self.steps.last()?;
-        let frame = self.request(step, world, truth, scatters);
-        let seat = match step {
-            Step::Find => world.leader_seat(TOPICS[0], 0),
-            Step::Write(home) | Step::DeleteRecords(home) => {
-                world.leader_seat(TOPICS[home.0], home.1)
-            }
-            _ => world.leader_seat(TRANSACTIONS_TOPIC, 0),
+        let frame = self.request(step, world, reference, scatters);
+        let machine = match step {
+            Step::Find => world.leader_machine(TOPICS[0], 0),
+            Step::Write(tp) | Step::DeleteRecords(tp) => world.leader_machine(TOPICS[tp.0], tp.1),
+            _ => world.leader_machine(TRANSACTIONS_TOPIC, 0),
         }?;
-        Sent::to(world, seat.id, &frame)
+        Sent::to(world, machine.id, &frame)
     }
 
     fn request(
         &mut self,
         step: Step,
         world: &mut World,
-        truth: &ReferenceModel,
+        reference: &ReferenceModel,
         scatters: bool,
     ) -> Bytes {
         let (id, rng) = (self.id.clone().unwrap_or_default(), &mut world.rng);
         let (producer, epoch) = self.producer.unwrap_or_default();
         match step {
-            Step::Write(home) => self.produce(home, world, scatters),
+            Step::Write(tp) => self.produce(tp, world, scatters),
             Step::Find => {
                 let request = api::FindCoordinatorRequest::default().with_key(id.0);
                 encode(1, 3, &request.with_key_type(1))
@@ -156,22 +159,22 @@ impl Writer {
                 let request = api::InitProducerIdRequest::default().with_transactional_id(Some(id));
                 encode(1, 4, &request.with_transaction_timeout_ms(5_000))
             }
-            Step::Add(home) => {
+            Step::Add(tp) => {
                 let topic = AddPartitionsToTxnTopic::default()
-                    .with_name(topic_name(TOPICS[home.0]))
-                    .with_partitions(vec![home.1 as i32]);
+                    .with_name(topic_name(TOPICS[tp.0]))
+                    .with_partitions(vec![tp.1 as i32]);
                 let request = api::AddPartitionsToTxnRequest::default()
                     .with_v3_and_below_transactional_id(id)
                     .with_v3_and_below_producer_id(producer)
                     .with_v3_and_below_producer_epoch(epoch);
                 encode(1, 3, &request.with_v3_and_below_topics(vec![topic]))
             }
-            Step::DeleteRecords(home) => {
+            Step::DeleteRecords(tp) => {
                 let partition = DeleteRecordsPartition::default()
-                    .with_partition_index(home.1 as i32)
-                    .with_offset((truth.end(home) - rng.random_range(0..40)).max(0));
+                    .with_partition_index(tp.1 as i32)
+                    .with_offset((reference.end(tp) - rng.random_range(0..40)).max(0));
                 let topic = DeleteRecordsTopic::default()
-                    .with_name(topic_name(TOPICS[home.0]))
+                    .with_name(topic_name(TOPICS[tp.0]))
                     .with_partitions(vec![partition]);
                 let request = api::DeleteRecordsRequest::default();
                 encode(1, 2, &request.with_topics(vec![topic]))
@@ -187,10 +190,10 @@ impl Writer {
         }
     }
 
-    fn produce(&mut self, home: Home, world: &mut World, scatters: bool) -> Bytes {
+    fn produce(&mut self, tp: TopicPartition, world: &mut World, scatters: bool) -> Bytes {
         let (mut batch, rng) = (BatchBuilder::new(), &mut world.rng);
         if let Some((id, epoch)) = self.producer {
-            let sequence = self.sequences.get(&home).copied().unwrap_or(0);
+            let sequence = self.sequences.get(&tp).copied().unwrap_or(0);
             batch = batch
                 .producer(ProducerId(id.0), epoch, sequence)
                 .transactional(true);
@@ -200,7 +203,7 @@ impl Writer {
             // Some keys are rarely written, so that their records survive many compactions.
             let mut key = (0..3).map(|_| rng.random_range(0..KEYS)).min().unwrap_or(0);
             if !scatters {
-                key = key - key % PARTITIONS as u8 + home.1 as u8;
+                key = key - key % PARTITIONS as u8 + tp.1 as u8;
             }
             let value: [u8; 4] = rng.random();
             let value = rng
@@ -215,10 +218,10 @@ impl Writer {
             .build()
             .map(|batch| Bytes::copy_from_slice(batch.bytes()));
         let partition = PartitionProduceData::default()
-            .with_index(home.1 as i32)
+            .with_index(tp.1 as i32)
             .with_records(records.ok());
         let topic = TopicProduceData::default()
-            .with_name(topic_name(TOPICS[home.0]))
+            .with_name(topic_name(TOPICS[tp.0]))
             .with_partition_data(vec![partition]);
         let request = api::ProduceRequest::default()
             .with_transactional_id(self.id.clone())
@@ -246,11 +249,11 @@ impl Writer {
                 let (_, answer) = decode::<api::AddPartitionsToTxnResponse>(frame, 3)?;
                 answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
             }
-            Some(Step::Write(home)) => {
+            Some(Step::Write(tp)) => {
                 let (_, answer) = decode::<api::ProduceResponse>(frame, self.versions().0)?;
                 let code = answer.responses[0].partition_responses[0].error_code;
                 if code == 0 {
-                    *self.sequences.entry(*home).or_default() += self.record_count;
+                    *self.sequences.entry(*tp).or_default() += self.record_count;
                 }
                 code
             }

@@ -1,5 +1,6 @@
-//! Fetching from the partitions of views. A fetch target is looked up as a view only if no topic
-//! matches it. A view's records are always read on a thread that may block on the disk.
+//! Fetching from the partitions of a view, which presents a topic's state at a cut (a point in its
+//! history) as a read-only topic. A fetch target is looked up as a view only if no topic matches
+//! it. A view's records are always read on a thread that may block on the disk.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ const PAGE_BYTES_MIN: u32 = 64 << 10;
 pub(in crate::handlers::records::fetch) enum Look {
     Found(Found),
     /// The result to return if the view does not change before the fetch times out.
-    Meanwhile(Found),
+    Pending(Found),
     ToRead(Arc<Partition>, Page),
 }
 
@@ -35,18 +36,19 @@ pub(in crate::handlers::records::fetch) fn look(
     from: &ReadFrom,
     room_bytes: u32,
 ) -> Look {
-    let (partition, marks) = match led_here(logs, view, index, from) {
+    let (partition, marks) = match leader_partition(logs, view, index, from) {
         Ok(led) => led,
         Err(failed) => return Look::Found(*failed),
     };
-    let (views, now) = (&logs.broker.views, logs.clock.now());
+    let views = &logs.broker.views;
+    let now = logs.clock.now();
     if view.end(index).is_err() {
         views.check(view, now);
     }
     let end = match view.end(index) {
         Ok(end) if (Offset::ZERO..=end).contains(&from.offset) => end,
         Ok(_) => return Look::Found(Found::Failed(ErrorCode::OFFSET_OUT_OF_RANGE, None)),
-        Err(NOT_YET) => return Look::Meanwhile(Found::Failed(NOT_YET, None)),
+        Err(NOT_YET) => return Look::Pending(Found::Failed(NOT_YET, None)),
         Err(error) => return Look::Found(Found::Failed(error, None)),
     };
     let marks = Watermarks {
@@ -60,7 +62,7 @@ pub(in crate::handlers::records::fetch) fn look(
         return Look::Found(nothing);
     }
     let Some(state) = views.state(view, now) else {
-        return Look::Meanwhile(nothing);
+        return Look::Pending(nothing);
     };
     let page = Page {
         view: Arc::clone(view),
@@ -72,7 +74,7 @@ pub(in crate::handlers::records::fetch) fn look(
     Look::ToRead(partition, page)
 }
 
-fn led_here(
+fn leader_partition(
     logs: &Logs<'_>,
     view: &View,
     index: i32,
@@ -88,7 +90,8 @@ fn led_here(
     Ok((partition, marks))
 }
 
-/// A fetch target that is waiting for its view's cut or state.
+/// A requested view partition that is waiting until the view's cut is resolved or its state is
+/// built.
 pub(in crate::handlers::records::fetch) struct Awaited {
     pub(in crate::handlers::records::fetch) index: usize,
     pub(in crate::handlers::records::fetch) view: Arc<View>,

@@ -1,0 +1,87 @@
+//! `ottla topic move`: moves one partition to other brokers.
+
+use clap::Args;
+use ottla_admin::placement::Placement;
+use ottla_protocol::types::BrokerId;
+
+use crate::arguments::ClientArgs;
+use crate::commands::cluster::progress::{reassign, wait_for_targets};
+use crate::fault::{Exit, Fault, Outcome};
+use crate::output::notice;
+
+#[derive(Debug, Args)]
+pub(crate) struct MoveArgs {
+    /// Name of the topic
+    topic: String,
+    /// Number of the partition
+    #[arg(short, long)]
+    partition: i32,
+    /// The brokers for its replicas, separated by commas; the first becomes the leader
+    #[arg(long, value_name = "ID", value_delimiter = ',', required = true)]
+    to: Vec<i32>,
+    /// Wait until the move has ended, and show its progress
+    #[arg(long)]
+    wait: bool,
+}
+
+pub(super) fn run(args: &MoveArgs, client: &ClientArgs) -> Outcome {
+    let mut cluster = client.connect()?;
+    cluster.existing_topics(std::slice::from_ref(&args.topic))?;
+    let placement = Placement::read(&mut cluster)?;
+    let name = format!("{}-{}", args.topic, args.partition);
+    let mut partitions = placement.partitions.iter();
+    let partition = partitions.find(|one| *one.topic == *args.topic && one.index == args.partition);
+    let partition = partition.ok_or_else(|| {
+        Fault::new(
+            "E1204",
+            Exit::NotFound,
+            format!("partition {name} does not exist"),
+        )
+    })?;
+    let refusal = |why: String| {
+        Fault::new("E1232", Exit::Conflict, format!("{name} cannot be moved")).why(why)
+    };
+    let replicas: Vec<_> = args.to.iter().copied().map(BrokerId).collect();
+    if replicas.len() != partition.replicas.len() {
+        let why = format!(
+            "it has {} replica(s), but --to names {}",
+            partition.replicas.len(),
+            replicas.len()
+        );
+        return Err(
+            refusal(why).hint("`ottla topic alter --replicas` changes the number of replicas")
+        );
+    }
+    let loads = ottla_controller::balance::totals(&placement.brokers, &placement.partitions, &[]);
+    for id in replicas
+        .iter()
+        .filter(|id| !partition.replicas.contains(id))
+    {
+        let Some(at) = placement.brokers.iter().position(|broker| broker.id == *id) else {
+            return Err(Fault::new(
+                "E1231",
+                Exit::NotFound,
+                format!("broker {id} is not registered"),
+            )
+            .hint("`ottla cluster describe` lists the brokers"));
+        };
+        let capacity = placement.brokers[at].capacity_bytes;
+        if placement.offline.contains(id) {
+            return Err(refusal(format!("broker {id} is offline")));
+        }
+        if capacity.is_some_and(|bytes| bytes < loads[at].bytes + partition.size_bytes) {
+            return Err(refusal(format!(
+                "broker {id} does not have enough free disk space"
+            )));
+        }
+    }
+    let targets = [(partition.topic.clone(), partition.index, Some(replicas))];
+    reassign(&mut cluster, &targets)?;
+    if args.wait {
+        wait_for_targets(&mut cluster, &targets)?;
+        notice!("moved {name}");
+    } else {
+        notice!("started to move {name}; `ottla cluster moves` shows it");
+    }
+    Ok(())
+}

@@ -1,0 +1,206 @@
+# shellcheck shell=bash
+# Run by http_admin.rs in an empty folder, with the name of one function and with the ports KAFKA,
+# HTTP, SOURCE_KAFKA and SOURCE_HTTP.
+set -eEo pipefail
+trap 'echo "line $LINENO, called from ${BASH_LINENO[*]}"; cat body; tail -n 20 ./*.log' ERR
+trap 'kill $(jobs -p) 2>/dev/null || :; wait' EXIT
+
+# start ARGUMENT...: starts `ottla dev`, and waits until it is ready.
+start() {
+    "$OTTLA" dev --data "data-$KAFKA" --port "$KAFKA" --http-port "$HTTP" --registry-port 0 \
+        --override ottla.disk.warning.free.bytes=0 "$@" >"$KAFKA.log" 2>&1 </dev/null &
+    until curl -sf "localhost:$HTTP/ready" >body; do kill -0 $!; sleep 0.05; done
+}
+ottla() { "$OTTLA" -b "localhost:$KAFKA" "$@"; }
+
+# is STATUS PATH ARGUMENT...: sends a request. `holds FILTER` checks its response with jq.
+is() {
+    local got
+    got=$(curl -s -m 30 -o body -w '%{http_code}' "localhost:$HTTP$2" "${@:3}")
+    [ "$got" = "$1" ] || { echo "$got: $*" && false; }
+}
+holds() { jq -se "length == 1 and (.[0] | $1)" body >/dev/null; }
+eventually() {
+    local end=$((SECONDS + 90))
+    until is 200 "$1" >/dev/null && holds "$2"; do
+        [ "$SECONDS" -lt "$end" ]
+        sleep 0.1
+    done
+}
+
+# put TOPIC KEY=VALUE...: produces records. An empty value is a tombstone.
+put() {
+    is 200 "/produce/$1" -d "$(printf '%s\n' "${@:2}" |
+        jq -Rc 'split("=") | {key: .[0], value: (if .[1] == "" then null else .[1] end)}')"
+}
+state_is() {
+    is 200 "/state/$1"
+    [ "$(jq -rs 'map("\(.key)=\(.value)") | sort | join(" ")' body)" = "$2" ]
+}
+values_are() {
+    is 200 "/api/v1/topics/$1/records"
+    holds "[.records[].value] | join(\" \") == \"$2\""
+}
+
+schemas() {
+    start
+    local orders=/api/v1/topics/orders/records encoded='/produce/orders?value_schema=latest'
+    is 201 /admin/topics -d '{"name": "orders", "partitions": 1}'
+    is 404 "$encoded" -d '{"value": {"item": "Tea", "cents": 450}}'
+    ottla schema create orders-value - <<<'{"type": "record", "name": "Order", "fields": [
+        {"name": "item", "type": "string"}, {"name": "cents", "type": "long"}]}'
+    is 200 "$encoded" -d '{"messages": [
+        {"key": "a", "value": {"item": "Tea", "cents": 450}, "headers": {"source": "web"}},
+        {"key": "b", "value": "{\"item\": \"Mug\", \"cents\": 1200}"},
+        {"key": "c", "value": null}]}'
+    is 400 "$encoded" -d '{"messages": [
+        {"value": {"item": "Pot", "cents": 1}}, {"value": {"item": "Lid", "cents": "one"}}]}'
+    holds '.detail | test("message 2.*cents")'
+    is 200 "$orders?decode=json"
+    holds '[.records[].value] == [{item: "Tea", cents: 450}, {item: "Mug", cents: 1200}, null]'
+    # The magic byte, the schema id, and the Avro encoding of the two fields.
+    [ "$(ottla consume orders -n 1 -f %s | od -An -tx1 | tr -d ' ')" = 0000000001065465618407 ]
+
+    finds() {
+        is 200 "$orders?decode=json" -G --data-urlencode "filter=$1"
+        holds "[.records[].key] | join(\"\") == \"$2\""
+    }
+    finds item=tea a
+    finds 'cents>999' b
+    finds 'cents>=450 item~U' b
+    finds header.source=web a
+    finds 'key!=a' bc
+    finds item=pot ''
+    is 400 "$orders" -G --data-urlencode 'filter=item="tea'
+}
+
+revert() {
+    start
+    local revert=/state/accounts/revert good seen
+    is 201 /admin/topics -d '{"name": "accounts", "partitions": 3,
+        "config": {"cleanup.policy": "compact"}}'
+    put accounts a=1 b=1 c=1 d=1
+    is 200 /state/accounts/digest
+    good=$(jq .cut body)
+    put accounts a=2 b=2 c= e=2
+    eventually '/state/accounts/activity?intervals=7' '.appended | length == 7 and add == 8'
+    is 200 "/state/accounts/activity?from_ms=$(($(date +%s%3N) + 60000))"
+    holds '.from_ms == .to_ms'
+
+    is 200 $revert -d '{"at": '"$good"', "keys": ["a", "d"]}'
+    holds '[.added, .changed, .removed] == [0, 1, 0] and .concurrent == [] and .warnings == []'
+    state_is accounts 'a=1 b=2 d=1 e=2'
+    is 200 $revert -d '{"at": '"$good"', "keys": []}'
+    state_is accounts 'a=1 b=2 d=1 e=2'
+
+    is 200 $revert -d '{"at": '"$good"', "dry_run": true}'
+    holds '[.added, .changed, .removed] == [1, 1, 1] and [.changes[].key] - ["b", "c", "e"] == []'
+    seen=$(jq .latest body)
+    state_is accounts 'a=1 b=2 d=1 e=2'
+    put accounts b=3 f=3
+    is 200 $revert -d '{"at": '"$good"', "seen": '"$seen"'}'
+    holds '[.added, .changed, .removed, .skipped] == [1, 0, 1, 2]'
+    seen=$(jq .latest body)
+    state_is accounts 'a=1 b=3 c=1 d=1 f=3'
+
+    # A revert to the `latest` of a revert undoes it.
+    is 200 $revert -d '{"at": '"$seen"'}'
+    state_is accounts 'a=1 b=3 d=1 e=2 f=3'
+}
+
+trim_and_undelete() {
+    start --override ottla.deleted.topics.retention.ms=3600000
+    local before
+    is 201 /admin/topics -d '{"name": "events", "partitions": 1}'
+    put events a=1 b=2
+    is 200 /admin/topics/events/trim -d '{"dry_run": true}'
+    holds '.records == 2'
+    before=$(jq .before body)
+    put events c=3
+    values_are events '1 2 3'
+    is 200 /admin/topics/events/trim -d '{"before": '"$before"'}'
+    holds '.records == 2 and .refused == []'
+    values_are events 3
+
+    is 204 /admin/topics/events -X DELETE
+    eventually /admin/deleted-topics '[.topics[].name] == ["events"]'
+    is 404 /admin/topics/events
+    is 204 /admin/topics/events/undelete -d '{}'
+    eventually /api/v1/topics/events/records '[.records[].value] == ["3"]'
+    is 404 /admin/topics/events/undelete -d '{}'
+    is 204 /admin/topics/events/partitions -d '{"total": 2}'
+    eventually /admin/topics/events '.partitions | length == 2'
+}
+
+abort() {
+    start
+    mkfifo input
+    "$OTTLA" -b "localhost:$KAFKA" produce events -p 0 --transactional-id slow <input \
+        >producer.log 2>&1 &
+    exec 3>input
+    echo open >&3
+    eventually '/api/v1/topics/events/records?isolation=read_uncommitted' '.records | length == 1'
+    is 200 /admin/transactions
+    holds '[.transactions[] | [.transactional_id, .partitions]] == [["slow", ["events:0"]]]'
+    is 200 /produce/events -d '{"value": "behind", "partition": 0}'
+    values_are events ''
+
+    is 204 /admin/transactions/slow -X DELETE
+    eventually /admin/transactions '.transactions == []'
+    eventually /api/v1/topics/events/records '[.records[].value] == ["behind"]'
+    is 409 /admin/transactions/slow -X DELETE
+    # The producer is fenced, so it cannot commit.
+    exec 3>&-
+    if wait $!; then false; fi
+    values_are events behind
+}
+
+copies() {
+    mkdir archive
+    KAFKA=$SOURCE_KAFKA HTTP=$SOURCE_HTTP start --override "ottla.archive.url=$PWD/archive" \
+        --override ottla.archive.interval.ms=200
+    local source=$! began
+    began=$(date +%s%3N)
+    HTTP=$SOURCE_HTTP put events a=1 b=2
+    HTTP=$SOURCE_HTTP eventually /admin/backups ".enabled and .interval_ms == 200 and
+        .newest_ms > $began and .lag_records == 0 and .missing_brokers == []"
+
+    start
+    ottla link create old --from "localhost:$SOURCE_KAFKA" --topics events >body 2>&1
+    eventually /api/v1/topics/events/records '.records | length == 2'
+    eventually /admin/links '[.links[] | [.name, .state, .error,
+        (.topics[] | .topic, .lag_records)]] == [["old", "following", null, "events", 0]]'
+    eventually /state/events/activity ".oldest_ms > $began - 1000 and (.appended | add) == 2"
+    kill "$source"
+    eventually /admin/links '.links[0].error != null'
+}
+
+charts() {
+    start
+    # A sample's rate is over the time since the previous sample, so the first one is skipped.
+    eventually /api/v1/charts '.samples != []'
+    put events $(seq -f 'k%g=v' 500)
+    is 200 '/consume/events?group=billing&consumer=c&timeout_ms=20000'
+    is 204 /consumers/billing/c -X DELETE
+    is 200 /admin/consumer-groups/billing/reset -d '{"to": "start", "topic": "events"}'
+    local total='([.samples[].records_in] | add // 0) * .interval_ms / 1000'
+    eventually '/api/v1/charts?topic=events' "$total | . > 450 and . < 550"
+    is 200 /api/v1/charts
+    holds "($total > 450) and .missing_brokers == [] and any(.samples[]; .produce_p99_ms > 0)"
+    eventually '/api/v1/charts?group=billing' '.samples[-1].lag == 500'
+    is 400 '/api/v1/charts?group=billing&topic=events'
+}
+
+demo() {
+    start --demo
+    eventually '/api/v1/topics/demo-orders/records?decode=json' \
+        '.records | length == 100 and all(.value.cents > 0)'
+    is 200 /state/demo-accounts
+    [ "$(wc -l <body)" = 40 ]
+    eventually /admin/consumer-groups '[.groups[] | {(.group): .lag}] | add |
+        .["demo-shipping"] > 100 and (.["demo-billing"] | . != null and . < 20)'
+    eventually '/api/v1/topics/demo-accounts/records?filter=credit_limit=0' \
+        '.records | length >= 14'
+}
+
+"$1"

@@ -1,0 +1,89 @@
+{{/* The labels of every object. They are also the selector, which an upgrade may not change. */}}
+{{- define "ottla.labels" -}}
+app.kubernetes.io/name: ottla
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* The host name of the service. A pod's host name is its own name, a dot and this. */}}
+{{- define "ottla.host" -}}
+{{ .Release.Name }}.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{/* The rules that values.schema.json cannot express, or not with a useful message. */}}
+{{- define "ottla.validate" -}}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" .Release.Name) }}
+  {{- fail "the release's name is a host name: a letter, then up to 51 letters, digits or dashes" }}
+{{- end }}
+{{- if lt (int .Values.replicas) (int .Values.controllers) }}
+  {{- fail "replicas is less than controllers; for a new cluster of one pod, set controllers=1" }}
+{{- end }}
+{{- $tls := .Values.tls }}
+{{- if and (not $tls.secretName) (or $tls.keyStore (ne $tls.clientAuth "none")) }}
+  {{- fail "tls.keyStore and tls.clientAuth need tls.secretName" }}
+{{- end }}
+{{- $own := list "node.id" "broker.id" "process.roles" "log.dirs" "log.dir" "listeners"
+  "advertised.listeners" "inter.broker.listener.name" "security.inter.broker.protocol"
+  "controller.listener.names" "controller.quorum.voters" "controller.quorum.bootstrap.servers"
+  "ottla.http.listeners" }}
+{{- if .Values.rack.enabled }}
+  {{- $own = append $own "broker.rack" }}
+{{- end }}
+{{- range $key, $_ := .Values.config }}
+  {{- if has $key $own }}
+    {{- fail (printf "config may not have %s, because the chart decides it" $key) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/*
+The configuration that all pods share. It does not depend on `replicas`, so scaling restarts no pod.
+*/}}
+{{- define "ottla.properties" -}}
+{{- $voters := list }}
+{{- range until (int .Values.controllers) }}
+  {{- $host := printf "%s-%d.%s" $.Release.Name . (include "ottla.host" $) }}
+  {{- $voters = append $voters (printf "%d@%s:9093" . $host) }}
+{{- end }}
+{{- $tls := .Values.tls }}
+{{- $protocol := $tls.secretName | empty | ternary "PLAINTEXT" "SSL" }}
+{{- $single := eq (len $voters) 1 }}
+{{- $keys := dict
+  "listeners" "CLIENTS://:9092,CONTROLLER://:9093,BROKERS://:9094"
+  "listener.security.protocol.map" (replace "*" $protocol "CLIENTS:*,CONTROLLER:*,BROKERS:*")
+  "inter.broker.listener.name" "BROKERS"
+  "controller.listener.names" "CONTROLLER"
+  "controller.quorum.voters" (join "," $voters)
+  "ottla.http.listeners" "http://0.0.0.0:8080"
+  "log.dirs" "/var/lib/ottla/data"
+  "default.replication.factor" (ternary 1 3 $single)
+  "min.insync.replicas" (ternary 1 2 $single) }}
+{{- if $single }}
+  {{- $_ := set $keys "transaction.state.log.min.isr" 1 }}
+{{- end }}
+{{- if $tls.secretName }}
+  {{- $_ := set $keys "ssl.truststore.location" "/etc/ottla/tls/ca.crt" }}
+  {{- $_ = set $keys "listener.name.clients.ssl.client.auth" $tls.clientAuth }}
+  {{- $_ = set $keys "listener.name.brokers.ssl.client.auth" "required" }}
+  {{- $_ = set $keys "listener.name.controller.ssl.client.auth" "required" }}
+{{- end }}
+{{- if $tls.keyStore }}
+  {{- $_ := set $keys "ssl.keystore.location" (print "/etc/ottla/tls/" $tls.keyStore) }}
+{{- end }}
+{{- range $key, $value := .Values.config }}
+  {{- if not (kindIs "invalid" $value) }}
+    {{- $_ := set $keys $key $value }}
+  {{- end }}
+{{- end }}
+{{- if and $tls.secretName (not $tls.keyStore) }}
+  {{- $providers := list (get $keys "config.providers") "tls" | compact | join "," }}
+  {{- $_ := set $keys "config.providers" $providers }}
+  {{- $_ = set $keys "config.providers.tls.class"
+    "org.apache.kafka.common.config.provider.DirectoryConfigProvider" }}
+  {{- $_ = set $keys "ssl.keystore.key" "${tls:/etc/ottla/tls:tls.key}" }}
+  {{- $_ = set $keys "ssl.keystore.certificate.chain" "${tls:/etc/ottla/tls:tls.crt}" }}
+{{- end }}
+{{- /* JSON has the escapes of a properties file, and writes 604800000 without an exponent. */}}
+{{- range $key, $value := $keys }}
+{{ $key }}={{ toRawJson $value | trimPrefix "\"" | trimSuffix "\"" }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,9 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "ottla.labels" . | nindent 4 }}
+data:
+  server.properties: |
+    {{- include "ottla.properties" . | trim | nindent 4 }}

@@ -1,0 +1,78 @@
+# The number of pods. A pod's ordinal is its node.id. Before you lower this, run
+# `ottla cluster decommission ID --yes --wait` for each pod that goes, the highest first.
+replicas: 3
+
+# The first pods are brokers and voters of the metadata quorum: 1, 3, 5 or 7 of them. The other pods
+# are only brokers, so `replicas` never changes the voters. A single pod needs `controllers: 1`.
+controllers: 3
+
+image:
+  # Built from docker/Dockerfile and loaded into the nodes, or pushed to your own registry.
+  repository: ottla
+  tag: latest
+  # If empty: Never for the repository `ottla`, because an image of that name in a public registry
+  # is not ours, and Kubernetes' default for any other.
+  pullPolicy: ""
+  # Names of Secrets with the credentials for the registry.
+  pullSecrets: []
+
+# One volume for each pod. Kubernetes does not let an upgrade change these values.
+storage:
+  size: 20Gi
+  # If empty, the default storage class.
+  class: ""
+
+resources:
+  requests: { cpu: 500m, memory: 512Mi }
+
+# Keys of server.properties. A change restarts the pods, one at a time. The chart sets
+# default.replication.factor=3 and min.insync.replicas=2, or 1 and 1 if there is one controller; a
+# key here overrides that. Quote numbers of more than 15 digits.
+config:
+  ottla.balance: continuous
+  ottla.deleted.topics.retention.ms: 86400000
+
+# More variables for the container, in Kubernetes' format. `config` is stored in a ConfigMap, so set
+# a key that holds a password here, as a KAFKA_* variable with a secretKeyRef.
+env: []
+
+tls:
+  # An existing Secret with tls.key, tls.crt and ca.crt. It turns on TLS for clients, between
+  # brokers and between controllers. The certificate must be valid for server and client use, and
+  # name *.RELEASE.NAMESPACE.svc and the host that clients connect to first.
+  secretName: ""
+  # An entry of that Secret with both the key and the certificates in PEM, to use instead of tls.key
+  # and tls.crt. Brokers reload it when it changes, whereas they read those two only at the start.
+  keyStore: ""
+  # Whether clients need a certificate: none, requested or required. Nodes always need one.
+  clientAuth: none
+
+rack:
+  # Spreads the pods over zones, and sets broker.rack to the value of `label` on the pod. Kubernetes
+  # copies the zone label from the node to the pod from version 1.35 on. A pod without the label
+  # does not start.
+  enabled: false
+  label: topology.kubernetes.io/zone
+
+metrics:
+  # The prometheus.io annotations on the pods.
+  annotations: true
+  # Needs the Prometheus Operator.
+  serviceMonitor:
+    enabled: false
+    interval: 30s
+    labels: {}
+
+# Lets Kubernetes evict only one pod at a time.
+disruptionBudget: true
+
+# Whether the pods must be on different nodes: required, preferred or none.
+antiAffinity: preferred
+nodeSelector: {}
+tolerations: []
+
+# Time for a broker to catch up before a rolling update stops the next one.
+minReadySeconds: 30
+
+livenessProbe: { periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
+readinessProbe: { periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 3 }

@@ -1,0 +1,49 @@
+//! The state of this broker's disks, as its heartbeats report it. Nothing here blocks on a disk.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use ottla_controller::decide::DiskTrouble;
+
+use crate::log_dirs::{LogDir, LogDirs};
+use crate::partition::map::PartitionMap;
+
+/// The log directories and their partitions. Heartbeats start before the replica manager exists,
+/// so the partition map is created here and passed to it.
+pub struct DiskHealth {
+    log_dirs: LogDirs,
+    pub partitions: Arc<PartitionMap>,
+}
+
+impl DiskHealth {
+    pub fn new(log_dirs: LogDirs) -> DiskHealth {
+        DiskHealth {
+            log_dirs,
+            partitions: Arc::default(),
+        }
+    }
+
+    /// Whether a probe has found the disk of the metadata log to be stalled.
+    pub fn is_metadata_stalled(&self, now: Instant) -> bool {
+        let mut dirs = self.log_dirs.iter();
+        dirs.any(|dir| dir.has_metadata() && dir.watchdog.has_expired(now))
+    }
+
+    /// Reports the data that is on stalled, full or read-only disks.
+    pub fn trouble(&self, now: Instant) -> DiskTrouble {
+        let is_troubled =
+            |dir: &&Arc<LogDir>| dir.is_hung(now) || !dir.space.room().takes_records();
+        let troubled: Vec<_> = self.log_dirs.online().filter(is_troubled).collect();
+        let mut trouble = DiskTrouble {
+            metadata: troubled.iter().any(|dir| dir.has_metadata()),
+            all: troubled.len() == self.log_dirs.online().count(),
+            ..DiskTrouble::default()
+        };
+        if !(troubled.is_empty() || trouble.all) {
+            let mut partitions = self.partitions.all();
+            partitions.retain(|partition| troubled.iter().any(|dir| partition.is_in(dir)));
+            trouble.partitions = partitions.iter().map(|one| one.key()).collect();
+        }
+        trouble
+    }
+}

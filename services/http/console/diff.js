@@ -1,0 +1,94 @@
+// The keys and fields that differ between two cuts of a topic.
+
+import { parameter, remember } from "./address.js";
+import { lines, oneAtATime, path, query } from "./api.js";
+import { attempt, barForm, button, field, fill, h, problemBox, statusLine, table } from "./dom.js";
+import { count } from "./format.js";
+import { historyLink } from "./record.js";
+import { revertButtons, selection } from "./revert.js";
+import { caveats, timeline } from "./timeline.js";
+import { CHANGE_COLUMNS, DECODED, PREFIX_NOTE, brief } from "./values.js";
+
+const PAGE_CHANGES = 200;
+
+/** @type {import("./main.js").Page} */
+export function diffTab(left, topic) {
+  const line = timeline(
+    left,
+    topic,
+    [
+      ["from", "From"],
+      ["to", "To"],
+    ],
+    () => show(),
+  );
+  const prefix = h("input", { type: "search", value: parameter("prefix") });
+  const [problem, status, list] = [problemBox(), statusLine(), h("div")];
+  const [next, chosen] = [oneAtATime(left), selection()];
+
+  /** @param {number} most */
+  async function read(most) {
+    left.throwIfAborted();
+    const over = next();
+    line.beginBeforeLatest();
+    const { from, to } = line.values();
+    const asked = { from, to, prefix: prefix.value };
+    remember({ prefix: asked.prefix });
+    fill(list);
+    fill(status, "Comparing…");
+    const url = path`state/${topic}/diff`;
+    const { headers, rows } = await lines(
+      url + query({ ...asked, ...DECODED }),
+      over,
+      most,
+      "first",
+    ).finally(() => over.aborted || fill(status));
+    line.resolved(headers.get("ottla-time"));
+    const [added, changed, removed] = ["added", "changed", "removed"].map((name) =>
+      Number(headers.get(`ottla-${name}`)),
+    );
+    const more = added + changed + removed - rows.length;
+    // An age would name a later cut each time that it is used.
+    const cut = /^\d{4}-/.test(from) ? from : (headers.get("ottla-from") ?? "");
+    /** @type {import("./dom.js").Column<import("./values.js").Change>[]} */
+    const columns = [
+      chosen.column,
+      ["Key", (one) => h("a", { href: historyLink(topic, one) }, brief(one.key, "")), "field"],
+      ...CHANGE_COLUMNS,
+    ];
+    const [revertChosen, revertAll] = revertButtons(topic, cut, asked.prefix, chosen);
+    // Reverting all keys would also undo what was written after To, which the table does not list.
+    const isUpToNow = ["", "latest", "now"].includes(to);
+    list.replaceChildren(
+      h("div", "bar", chosen.chooseAll(rows), revertChosen, isUpToNow && revertAll),
+      table(rows, columns, asked.prefix ? `No key differs. ${PREFIX_NOTE}` : "No key differs."),
+      h(
+        "div",
+        "bar",
+        more > 0 &&
+          button(`Show more of the other ${count(more)}`, () => show(most + PAGE_CHANGES)),
+        h(
+          "a",
+          { href: url + query({ ...asked, decode: "json" }), download: `${topic}-diff.ndjson` },
+          "Download all",
+        ),
+      ),
+    );
+    fill(
+      status,
+      `${count(added)} added, ${count(changed)} changed, ${count(removed)} removed.`,
+      ...caveats(headers),
+    );
+  }
+
+  const show = (most = PAGE_CHANGES) => attempt(problem, () => read(most));
+  const submit = () => line.load().then(() => show());
+  const form = barForm(
+    submit,
+    ...line.fields,
+    field("Key begins with", prefix),
+    h("button", { type: "submit" }, "Compare"),
+  );
+  submit();
+  return [line.element, form, problem, status, list];
+}

@@ -1,0 +1,148 @@
+// The records of one key, newest first, each with what it changed and when it was appended.
+
+import { parameter, reload } from "./address.js";
+import { ask, lines, path, query } from "./api.js";
+import {
+  actions,
+  attempt,
+  barForm,
+  button,
+  field,
+  fill,
+  h,
+  problemBox,
+  statusLine,
+  table,
+} from "./dom.js";
+import { count, counted, time } from "./format.js";
+import { hasSchema } from "./produce.js";
+import { historyLink, inspect } from "./record.js";
+import { revert } from "./revert.js";
+import { action } from "./rights.js";
+import { cutAt } from "./timeline.js";
+import { DECODED, brief, change, keyId, keyOfId } from "./values.js";
+
+/** @typedef {import("./values.js").Message} Message */
+
+const RECORDS_MAX = 500;
+
+/** @type {import("./main.js").Page} */
+export function historyTab(left, topic) {
+  const id = parameter("key");
+  const key = keyOfId(id);
+  const typed = h("input", {
+    type: "search",
+    value: typeof key === "string" && !/[\0-\x1f]/.test(key) ? key : "",
+  });
+  const initial = typed.value;
+  const open = () => {
+    const wanted = path`#/topics/${topic}/history` + query({ key: `t${typed.value}` });
+    if (id && typed.value === initial) reload();
+    else location.hash = wanted;
+  };
+  const form = barForm(open, field("Key", typed), h("button", { type: "submit" }, "Show"));
+  const [problem, status, list] = [problemBox(), statusLine(), h("div")];
+  if (!id) return [form, h("p", "faint", "Type a key, or follow a key on the State tab.")];
+  attempt(problem, async () => {
+    // Send the key in base64, because a browser resolves ".." in a path and "" would be no segment.
+    const bytes = new TextEncoder().encode(typeof key === "string" ? key : "");
+    const base64 =
+      key instanceof Object
+        ? key.base64
+        : btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")) || "=";
+    const url = path`state/${topic}/keys/${base64}/history` + query({ base64: "true", ...DECODED });
+    /** @type {{rows: Message[], total: number}} */
+    const { rows, total } = await lines(url, left, RECORDS_MAX + 1, "last");
+    if (total === 0 && typeof key === "string" && (await hasSchema(topic, "key"))) {
+      fill(status, "Searching the log for a key that is decoded to this text…");
+      const found = await decodedAs(left, topic, key);
+      if (found?.key_bytes && keyId(found) !== id)
+        return location.replace(historyLink(topic, found));
+    }
+    const steps = rows.map((one, at) => ({
+      one,
+      before: rows[at - 1]?.value ?? null,
+      later: rows[at + 1],
+    }));
+    /** @param {(typeof steps)[0]} step */
+    const links = ({ one, later }) =>
+      one.since !== undefined &&
+      actions(
+        h(
+          "a",
+          { href: path`#/topics/${topic}/state` + query({ at: cutAt(one.since) }) },
+          "State then",
+        ),
+        // A record that was replaced within its millisecond is in no state.
+        later?.since !== undefined &&
+          later.since > one.since &&
+          action("Revert to this", ["WRITE", "topic"], () =>
+            revert(topic, { at: cutAt(Number(one.since)), keys: [key] }),
+          ),
+      );
+    const shown = steps.slice(-RECORDS_MAX).reverse();
+    fill(
+      status,
+      brief(rows[0]?.key ?? key, ""),
+      total > shown.length
+        ? `: the newest ${count(shown.length)} of ${count(total)} records.`
+        : `: ${counted(total, "record")} in the log.`,
+    );
+    fill(
+      list,
+      table(
+        shown,
+        [
+          ["Appended", ({ one }) => (one.since === undefined ? "–" : time(one.since))],
+          [
+            "Change",
+            ({ one, before }) =>
+              one.value === null ? h("span", "bad", "deleted") : change(before, one.value),
+            "text",
+          ],
+          [
+            "Headers",
+            ({ one }) =>
+              one.headers.length > 0 &&
+              brief(
+                one.headers
+                  .map(({ key, value }) =>
+                    [key, value]
+                      .map((part) => (part instanceof Object ? "(binary)" : part))
+                      .join("="),
+                  )
+                  .join(" "),
+                "",
+              ),
+            "field",
+          ],
+          [
+            "Record",
+            ({ one }) =>
+              button(`${one.partition}:${one.offset}`, () => inspect(topic, one, reload)),
+            "number",
+          ],
+          ["", links],
+        ],
+        "The log has no record with this key.",
+      ),
+    );
+  });
+  return [form, problem, status, list];
+}
+
+/**
+ * Returns the first record whose key is decoded to `text`.
+ * @type {(left: AbortSignal, topic: string, text: string) => Promise<Message | undefined>}
+ */
+async function decodedAs(left, topic, text) {
+  // Decoded JSON has no spaces outside its strings.
+  const key = text.startsWith("{") ? text.replace(/("[^"\\]*(?:\\.[^"\\]*)*")|\s+/g, "$1") : text;
+  for (let cursor = ""; ;) {
+    const url =
+      path`api/v1/topics/${topic}/records` + query({ key, cursor, limit: "1", ...DECODED });
+    const page = await ask("GET", url, undefined, left);
+    if (page.done || page.records.length > 0) return page.records[0];
+    cursor = page.cursor;
+  }
+}

@@ -1,0 +1,261 @@
+//! Plans a balance, and starts, lists and cancels moves of replicas.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use ottla_admin::decommission::remaining;
+use ottla_admin::placement::{Placement, Target, reassign};
+use ottla_admin::stalls::find_stalls;
+use ottla_client::cluster::Cluster;
+use ottla_controller::balance::{self, Plan, Role};
+use ottla_protocol::types::BrokerId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::input::{Text, object};
+use crate::limits::LARGE_BODY_BYTES_MAX;
+use crate::problem::{Answer, Problem};
+use crate::session::UserSession;
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Planned {
+    brokers: Vec<Load>,
+    moves: Vec<Move>,
+    bytes_to_copy: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Load {
+    broker: i32,
+    rack: Option<String>,
+    /// Whether the broker gets no new replicas, because it is offline, cordoned or leaving.
+    closed: bool,
+    replicas: usize,
+    replicas_after: usize,
+    leaders: usize,
+    leaders_after: usize,
+    bytes: u64,
+    bytes_after: u64,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Move {
+    topic: String,
+    partition: i32,
+    /// The current replicas.
+    from: Vec<i32>,
+    /// The new replicas, of which the first is the preferred leader.
+    to: Vec<i32>,
+    #[serde(default)]
+    bytes_to_copy: u64,
+}
+
+fn numbers(ids: &[BrokerId]) -> Vec<i32> {
+    ids.iter().map(|id| id.0).collect()
+}
+
+impl Planned {
+    pub(super) fn of(placement: &Placement, plan: &Plan) -> Planned {
+        let Placement {
+            brokers,
+            partitions,
+            ..
+        } = placement;
+        let before = balance::totals(brokers, partitions, &[]);
+        let after = balance::totals(brokers, partitions, &plan.moves);
+        let loads = brokers
+            .iter()
+            .zip(before)
+            .zip(after)
+            .map(|((broker, before), after)| Load {
+                broker: broker.id.0,
+                rack: broker.rack.as_deref().map(str::to_owned),
+                closed: broker.role != Role::Open,
+                replicas: before.replicas,
+                replicas_after: after.replicas,
+                leaders: placement.leaders_on(broker.id),
+                leaders_after: after.leaders,
+                bytes: before.bytes,
+                bytes_after: after.bytes,
+            });
+        let moves = Vec::from_iter(plan.moves.iter().map(|one| {
+            let partition = &partitions[one.partition];
+            Move {
+                topic: partition.topic.to_string(),
+                partition: partition.index,
+                from: numbers(&partition.replicas),
+                to: numbers(&one.replicas),
+                bytes_to_copy: placement.bytes_to_copy(one),
+            }
+        }));
+        Planned {
+            brokers: loads.collect(),
+            bytes_to_copy: moves.iter().map(|one| one.bytes_to_copy).sum(),
+            moves,
+        }
+    }
+}
+
+pub(crate) async fn plan(node: UserSession) -> Answer<Json<Planned>> {
+    node.ask(|cluster| {
+        let placement = Placement::read(cluster)?;
+        Ok(Json(Planned::of(
+            &placement,
+            &ottla_admin::balance::plan(&placement),
+        )))
+    })
+    .await
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct Wanted {
+    /// The moves, as `GET /admin/balance` lists them: each with `topic`, `partition`, `from` and
+    /// `to`. That whole response is a valid body.
+    moves: Vec<Move>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Changed {
+    /// The number of partitions whose move was started or cancelled.
+    partitions: usize,
+    /// The errors of the partitions that the cluster refused.
+    refused: Vec<String>,
+}
+
+pub(crate) async fn start(node: UserSession, request: Request) -> Answer<Json<Changed>> {
+    let body = Text::read(request.into_body(), LARGE_BODY_BYTES_MAX, &node).await?;
+    let wanted: Wanted = object(&body.utf8, "the body")?;
+    node.ask(move |cluster| {
+        let placement = Placement::read(cluster)?;
+        let mut targets = Vec::new();
+        for Move {
+            topic,
+            partition,
+            from,
+            to,
+            ..
+        } in wanted.moves
+        {
+            let current = placement
+                .position(&topic, partition)
+                .map(|at| &placement.partitions[at]);
+            if current.is_none_or(|current| numbers(&current.replicas) != from) {
+                let detail = format!("the replicas of {topic}-{partition} are not {from:?}");
+                return Err(Problem::new(
+                    StatusCode::CONFLICT,
+                    "E1232",
+                    detail,
+                    "nothing was moved; make a new plan",
+                ));
+            }
+            targets.push((
+                topic.into(),
+                partition,
+                Some(to.into_iter().map(BrokerId).collect()),
+            ));
+        }
+        change(cluster, &targets)
+    })
+    .await
+}
+
+pub(crate) async fn cancel(node: UserSession) -> Answer<Json<Changed>> {
+    node.ask(|cluster| {
+        let moving = Placement::read(cluster)?
+            .partitions
+            .into_iter()
+            .filter(|one| one.is_reassigning);
+        change(
+            cluster,
+            &Vec::from_iter(moving.map(|one| (one.topic, one.index, None))),
+        )
+    })
+    .await
+}
+
+fn change(cluster: &mut Cluster, targets: &[Target]) -> Answer<Json<Changed>> {
+    let mut refusals = reassign(cluster, targets)?;
+    if !targets.is_empty() && refusals.len() == targets.len() {
+        return Err(refusals.swap_remove(0).into());
+    }
+    Ok(Json(Changed {
+        partitions: targets.len().saturating_sub(refusals.len()),
+        refused: refusals.iter().map(|error| error.summary()).collect(),
+    }))
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Progress {
+    moves: Vec<Ongoing>,
+    /// The nodes that are drained, or are being or have been decommissioned.
+    nodes: Vec<NodeState>,
+    /// The reasons why moves do not advance.
+    stalls: BTreeSet<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Ongoing {
+    topic: String,
+    partition: i32,
+    adding: Vec<i32>,
+    removing: Vec<i32>,
+    bytes: u64,
+    bytes_left: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct NodeState {
+    node: i32,
+    /// `drained`, `decommissioning` or `decommissioned`.
+    state: &'static str,
+    /// The partitions that still have a replica on the node.
+    partitions: usize,
+    /// The bytes to copy until none has.
+    bytes: u64,
+}
+
+pub(crate) async fn progress(node: UserSession) -> Answer<Json<Progress>> {
+    node.ask(|cluster| {
+        let placement = Placement::read(cluster)?;
+        let moving = placement.iter().filter(|(one, _)| one.is_reassigning);
+        let moves = Vec::from_iter(moving.map(|(partition, state)| Ongoing {
+            topic: partition.topic.to_string(),
+            partition: partition.index,
+            adding: numbers(&state.adding),
+            removing: numbers(&state.removing),
+            bytes: partition.size_bytes,
+            bytes_left: placement.bytes_left(partition, state),
+        }));
+        let nodes = placement.nodes.iter().filter_map(|(id, node)| {
+            let state = match node {
+                _ if node.is_decommissioning => "decommissioning",
+                _ if node.is_leaving() => "decommissioned",
+                _ if node.is_drained => "drained",
+                _ => return None,
+            };
+            let left = remaining(&placement, *id);
+            Some(NodeState {
+                node: id.0,
+                state,
+                partitions: left.partitions,
+                bytes: left.bytes,
+            })
+        });
+        let is_busy =
+            !moves.is_empty() || placement.nodes.values().any(|node| node.is_decommissioning);
+        let stalls = if is_busy {
+            find_stalls(cluster, &placement)
+        } else {
+            BTreeSet::new()
+        };
+        Ok(Json(Progress {
+            nodes: nodes.collect(),
+            moves,
+            stalls,
+        }))
+    })
+    .await
+}

@@ -1,0 +1,152 @@
+//! The transport of `ottla_broker::inter_broker` over simulated connections. It replaces
+//! `server/src/inter_broker.rs`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_broker::broker::Broker;
+use ottla_broker::inter_broker::{Call, Channel};
+use ottla_config::ListenerName;
+use ottla_protocol::messages::{WriteTxnMarkersRequest, decode_request};
+use ottla_protocol::types::BrokerId;
+
+use super::Defect;
+use super::fetcher::Leader;
+use crate::link::Link;
+use crate::model::Violation;
+use crate::producer::encode;
+
+type Connection = (BrokerId, Channel);
+
+const SENDERS_FROM: u16 = 25_000;
+const TIMEOUT: Duration = Duration::from_millis(1_500);
+/// The delay after which a request on an abandoned connection may still be read.
+const LATE: Duration = Duration::from_millis(100);
+/// One in this many requests is duplicated, so that the receiver handles it twice.
+const TWICE_EVERY: u64 = 5;
+
+struct Running {
+    link: Link,
+    process: u64,
+    call: Call,
+    asked_at: Instant,
+}
+
+/// One broker's in-flight requests, by destination and request kind.
+#[derive(Default)]
+pub(super) struct SimTxnSender {
+    running: BTreeMap<Connection, Running>,
+    /// Abandoned connections with a request that the destination has yet to read.
+    abandoned: Vec<(Connection, Link, u64, Instant)>,
+    sent: u64,
+}
+
+impl SimTxnSender {
+    /// Runs one step for one destination and request kind, given the destination's current
+    /// reachability.
+    pub(super) fn step(
+        &mut self,
+        me: &Arc<Broker>,
+        (line, other): (Connection, Option<Leader<'_>>),
+        defect: Option<Defect>,
+    ) -> Result<(), Violation> {
+        let now = me.clock.now();
+        let Some(other) = other else {
+            // Dropping the in-flight batch and the queued batch completes both as lost.
+            self.running.remove(&line);
+            drop(me.inter_broker.take(|to, channel| (to, channel) == line));
+            return Ok(());
+        };
+        self.read_abandoned_connections(line, &other, now);
+        let is_over = |one: &mut Running| {
+            one.process != other.process || now.saturating_duration_since(one.asked_at) > TIMEOUT
+        };
+        if self.running.get_mut(&line).is_some_and(is_over)
+            && let Some(given_up) = self.running.remove(&line)
+            && given_up.link.outstanding_bytes() > 0
+        {
+            let (link, process) = (given_up.link, given_up.process);
+            self.abandoned.push((line, link, process, now + LATE));
+        }
+        if !self.running.contains_key(&line) && other.runs && other.hears && other.is_heard {
+            self.sent += 1;
+            let is_twice = self.sent.is_multiple_of(TWICE_EVERY);
+            if let Some((running, again)) = send(me, (line, &other), defect) {
+                self.running.insert(line, running);
+                let again = Some(again).filter(|_| is_twice);
+                let again = again.map(|link| (line, link, other.process, now + LATE));
+                self.abandoned.extend(again);
+            }
+        }
+        let Some(running) = self.running.get_mut(&line) else {
+            return Ok(());
+        };
+        if other.runs {
+            let bytes = if other.hears { usize::MAX } else { 0 };
+            running.link.deliver(bytes, other.broker.clock.now());
+        }
+        let Some(frame) = running.link.receive().filter(|_| other.is_heard) else {
+            return Ok(());
+        };
+        if let Some(running) = self.running.remove(&line) {
+            running.call.complete(Ok(frame));
+        }
+        Ok(())
+    }
+
+    fn read_abandoned_connections(&mut self, line: Connection, other: &Leader<'_>, now: Instant) {
+        self.abandoned.retain_mut(|(of, link, process, due)| {
+            if *of != line || (*process == other.process && !(other.runs && now >= *due)) {
+                return true;
+            }
+            if *process == other.process {
+                link.deliver(usize::MAX, other.broker.clock.now());
+            }
+            false
+        });
+    }
+}
+
+/// Sends the next batch queued for another broker. Also returns a second connection that carries a
+/// duplicate of the request.
+fn send(
+    me: &Arc<Broker>,
+    (line, other): (Connection, &Leader<'_>),
+    defect: Option<Defect>,
+) -> Option<(Running, Link)> {
+    let call = me.inter_broker.take(|to, channel| (to, channel) == line)?;
+    let number = SENDERS_FROM + u16::try_from(me.node_id.0).unwrap_or_default();
+    let open = || Link::open(other.broker, number, ListenerName::new("PLAINTEXT"));
+    let (mut link, mut again) = (open(), open());
+    let frame = match (call.channel, defect) {
+        (Channel::Markers, Some(defect)) => corrupt_markers(&call.frame, defect),
+        _ => call.frame.clone(),
+    };
+    link.send(&frame);
+    again.send(&frame);
+    let running = Running {
+        link,
+        process: other.process,
+        call,
+        asked_at: me.clock.now(),
+    };
+    Some((running, again))
+}
+
+/// Removes private tags from the markers of a request, if the defect asks for that.
+fn corrupt_markers(frame: &bytes::Bytes, defect: Defect) -> bytes::Bytes {
+    let header = ottla_protocol::header::RequestHeaderView::parse(&frame[4..], true);
+    let (_, body_start) = header.expect("the broker has encoded this header");
+    let version = i16::from_be_bytes([frame[6], frame[7]]);
+    let request = decode_request::<WriteTxnMarkersRequest>(frame.slice(4 + body_start..), version);
+    let mut request = request.expect("the broker has encoded this request");
+    for marker in &mut request.markers {
+        match defect {
+            Defect::MarkersHaveNoGeneration => marker.unknown_tagged_fields.clear(),
+            Defect::MarkersHaveNoStamp => drop(marker.unknown_tagged_fields.pop_last()),
+            _ => {}
+        }
+    }
+    encode(1, version, &request)
+}
