@@ -25,7 +25,7 @@ use crate::authorize::{self, Guarded, Right, right};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::handlers::records::produce::coalescer::ProduceCoalescer;
-use crate::handlers::{cluster, configs, groups, records, security, topics, transactions};
+use crate::handlers::{cluster, configs, groups, records, security, share, topics, transactions};
 use crate::observe::clients::Client;
 use crate::reply::{Answer, CloseReason, Reply};
 
@@ -228,8 +228,15 @@ pub const APIS: &[Api] = &[
         DescribeTopicPartitionsRequest, 0 - 0,
         topics => topics::describe_topic_partitions::handle
     ),
+    row!(ShareFetchRequest, 1 - 2, logs => share::fetch::handle),
+    row!(ShareAcknowledgeRequest, 1 - 2, logs => share::acknowledge::handle),
     row!(AddRaftVoterRequest, 0 - 1, cluster => cluster::raft_voters::add),
     row!(RemoveRaftVoterRequest, 0 - 0, cluster => cluster::raft_voters::remove),
+    row!(InitializeShareGroupStateRequest, 0 - 0, logs => share::state::handle),
+    row!(ReadShareGroupStateRequest, 0 - 0, logs => share::state::handle),
+    row!(WriteShareGroupStateRequest, 0 - 1, logs => share::state::handle),
+    row!(DeleteShareGroupStateRequest, 0 - 0, logs => share::state::handle),
+    row!(ReadShareGroupStateSummaryRequest, 0 - 1, logs => share::state::handle),
 ];
 
 /// Parses a Metadata request in place, because many short topic names would take too much memory if

@@ -11,6 +11,7 @@ mod cluster;
 pub(crate) mod groups;
 pub(crate) mod records;
 pub(crate) mod right;
+pub(crate) mod share;
 pub(crate) mod table;
 pub(crate) mod topics;
 mod transactions;

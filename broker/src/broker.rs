@@ -33,6 +33,7 @@ use crate::controller_handle::ControllerHandle;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::{GroupRuntime, GroupService};
 use crate::coordinators::runtime::{CoordinatorRuntime, Resources};
+use crate::coordinators::share_state::ShareStateService;
 use crate::coordinators::transactions::TransactionService;
 use crate::fetch_session::FetchSessions;
 use crate::inter_broker::InterBroker;
@@ -46,6 +47,7 @@ use crate::protocol_mismatch::MismatchLog;
 use crate::request_memory::RequestMemory;
 use crate::schemas::Schemas;
 use crate::services::Services;
+use crate::share::{ShareContext, Shares};
 use crate::state::States;
 use crate::telemetry::Subscriptions;
 use crate::traces::Traces;
@@ -63,6 +65,7 @@ pub struct Broker {
     pub controller: Arc<dyn ControllerHandle>,
     pub sessions: FetchSessions,
     pub views: Arc<Views>,
+    pub shares: Arc<Shares>,
     pub validation_pool: Arc<ValidationPool>,
     pub schemas: Arc<Schemas>,
     pub metrics: Arc<Metrics>,
@@ -248,8 +251,16 @@ impl Broker {
         };
         let coordinators = Coordinators {
             groups,
-            transactions: CoordinatorRuntime::new(transactions, resources, None),
+            transactions: CoordinatorRuntime::new(transactions, resources.clone(), None),
+            share_state: CoordinatorRuntime::new(ShareStateService, resources.clone(), None),
         };
+        let shares = Shares::new(ShareContext::new(
+            resources,
+            Arc::clone(&coordinators.share_state),
+            Arc::clone(&inter_broker),
+            Arc::clone(&seams.controller),
+            Arc::clone(&replicas.cold_reads),
+        ));
         let states = States::new(
             &replicas,
             Arc::clone(&coordinators.transactions),
@@ -264,6 +275,7 @@ impl Broker {
             controller: seams.controller,
             sessions: FetchSessions::new(config.fetch_session_cache_slots),
             views,
+            shares: Arc::new(shares),
             schemas: Arc::new(Schemas::new(seams.services.schema_registry)),
             validation_pool: Arc::new(ValidationPool::new(
                 Arc::clone(&seams.clock),

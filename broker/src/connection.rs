@@ -495,6 +495,10 @@ fn weight(api: Option<&Api>, frame_bytes: usize) -> usize {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        // Waiting fetches end first, so that they are not woken for the released records.
+        self.in_flight.clear();
+        let sessions = &self.broker.shares.sessions;
+        sessions.disconnected(self.client.connection, self.broker.clock.now());
         self.broker.clients.leave(&self.client);
     }
 }

@@ -7,6 +7,7 @@ pub mod configs;
 pub mod groups;
 pub mod records;
 pub mod security;
+pub mod share;
 pub mod topics;
 pub mod transactions;
 pub mod wire;

@@ -19,7 +19,7 @@ use ottla_protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxn
 use ottla_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use ottla_protocol::messages::write_txn_markers_response::WritableTxnMarkerResult;
 use ottla_protocol::messages::{
-    AddPartitionsToTxnRequest, DescribeLogDirsRequest, ListOffsetsRequest, ProduceRequest, Request,
+    DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest, AddPartitionsToTxnRequest, DescribeLogDirsRequest, ListOffsetsRequest, ProduceRequest, Request,
     Response, WriteTxnMarkersRequest, decode_response, encode_request,
 };
 use ottla_protocol::types::BrokerId;
@@ -36,6 +36,12 @@ const VERSIONS: &[(i16, Level, i16)] = &[
     (AddPartitionsToTxnRequest::KEY, Level::BASE, 5),
     (WriteTxnMarkersRequest::KEY, Level::BASE, 1),
     (DescribeLogDirsRequest::KEY, Level::BASE, 5),
+    // These are sent only for share groups, which need `Level::GROUP_TYPES`.
+    (InitializeShareGroupStateRequest::KEY, Level::BASE, 0),
+    (ReadShareGroupStateRequest::KEY, Level::BASE, 0),
+    (WriteShareGroupStateRequest::KEY, Level::BASE, 1),
+    (DeleteShareGroupStateRequest::KEY, Level::BASE, 0),
+    (ReadShareGroupStateSummaryRequest::KEY, Level::BASE, 1),
 ];
 
 /// The purpose of a request. A request never waits behind a request of another channel.
@@ -48,6 +54,8 @@ pub enum Channel {
     Views,
     Audit,
     Balancer,
+    ShareState,
+    DeadLetters,
 }
 
 impl Channel {
@@ -57,9 +65,13 @@ impl Channel {
     }
 
     /// How many requests may be in flight to one broker. State queries are long polls, so they
-    /// must not wait for each other.
+    /// must not wait for each other. Share groups should not wait for each other's commits.
     pub fn in_flight_max(self) -> usize {
-        if self == Channel::State { 64 } else { 1 }
+        match self {
+Channel::State => 64,
+Channel::ShareState | Channel::DeadLetters => 4,
+_ => 1,
+}
     }
 
     /// The time after which a request fails, counted from when it is queued.
@@ -67,7 +79,7 @@ impl Channel {
         Duration::from_secs(match self {
             // The other broker responds only after its log has committed the change.
             Channel::AddPartitions | Channel::Markers => 10,
-            Channel::Audit | Channel::Balancer => 5,
+            Channel::Audit | Channel::Balancer | Channel::ShareState | Channel::DeadLetters => 5,
             Channel::State | Channel::Lag => 2,
             Channel::Views => 1,
         })
@@ -113,7 +125,7 @@ type Batches<T, R> = BTreeMap<BrokerId, (Vec<T>, Vec<Callback<R, ErrorCode>>)>;
 
 /// The queue of outgoing inter-broker requests; see the module documentation.
 pub struct InterBroker {
-    node_id: BrokerId,
+    pub(crate) node_id: BrokerId,
     clock: Arc<dyn Clock>,
     metadata: Arc<MetadataCache>,
     calls: Mutex<VecDeque<Call>>,

@@ -22,7 +22,7 @@ use ottla_controller::decide::FactorChange;
 use ottla_controller::image::PartitionImage;
 use ottla_controller::version::Level;
 use ottla_controller::{Command, CommandReply, MetadataImage};
-use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ottla_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_replica::isr_changes;
@@ -238,6 +238,7 @@ fn grow_internal_topics(parts: &Parts) {
         grow(parts, SCHEMAS_TOPIC, &config.offsets_topic);
         grow(parts, OFFSETS_TOPIC, &config.offsets_topic);
         grow(parts, TRANSACTIONS_TOPIC, &config.transactions.topic);
+        grow(parts, SHARE_STATE_TOPIC, &config.share.state_topic);
     }
 }
 

@@ -124,6 +124,18 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         build: |it| one(Arc::clone(&it.broker.coordinators.groups).timer_task()),
     },
     TaskSpec {
+        name: "share-state",
+        duty: "Writes checkpoints of the share state, and deletes the records before them.",
+        kind: Kind::Core,
+        build: |it| one(Arc::clone(&it.broker.coordinators.share_state).timer_task()),
+    },
+    TaskSpec {
+        name: "share-records",
+        duty: "Loads share partitions, stores their changes, ends locks and writes dead letters.",
+        kind: Kind::Core,
+        build: |it| one(Arc::clone(&it.broker.shares).task()),
+    },
+    TaskSpec {
         name: "state-tombstones",
         duty: "Checks which tombstones of a topic may expire. The row precedes those that delete them.",
         kind: Kind::LowPriority,

@@ -34,6 +34,9 @@ impl Level {
     /// decommissioned, added or removed as a voter), the moves that Ottla has started, and the
     /// topics that can be undeleted.
     pub const OPERATIONS: Level = Level(1);
+    /// From this level on, there may be share groups and streams groups, with their records in
+    /// `__consumer_offsets` and `__share_group_state`.
+    pub const GROUP_TYPES: Level = Level(1);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level::HISTORY;
 

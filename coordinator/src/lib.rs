@@ -32,6 +32,8 @@ mod group;
 mod offsets;
 mod pending;
 pub mod records;
+pub mod share_partition;
+pub mod share_state;
 mod timers;
 pub mod topics;
 pub mod transactions;
@@ -41,6 +43,7 @@ pub use context::{
     Answer, CommandContext, ConsumerLimits, GroupConfig, GroupLimits, MigrationPolicy, Token,
 };
 pub use coordinator::GroupCoordinator;
+pub use share_state::SHARE_STATE_TOPIC;
 pub use topics::{NoTopics, Topic, Topics};
 pub use transactions::{TRANSACTIONS_TOPIC, TransactionCoordinator};
 pub use writer::PartitionWriter;

@@ -89,7 +89,7 @@ pub enum RecordError {
     Malformed(#[from] DecodeError),
     #[error("record value version {version} is not supported by this broker")]
     ValueVersion { version: i16 },
-    #[error("the record has an unknown transaction state")]
+    #[error("the record has an unknown transaction state or delivery state")]
     UnknownState,
     #[error("the record has no key")]
     NoKey,

@@ -27,8 +27,15 @@ GENERATED = {
     "ApiVersions": ["Request"],
     "DeleteGroups": ["Request", "Response"],
     "DescribeLogDirs": ["Request", "Response"],
+    "DescribeShareGroupOffsets": ["Request", "Response"],
     "OffsetCommit": ["Request", "Response"],
     "OffsetFetch": ["Request", "Response"],
+    "ReadShareGroupStateSummary": ["Request", "Response"],
+    "ShareAcknowledge": ["Request", "Response"],
+    "ShareFetch": ["Request", "Response"],
+    "StreamsGroupDescribe": ["Request", "Response"],
+    "StreamsGroupHeartbeat": ["Request", "Response"],
+    "WriteShareGroupState": ["Request", "Response"],
 }
 
 # The last version kafka-protocol 0.18 (schemas of Kafka 4.1) can decode, where it is not the
@@ -39,16 +46,9 @@ CRATE_MAX = {
     "WriteTxnMarkers": 1,
     "TxnOffsetCommit": 5,
     "BrokerHeartbeat": 1,
-    "ShareFetch": 1,
-    "ShareAcknowledge": 1,
-    "WriteShareGroupState": 0,
-    "ReadShareGroupStateSummary": 0,
-    "DescribeShareGroupOffsets": 0,
 }
 # APIs kafka-protocol 0.18 does not have. They are left out unless they are in `GENERATED`.
 CRATE_MISSING = {
-    "StreamsGroupHeartbeat",
-    "StreamsGroupDescribe",
     "StreamsGroupTopologyDescriptionUpdate",
     "UnregisterController",
 }

@@ -19,7 +19,7 @@ use ottla_controller::MetadataDelta;
 use ottla_controller::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_controller::record::ConfigResource;
 use ottla_controller::version::Level;
-use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ottla_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::batch::{Compression as BatchCompression, TimestampType as BatchTimestampType};
 use ottla_protocol::record::Codec;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
@@ -524,7 +524,7 @@ fn configured(applier: &MetadataApplier, image: &MetadataImage, name: &Arc<str>)
 
 /// Whether this topic stores coordinator state.
 pub(crate) fn is_coordinator_topic(topic: &str) -> bool {
-    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&topic)
+    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC].contains(&topic)
 }
 
 /// Returns a topic's effective configuration, with all layers applied. Coordinator logs always use

@@ -6,7 +6,7 @@ use ottla_security::acl::{CLUSTER, Operation, ResourceType};
 
 use super::right::rights;
 use super::{
-    GuardOutcome, Guarded, Requester, Right, cluster, groups, records, topics, transactions,
+    GuardOutcome, Guarded, Requester, Right, cluster, groups, records, share, topics, transactions,
 };
 
 macro_rules! table {
@@ -116,6 +116,13 @@ table! {
     PushTelemetryRequest [] allow_all;
     ListConfigResourcesRequest [DescribeConfigs Cluster] whole!();
     DescribeTopicPartitionsRequest [Describe Topic] topics::describe;
+    ShareFetchRequest [Read Group, Read Topic] share::fetch;
+    ShareAcknowledgeRequest [Read Group, Read Topic] share::acknowledge;
     AddRaftVoterRequest [Alter Cluster] whole!(with message);
     RemoveRaftVoterRequest [Alter Cluster] whole!(with message);
+    InitializeShareGroupStateRequest [ClusterAction Cluster] share::state;
+    ReadShareGroupStateRequest [ClusterAction Cluster] share::state;
+    WriteShareGroupStateRequest [ClusterAction Cluster] share::state;
+    DeleteShareGroupStateRequest [ClusterAction Cluster] share::state;
+    ReadShareGroupStateSummaryRequest [ClusterAction Cluster] share::state;
 }

@@ -43,7 +43,8 @@ pub use shard::Shard;
 use state_store::StoreUpdater;
 use timer::Timer;
 pub use writer::LogWriter;
-pub(super) use writer::{Record, schedule_disk_work};
+pub(super) use writer::Record;
+pub(crate) use writer::schedule_disk_work;
 
 /// The behaviour that is specific to one kind of coordinator. The implementing type holds the
 /// broker components that only this coordinator needs.
@@ -123,7 +124,7 @@ pub struct Resources {
 /// Hosts the shards of one kind of coordinator.
 pub struct CoordinatorRuntime<C: Coordinator> {
     pub(super) coordinator: C,
-    pub(super) resources: Resources,
+    pub(crate) resources: Resources,
     pub(super) timer: Timer,
     pub(super) weak_self: Weak<Self>,
     shards: RwLock<BTreeMap<i32, Arc<Shard<C>>>>,

@@ -9,5 +9,4 @@ pub mod init_producer_id;
 pub mod list_offsets;
 pub mod offset_for_leader_epoch;
 pub mod produce;
-mod result_slot;
 mod state_query;

@@ -11,12 +11,18 @@ use ottla_protocol::messages::{ApiKey, ProduceResponse, decode_response, encode_
 pub fn stamp(key: i16, version: i16, frame: &Bytes, pause_ms: i32) -> Option<Bytes> {
     let no_tags = usize::from(response_header_is_flexible(key, version));
     let body = FRAME_LEN_BYTES + size_of::<i32>() + no_tags;
-    let (at, from_version) = match ApiKey::try_from(key).ok()? {
+    // The APIs that kafka-protocol does not know begin with the field, as all newer ones do.
+    let (at, from_version) = match ApiKey::try_from(key).unwrap_or(ApiKey::ConsumerGroupHeartbeat) {
         ApiKey::Produce => return produce(version, frame, pause_ms),
         ApiKey::ApiVersions
         | ApiKey::SaslHandshake
         | ApiKey::SaslAuthenticate
         | ApiKey::WriteTxnMarkers
+        | ApiKey::InitializeShareGroupState
+        | ApiKey::ReadShareGroupState
+        | ApiKey::WriteShareGroupState
+        | ApiKey::DeleteShareGroupState
+        | ApiKey::ReadShareGroupStateSummary
         | ApiKey::DescribeQuorum => return None,
         ApiKey::CreateDelegationToken
         | ApiKey::RenewDelegationToken

@@ -8,7 +8,7 @@ use ottla_protocol::fetch_view::{FETCH_KEY, FetchRequest};
 use ottla_protocol::frame::Piece;
 use ottla_protocol::header::{RequestHeader, RequestHeaderView};
 use ottla_protocol::messages::{
-    AddPartitionsToTxnRequest, ApiVersionsRequest, Request as _, WriteTxnMarkersRequest,
+    AddPartitionsToTxnRequest, ApiVersionsRequest, InitializeShareGroupStateRequest, ReadShareGroupStateSummaryRequest, Request as _, ShareFetchRequest, WriteTxnMarkersRequest,
 };
 use ottla_protocol::produce_view::PRODUCE_KEY;
 use ottla_security::quota::{Kind, Limit};
@@ -79,7 +79,7 @@ impl Throttle {
         let mut limit = None;
         match (key, refused_from(key)) {
             (PRODUCE_KEY, _) => self.charge(broker, of(Kind::Produce).as_ref(), frame.len(), now),
-            (FETCH_KEY, _) => limit = of(Kind::Fetch),
+            (FETCH_KEY | ShareFetchRequest::KEY, _) => limit = of(Kind::Fetch),
             (_, Some(from)) if version < from => limit = of(Kind::Mutations),
             (_, Some(_)) => self.charge(broker, of(Kind::Mutations).as_ref(), 0, now),
             _ => {}
@@ -101,6 +101,7 @@ impl Throttle {
     ) {
         let bytes = match (meter.key, &*answer) {
             (FETCH_KEY, Answer::Pieces(pieces)) => pieces.iter().map(Piece::len).sum(),
+            (ShareFetchRequest::KEY, Answer::Bytes(bytes)) => bytes.len(),
             _ => 0,
         };
         self.charge(broker, meter.limit.as_ref(), bytes, now);
@@ -152,6 +153,7 @@ fn is_exempt(key: i16, version: i16, body: &[u8]) -> bool {
         FETCH_KEY => FetchRequest::parse(body, version).is_ok_and(|fetch| fetch.replica_id.0 >= 0),
         AddPartitionsToTxnRequest::KEY => version >= BETWEEN_BROKERS_FROM,
         WriteTxnMarkersRequest::KEY | ApiVersionsRequest::KEY => true,
+        InitializeShareGroupStateRequest::KEY..=ReadShareGroupStateSummaryRequest::KEY => true,
         _ => false,
     }
 }

@@ -51,6 +51,20 @@ pub const FEATURES: &[Feature] = &[
         max: Level::NEWEST.0,
         bootstrap: Level::NEWEST.0,
     },
+    // Share groups (KIP-932). Level 2 adds dead letters (KIP-1191).
+    Feature {
+        name: "share.version",
+        min: 0,
+        max: 2,
+        bootstrap: 2,
+    },
+    // Streams groups (KIP-1071).
+    Feature {
+        name: "streams.version",
+        min: 0,
+        max: 1,
+        bootstrap: 1,
+    },
     // One producer epoch per transaction (KIP-890). Below level 2, clients use the older protocol.
     Feature {
         name: "transaction.version",
@@ -66,8 +80,6 @@ const METADATA_VERSION: &str = "metadata.version";
 /// together with `metadata.version`, and they are ignored in that case.
 const UNSUPPORTED: &[&str] = &[
     "eligible.leader.replicas.version",
-    "share.version",
-    "streams.version",
 ];
 
 /// Returns the feature ranges that a broker of this release registers.

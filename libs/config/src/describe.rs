@@ -155,7 +155,8 @@ pub fn describe_group<S: Borrow<str> + Ord>(
         }
         entry
     };
-    GROUP_KEYS.iter().map(describe).collect()
+    let is_listed = |key: &&Key| !key.listed_when_set || set(key.name).is_some();
+    GROUP_KEYS.iter().filter(is_listed).map(describe).collect()
 }
 
 pub fn describe_client_metrics<S: Borrow<str> + Ord>(

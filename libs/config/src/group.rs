@@ -103,7 +103,7 @@ pub enum GroupConfigError {
 }
 
 /// The configuration values of one group, or the defaults for all groups.
-struct Values<'a> {
+pub(crate) struct Values<'a> {
     layers: Layers<'a>,
     set: BTreeMap<&'a str, &'a str>,
 }
@@ -112,6 +112,23 @@ impl<'a> Values<'a> {
     fn new(set: BTreeMap<&'a str, &'a str>, values: &'a StaticValues) -> Values<'a> {
         let layers = Layers::static_only(values);
         Values { layers, set }
+    }
+
+    pub(crate) fn of_group<S: Borrow<str>>(set: &'a BTreeMap<S, S>, config: &'a Config) -> Self {
+        let set = set
+            .iter()
+            .map(|(key, value)| (key.borrow(), value.borrow()));
+        Values::new(set.collect(), &config.static_values)
+    }
+
+    /// Returns the group's value, or else the default, within the bounds that the key has.
+    pub(crate) fn clamped(&self, name: &str) -> i64 {
+        let value = self.in_force(name);
+        let Some(range) = RANGES.iter().find(|range| range.key == name) else {
+            return value;
+        };
+        let min = range.min.map_or(i64::MIN, |min| self.broker(min));
+        value.max(min).min(self.broker(range.max))
     }
 
     fn broker(&self, name: &str) -> i64 {
@@ -201,15 +218,10 @@ pub fn effective<S: Borrow<str> + Ord>(set: &BTreeMap<S, S>, config: &Config) ->
     if set.is_empty() {
         return GroupConfig::default();
     }
-    let set = set
-        .iter()
-        .map(|(key, value)| (key.borrow(), value.borrow()));
-    let values = Values::new(set.collect(), &config.static_values);
+    let values = Values::of_group(set, config);
     let bounded = |name: &str| {
-        let range = RANGES.iter().find(|range| range.key == name)?;
-        let min = range.min.map_or(i64::MIN, |min| values.broker(min));
-        let value = values.own(name)?.max(min).min(values.broker(range.max));
-        i32::try_from(value).ok()
+        values.own(name)?;
+        i32::try_from(values.clamped(name)).ok()
     };
     GroupConfig {
         session_timeout_ms: bounded("consumer.session.timeout.ms"),

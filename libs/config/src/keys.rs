@@ -70,6 +70,8 @@ mod why {
     pub(super) const EXPIRY: &str = "the broker checks for expired offsets every ten minutes";
     pub(super) const OFFSETS_CODEC: &str = "group and offset records are not compressed";
     pub(super) const SHARE: &str = "share groups are not supported yet";
+    pub(super) const SHARE_SNAPSHOTS: &str =
+        "all share partitions of a coordinator get a snapshot together, after 10,000 records";
     pub(super) const STREAMS: &str = "streams groups are not supported yet";
     pub(super) const TRANSACTION_WAITS: &str =
         "the partition leader waits for the coordinator's response instead of retrying";

@@ -37,6 +37,7 @@ mod notice;
 pub mod quotas;
 pub mod rights;
 pub mod sasl;
+pub mod share;
 mod source;
 pub mod text;
 pub mod tls;
@@ -253,6 +254,7 @@ blank::with_blank! {
         pub consumer_groups: bool,
         pub offsets_topic: InternalTopic,
         pub transactions: TransactionConfig,
+        pub share: share::ShareBrokerConfig,
         pub quotas: quotas::QuotaConfig,
         pub tokens: tokens::TokenConfig,
         pub archive: archive::ArchiveConfig,

@@ -96,6 +96,8 @@ pub(super) const REQUESTS: &[Message] = &[
     write_share_group_state_request::MESSAGE,
     delete_share_group_state_request::MESSAGE,
     read_share_group_state_summary_request::MESSAGE,
+    streams_group_heartbeat_request::MESSAGE,
+    streams_group_describe_request::MESSAGE,
     describe_share_group_offsets_request::MESSAGE,
     alter_share_group_offsets_request::MESSAGE,
     delete_share_group_offsets_request::MESSAGE,
@@ -186,6 +188,8 @@ pub(super) const RESPONSES: &[Message] = &[
     write_share_group_state_response::MESSAGE,
     delete_share_group_state_response::MESSAGE,
     read_share_group_state_summary_response::MESSAGE,
+    streams_group_heartbeat_response::MESSAGE,
+    streams_group_describe_response::MESSAGE,
     describe_share_group_offsets_response::MESSAGE,
     alter_share_group_offsets_response::MESSAGE,
     delete_share_group_offsets_response::MESSAGE,
@@ -3777,37 +3781,39 @@ mod share_fetch_request {
     use m::share_fetch_request as t;
 
     const ACKNOWLEDGEMENT_BATCH: &[Field] = &[
-        field(1, 1, Fixed(8)), // FirstOffset
-        field(1, 1, Fixed(8)), // LastOffset
-        field(1, 1, array::<i8>(1, OfFixed(1))), // AcknowledgeTypes
+        field(1, 2, Fixed(8)), // FirstOffset
+        field(1, 2, Fixed(8)), // LastOffset
+        field(1, 2, array::<i8>(1, OfFixed(1))), // AcknowledgeTypes
     ];
     const FETCH_PARTITION: &[Field] = &[
-        field(1, 1, Fixed(4)), // PartitionIndex
+        field(1, 2, Fixed(4)), // PartitionIndex
         // AcknowledgementBatches
-        field(1, 1,
+        field(1, 2,
             array::<t::AcknowledgementBatch>(18,
                 OfStruct(ACKNOWLEDGEMENT_BATCH))),
     ];
     const FETCH_TOPIC: &[Field] = &[
-        field(1, 1, Fixed(16)), // TopicId
-        field(1, 1, array::<t::FetchPartition>(6, OfStruct(FETCH_PARTITION))), // Partitions
+        field(1, 2, Fixed(16)), // TopicId
+        field(1, 2, array::<t::FetchPartition>(6, OfStruct(FETCH_PARTITION))), // Partitions
     ];
     const FORGOTTEN_TOPIC: &[Field] = &[
-        field(1, 1, Fixed(16)), // TopicId
-        field(1, 1, array::<i32>(4, OfFixed(4))), // Partitions
+        field(1, 2, Fixed(16)), // TopicId
+        field(1, 2, array::<i32>(4, OfFixed(4))), // Partitions
     ];
     const SHARE_FETCH_REQUEST: &[Field] = &[
-        field(1, 1, String).nullable(1, 1), // GroupId
-        field(1, 1, String).nullable(1, 1), // MemberId
-        field(1, 1, Fixed(4)), // ShareSessionEpoch
-        field(1, 1, Fixed(4)), // MaxWaitMs
-        field(1, 1, Fixed(4)), // MinBytes
-        field(1, 1, Fixed(4)), // MaxBytes
-        field(1, 1, Fixed(4)), // MaxRecords
-        field(1, 1, Fixed(4)), // BatchSize
-        field(1, 1, array::<t::FetchTopic>(18, OfStruct(FETCH_TOPIC))), // Topics
+        field(1, 2, String).nullable(1, 2), // GroupId
+        field(1, 2, String).nullable(1, 2), // MemberId
+        field(1, 2, Fixed(4)), // ShareSessionEpoch
+        field(1, 2, Fixed(4)), // MaxWaitMs
+        field(1, 2, Fixed(4)), // MinBytes
+        field(1, 2, Fixed(4)), // MaxBytes
+        field(1, 2, Fixed(4)), // MaxRecords
+        field(1, 2, Fixed(4)), // BatchSize
+        field(2, 2, Fixed(1)), // ShareAcquireMode
+        field(2, 2, Fixed(1)), // IsRenewAck
+        field(1, 2, array::<t::FetchTopic>(18, OfStruct(FETCH_TOPIC))), // Topics
         // ForgottenTopicsData
-        field(1, 1,
+        field(1, 2,
             array::<t::ForgottenTopic>(18,
                 OfStruct(FORGOTTEN_TOPIC))),
     ];
@@ -3821,47 +3827,47 @@ mod share_fetch_response {
     use m::share_fetch_response as t;
 
     const LEADER_ID_AND_EPOCH: &[Field] = &[
-        field(1, 1, Fixed(4)), // LeaderId
-        field(1, 1, Fixed(4)), // LeaderEpoch
+        field(1, 2, Fixed(4)), // LeaderId
+        field(1, 2, Fixed(4)), // LeaderEpoch
     ];
     const ACQUIRED_RECORDS: &[Field] = &[
-        field(1, 1, Fixed(8)), // FirstOffset
-        field(1, 1, Fixed(8)), // LastOffset
-        field(1, 1, Fixed(2)), // DeliveryCount
+        field(1, 2, Fixed(8)), // FirstOffset
+        field(1, 2, Fixed(8)), // LastOffset
+        field(1, 2, Fixed(2)), // DeliveryCount
     ];
     const PARTITION_DATA: &[Field] = &[
-        field(1, 1, Fixed(4)), // PartitionIndex
-        field(1, 1, Fixed(2)), // ErrorCode
-        field(1, 1, String).nullable(1, 1), // ErrorMessage
-        field(1, 1, Fixed(2)), // AcknowledgeErrorCode
-        field(1, 1, String).nullable(1, 1), // AcknowledgeErrorMessage
-        field(1, 1, Struct(LEADER_ID_AND_EPOCH)), // CurrentLeader
-        field(1, 1, Bytes), // Records
+        field(1, 2, Fixed(4)), // PartitionIndex
+        field(1, 2, Fixed(2)), // ErrorCode
+        field(1, 2, String).nullable(1, 2), // ErrorMessage
+        field(1, 2, Fixed(2)), // AcknowledgeErrorCode
+        field(1, 2, String).nullable(1, 2), // AcknowledgeErrorMessage
+        field(1, 2, Struct(LEADER_ID_AND_EPOCH)), // CurrentLeader
+        field(1, 2, Bytes), // Records
         // AcquiredRecords
-        field(1, 1,
+        field(1, 2,
             array::<t::AcquiredRecords>(19,
                 OfStruct(ACQUIRED_RECORDS))),
     ];
     const SHARE_FETCHABLE_TOPIC_RESPONSE: &[Field] = &[
-        field(1, 1, Fixed(16)), // TopicId
-        field(1, 1, array::<t::PartitionData>(22, OfStruct(PARTITION_DATA))), // Partitions
+        field(1, 2, Fixed(16)), // TopicId
+        field(1, 2, array::<t::PartitionData>(22, OfStruct(PARTITION_DATA))), // Partitions
     ];
     const NODE_ENDPOINT: &[Field] = &[
-        field(1, 1, Fixed(4)), // NodeId
-        field(1, 1, String), // Host
-        field(1, 1, Fixed(4)), // Port
-        field(1, 1, String).nullable(1, 1), // Rack
+        field(1, 2, Fixed(4)), // NodeId
+        field(1, 2, String), // Host
+        field(1, 2, Fixed(4)), // Port
+        field(1, 2, String).nullable(1, 2), // Rack
     ];
     const SHARE_FETCH_RESPONSE: &[Field] = &[
-        field(1, 1, Fixed(4)), // ThrottleTimeMs
-        field(1, 1, Fixed(2)), // ErrorCode
-        field(1, 1, String).nullable(1, 1), // ErrorMessage
-        field(1, 1, Fixed(4)), // AcquisitionLockTimeoutMs
+        field(1, 2, Fixed(4)), // ThrottleTimeMs
+        field(1, 2, Fixed(2)), // ErrorCode
+        field(1, 2, String).nullable(1, 2), // ErrorMessage
+        field(1, 2, Fixed(4)), // AcquisitionLockTimeoutMs
         // Responses
-        field(1, 1,
+        field(1, 2,
             array::<t::ShareFetchableTopicResponse>(18,
                 OfStruct(SHARE_FETCHABLE_TOPIC_RESPONSE))),
-        field(1, 1, array::<t::NodeEndpoint>(11, OfStruct(NODE_ENDPOINT))), // NodeEndpoints
+        field(1, 2, array::<t::NodeEndpoint>(11, OfStruct(NODE_ENDPOINT))), // NodeEndpoints
     ];
 
     pub(super) const MESSAGE: Message = message(78, 0, SHARE_FETCH_RESPONSE);
@@ -3873,29 +3879,30 @@ mod share_acknowledge_request {
     use m::share_acknowledge_request as t;
 
     const ACKNOWLEDGEMENT_BATCH: &[Field] = &[
-        field(1, 1, Fixed(8)), // FirstOffset
-        field(1, 1, Fixed(8)), // LastOffset
-        field(1, 1, array::<i8>(1, OfFixed(1))), // AcknowledgeTypes
+        field(1, 2, Fixed(8)), // FirstOffset
+        field(1, 2, Fixed(8)), // LastOffset
+        field(1, 2, array::<i8>(1, OfFixed(1))), // AcknowledgeTypes
     ];
     const ACKNOWLEDGE_PARTITION: &[Field] = &[
-        field(1, 1, Fixed(4)), // PartitionIndex
+        field(1, 2, Fixed(4)), // PartitionIndex
         // AcknowledgementBatches
-        field(1, 1,
+        field(1, 2,
             array::<t::AcknowledgementBatch>(18,
                 OfStruct(ACKNOWLEDGEMENT_BATCH))),
     ];
     const ACKNOWLEDGE_TOPIC: &[Field] = &[
-        field(1, 1, Fixed(16)), // TopicId
+        field(1, 2, Fixed(16)), // TopicId
         // Partitions
-        field(1, 1,
+        field(1, 2,
             array::<t::AcknowledgePartition>(6,
                 OfStruct(ACKNOWLEDGE_PARTITION))),
     ];
     const SHARE_ACKNOWLEDGE_REQUEST: &[Field] = &[
-        field(1, 1, String).nullable(1, 1), // GroupId
-        field(1, 1, String).nullable(1, 1), // MemberId
-        field(1, 1, Fixed(4)), // ShareSessionEpoch
-        field(1, 1, array::<t::AcknowledgeTopic>(18, OfStruct(ACKNOWLEDGE_TOPIC))), // Topics
+        field(1, 2, String).nullable(1, 2), // GroupId
+        field(1, 2, String).nullable(1, 2), // MemberId
+        field(1, 2, Fixed(4)), // ShareSessionEpoch
+        field(2, 2, Fixed(1)), // IsRenewAck
+        field(1, 2, array::<t::AcknowledgeTopic>(18, OfStruct(ACKNOWLEDGE_TOPIC))), // Topics
     ];
 
     pub(super) const MESSAGE: Message = message(79, 0, SHARE_ACKNOWLEDGE_REQUEST);
@@ -3907,34 +3914,35 @@ mod share_acknowledge_response {
     use m::share_acknowledge_response as t;
 
     const LEADER_ID_AND_EPOCH: &[Field] = &[
-        field(1, 1, Fixed(4)), // LeaderId
-        field(1, 1, Fixed(4)), // LeaderEpoch
+        field(1, 2, Fixed(4)), // LeaderId
+        field(1, 2, Fixed(4)), // LeaderEpoch
     ];
     const PARTITION_DATA: &[Field] = &[
-        field(1, 1, Fixed(4)), // PartitionIndex
-        field(1, 1, Fixed(2)), // ErrorCode
-        field(1, 1, String).nullable(1, 1), // ErrorMessage
-        field(1, 1, Struct(LEADER_ID_AND_EPOCH)), // CurrentLeader
+        field(1, 2, Fixed(4)), // PartitionIndex
+        field(1, 2, Fixed(2)), // ErrorCode
+        field(1, 2, String).nullable(1, 2), // ErrorMessage
+        field(1, 2, Struct(LEADER_ID_AND_EPOCH)), // CurrentLeader
     ];
     const SHARE_ACKNOWLEDGE_TOPIC_RESPONSE: &[Field] = &[
-        field(1, 1, Fixed(16)), // TopicId
-        field(1, 1, array::<t::PartitionData>(17, OfStruct(PARTITION_DATA))), // Partitions
+        field(1, 2, Fixed(16)), // TopicId
+        field(1, 2, array::<t::PartitionData>(17, OfStruct(PARTITION_DATA))), // Partitions
     ];
     const NODE_ENDPOINT: &[Field] = &[
-        field(1, 1, Fixed(4)), // NodeId
-        field(1, 1, String), // Host
-        field(1, 1, Fixed(4)), // Port
-        field(1, 1, String).nullable(1, 1), // Rack
+        field(1, 2, Fixed(4)), // NodeId
+        field(1, 2, String), // Host
+        field(1, 2, Fixed(4)), // Port
+        field(1, 2, String).nullable(1, 2), // Rack
     ];
     const SHARE_ACKNOWLEDGE_RESPONSE: &[Field] = &[
-        field(1, 1, Fixed(4)), // ThrottleTimeMs
-        field(1, 1, Fixed(2)), // ErrorCode
-        field(1, 1, String).nullable(1, 1), // ErrorMessage
+        field(1, 2, Fixed(4)), // ThrottleTimeMs
+        field(1, 2, Fixed(2)), // ErrorCode
+        field(1, 2, String).nullable(1, 2), // ErrorMessage
+        field(2, 2, Fixed(4)), // AcquisitionLockTimeoutMs
         // Responses
-        field(1, 1,
+        field(1, 2,
             array::<t::ShareAcknowledgeTopicResponse>(18,
                 OfStruct(SHARE_ACKNOWLEDGE_TOPIC_RESPONSE))),
-        field(1, 1, array::<t::NodeEndpoint>(11, OfStruct(NODE_ENDPOINT))), // NodeEndpoints
+        field(1, 2, array::<t::NodeEndpoint>(11, OfStruct(NODE_ENDPOINT))), // NodeEndpoints
     ];
 
     pub(super) const MESSAGE: Message = message(79, 0, SHARE_ACKNOWLEDGE_RESPONSE);
@@ -4152,25 +4160,26 @@ mod write_share_group_state_request {
     use m::write_share_group_state_request as t;
 
     const STATE_BATCH: &[Field] = &[
-        field(0, 0, Fixed(8)), // FirstOffset
-        field(0, 0, Fixed(8)), // LastOffset
-        field(0, 0, Fixed(1)), // DeliveryState
-        field(0, 0, Fixed(2)), // DeliveryCount
+        field(0, 1, Fixed(8)), // FirstOffset
+        field(0, 1, Fixed(8)), // LastOffset
+        field(0, 1, Fixed(1)), // DeliveryState
+        field(0, 1, Fixed(2)), // DeliveryCount
     ];
     const PARTITION_DATA: &[Field] = &[
-        field(0, 0, Fixed(4)), // Partition
-        field(0, 0, Fixed(4)), // StateEpoch
-        field(0, 0, Fixed(4)), // LeaderEpoch
-        field(0, 0, Fixed(8)), // StartOffset
-        field(0, 0, array::<t::StateBatch>(20, OfStruct(STATE_BATCH))), // StateBatches
+        field(0, 1, Fixed(4)), // Partition
+        field(0, 1, Fixed(4)), // StateEpoch
+        field(0, 1, Fixed(4)), // LeaderEpoch
+        field(0, 1, Fixed(8)), // StartOffset
+        field(1, 1, Fixed(4)), // DeliveryCompleteCount
+        field(0, 1, array::<t::StateBatch>(20, OfStruct(STATE_BATCH))), // StateBatches
     ];
     const WRITE_STATE_DATA: &[Field] = &[
-        field(0, 0, Fixed(16)), // TopicId
-        field(0, 0, array::<t::PartitionData>(22, OfStruct(PARTITION_DATA))), // Partitions
+        field(0, 1, Fixed(16)), // TopicId
+        field(0, 1, array::<t::PartitionData>(22, OfStruct(PARTITION_DATA))), // Partitions
     ];
     const WRITE_SHARE_GROUP_STATE_REQUEST: &[Field] = &[
-        field(0, 0, String), // GroupId
-        field(0, 0, array::<t::WriteStateData>(18, OfStruct(WRITE_STATE_DATA))), // Topics
+        field(0, 1, String), // GroupId
+        field(0, 1, array::<t::WriteStateData>(18, OfStruct(WRITE_STATE_DATA))), // Topics
     ];
 
     pub(super) const MESSAGE: Message = message(85, 0, WRITE_SHARE_GROUP_STATE_REQUEST);
@@ -4182,16 +4191,16 @@ mod write_share_group_state_response {
     use m::write_share_group_state_response as t;
 
     const PARTITION_RESULT: &[Field] = &[
-        field(0, 0, Fixed(4)), // Partition
-        field(0, 0, Fixed(2)), // ErrorCode
-        field(0, 0, String).nullable(0, 0), // ErrorMessage
+        field(0, 1, Fixed(4)), // Partition
+        field(0, 1, Fixed(2)), // ErrorCode
+        field(0, 1, String).nullable(0, 1), // ErrorMessage
     ];
     const WRITE_STATE_RESULT: &[Field] = &[
-        field(0, 0, Fixed(16)), // TopicId
-        field(0, 0, array::<t::PartitionResult>(8, OfStruct(PARTITION_RESULT))), // Partitions
+        field(0, 1, Fixed(16)), // TopicId
+        field(0, 1, array::<t::PartitionResult>(8, OfStruct(PARTITION_RESULT))), // Partitions
     ];
     const WRITE_SHARE_GROUP_STATE_RESPONSE: &[Field] = &[
-        field(0, 0, array::<t::WriteStateResult>(18, OfStruct(WRITE_STATE_RESULT))), // Results
+        field(0, 1, array::<t::WriteStateResult>(18, OfStruct(WRITE_STATE_RESULT))), // Results
     ];
 
     pub(super) const MESSAGE: Message = message(85, 0, WRITE_SHARE_GROUP_STATE_RESPONSE);
@@ -4244,17 +4253,17 @@ mod read_share_group_state_summary_request {
     use m::read_share_group_state_summary_request as t;
 
     const PARTITION_DATA: &[Field] = &[
-        field(0, 0, Fixed(4)), // Partition
-        field(0, 0, Fixed(4)), // LeaderEpoch
+        field(0, 1, Fixed(4)), // Partition
+        field(0, 1, Fixed(4)), // LeaderEpoch
     ];
     const READ_STATE_SUMMARY_DATA: &[Field] = &[
-        field(0, 0, Fixed(16)), // TopicId
-        field(0, 0, array::<t::PartitionData>(9, OfStruct(PARTITION_DATA))), // Partitions
+        field(0, 1, Fixed(16)), // TopicId
+        field(0, 1, array::<t::PartitionData>(9, OfStruct(PARTITION_DATA))), // Partitions
     ];
     const READ_SHARE_GROUP_STATE_SUMMARY_REQUEST: &[Field] = &[
-        field(0, 0, String), // GroupId
+        field(0, 1, String), // GroupId
         // Topics
-        field(0, 0,
+        field(0, 1,
             array::<t::ReadStateSummaryData>(18,
                 OfStruct(READ_STATE_SUMMARY_DATA))),
     ];
@@ -4268,20 +4277,21 @@ mod read_share_group_state_summary_response {
     use m::read_share_group_state_summary_response as t;
 
     const PARTITION_RESULT: &[Field] = &[
-        field(0, 0, Fixed(4)), // Partition
-        field(0, 0, Fixed(2)), // ErrorCode
-        field(0, 0, String).nullable(0, 0), // ErrorMessage
-        field(0, 0, Fixed(4)), // StateEpoch
-        field(0, 0, Fixed(4)), // LeaderEpoch
-        field(0, 0, Fixed(8)), // StartOffset
+        field(0, 1, Fixed(4)), // Partition
+        field(0, 1, Fixed(2)), // ErrorCode
+        field(0, 1, String).nullable(0, 1), // ErrorMessage
+        field(0, 1, Fixed(4)), // StateEpoch
+        field(0, 1, Fixed(4)), // LeaderEpoch
+        field(0, 1, Fixed(8)), // StartOffset
+        field(1, 1, Fixed(4)), // DeliveryCompleteCount
     ];
     const READ_STATE_SUMMARY_RESULT: &[Field] = &[
-        field(0, 0, Fixed(16)), // TopicId
-        field(0, 0, array::<t::PartitionResult>(24, OfStruct(PARTITION_RESULT))), // Partitions
+        field(0, 1, Fixed(16)), // TopicId
+        field(0, 1, array::<t::PartitionResult>(24, OfStruct(PARTITION_RESULT))), // Partitions
     ];
     const READ_SHARE_GROUP_STATE_SUMMARY_RESPONSE: &[Field] = &[
         // Results
-        field(0, 0,
+        field(0, 1,
             array::<t::ReadStateSummaryResult>(18,
                 OfStruct(READ_STATE_SUMMARY_RESULT))),
     ];
@@ -4290,24 +4300,281 @@ mod read_share_group_state_summary_response {
 }
 
 #[rustfmt::skip]
+mod streams_group_heartbeat_request {
+    use super::*;
+    use m::streams_group_heartbeat_request as t;
+
+    const KEY_VALUE: &[Field] = &[
+        field(0, 1, String), // Key
+        field(0, 1, String), // Value
+    ];
+    const TOPIC_INFO: &[Field] = &[
+        field(0, 1, String), // Name
+        field(0, 1, Fixed(4)), // Partitions
+        field(0, 1, Fixed(2)), // ReplicationFactor
+        field(0, 1, array::<t::KeyValue>(3, OfStruct(KEY_VALUE))), // TopicConfigs
+    ];
+    const COPARTITION_GROUP: &[Field] = &[
+        field(0, 1, array::<i16>(2, OfFixed(2))), // SourceTopics
+        field(0, 1, array::<i16>(2, OfFixed(2))), // SourceTopicRegex
+        field(0, 1, array::<i16>(2, OfFixed(2))), // RepartitionSourceTopics
+    ];
+    const SUBTOPOLOGY: &[Field] = &[
+        field(0, 1, String), // SubtopologyId
+        field(0, 1, array::<StrBytes>(1, OfString)), // SourceTopics
+        field(0, 1, array::<StrBytes>(1, OfString)), // SourceTopicRegex
+        field(0, 1, array::<t::TopicInfo>(9, OfStruct(TOPIC_INFO))), // StateChangelogTopics
+        field(0, 1, array::<StrBytes>(1, OfString)), // RepartitionSinkTopics
+        field(0, 1, array::<t::TopicInfo>(9, OfStruct(TOPIC_INFO))), // RepartitionSourceTopics
+        // CopartitionGroups
+        field(0, 1,
+            array::<t::CopartitionGroup>(4,
+                OfStruct(COPARTITION_GROUP))),
+    ];
+    const TOPOLOGY: &[Field] = &[
+        field(0, 1, Fixed(4)), // Epoch
+        field(0, 1, array::<t::Subtopology>(8, OfStruct(SUBTOPOLOGY))), // Subtopologies
+    ];
+    const TASK_IDS: &[Field] = &[
+        field(0, 1, String), // SubtopologyId
+        field(0, 1, array::<i32>(4, OfFixed(4))), // Partitions
+    ];
+    const ENDPOINT: &[Field] = &[
+        field(0, 1, String), // Host
+        field(0, 1, Fixed(2)), // Port
+    ];
+    const TASK_OFFSET: &[Field] = &[
+        field(0, 1, String), // SubtopologyId
+        field(0, 1, Fixed(4)), // Partition
+        field(0, 1, Fixed(8)), // Offset
+    ];
+    const STREAMS_GROUP_HEARTBEAT_REQUEST: &[Field] = &[
+        field(0, 1, String), // GroupId
+        field(0, 1, String), // MemberId
+        field(0, 1, Fixed(4)), // MemberEpoch
+        field(0, 1, Fixed(4)), // EndpointInformationEpoch
+        field(0, 1, String).nullable(0, 1), // InstanceId
+        field(0, 1, String).nullable(0, 1), // RackId
+        field(0, 1, Fixed(4)), // RebalanceTimeoutMs
+        field(0, 1, Struct(TOPOLOGY)).nullable(0, 1), // Topology
+        field(0, 1, array::<t::TaskIds>(3, OfStruct(TASK_IDS))).nullable(0, 1), // ActiveTasks
+        field(0, 1, array::<t::TaskIds>(3, OfStruct(TASK_IDS))).nullable(0, 1), // StandbyTasks
+        field(0, 1, array::<t::TaskIds>(3, OfStruct(TASK_IDS))).nullable(0, 1), // WarmupTasks
+        field(0, 1, String).nullable(0, 1), // ProcessId
+        field(0, 1, Struct(ENDPOINT)).nullable(0, 1), // UserEndpoint
+        field(0, 1, array::<t::KeyValue>(3, OfStruct(KEY_VALUE))).nullable(0, 1), // ClientTags
+        // TaskOffsets
+        field(0, 1,
+            array::<t::TaskOffset>(14,
+                OfStruct(TASK_OFFSET))).nullable(0, 1),
+        // TaskEndOffsets
+        field(0, 1,
+            array::<t::TaskOffset>(14,
+                OfStruct(TASK_OFFSET))).nullable(0, 1),
+        field(0, 1, Fixed(1)), // ShutdownApplication
+    ];
+
+    pub(super) const MESSAGE: Message = message(88, 0, STREAMS_GROUP_HEARTBEAT_REQUEST);
+}
+
+#[rustfmt::skip]
+mod streams_group_heartbeat_response {
+    use super::*;
+    use m::streams_group_heartbeat_response as t;
+
+    const STATUS: &[Field] = &[
+        field(0, 1, Fixed(1)), // StatusCode
+        field(0, 1, String), // StatusDetail
+    ];
+    const TASK_IDS: &[Field] = &[
+        field(0, 1, String), // SubtopologyId
+        field(0, 1, array::<i32>(4, OfFixed(4))), // Partitions
+    ];
+    const ENDPOINT: &[Field] = &[
+        field(0, 1, String), // Host
+        field(0, 1, Fixed(2)), // Port
+    ];
+    const TOPIC_PARTITION: &[Field] = &[
+        field(0, 1, String), // Topic
+        field(0, 1, array::<i32>(4, OfFixed(4))), // Partitions
+    ];
+    const ENDPOINT_TO_PARTITIONS: &[Field] = &[
+        field(0, 1, Struct(ENDPOINT)), // UserEndpoint
+        field(0, 1, array::<t::TopicPartition>(3, OfStruct(TOPIC_PARTITION))), // ActivePartitions
+        field(0, 1, array::<t::TopicPartition>(3, OfStruct(TOPIC_PARTITION))), // StandbyPartitions
+    ];
+    const STREAMS_GROUP_HEARTBEAT_RESPONSE: &[Field] = &[
+        field(0, 1, Fixed(4)), // ThrottleTimeMs
+        field(0, 1, Fixed(2)), // ErrorCode
+        field(0, 1, String).nullable(0, 1), // ErrorMessage
+        field(0, 1, String), // MemberId
+        field(0, 1, Fixed(4)), // MemberEpoch
+        field(0, 1, Fixed(4)), // HeartbeatIntervalMs
+        field(0, 0, Fixed(4)), // AcceptableRecoveryLagLegacy
+        field(0, 1, Fixed(4)), // TaskOffsetIntervalMs
+        field(1, 1, Fixed(8)), // AcceptableRecoveryLag
+        field(0, 1, array::<t::Status>(3, OfStruct(STATUS))).nullable(0, 1), // Status
+        field(0, 1, array::<t::TaskIds>(3, OfStruct(TASK_IDS))).nullable(0, 1), // ActiveTasks
+        field(0, 1, array::<t::TaskIds>(3, OfStruct(TASK_IDS))).nullable(0, 1), // StandbyTasks
+        field(0, 1, array::<t::TaskIds>(3, OfStruct(TASK_IDS))).nullable(0, 1), // WarmupTasks
+        field(1, 1, Fixed(1)), // TopologyDescriptionRequired
+        field(0, 1, Fixed(4)), // EndpointInformationEpoch
+        // PartitionsByUserEndpoint
+        field(0, 1,
+            array::<t::EndpointToPartitions>(7,
+                OfStruct(ENDPOINT_TO_PARTITIONS))).nullable(0, 1),
+    ];
+
+    pub(super) const MESSAGE: Message = message(88, 0, STREAMS_GROUP_HEARTBEAT_RESPONSE);
+}
+
+#[rustfmt::skip]
+mod streams_group_describe_request {
+    use super::*;
+
+    const STREAMS_GROUP_DESCRIBE_REQUEST: &[Field] = &[
+        field(0, 1, array::<StrBytes>(1, OfString)), // GroupIds
+        field(0, 1, Fixed(1)), // IncludeAuthorizedOperations
+        field(1, 1, Fixed(1)), // IncludeTopologyDescription
+    ];
+
+    pub(super) const MESSAGE: Message = message(89, 0, STREAMS_GROUP_DESCRIBE_REQUEST);
+}
+
+#[rustfmt::skip]
+mod streams_group_describe_response {
+    use super::*;
+    use m::streams_group_describe_response as t;
+
+    const KEY_VALUE: &[Field] = &[
+        field(0, 1, String), // Key
+        field(0, 1, String), // Value
+    ];
+    const TOPIC_INFO: &[Field] = &[
+        field(0, 1, String), // Name
+        field(0, 1, Fixed(4)), // Partitions
+        field(0, 1, Fixed(2)), // ReplicationFactor
+        field(0, 1, array::<t::KeyValue>(3, OfStruct(KEY_VALUE))), // TopicConfigs
+    ];
+    const SUBTOPOLOGY: &[Field] = &[
+        field(0, 1, String), // SubtopologyId
+        field(0, 1, array::<StrBytes>(1, OfString)), // SourceTopics
+        field(0, 1, array::<StrBytes>(1, OfString)), // RepartitionSinkTopics
+        field(0, 1, array::<t::TopicInfo>(9, OfStruct(TOPIC_INFO))), // StateChangelogTopics
+        field(0, 1, array::<t::TopicInfo>(9, OfStruct(TOPIC_INFO))), // RepartitionSourceTopics
+    ];
+    const TOPOLOGY: &[Field] = &[
+        field(0, 1, Fixed(4)), // Epoch
+        // Subtopologies
+        field(0, 1,
+            array::<t::Subtopology>(6,
+                OfStruct(SUBTOPOLOGY))).nullable(0, 1),
+    ];
+    const ENDPOINT: &[Field] = &[
+        field(0, 1, String), // Host
+        field(0, 1, Fixed(2)), // Port
+    ];
+    const TASK_OFFSET: &[Field] = &[
+        field(0, 1, String), // SubtopologyId
+        field(0, 1, Fixed(4)), // Partition
+        field(0, 1, Fixed(8)), // Offset
+    ];
+    const TASK_IDS: &[Field] = &[
+        field(0, 1, String), // SubtopologyId
+        field(0, 1, array::<i32>(4, OfFixed(4))), // Partitions
+    ];
+    const ASSIGNMENT: &[Field] = &[
+        field(0, 1, array::<t::TaskIds>(3, OfStruct(TASK_IDS))), // ActiveTasks
+        field(0, 1, array::<t::TaskIds>(3, OfStruct(TASK_IDS))), // StandbyTasks
+        field(0, 1, array::<t::TaskIds>(3, OfStruct(TASK_IDS))), // WarmupTasks
+    ];
+    const MEMBER: &[Field] = &[
+        field(0, 1, String), // MemberId
+        field(0, 1, Fixed(4)), // MemberEpoch
+        field(0, 1, String).nullable(0, 1), // InstanceId
+        field(0, 1, String).nullable(0, 1), // RackId
+        field(0, 1, String), // ClientId
+        field(0, 1, String), // ClientHost
+        field(0, 1, Fixed(4)), // TopologyEpoch
+        field(0, 1, String), // ProcessId
+        field(0, 1, Struct(ENDPOINT)).nullable(0, 1), // UserEndpoint
+        field(0, 1, array::<t::KeyValue>(3, OfStruct(KEY_VALUE))), // ClientTags
+        field(0, 1, array::<t::TaskOffset>(14, OfStruct(TASK_OFFSET))), // TaskOffsets
+        field(0, 1, array::<t::TaskOffset>(14, OfStruct(TASK_OFFSET))), // TaskEndOffsets
+        field(0, 1, Struct(ASSIGNMENT)), // Assignment
+        field(0, 1, Struct(ASSIGNMENT)), // TargetAssignment
+        field(0, 1, Fixed(1)), // IsClassic
+    ];
+    const TOPOLOGY_DESCRIPTION_NODE: &[Field] = &[
+        field(1, 1, String), // Name
+        field(1, 1, Fixed(1)), // NodeType
+        field(1, 1, array::<StrBytes>(1, OfString)), // SourceTopics
+        field(1, 1, String).nullable(1, 1), // SinkTopic
+        field(1, 1, array::<StrBytes>(1, OfString)), // Stores
+        field(1, 1, array::<StrBytes>(1, OfString)), // Successors
+    ];
+    const TOPOLOGY_DESCRIPTION_SUBTOPOLOGY: &[Field] = &[
+        field(1, 1, String), // SubtopologyId
+        // Nodes
+        field(1, 1,
+            array::<t::TopologyDescriptionNode>(7,
+                OfStruct(TOPOLOGY_DESCRIPTION_NODE))),
+    ];
+    const TOPOLOGY_DESCRIPTION_GLOBAL_STORE: &[Field] = &[
+        field(1, 1, Struct(TOPOLOGY_DESCRIPTION_NODE)), // Source
+        field(1, 1, Struct(TOPOLOGY_DESCRIPTION_NODE)), // Processor
+    ];
+    const TOPOLOGY_DESCRIPTION: &[Field] = &[
+        // Subtopologies
+        field(1, 1,
+            array::<t::TopologyDescriptionSubtopology>(3,
+                OfStruct(TOPOLOGY_DESCRIPTION_SUBTOPOLOGY))),
+        // GlobalStores
+        field(1, 1,
+            array::<t::TopologyDescriptionGlobalStore>(15,
+                OfStruct(TOPOLOGY_DESCRIPTION_GLOBAL_STORE))),
+    ];
+    const DESCRIBED_GROUP: &[Field] = &[
+        field(0, 1, Fixed(2)), // ErrorCode
+        field(0, 1, String).nullable(0, 1), // ErrorMessage
+        field(0, 1, String), // GroupId
+        field(0, 1, String), // GroupState
+        field(0, 1, Fixed(4)), // GroupEpoch
+        field(0, 1, Fixed(4)), // AssignmentEpoch
+        field(0, 1, Struct(TOPOLOGY)).nullable(0, 1), // Topology
+        field(0, 1, array::<t::Member>(28, OfStruct(MEMBER))), // Members
+        field(0, 1, Fixed(4)), // AuthorizedOperations
+        field(1, 1, Struct(TOPOLOGY_DESCRIPTION)).nullable(1, 1), // TopologyDescription
+        field(1, 1, Fixed(1)), // TopologyDescriptionStatus
+        field(1, 1, String).nullable(1, 1), // AssignorName
+    ];
+    const STREAMS_GROUP_DESCRIBE_RESPONSE: &[Field] = &[
+        field(0, 1, Fixed(4)), // ThrottleTimeMs
+        field(0, 1, array::<t::DescribedGroup>(20, OfStruct(DESCRIBED_GROUP))), // Groups
+    ];
+
+    pub(super) const MESSAGE: Message = message(89, 0, STREAMS_GROUP_DESCRIBE_RESPONSE);
+}
+
+#[rustfmt::skip]
 mod describe_share_group_offsets_request {
     use super::*;
     use m::describe_share_group_offsets_request as t;
 
     const DESCRIBE_SHARE_GROUP_OFFSETS_REQUEST_TOPIC: &[Field] = &[
-        field(0, 0, String), // TopicName
-        field(0, 0, array::<i32>(4, OfFixed(4))), // Partitions
+        field(0, 1, String), // TopicName
+        field(0, 1, array::<i32>(4, OfFixed(4))), // Partitions
     ];
     const DESCRIBE_SHARE_GROUP_OFFSETS_REQUEST_GROUP: &[Field] = &[
-        field(0, 0, String), // GroupId
+        field(0, 1, String), // GroupId
         // Topics
-        field(0, 0,
+        field(0, 1,
             array::<t::DescribeShareGroupOffsetsRequestTopic>(3,
-                OfStruct(DESCRIBE_SHARE_GROUP_OFFSETS_REQUEST_TOPIC))).nullable(0, 0),
+                OfStruct(DESCRIBE_SHARE_GROUP_OFFSETS_REQUEST_TOPIC))).nullable(0, 1),
     ];
     const DESCRIBE_SHARE_GROUP_OFFSETS_REQUEST: &[Field] = &[
         // Groups
-        field(0, 0,
+        field(0, 1,
             array::<t::DescribeShareGroupOffsetsRequestGroup>(3,
                 OfStruct(DESCRIBE_SHARE_GROUP_OFFSETS_REQUEST_GROUP))),
     ];
@@ -4321,33 +4588,34 @@ mod describe_share_group_offsets_response {
     use m::describe_share_group_offsets_response as t;
 
     const DESCRIBE_SHARE_GROUP_OFFSETS_RESPONSE_PARTITION: &[Field] = &[
-        field(0, 0, Fixed(4)), // PartitionIndex
-        field(0, 0, Fixed(8)), // StartOffset
-        field(0, 0, Fixed(4)), // LeaderEpoch
-        field(0, 0, Fixed(2)), // ErrorCode
-        field(0, 0, String).nullable(0, 0), // ErrorMessage
+        field(0, 1, Fixed(4)), // PartitionIndex
+        field(0, 1, Fixed(8)), // StartOffset
+        field(0, 1, Fixed(4)), // LeaderEpoch
+        field(1, 1, Fixed(8)), // Lag
+        field(0, 1, Fixed(2)), // ErrorCode
+        field(0, 1, String).nullable(0, 1), // ErrorMessage
     ];
     const DESCRIBE_SHARE_GROUP_OFFSETS_RESPONSE_TOPIC: &[Field] = &[
-        field(0, 0, String), // TopicName
-        field(0, 0, Fixed(16)), // TopicId
+        field(0, 1, String), // TopicName
+        field(0, 1, Fixed(16)), // TopicId
         // Partitions
-        field(0, 0,
+        field(0, 1,
             array::<t::DescribeShareGroupOffsetsResponsePartition>(20,
                 OfStruct(DESCRIBE_SHARE_GROUP_OFFSETS_RESPONSE_PARTITION))),
     ];
     const DESCRIBE_SHARE_GROUP_OFFSETS_RESPONSE_GROUP: &[Field] = &[
-        field(0, 0, String), // GroupId
+        field(0, 1, String), // GroupId
         // Topics
-        field(0, 0,
+        field(0, 1,
             array::<t::DescribeShareGroupOffsetsResponseTopic>(19,
                 OfStruct(DESCRIBE_SHARE_GROUP_OFFSETS_RESPONSE_TOPIC))),
-        field(0, 0, Fixed(2)), // ErrorCode
-        field(0, 0, String).nullable(0, 0), // ErrorMessage
+        field(0, 1, Fixed(2)), // ErrorCode
+        field(0, 1, String).nullable(0, 1), // ErrorMessage
     ];
     const DESCRIBE_SHARE_GROUP_OFFSETS_RESPONSE: &[Field] = &[
-        field(0, 0, Fixed(4)), // ThrottleTimeMs
+        field(0, 1, Fixed(4)), // ThrottleTimeMs
         // Groups
-        field(0, 0,
+        field(0, 1,
             array::<t::DescribeShareGroupOffsetsResponseGroup>(6,
                 OfStruct(DESCRIBE_SHARE_GROUP_OFFSETS_RESPONSE_GROUP))),
     ];

@@ -98,6 +98,8 @@ macro_rules! for_each_api {
         86 DeleteShareGroupState DeleteShareGroupStateRequest DeleteShareGroupStateResponse;
         87 ReadShareGroupStateSummary ReadShareGroupStateSummaryRequest
             ReadShareGroupStateSummaryResponse;
+        88 StreamsGroupHeartbeat StreamsGroupHeartbeatRequest StreamsGroupHeartbeatResponse;
+        89 StreamsGroupDescribe StreamsGroupDescribeRequest StreamsGroupDescribeResponse;
         90 DescribeShareGroupOffsets DescribeShareGroupOffsetsRequest
             DescribeShareGroupOffsetsResponse;
         91 AlterShareGroupOffsets AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse;

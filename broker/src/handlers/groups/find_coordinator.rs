@@ -1,14 +1,14 @@
-//! FindCoordinator: returns the broker that coordinates a group or a transactional id. The
-//! coordinators' internal topics are created on the first lookup. Creating the transaction state
-//! topic also creates the offsets topic, because a transaction may commit offsets.
+//! FindCoordinator: returns the broker that coordinates a group, a transactional id or a share
+//! partition. The coordinators' internal topics are created on the first lookup. Creating the
+//! transaction state topic also creates the offsets topic, because a transaction may commit
+//! offsets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_config::{InternalTopic, ListenerName};
+use ottla_config::ListenerName;
 use ottla_controller::Command;
-use ottla_controller::command::{CreateTopics, NewTopic};
-use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ottla_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::find_coordinator_response::Coordinator;
 use ottla_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, StrBytes};
@@ -17,8 +17,8 @@ use ottla_protocol::types::BrokerId;
 use crate::broker::{Broker, Topics};
 use crate::context::RequestContext;
 use crate::coordinators::runtime::coordinator_for;
-use crate::handlers::topics::metadata::default_shape;
-use crate::handlers::wire::{Address, address, broker_id, owned, text};
+use crate::coordinators::internal_topics::{coordinator_topic, create};
+use crate::handlers::wire::{Address, address, broker_id, text};
 use crate::reply::Reply;
 
 pub(crate) const GROUP: i8 = 0;
@@ -42,7 +42,9 @@ pub fn handle(
     let listener = ctx.listener.clone();
     let version = ctx.version;
     let no_place = topics.takes_more().is_err();
-    let Some(topic) = topic_of(request.key_type) else {
+    let is_served = request.key_type != SHARE_PARTITION
+        || (version >= SHARE_PARTITION_FROM && crate::share::is_enabled(&topics.metadata.image()));
+    let Some(topic) = topic_of(request.key_type).filter(|_| is_served) else {
         return Reply::Now(response(&broker, &listener, version, &request));
     };
     let exists = topics.metadata.image().topics.by_name(topic).is_some();
@@ -54,7 +56,7 @@ pub fn handle(
         }
         return Reply::Now(response(&broker, &listener, version, &request));
     }
-    let creation = creation(&topics, request.key_type == TRANSACTION);
+    let creation = creation(&topics, topic);
     ctx.submit(creation, CREATION_TIMEOUT_MS, move |_| {
         // Ignore the controller's reply: it only matters whether the topic exists now, not which
         // request created it.
@@ -67,6 +69,7 @@ fn topic_of(key_type: i8) -> Option<&'static str> {
     match key_type {
         GROUP => Some(OFFSETS_TOPIC),
         TRANSACTION => Some(TRANSACTIONS_TOPIC),
+        SHARE_PARTITION => Some(SHARE_STATE_TOPIC),
         _ => None,
     }
 }
@@ -78,51 +81,12 @@ fn leaders(broker: &Broker, topic: &str) -> BTreeSet<BrokerId> {
     partitions.map(|partition| partition.leader).collect()
 }
 
-fn creation(topics: &Topics<'_>, of_transactions: bool) -> Command {
-    let mut wanted = vec![new_topic(
-        topics,
-        OFFSETS_TOPIC,
-        &topics.config.offsets_topic,
-    )];
-    if of_transactions {
-        let config = &topics.config.transactions.topic;
-        wanted.push(new_topic(topics, TRANSACTIONS_TOPIC, config));
-    }
-    Command::CreateTopics(CreateTopics {
-        topics: wanted,
-        defaults: default_shape(topics),
-        validate_only: false,
-    })
-}
-
-fn new_topic(topics: &Topics<'_>, name: &str, wanted: &InternalTopic) -> NewTopic {
-    // In a new cluster some brokers may not have registered yet. Counting the voters makes topic
-    // creation wait for them.
-    let known = topics.metadata.image().brokers.iter().count();
-    let voters = if topics.config.replication.is_controller {
-        topics.config.replication.voters.len()
-    } else {
-        0
-    };
-    let brokers = known.max(voters);
-    let brokers = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);
-    let configs = [
-        ("cleanup.policy", "compact".to_owned()),
-        ("compression.type", "producer".to_owned()),
-        ("segment.bytes", wanted.segment_bytes.to_string()),
-    ];
-    let min_isr = wanted.min_insync_replicas;
-    let min_isr = min_isr.map(|min| ("min.insync.replicas", min.to_string()));
-    let configs = configs.into_iter().chain(min_isr);
-    NewTopic {
-        name: owned(name),
-        partitions: wanted.partitions,
-        replication_factor: wanted.replication_factor.min(brokers),
-        assignments: Vec::new(),
-        configs: configs
-            .map(|(key, value)| (owned(key), owned(&value)))
-            .collect(),
-    }
+fn creation(topics: &Topics<'_>, topic: &str) -> Command {
+    let image = topics.metadata.image();
+    let offsets = (topic == TRANSACTIONS_TOPIC).then_some(OFFSETS_TOPIC);
+    let names = offsets.into_iter().chain([topic]);
+    let wanted = names.map(|name| coordinator_topic(topics.config, &image, name));
+    create(topics.config, wanted.collect())
 }
 
 fn response(
@@ -180,32 +144,28 @@ fn find(
         ErrorCode::COORDINATOR_NOT_AVAILABLE,
         "the coordinator is not available",
     );
-    match key_type {
-        GROUP | TRANSACTION => {
-            let image = broker.metadata.image();
-            let topic = topic_of(key_type).ok_or(not_available)?;
-            let (_, leader) = coordinator_for(&image, topic, key).ok_or(not_available)?;
-            if leader == broker.node_id {
-                let is_loaded = match key_type {
-                    GROUP => broker.coordinators.groups.shard_for(key).is_ok(),
-                    _ => broker.coordinators.transactions.shard_for(key).is_ok(),
-                };
-                is_loaded.then_some(()).ok_or(not_available)?;
-            }
-            let leader = image.brokers.get(leader).filter(|leader| !leader.fenced);
-            leader
-                .and_then(|leader| address(leader, listener))
-                .ok_or(not_available)
-        }
-        SHARE_PARTITION if version >= SHARE_PARTITION_FROM && is_share_partition(key) => {
-            Err(not_available)
-        }
-        SHARE_PARTITION if version >= SHARE_PARTITION_FROM => Err((
-            ErrorCode::INVALID_REQUEST,
-            "a share partition key must have the format group:topicId:partition",
-        )),
-        _ => Err((ErrorCode::INVALID_REQUEST, "unknown coordinator type")),
+    let topic = topic_of(key_type)
+        .filter(|_| key_type != SHARE_PARTITION || version >= SHARE_PARTITION_FROM)
+        .ok_or((ErrorCode::INVALID_REQUEST, "unknown coordinator type"))?;
+    if key_type == SHARE_PARTITION && !is_share_partition(key) {
+        let message = "a share partition key must have the format group:topicId:partition";
+        return Err((ErrorCode::INVALID_REQUEST, message));
     }
+    let image = broker.metadata.image();
+    let (_, leader) = coordinator_for(&image, topic, key).ok_or(not_available)?;
+    if leader == broker.node_id {
+        let coordinators = &broker.coordinators;
+        let is_loaded = match key_type {
+            GROUP => coordinators.groups.shard_for(key).is_ok(),
+            TRANSACTION => coordinators.transactions.shard_for(key).is_ok(),
+            _ => coordinators.share_state.shard_for(key).is_ok(),
+        };
+        is_loaded.then_some(()).ok_or(not_available)?;
+    }
+    let leader = image.brokers.get(leader).filter(|leader| !leader.fenced);
+    leader
+        .and_then(|leader| address(leader, listener))
+        .ok_or(not_available)
 }
 
 /// Checks for the format `group:topicId:partition`. The group id may itself contain colons.

@@ -43,7 +43,7 @@ pub(super) fn isolation(level: i8) -> Isolation {
 }
 
 /// Returns the topic if this broker hosts any of its partitions.
-pub(super) fn topic(logs: &Logs<'_>, key: &TopicKey) -> Option<Arc<HostedTopic>> {
+pub(crate) fn topic(logs: &Logs<'_>, key: &TopicKey) -> Option<Arc<HostedTopic>> {
     topic_for(logs, key, false)
 }
 
@@ -61,7 +61,7 @@ pub(super) fn topic_for(
 }
 
 /// Returns the local partition, or an error code and the current leader.
-pub(super) fn partition(
+pub(crate) fn partition(
     logs: &Logs<'_>,
     key: &TopicKey,
     hosted: Option<&HostedTopic>,
@@ -148,7 +148,7 @@ pub(super) fn leader_of(
 }
 
 /// Returns the endpoints of the leaders named in a response, for the client's listener.
-pub(super) fn endpoints<'a>(
+pub(crate) fn endpoints<'a>(
     image: &'a MetadataImage,
     listener: &ListenerName,
     leaders: impl Iterator<Item = CurrentLeader>,

@@ -22,7 +22,7 @@ use crate::broker::{Broker, Logs};
 use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
-use crate::handlers::records::result_slot::ResultSlot;
+use crate::result_slot::ResultSlot;
 use crate::metadata_history;
 use crate::observe::leaders;
 use crate::reply::Reply;

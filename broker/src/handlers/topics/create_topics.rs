@@ -22,7 +22,7 @@ use crate::broker::{Broker, Topics};
 use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::handlers::configs::describe_configs::topic_entries;
-use crate::handlers::topics::metadata::default_shape;
+use crate::coordinators::internal_topics::defaults;
 use crate::handlers::wire::{
     CLUSTER_METADATA_TOPIC, ItemResults, distinct_names, failure_of, our_broker_ids, owned,
     result_for, text, wire_name,
@@ -66,7 +66,7 @@ pub fn handle(
     let command = undelete.unwrap_or_else(|| {
         Command::CreateTopics(CreateTopics {
             topics: accepted,
-            defaults: default_shape(&topics),
+            defaults: defaults(topics.config),
             validate_only: request.validate_only,
         })
     });

@@ -30,6 +30,7 @@ use ottla_state::view_name;
 use crate::authorize::{self, Requester};
 use crate::broker::{Broker, Topics};
 use crate::context::RequestContext;
+use crate::coordinators::internal_topics;
 use crate::errors::TimedOut;
 use crate::errors::ToErrorCode;
 use crate::handlers::wire::{
@@ -226,21 +227,7 @@ pub fn creation(topics: &Topics<'_>, names: Vec<Arc<str>>) -> Command {
         assignments: Vec::new(),
         configs: BTreeMap::new(),
     };
-    Command::CreateTopics(CreateTopics {
-        topics: names.into_iter().map(new_topic).collect(),
-        defaults: default_shape(topics),
-        validate_only: false,
-    })
-}
-
-/// Returns the defaults that replace a partition count or replication factor of -1 in topic
-/// creation.
-pub(crate) fn default_shape(topics: &Topics<'_>) -> TopicDefaults {
-    let factor = topics.config.default_replication_factor;
-    TopicDefaults {
-        partitions: topics.config.num_partitions,
-        replication_factor: i16::try_from(factor).unwrap_or(i16::MAX),
-    }
+    internal_topics::create(topics.config, names.into_iter().map(new_topic).collect())
 }
 
 /// Returns the error to report for each topic that may still be missing after auto-creation was

@@ -12,14 +12,14 @@ pub(super) const KEYS: &[Key] = &[
         "Whether a share group's dead-letter topic is created automatically if it does not exist.",
     )
     .cluster_wide()
-    .without_effect(why::SHARE),
+    .sets(|c, v| c.share.creates_dead_letter_topics = v.boolean()),
     text(
         "errors.deadletterqueue.topic.name.prefix",
         "dlq.",
         "Required name prefix of the dead-letter topics of share groups.",
     )
     .cluster_wide()
-    .without_effect(why::SHARE),
+    .sets(|c, v| c.share.dead_letter_prefix = v.text().to_owned()),
     int(
         "group.consumer.assignment.interval.ms",
         "1000",
@@ -194,7 +194,7 @@ pub(super) const KEYS: &[Key] = &[
         "Maximum number of times that a share group delivers a record.",
     )
     .between(2, 10)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.heartbeat.interval.ms",
         "5000",
@@ -215,7 +215,7 @@ pub(super) const KEYS: &[Key] = &[
         "Largest delivery limit that a share group may be configured with.",
     )
     .between(5, 25)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.max.heartbeat.interval.ms",
         "15000",
@@ -229,14 +229,14 @@ pub(super) const KEYS: &[Key] = &[
         "Largest record lock limit that a share group may be configured with.",
     )
     .between(100, 10_000)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.max.record.lock.duration.ms",
         "60000",
         "Longest acquisition lock that a share group may be configured with.",
     )
     .between(30_000, 3_600_000)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.max.session.timeout.ms",
         "60000",
@@ -250,7 +250,7 @@ pub(super) const KEYS: &[Key] = &[
         "Maximum number of cached share sessions.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .sets(|c, v| c.share.sessions_max = usize::try_from(v.integer()).unwrap_or(0)),
     int(
         "group.share.max.size",
         "200",
@@ -271,7 +271,7 @@ pub(super) const KEYS: &[Key] = &[
         "Smallest delivery limit that a share group may be configured with.",
     )
     .between(2, 5)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.min.heartbeat.interval.ms",
         "5000",
@@ -285,14 +285,14 @@ pub(super) const KEYS: &[Key] = &[
         "Smallest record lock limit that a share group may be configured with.",
     )
     .between(100, 2000)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.min.record.lock.duration.ms",
         "15000",
         "Shortest acquisition lock that a share group may be configured with.",
     )
     .between(1000, 30_000)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.min.session.timeout.ms",
         "45000",
@@ -306,7 +306,7 @@ pub(super) const KEYS: &[Key] = &[
         "Maximum number of in-flight records per partition of a share group.",
     )
     .between(100, 10_000)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.record.lock.duration.ms",
         "30000",
@@ -314,7 +314,7 @@ pub(super) const KEYS: &[Key] = &[
          delivered to another member.",
     )
     .between(1000, 3_600_000)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.session.timeout.ms",
         "45000",
@@ -507,7 +507,7 @@ pub(super) const KEYS: &[Key] = &[
          to the load.",
     )
     .at_least(-1)
-    .without_effect(why::SHARE),
+    .without_effect(why::LINGER),
     int(
         "share.coordinator.cached.buffer.max.bytes",
         "1048588",
@@ -515,70 +515,72 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(524_288)
     .cluster_wide()
-    .without_effect(why::SHARE),
+    .without_effect(why::BUFFERS),
     int(
         "share.coordinator.load.buffer.size",
         "5242880",
         "Bytes read at a time when the share coordinator loads its state.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .without_effect(why::TRANSACTION_LOADING),
     int(
         "share.coordinator.snapshot.update.records.per.snapshot",
         "500",
         "Number of updates to a share partition between two of its snapshots.",
     )
     .between(0, 500)
-    .without_effect(why::SHARE),
+    .without_effect(why::SHARE_SNAPSHOTS),
     int(
         "share.coordinator.state.topic.compression.codec",
         "0",
         "Codec of the share state topic: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.",
     )
     .between(0, 4)
-    .without_effect(why::SHARE),
+    .without_effect(why::OFFSETS_CODEC),
     short(
         "share.coordinator.state.topic.min.isr",
         "2",
         "Minimum number of in-sync replicas for the share state topic.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .sets(|c, v| c.share.state_topic.min_insync_replicas = Some(v.i32())),
     int(
         "share.coordinator.state.topic.num.partitions",
         "50",
         "Number of partitions of the share state topic.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .sets(|c, v| c.share.state_topic.partitions = v.i32()),
     short(
         "share.coordinator.state.topic.replication.factor",
         "3",
         "Replication factor of the share state topic, limited to the number of brokers.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .sets(|c, v| {
+ c.share.state_topic.replication_factor = i16::try_from(v.integer()).unwrap_or(i16::MAX);
+}),
     int(
         "share.coordinator.state.topic.segment.bytes",
         "104857600",
         "Segment size of the share state topic.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .sets(|c, v| c.share.state_topic.segment_bytes = v.i32()),
     int(
         "share.coordinator.threads",
         "1",
         "Threads of the share coordinator.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .without_effect(why::THREADS),
     int(
         "share.coordinator.write.timeout.ms",
         "5000",
         "Maximum time that a write of the share coordinator waits for the replicas.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .sets(|c, v| c.share.write_timeout_ms = v.i32()),
     int(
         "share.fetch.purgatory.purge.interval.requests",
         "1000",

@@ -57,15 +57,7 @@ fn throttled_replicas(text: &str) -> Result<(), GrammarError> {
 }
 
 fn offset_reset(text: &str) -> Result<(), GrammarError> {
-    let by_duration = text
-        .strip_prefix("by_duration:")
-        .is_some_and(|rest| rest.starts_with('P'));
-    if by_duration || text == "earliest" || text == "latest" {
-        return Ok(());
-    }
-    Err(GrammarError(
-        "earliest, latest or by_duration: with an ISO 8601 duration",
-    ))
+    crate::share::OffsetReset::parse(text).map(|_| ())
 }
 
 pub const TOPIC_KEYS: &[Key] = &[
@@ -127,7 +119,7 @@ pub const TOPIC_KEYS: &[Key] = &[
         "false",
         "Whether share groups may use this topic as a dead-letter topic.",
     )
-    .without_effect(why::SHARE),
+    .combined(),
     inherited("file.delete.delay.ms", "log.segment.delete.delay.ms")
         .sets_topic(|t, v| t.file_delete_delay_ms = v.integer()),
     inherited("flush.messages", "log.flush.interval.messages")
@@ -345,13 +337,30 @@ pub const GROUP_KEYS: &[Key] = &[
         "Whether dead-letter records include the original record's contents, not only a reference \
          to it.",
     )
-    .without_effect(why::SHARE),
+    .combined(),
     text(
         "errors.deadletterqueue.topic.name",
         "",
         "Dead-letter topic of the share group; empty for none.",
     )
-    .without_effect(why::SHARE),
+    .combined(),
+    long(
+        "ottla.share.retry.backoff.max.ms",
+        "60000",
+        "Length at which the pause before a redelivery stops growing.",
+    )
+    .at_least(0)
+    .listed_when_set()
+    .combined(),
+    long(
+        "ottla.share.retry.backoff.ms",
+        "0",
+        "Pause before a share group delivers a record for the second time. It doubles with each \
+         further delivery. With 0 there is no pause.",
+    )
+    .at_least(0)
+    .listed_when_set()
+    .combined(),
     inherited(
         "share.assignment.interval.ms",
         "group.share.assignment.interval.ms",
@@ -363,7 +372,7 @@ pub const GROUP_KEYS: &[Key] = &[
          by_duration:P1D.",
     )
     .grammar(offset_reset)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "share.delivery.count.limit",
         "5",
@@ -371,7 +380,7 @@ pub const GROUP_KEYS: &[Key] = &[
     )
     .between(2, 25)
     .synonyms(&["group.share.delivery.count.limit"])
-    .without_effect(why::SHARE),
+    .combined(),
     inherited(
         "share.heartbeat.interval.ms",
         "group.share.heartbeat.interval.ms",
@@ -382,21 +391,21 @@ pub const GROUP_KEYS: &[Key] = &[
         "Whether records of open and aborted transactions are delivered.",
     )
     .one_of(&["read_committed", "read_uncommitted"])
-    .without_effect(why::SHARE),
+    .combined(),
     inherited(
         "share.partition.max.record.locks",
         "group.share.partition.max.record.locks",
-    ),
+    ).combined(),
     inherited(
         "share.record.lock.duration.ms",
         "group.share.record.lock.duration.ms",
-    ),
+    ).combined(),
     boolean(
         "share.renew.acknowledge.enable",
         "true",
         "Whether a member may renew its lock on a record.",
     )
-    .without_effect(why::SHARE),
+    .combined(),
     inherited("share.session.timeout.ms", "group.share.session.timeout.ms"),
     inherited(
         "streams.assignment.interval.ms",

@@ -10,7 +10,7 @@ use ottla_replica::partition::{
 use ottla_replica::purgatory::Waiter;
 
 use crate::broker::Broker;
-use crate::handlers::records::result_slot::ResultSlot;
+use crate::result_slot::ResultSlot;
 use crate::state::States;
 use crate::views::Page;
 

@@ -1,4 +1,4 @@
-//! Passes the result of a disk read from the thread that performs it to the request that waits.
+//! Passes the result of a disk read or a remote call from the thread that performs it to the request that waits.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,19 +9,19 @@ use ottla_replica::sync::Mutex;
 use crate::reply::Parked;
 
 /// Holds a result from the time it is computed until the request takes it.
-pub(super) struct ResultSlot<T> {
+pub(crate) struct ResultSlot<T> {
     waiter: Arc<Waiter>,
     result: Mutex<Option<T>>,
 }
 
 impl<T> ResultSlot<T> {
-    pub(super) fn new(waiter: Arc<Waiter>) -> Arc<ResultSlot<T>> {
+    pub(crate) fn new(waiter: Arc<Waiter>) -> Arc<ResultSlot<T>> {
         let result = Mutex::new(None);
         Arc::new(ResultSlot { waiter, result })
     }
 
     /// Stores the result of `work`, or `on_panic` if `work` panics, and wakes the request.
-    pub(super) fn fill(&self, on_panic: T, work: impl FnOnce() -> T) {
+    pub(crate) fn fill(&self, on_panic: T, work: impl FnOnce() -> T) {
         let mut notifier = NotifyOnDrop {
             slot: self,
             result: Some(on_panic),
@@ -29,8 +29,14 @@ impl<T> ResultSlot<T> {
         notifier.result = Some(work());
     }
 
+    /// Stores the result and wakes the request.
+    pub(crate) fn set(&self, result: T) {
+        *self.result.lock() = Some(result);
+        self.waiter.fire();
+    }
+
     /// Takes the result, or returns `None` while the work is in progress.
-    pub(super) fn take(&self) -> Option<T> {
+    pub(crate) fn take(&self) -> Option<T> {
         self.result.lock().take()
     }
 }

@@ -1,0 +1,159 @@
+//! The share coordinator: one [`ShareCoordinator`] state machine for each partition of
+//! `__share_group_state` that this broker leads. Its timer task writes the checkpoints and deletes
+//! the records before them.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use ottla_coordinator::SHARE_STATE_TOPIC;
+use ottla_coordinator::share_state::{
+    ShareContext, ShareCoordinator, SharePartitionKey, ShareRecord, StateReply, StateRequest,
+};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::types::Offset;
+use ottla_replica::listener::NameChange;
+use ottla_replica::log_dirs::LogDir;
+use ottla_replica::partition::{CommitCondition, Partition};
+
+use super::runtime::commit::poll_commit;
+use super::runtime::{Coordinator, CoordinatorRuntime, Entry, LogWriter, Operation, Record};
+
+pub type ShareStateRuntime = CoordinatorRuntime<ShareStateService>;
+
+/// The [`Coordinator`] of share partitions.
+pub struct ShareStateService;
+
+/// The work in progress on one shard.
+#[derive(Default)]
+pub struct Pending {
+    /// The offsets of a checkpoint that is not committed yet.
+    checkpoint: Option<(Offset, Offset)>,
+}
+
+/// The result of a request, which holds once `promise` is fulfilled in `partition`.
+pub(crate) struct Executed {
+    pub(crate) result: Result<StateReply, ErrorCode>,
+    pub(crate) partition: Arc<Partition>,
+    pub(crate) promise: CommitCondition,
+}
+
+impl Coordinator for ShareStateService {
+    const TOPIC: &str = SHARE_STATE_TOPIC;
+    const DEFERS_TIMERS: bool = false;
+
+    type Machine = ShareCoordinator;
+    type Pending = Pending;
+    type Context<'a> = ShareContext<'a>;
+    type Effects = ();
+
+    fn replay(machine: &mut ShareCoordinator, partition: &Partition, entry: Entry<'_>) {
+        let Entry::Record { key, value, .. } = entry else {
+            return;
+        };
+        match ShareRecord::decode(key, value) {
+            Ok(Some(record)) => machine.replay(record),
+            Ok(None) => tracing::debug!(?partition, "skipped a record of unknown type"),
+            Err(error) => tracing::warn!(?partition, %error, "skipped an invalid share record"),
+        }
+    }
+
+    fn finish_loading(
+        _: &ShareStateRuntime,
+        _: &mut ShareCoordinator,
+        _: Offset,
+        _: Duration,
+    ) -> Pending {
+        Pending::default()
+    }
+
+    fn key_count(machine: &ShareCoordinator) -> usize {
+        machine.states().len()
+    }
+
+    fn on_unloaded(_: Pending) {}
+
+    fn run_command<T>(
+        operation: &mut Operation<'_, Self>,
+        writer: &mut LogWriter<'_>,
+        command: impl FnOnce(&mut ShareCoordinator, &mut ShareContext<'_>) -> T,
+    ) -> T {
+        let runtime = operation.runtime;
+        let wall_ms = runtime.resources.clock.wall_ms();
+        let machine = &mut operation.state.machine;
+        let result = command(machine, &mut ShareContext { wall_ms, writer });
+        if machine.is_checkpoint_due() {
+            runtime.timer.wake();
+        }
+        result
+    }
+
+    fn next_deadline_ms(_: &ShareCoordinator) -> Option<i64> {
+        None
+    }
+
+    fn on_deadline(_: &mut Operation<'_, Self>) {}
+
+    fn poll(operation: &mut Operation<'_, Self>) {
+        if operation.state.machine.is_checkpoint_due() {
+            let first = operation.state.end;
+            if operation.execute(ShareCoordinator::checkpoint).is_ok() {
+                operation.state.pending.checkpoint = Some((first, operation.state.end));
+            }
+        }
+        let Some((first, end)) = operation.state.pending.checkpoint else {
+            return;
+        };
+        let partition = &operation.shard.partition;
+        let waiter = || operation.runtime.timer.waiter();
+        let deleted = match poll_commit(partition, operation.shard.promise(end), waiter) {
+            Ok(false) => return,
+            Ok(true) => partition.delete_records(Some(first)),
+            Err(error) => Err(error),
+        };
+        operation.state.pending.checkpoint = None;
+        if let Err(error) = deleted {
+            tracing::debug!(?partition, %error, "old share records stay until the next checkpoint");
+        }
+    }
+}
+
+impl Record for ShareRecord {
+    fn to_bytes(&self) -> (Bytes, Option<Bytes>) {
+        self.encode()
+    }
+}
+
+impl ShareStateRuntime {
+    /// Executes a request. Fails if this broker is not the coordinator of `key`.
+    pub(crate) fn execute(
+        &self,
+        key: &SharePartitionKey,
+        request: &StateRequest,
+        now: Instant,
+    ) -> Result<Executed, ErrorCode> {
+        let shard = self.shard_for(&key.to_string())?;
+        let written = self.write(&shard, now, |machine, context| {
+            machine.execute(context, key, request)
+        });
+        Ok(Executed {
+            result: written.result,
+            partition: Arc::clone(&shard.partition),
+            promise: shard.promise(written.end),
+        })
+    }
+
+    /// Deletes the state of topics that are gone from the shards in `log_dir`. A topic that can
+    /// still be undeleted keeps its state.
+    pub(super) fn delete_topics(&self, log_dir: &Arc<LogDir>, changes: &[NameChange], now: Instant) {
+        let gone = changes.iter().filter(|change| change.to.is_none());
+        let gone = Vec::from_iter(gone.map(|change| change.id));
+        for shard in self.shards() {
+            if shard.partition.is_in(log_dir) {
+                self.write(&shard, now, |machine, context| {
+                    machine.topics_deleted(context, &gone);
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! The parts of the broker that every share partition uses.
+
+use std::sync::Arc;
+
+use ottla_config::share::ShareGroupConfig;
+use ottla_controller::MetadataImage;
+use ottla_controller::record::ConfigResource;
+use ottla_coordinator::share_state::SharePartitionKey;
+use ottla_replica::cold_reads::ColdReads;
+use ottla_replica::partition::Partition;
+use ottla_replica::purgatory::Waiter;
+use ottla_replica::task::Notifier;
+use parking_lot::Mutex;
+
+use super::persister::Persister;
+use crate::controller_handle::ControllerHandle;
+use crate::coordinators::runtime::Resources;
+use crate::coordinators::share_state::ShareStateRuntime;
+use crate::inter_broker::InterBroker;
+use crate::result_slot::ResultSlot;
+use crate::steady_clock::SteadyClock;
+
+pub(super) const SHARE_VERSION: &str = "share.version";
+/// The level of `share.version` from which groups have dead letters.
+const DEAD_LETTERS_FROM: i16 = 2;
+
+pub(crate) struct ShareContext {
+    pub(super) resources: Resources,
+    pub(super) time: SteadyClock,
+    pub(super) persister: Arc<Persister>,
+    pub(super) inter_broker: Arc<InterBroker>,
+    pub(super) controller: Arc<dyn ControllerHandle>,
+    pub(super) cold_reads: Arc<ColdReads>,
+    pub(super) woken: Arc<Woken>,
+}
+
+/// The share partitions whose background work can continue.
+#[derive(Default)]
+pub(super) struct Woken {
+    keys: Mutex<Vec<SharePartitionKey>>,
+    pub(super) notifier: Arc<Notifier>,
+}
+
+impl Woken {
+    pub(super) fn add(&self, key: &SharePartitionKey) {
+        self.keys.lock().push(key.clone());
+        self.notifier.notify();
+    }
+
+    pub(super) fn take(&self) -> Vec<SharePartitionKey> {
+        std::mem::take(&mut self.keys.lock())
+    }
+}
+
+/// The result of work on a thread that may block on the disk. It is `None` if the work panicked.
+pub(super) type Background<T> = Arc<ResultSlot<Option<T>>>;
+
+impl ShareContext {
+    pub(crate) fn new(
+        resources: Resources,
+        coordinator: Arc<ShareStateRuntime>,
+        inter_broker: Arc<InterBroker>,
+        controller: Arc<dyn ControllerHandle>,
+        cold_reads: Arc<ColdReads>,
+    ) -> ShareContext {
+        let persister = Persister::new(coordinator, &inter_broker, &controller);
+        ShareContext {
+            time: SteadyClock::new(&*resources.clock),
+            resources,
+            persister: Arc::new(persister),
+            inter_broker,
+            controller,
+            cold_reads,
+            woken: Arc::default(),
+        }
+    }
+
+    pub(crate) fn group_config(&self, image: &MetadataImage, group: &Arc<str>) -> ShareGroupConfig {
+        let set = image.configs.of(&ConfigResource::Group(Arc::clone(group)));
+        let has_dead_letters = image.features.level(SHARE_VERSION) >= DEAD_LETTERS_FROM;
+        ShareGroupConfig::effective(set, &self.resources.config.get(), has_dead_letters)
+    }
+
+    /// Runs `work`, which reads `log`, on a cold-read thread, and then fires `waiter`.
+    pub(super) fn in_background<T: Send + 'static>(
+        &self,
+        log: &Arc<Partition>,
+        waiter: &Arc<Waiter>,
+        work: impl FnOnce(&Partition) -> T + Send + 'static,
+    ) -> Background<T> {
+        let slot = ResultSlot::new(Arc::clone(waiter));
+        let wanted = Arc::downgrade(&slot);
+        let partition = Arc::clone(log);
+        let job = move || {
+            if let Some(slot) = wanted.upgrade() {
+                slot.fill(None, || Some(work(&partition)));
+            }
+        };
+        if self.cold_reads.is_served() {
+            let line = self.resources.flush.line_of(&log.log_dir());
+            self.cold_reads.push(line, job);
+        } else {
+            job();
+        }
+        slot
+    }
+}

@@ -1,0 +1,1 @@
+//! Tests of the in-flight records of a share partition.
