@@ -63,10 +63,8 @@ impl TransactionRuntime {
         let id = &joining.transactional_id;
         let found = coordinator_for(&self.resources.metadata.image(), TRANSACTIONS_TOPIC, id);
         let coordinator = match found {
-            // If `__transaction_state` does not exist, no transactional producer has been
-            // initialised.
-            None => return Reply::Now(Err(ErrorCode::TRANSACTION_ABORTABLE)),
-            Some((_, BrokerId::NONE)) => {
+            // The topic is missing if this broker's metadata is older than the coordinator's.
+            None | Some((_, BrokerId::NONE)) => {
                 return Reply::Now(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
             }
             Some((_, coordinator)) => coordinator,

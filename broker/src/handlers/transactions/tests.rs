@@ -196,6 +196,21 @@ impl Client {
     }
 }
 
+/// In a new cluster, the coordinator can answer InitProducerId before a partition leader has learnt
+/// that `__transaction_state` exists.
+#[test]
+fn a_leader_that_does_not_know_the_coordinator_yet_lets_the_producer_retry() {
+    let broker = TestBroker::new();
+    broker.create_topic("t", 1);
+    let client = Client { broker };
+    let producer = super::producer(ProducerId(7), 0);
+    for version in [OLD, NEW] {
+        let error = client.produce(version, producer, 0);
+        assert_eq!(ErrorCode(error), ErrorCode::NOT_ENOUGH_REPLICAS);
+    }
+    assert_eq!(client.seen(), [0, 0]);
+}
+
 #[test]
 fn a_client_that_names_its_partitions_commits_and_aborts() {
     let client = Client::new();
