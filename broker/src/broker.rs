@@ -249,10 +249,13 @@ impl Broker {
             inter_broker: Arc::clone(&inter_broker),
             groups: Arc::clone(&groups),
         };
+        let share_state = ShareStateService {
+            hold: Arc::clone(&replicas.hold),
+        };
         let coordinators = Coordinators {
             groups,
             transactions: CoordinatorRuntime::new(transactions, resources.clone(), None),
-            share_state: CoordinatorRuntime::new(ShareStateService, resources.clone(), None),
+            share_state: CoordinatorRuntime::new(share_state, resources.clone(), None),
         };
         let shares = Shares::new(ShareContext::new(
             resources,

@@ -76,8 +76,13 @@ pub struct Counts {
 enum State {
     Available,
     /// The records become available at this time.
-    Paused { until_ms: i64 },
-    Acquired { member: Arc<str>, until_ms: i64 },
+    Paused {
+        until_ms: i64,
+    },
+    Acquired {
+        member: Arc<str>,
+        until_ms: i64,
+    },
     Acknowledged,
     Archiving(DeadLetterCause),
     Archived,

@@ -83,7 +83,7 @@ impl Hold {
 
     /// Returns the offset from which records must not be removed because no backup has them yet.
     /// Returns `None` if the topic is not archived or the disk is low on space.
-    pub(crate) fn on(&self, partition: &Partition) -> Option<Offset> {
+    pub fn on(&self, partition: &Partition) -> Option<Offset> {
         let from = self.lacks_from(partition)?;
         (!partition.log_dir().space.room().is_short()).then_some(from)
     }

@@ -12,6 +12,7 @@ use ottla_coordinator::share_state::{
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
+use ottla_replica::hold::Hold;
 use ottla_replica::listener::NameChange;
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::partition::{CommitCondition, Partition};
@@ -22,7 +23,10 @@ use super::runtime::{Coordinator, CoordinatorRuntime, Entry, LogWriter, Operatio
 pub type ShareStateRuntime = CoordinatorRuntime<ShareStateService>;
 
 /// The [`Coordinator`] of share partitions.
-pub struct ShareStateService;
+pub struct ShareStateService {
+    /// Records that the archive does not have yet are kept until the next checkpoint.
+    pub hold: Arc<Hold>,
+}
 
 /// The work in progress on one shard.
 #[derive(Default)]
@@ -108,7 +112,10 @@ impl Coordinator for ShareStateService {
         let waiter = || operation.runtime.timer.waiter();
         let deleted = match poll_commit(partition, operation.shard.promise(end), waiter) {
             Ok(false) => return,
-            Ok(true) => partition.delete_records(Some(first)),
+            Ok(true) => {
+                let held = operation.runtime.coordinator.hold.on(partition);
+                partition.delete_records(Some(held.map_or(first, |held| held.min(first))))
+            }
             Err(error) => Err(error),
         };
         operation.state.pending.checkpoint = None;
@@ -145,7 +152,12 @@ impl ShareStateRuntime {
 
     /// Deletes the state of topics that are gone from the shards in `log_dir`. A topic that can
     /// still be undeleted keeps its state.
-    pub(super) fn delete_topics(&self, log_dir: &Arc<LogDir>, changes: &[NameChange], now: Instant) {
+    pub(super) fn delete_topics(
+        &self,
+        log_dir: &Arc<LogDir>,
+        changes: &[NameChange],
+        now: Instant,
+    ) {
         let gone = changes.iter().filter(|change| change.to.is_none());
         let gone = Vec::from_iter(gone.map(|change| change.id));
         for shard in self.shards() {

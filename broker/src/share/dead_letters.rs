@@ -84,6 +84,8 @@ pub(super) struct DeadLetterWriter {
     /// dead letter is too large, its copy of the record is left out.
     halvings: u32,
     pub(super) obstacle: Option<Obstacle>,
+    /// The number of dead letters that the metrics have not counted yet.
+    pub(super) written: u64,
 }
 
 impl DeadLetterWriter {
@@ -99,7 +101,7 @@ impl DeadLetterWriter {
             for letters in Vec::from_iter(in_flight.dead_letters()) {
                 in_flight.dead_letters_stored(letters.offsets);
             }
-            *self = DeadLetterWriter::default();
+            self.reset();
             return;
         };
         let obstacle = loop {
@@ -126,6 +128,12 @@ impl DeadLetterWriter {
         }
     }
 
+    fn reset(&mut self) {
+        self.step = Step::Idle;
+        self.halvings = 0;
+        self.obstacle = None;
+    }
+
     /// Takes the next step. Returns false if it has to wait.
     fn advance(
         &mut self,
@@ -140,7 +148,7 @@ impl DeadLetterWriter {
             Step::Idle | Step::RetryAt(_) => {
                 let letters = first_letters(in_flight, (LETTERS_MAX >> self.halvings).max(1));
                 if letters.is_empty() {
-                    *self = DeadLetterWriter::default();
+                    self.reset();
                     return Ok(false);
                 }
                 self.step = Step::Storing(store.covering(in_flight), letters);
@@ -158,9 +166,8 @@ impl DeadLetterWriter {
                 let group = Arc::clone(&source.key.group);
                 let context = source.context;
                 let wall_ms = context.resources.clock.wall_ms();
-                let build = move |log: &Partition| {
-                    batch::build(log, &group, &letters, contents, wall_ms)
-                };
+                let build =
+                    move |log: &Partition| batch::build(log, &group, &letters, contents, wall_ms);
                 self.step = Step::Building(context.in_background(source.log, source.waiter, build));
                 return Ok(true);
             }
@@ -188,9 +195,10 @@ impl DeadLetterWriter {
             },
         };
         for offsets in stored {
+            self.written += (offsets.end - offsets.start) as u64;
             in_flight.dead_letters_stored(offsets);
         }
-        *self = DeadLetterWriter::default();
+        self.reset();
         Ok(true)
     }
 }

@@ -5,6 +5,7 @@
 //! partition is closed. The next fetch then loads a new one from the stored state.
 
 mod fetch;
+mod observe;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -40,6 +41,7 @@ pub(crate) struct SharePartition {
     waiter: Arc<Waiter>,
     signal: Arc<ConnectionSignal>,
     state: Mutex<State>,
+    backlog: Mutex<observe::DeadLetterBacklog>,
 }
 
 struct State {
@@ -89,6 +91,7 @@ impl SharePartition {
             fetchers: Fetchers::new(log),
             waiter: Waiter::new(&signal),
             signal,
+            backlog: Mutex::default(),
             state: Mutex::new(State {
                 phase: Phase::Loading(read),
                 config: context.group_config(&image, &key.group),
@@ -187,7 +190,9 @@ impl SharePartition {
                 config: &state.config,
                 waiter: &self.waiter,
             };
-            state.dead_letters.poll(&source, in_flight, &state.store, now);
+            state
+                .dead_letters
+                .poll(&source, in_flight, &state.store, now);
             let is_unused = is_sweep
                 && state.members.is_empty()
                 && state.store.is_idle()
@@ -203,12 +208,14 @@ impl SharePartition {
         if is_sweep {
             state.reader.forget_if_unused();
             state.store.forget_ended_requests();
+            self.observe(state);
         }
         !matches!(state.phase, Phase::Closed(_))
     }
 
     fn close(&self, state: &mut State, error: ErrorCode) {
         if !matches!(state.phase, Phase::Closed(_)) {
+            self.observe(state);
             state.phase = Phase::Closed(error);
             state.reader = Reader::default();
             state.store.abandon();
@@ -286,7 +293,12 @@ impl SharePartition {
             OffsetReset::Earliest => marks.log_start_offset,
             OffsetReset::Latest => marks.high_watermark,
             OffsetReset::ByDuration(age_ms) => {
-                let since_ms = self.context.resources.clock.wall_ms().saturating_sub(age_ms);
+                let since_ms = self
+                    .context
+                    .resources
+                    .clock
+                    .wall_ms()
+                    .saturating_sub(age_ms);
                 let find = move |log: &Partition| {
                     let by = ByTime::AtLeast(since_ms.max(0));
                     let found = log.find_by_time(by, Isolation::ReadUncommitted)?;

@@ -117,10 +117,18 @@ impl Sessions {
         Ok(Arc::clone(&entry.session))
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.table.lock().by_member.len()
+    }
+
     /// Closes the sessions that were opened on a connection which has ended.
     pub(crate) fn disconnected(&self, connection: u64, now: Instant) {
         let mut table = self.table.lock();
-        let keys = table.by_connection.remove(&connection).into_iter().flatten();
+        let keys = table
+            .by_connection
+            .remove(&connection)
+            .into_iter()
+            .flatten();
         let ended = Vec::from_iter(keys.filter_map(|key| Some((table.remove(&key)?, key.1))));
         drop(table);
         for (session, member) in ended {

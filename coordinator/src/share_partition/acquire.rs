@@ -18,7 +18,9 @@ const OVERSHOOT_MAX: i64 = 10_000;
 pub enum AcquireMode {
     /// The limit is rounded up to the end of a batch. A range of the response ends at the first
     /// batch border after this many offsets.
-    BatchOptimized { batch_size: i64 },
+    BatchOptimized {
+        batch_size: i64,
+    },
     RecordLimit,
 }
 
@@ -131,7 +133,8 @@ impl InFlight {
             let isolated_size = isolated_size(count, first_size, limits);
             if acquisition.is_empty() {
                 acquisition.is_isolated = isolated_size.is_some();
-                acquisition.remaining = acquisition.remaining.min(isolated_size.unwrap_or(i64::MAX));
+                acquisition.remaining =
+                    acquisition.remaining.min(isolated_size.unwrap_or(i64::MAX));
             } else if acquisition.is_isolated != isolated_size.is_some() || isolated_size == Some(1)
             {
                 acquisition.remaining = 0;
