@@ -1,9 +1,10 @@
 //! The `%` format language for printing records (`consume -f`) and parsing them (`produce -f`).
 //!
 //! `%t` topic, `%p` partition, `%o` offset, `%k` key, `%v` value (`%s` is accepted too), `%h`
-//! headers, `%d` timestamp, `%K` and `%V` lengths in bytes, `%%` a percent sign. `%k{hex}`,
-//! `%v{hex}`, `%v{base64}` and `%v{json}` select an encoding. `\n`, `\t`, `\r`, `\0` and `\\` are
-//! as in C. When parsing, a field ends at the first occurrence of the literal text that follows it.
+//! headers, `%d` timestamp, `%K` and `%V` lengths in bytes, `%D` the delivery count (-1 outside a
+//! share group), `%%` a percent sign. `%k{hex}`, `%v{hex}`, `%v{base64}` and `%v{json}` select an
+//! encoding. `\n`, `\t`, `\r`, `\0` and `\\` are as in C. When parsing, a field ends at the first
+//! occurrence of the literal text that follows it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -25,6 +26,7 @@ pub(crate) enum Field {
     Timestamp,
     KeySize,
     ValueSize,
+    DeliveryCount,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,12 +109,17 @@ impl RecordFormat {
                 "two fields of an input format must be separated by literal text",
             ));
         }
-        let unreadable = [Field::Offset, Field::KeySize, Field::ValueSize];
+        let unreadable = [
+            Field::Offset,
+            Field::KeySize,
+            Field::ValueSize,
+            Field::DeliveryCount,
+        ];
         let is_unreadable =
             |part: &Part| matches!(part, Part::Field(field, _) if unreadable.contains(field));
         if format.parts.iter().any(is_unreadable) {
             return Err(Fault::usage(
-                "%o, %K and %V cannot be used in an input format",
+                "%o, %D, %K and %V cannot be used in an input format",
             ));
         }
         Ok(format)
@@ -165,6 +172,7 @@ fn field_of(letter: Option<char>) -> Outcome<Field> {
         Some('d') => Field::Timestamp,
         Some('K') => Field::KeySize,
         Some('V' | 'S') => Field::ValueSize,
+        Some('D') => Field::DeliveryCount,
         Some('T') => {
             return Err(Fault::usage("%T means different things in different tools")
                 .hint("use %d for the timestamp"));
@@ -191,7 +199,7 @@ fn unknown(what: &str, lead: char, letter: Option<char>) -> Fault {
     Fault::usage(format!(
         "\"{lead}{shown}\" is not a valid {what} in a record format"
     ))
-    .hint("fields: %t %p %o %k %v %h %d %K %V %%   escapes: \\n \\t \\r \\0 \\\\")
+    .hint("fields: %t %p %o %k %v %h %d %K %V %D %%   escapes: \\n \\t \\r \\0 \\\\")
 }
 
 fn mismatch(text: &[u8], rest: &[u8]) -> String {
@@ -219,6 +227,7 @@ fn write_field(field: Field, form: Form, record: &Record, into: &mut Vec<u8>) {
         Field::Timestamp => into.extend_from_slice(show_time(record.timestamp_ms).as_bytes()),
         Field::KeySize => number(size(&record.key), into),
         Field::ValueSize => number(size(&record.value), into),
+        Field::DeliveryCount => number(record.delivery_count.map_or(-1, i64::from), into),
         Field::Key => write_bytes(form, record.shown_key(), into),
         Field::Value => write_bytes(form, record.shown_value(), into),
         Field::Headers => {
@@ -269,7 +278,7 @@ fn read_field(field: Field, form: Form, bytes: &[u8], record: &mut Record) -> Re
         Field::Value => record.value = payload()?,
         Field::Headers => record.headers = parse_headers(&text()),
         // `for_reading` has already rejected these fields.
-        Field::Offset | Field::KeySize | Field::ValueSize => {}
+        Field::Offset | Field::KeySize | Field::ValueSize | Field::DeliveryCount => {}
     }
     Ok(())
 }

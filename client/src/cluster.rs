@@ -10,6 +10,7 @@ mod connection;
 mod groups;
 pub mod offsets;
 mod rights;
+pub mod share_offsets;
 pub mod transactions;
 
 use std::collections::BTreeMap;
@@ -79,6 +80,18 @@ impl Cluster {
         let mut cluster = Self::connect(options)?;
         cluster.local_broker = Some(node_id);
         Ok(cluster)
+    }
+
+    /// Returns a client of the same cluster with connections of its own, for another thread.
+    pub(crate) fn another(&self) -> Self {
+        Self {
+            options: self.options.clone(),
+            seed: None,
+            addresses: self.addresses.clone(),
+            connections: BTreeMap::new(),
+            coordinators: self.coordinators.clone(),
+            ..*self
+        }
     }
 
     /// Returns the connection for requests that any broker can handle. If it was lost, reconnects
@@ -234,20 +247,25 @@ impl Cluster {
     /// Returns the connection to broker `node_id`, and opens it if necessary.
     pub fn connection(&mut self, node_id: i32) -> Outcome<&mut Connection> {
         if !self.connections.contains_key(&node_id) {
-            let address = self.reachable_at(node_id)?;
-            let opened = Connection::open(address, &self.options).map_err(|fault| {
-                if fault.kind == ErrorKind::AccessDenied {
-                    return fault;
-                }
-                fault.hint(format!(
-                    "the bootstrap server answered, but broker {node_id} advertises {address}; \
-                         when that address is wrong, set advertised.listeners on the broker"
-                ))
-            })?;
+            let opened = self.open_connection(node_id)?;
             self.connections.insert(node_id, opened);
         }
         self.connections.get_mut(&node_id).ok_or_else(|| {
             Error::invalid_input("internal error: the connection that was just opened is missing")
+        })
+    }
+
+    /// Opens a connection to broker `node_id` that only the caller uses.
+    pub(crate) fn open_connection(&self, node_id: i32) -> Outcome<Connection> {
+        let address = self.reachable_at(node_id)?;
+        Connection::open(address, &self.options).map_err(|fault| {
+            if fault.kind == ErrorKind::AccessDenied {
+                return fault;
+            }
+            fault.hint(format!(
+                "the bootstrap server answered, but broker {node_id} advertises {address}; when \
+                 that address is wrong, set advertised.listeners on the broker"
+            ))
         })
     }
 

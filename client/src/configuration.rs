@@ -1,4 +1,4 @@
-//! Describes and alters the configuration of a topic, of one broker, or of all brokers.
+//! Describes and alters the configuration of a topic, a group, one broker, or all brokers.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,19 @@ use crate::error::{ErrorKind, Outcome};
 
 const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
+pub(crate) const RESOURCE_GROUP: i8 = 32;
 const OPERATION_SET: i8 = 0;
 const OPERATION_DELETE: i8 = 1;
 pub const SOURCE_TOPIC: i8 = 1;
 pub const SOURCE_BROKER: i8 = 2;
 pub const SOURCE_CLUSTER: i8 = 3;
 pub const SOURCE_DEFAULT: i8 = 5;
+pub const SOURCE_GROUP: i8 = 8;
 
 /// The resource that a configuration belongs to.
 pub enum Resource<'a> {
     Topic(&'a str),
+    Group(&'a str),
     Broker(i32),
     /// The cluster-wide defaults of all brokers.
     Cluster,
@@ -29,13 +32,14 @@ impl Resource<'_> {
     fn kind(&self) -> i8 {
         match self {
             Resource::Topic(_) => RESOURCE_TOPIC,
+            Resource::Group(_) => RESOURCE_GROUP,
             Resource::Broker(_) | Resource::Cluster => RESOURCE_BROKER,
         }
     }
 
     fn name(&self) -> String {
         match self {
-            Resource::Topic(name) => (*name).to_owned(),
+            Resource::Topic(name) | Resource::Group(name) => (*name).to_owned(),
             Resource::Broker(id) => id.to_string(),
             Resource::Cluster => String::new(),
         }
@@ -45,6 +49,7 @@ impl Resource<'_> {
     pub fn own_source(&self) -> i8 {
         match self {
             Resource::Topic(_) => SOURCE_TOPIC,
+            Resource::Group(_) => SOURCE_GROUP,
             Resource::Broker(_) => SOURCE_BROKER,
             Resource::Cluster => SOURCE_CLUSTER,
         }
@@ -53,6 +58,7 @@ impl Resource<'_> {
     pub fn shown(&self) -> String {
         match self {
             Resource::Topic(name) => format!("topic \"{name}\""),
+            Resource::Group(name) => format!("group \"{name}\""),
             Resource::Broker(id) => format!("broker {id}"),
             Resource::Cluster => "all brokers together".to_owned(),
         }
@@ -66,7 +72,9 @@ impl Resource<'_> {
     {
         match self {
             Resource::Broker(id) => cluster.on_broker(*id, i16::MAX, build),
-            Resource::Topic(_) | Resource::Cluster => cluster.on_controller(build),
+            Resource::Topic(_) | Resource::Group(_) | Resource::Cluster => {
+                cluster.on_controller(build)
+            }
         }
     }
 }
@@ -135,6 +143,7 @@ pub fn source_name(source: i8) -> &'static str {
         4 => "broker file",
         SOURCE_DEFAULT => "default",
         6 => "logger",
+        SOURCE_GROUP => "group",
         _ => "unknown",
     }
 }

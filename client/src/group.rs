@@ -1,7 +1,9 @@
-//! Admin operations on a consumer group: describing its members, computing its lag, and resetting
-//! its offsets.
+//! Admin operations on a group of any type: describing its members, computing its lag, and
+//! resetting its offsets.
 
+pub mod configs;
 pub mod lag;
+pub mod offsets;
 pub mod plan;
 pub mod seek;
 pub mod view;
@@ -10,6 +12,14 @@ use ottla_protocol::error::ErrorCode;
 
 use crate::cluster::Cluster;
 use crate::error::{Error, ErrorKind, Reason};
+
+/// Builds the error for a group of another type that was named as a share group.
+pub fn not_a_share_group(group: &str) -> Error {
+    let what = format!("group \"{group}\" is not a share group");
+    Error::new(Reason::GroupProtocolMismatch, ErrorKind::Conflict, what)
+        .why("groups of all types use one set of names, and a group cannot become a share group")
+        .hint("choose another name; `ottla group list` shows the type of each group")
+}
 
 /// Converts a coordinator's error code for a group change into an error with a hint.
 pub fn refused(cluster: &mut Cluster, group: &str, doing: &str, code: i16) -> Error {

@@ -29,6 +29,7 @@ pub mod quotas;
 pub mod record;
 pub mod retry;
 pub mod row;
+pub mod share;
 pub mod state;
 pub mod stream;
 mod time;

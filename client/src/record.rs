@@ -27,6 +27,8 @@ pub struct Record {
     pub value: Option<Vec<u8>>,
     pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     pub decoded: Decoded,
+    /// How often a share group has delivered the record, including this time.
+    pub delivery_count: Option<i16>,
 }
 
 impl Record {
@@ -128,6 +130,8 @@ struct JsonRecord<'a> {
     key: Shown<'a>,
     value: Shown<'a>,
     headers: Vec<JsonHeader<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    delivery_count: Option<i16>,
     #[serde(flatten)]
     marks: SchemaFields<'a>,
 }
@@ -148,6 +152,7 @@ impl Serialize for Record {
             key: self.shown_key(),
             value: self.shown_value(),
             headers: self.headers.iter().map(json_header).collect(),
+            delivery_count: self.delivery_count,
             marks: SchemaFields::of(self.shown_key(), Some(self.shown_value())),
         };
         record.serialize(serializer)

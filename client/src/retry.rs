@@ -64,7 +64,7 @@ impl Backoff {
 
     /// Returns the next delay. Random jitter shortens it by up to half, so that clients that failed
     /// together do not retry together.
-    fn next_delay(&mut self) -> Duration {
+    pub(crate) fn next_delay(&mut self) -> Duration {
         let percent = 50 + (RandomState::new().hash_one(()) % 51) as u32;
         let delay = self.delay * percent / 100;
         self.delay = (self.delay * 2).min(MAX_DELAY);

@@ -104,6 +104,7 @@ impl<'a, H: Headers<'a>> Row<'a, H> {
             value: self.value.map(Vec::from),
             headers: self.headers.map(owned).collect(),
             decoded: self.decoded,
+            delivery_count: None,
         }
     }
 }

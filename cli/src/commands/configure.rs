@@ -1,9 +1,10 @@
-//! Shows and changes the configuration of one resource. Shared by the topic and cluster commands.
+//! Shows and changes the configuration of one resource. Shared by the topic, group and cluster
+//! commands.
 
 use clap::Args;
 use ottla_client::cluster::{Cluster, str_bytes};
 use ottla_client::configuration::{
-    Changed, Resource, SOURCE_DEFAULT, SOURCE_TOPIC, change, describe, source_name,
+    Changed, Resource, SOURCE_DEFAULT, change, describe, source_name,
 };
 use ottla_client::values::{config_value, key_value};
 use ottla_protocol::messages as api;
@@ -29,11 +30,11 @@ pub(crate) struct Changes {
     dry_run: bool,
 }
 
-/// Whether a value from `source` is shown without `--all`. For a topic, only its own overrides are
-/// shown; for brokers, every value that is not a default.
+/// Whether a value from `source` is shown without `--all`. For a topic or a group, only its own
+/// overrides are shown; for brokers, every value that is not a default.
 fn is_set(resource: &Resource<'_>, source: i8) -> bool {
     match resource {
-        Resource::Topic(_) => source == SOURCE_TOPIC,
+        Resource::Topic(_) | Resource::Group(_) => source == resource.own_source(),
         Resource::Broker(_) | Resource::Cluster => source != SOURCE_DEFAULT,
     }
 }
@@ -41,7 +42,7 @@ fn is_set(resource: &Resource<'_>, source: i8) -> bool {
 /// Returns the hint to print when no key is set.
 fn more(resource: &Resource<'_>) -> &'static str {
     match resource {
-        Resource::Topic(_) | Resource::Broker(_) => "--all shows the defaults",
+        Resource::Topic(_) | Resource::Group(_) | Resource::Broker(_) => "--all shows the defaults",
         // Kafka reports no default values for the cluster-wide resource.
         Resource::Cluster => {
             "`ottla cluster config --broker ID` shows the values that one broker uses"
@@ -166,6 +167,7 @@ fn show(
 
 #[cfg(test)]
 mod tests {
+    use ottla_client::configuration::SOURCE_TOPIC;
     use ottla_protocol::messages::describe_configs_response::{
         DescribeConfigsResult as Described, DescribeConfigsSynonym,
     };

@@ -1,9 +1,10 @@
-//! `ottla consume`: prints records to standard output, as a standalone consumer or as a group
-//! member.
+//! `ottla consume`: prints records to standard output, as a standalone consumer or as a member of a
+//! consumer group or a share group.
 
 pub(super) mod feed;
 pub(super) mod filter;
 mod printer;
+mod share;
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -30,8 +31,9 @@ pub(crate) struct ConsumeArgs {
     #[arg(short, long, value_delimiter = ',')]
     partitions: Vec<i32>,
     /// Where to begin: start, end, an offset, -N for the last N records of each partition, or @TIME
-    #[arg(long, default_value = "start", allow_hyphen_values = true)]
-    offset: String,
+    /// [default: start]
+    #[arg(long, allow_hyphen_values = true)]
+    offset: Option<String>,
     /// Start at the earliest offset; this is the default
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
@@ -50,9 +52,19 @@ pub(crate) struct ConsumeArgs {
     /// without a committed offset
     #[arg(short, long, conflicts_with = "partitions")]
     group: Option<String>,
+    /// Take records from the topics as from a queue, as a member of this share group; each record
+    /// is accepted after it was printed
+    #[arg(long, value_name = "GROUP", conflicts_with = "group")]
+    share: Option<String>,
+    /// With --share: release each printed record, so that it is delivered again
+    #[arg(long, requires = "share", conflicts_with = "group")]
+    release: bool,
+    /// With --share: reject each printed record, so that it is not delivered again
+    #[arg(long, requires = "share", conflicts_with_all = ["group", "release"])]
+    reject: bool,
     /// Format of each record: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %d
-    /// timestamp, %K and %V key and value length; encodings %v{hex} %v{base64} %v{json}; escapes \n
-    /// \t
+    /// timestamp, %K and %V key and value length, %D delivery count in a share group; encodings
+    /// %v{hex} %v{base64} %v{json}; escapes \n \t
     #[arg(short, long, conflicts_with = "output")]
     format: Option<String>,
     #[command(flatten)]
@@ -76,12 +88,18 @@ pub(crate) enum Isolation {
 }
 
 pub(crate) fn run(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
-    let Err(fault) = consume(args, client) else {
+    let consumed = match &args.share {
+        Some(group) => share::run(args, group, client),
+        None => consume(args, client),
+    };
+    let Err(fault) = consumed else {
         return Ok(());
     };
     let is_named = |topic: &&String| fault.what.contains(&format!("\"{topic}\""));
     let name = match (fault.code, &args.topics[..]) {
-        (Some(ErrorCode::GROUP_AUTHORIZATION_FAILED), _) => args.group.as_ref(),
+        (Some(ErrorCode::GROUP_AUTHORIZATION_FAILED), _) => {
+            args.group.as_ref().or(args.share.as_ref())
+        }
         (Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED), [only]) => Some(only),
         (Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED), all) => all.iter().find(is_named),
         _ => None,
@@ -99,12 +117,9 @@ pub(crate) fn run(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
 
 fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
     let now = SystemTime::now();
-    let start = if args.from_beginning {
-        ReadPosition::Start
-    } else {
-        ReadPosition::parse(&args.offset, now)?
-    };
-    log_parsed_position(&args.offset, start);
+    let offset = args.offset.as_deref().unwrap_or("start");
+    let start = ReadPosition::parse(offset, now)?;
+    log_parsed_position(offset, start);
     let until = match &args.until {
         Some(text) => Some(
             ReadPosition::parse_until(text, now)

@@ -1,12 +1,14 @@
-//! `ottla group`: shows the members and lag of consumer groups, and resets or deletes their
-//! offsets. Works with any Kafka cluster, and with both the classic and the KIP-848 protocol.
+//! `ottla group`: shows the members and lag of groups, configures them, and resets or deletes their
+//! offsets. Works with any Kafka cluster, and with classic, consumer, share and streams groups.
 //!
 //! Everything uses the Kafka protocol, except the reason for the last rebalance, which comes from
 //! an Ottla broker's HTTP listener (see `group/rebalance.rs`).
 
+mod configure;
 mod delete;
 mod describe;
 pub(super) mod list;
+mod members;
 mod past;
 mod rebalance;
 mod remove_member;
@@ -37,15 +39,23 @@ pub(crate) enum GroupCommand {
     /// timestamp of the first record at or after the committed offset (or the log start offset, if
     /// the records in between were deleted). It is 0 when all records are read, and "-" when no
     /// offset is committed or the record has no timestamp.
+    ///
+    /// For a share group, the committed offset is its start offset: the first offset that it has
+    /// not finished. Its lag leaves out the finished records after that offset.
     Lag(describe::LagArgs),
     /// Show the members of groups and their assigned partitions
-    Members(describe::MembersArgs),
+    Members(members::MembersArgs),
     /// Reset the committed offsets of a group that has no members
     ///
     /// Without --topic, all partitions for which the group has committed offsets are reset. An
     /// offset that is out of range is clamped to the start or end of the partition. For a partition
     /// without a committed offset, "current" means the end.
+    ///
+    /// For a share group, this sets the start offsets. The group forgets which records it has
+    /// finished, and delivers every record from the new offsets on.
     Seek(seek::SeekArgs),
+    /// Show or change the configuration of a group
+    Config(configure::ConfigArgs),
     /// Delete groups without members, and their offsets
     #[command(visible_alias = "rm")]
     Delete(delete::DeleteArgs),
@@ -61,23 +71,26 @@ pub(crate) fn run(command: GroupCommand, client: &ClientArgs) -> Outcome {
         GroupCommand::List(args) => list::run(&args, client),
         GroupCommand::Describe(args) => describe::describe(&args, client),
         GroupCommand::Lag(args) => describe::lag(&args, client),
-        GroupCommand::Members(args) => describe::members(&args, client),
+        GroupCommand::Members(args) => members::run(&args, client),
         GroupCommand::Seek(args) => seek::run(&args, client),
+        GroupCommand::Config(args) => configure::run(&args, client),
         GroupCommand::Delete(args) => delete::delete(&args, client),
         GroupCommand::OffsetDelete(args) => delete::delete_offsets(&args, client),
         GroupCommand::RemoveMember(args) => remove_member::run(&args, client),
     }
 }
 
-/// Prints a notice if the group does not exist yet, because its name may be a typo.
-pub(super) fn announce_if_new(cluster: &mut Cluster, group: &str) {
+/// Prints a notice if the group does not exist yet, because its name may be a typo. Returns
+/// whether it is new.
+pub(super) fn announce_if_new(cluster: &mut Cluster, group: &str) -> bool {
     if !GroupView::of(cluster, group).is_err_and(|fault| fault.reason == Reason::UnknownGroup) {
-        return;
+        return false;
     }
     let all = cluster.list_groups(&[], &[]).unwrap_or_default();
     let meant = closest(group, all.iter().map(|one| one.group.as_str()));
     let meant = meant.map_or_else(String::new, |name| format!("; did you mean \"{name}\"?"));
     notice!("group \"{group}\" is new{meant}");
+    true
 }
 
 /// Returns `names`, or with `regex` all groups whose whole name matches one of `names`.

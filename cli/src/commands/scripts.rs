@@ -48,7 +48,7 @@ enum Script {
     /// Create, list, describe and delete topics, and add partitions
     #[command(name = "kafka-topics")]
     Topics(topics::TopicsArgs),
-    /// Show and change the configuration of topics and brokers
+    /// Show and change the configuration of topics, groups and brokers
     #[command(name = "kafka-configs")]
     Configs(configs::ConfigsArgs),
     /// Add, remove and list ACLs

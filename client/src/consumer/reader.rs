@@ -466,7 +466,7 @@ fn unpack(
     Ok(())
 }
 
-fn owned(topic: &str, partition: i32, record: ottla_protocol::record::Record) -> Record {
+pub(crate) fn owned(topic: &str, partition: i32, record: ottla_protocol::record::Record) -> Record {
     Record {
         topic: topic.to_owned(),
         partition,

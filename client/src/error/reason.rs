@@ -49,6 +49,7 @@ reasons! {
     NoCommittedOffset = "E1213",
     InvalidSetting = "E1214",
     NoDeletedTopic = "E1235",
+    RecordNotAcquired = "E1236",
     // Nodes.
     UnknownNode = "E1231",
     NodeChangeRefused = "E1232",

@@ -4,6 +4,9 @@
 //! metrics. If the records at the committed offset were deleted, it counts from the log start
 //! offset. Lag in seconds is the age of the oldest unread record: the current time minus its
 //! timestamp. Both are 0 if no record is left to read, and unknown if no offset is committed.
+//!
+//! A share group has its start offset in place of a committed offset. It finishes records out of
+//! order, so its lag comes from the broker, which leaves out the finished ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -13,6 +16,7 @@ use ottla_protocol::lag::lag;
 use super::view::GroupView;
 use crate::cluster::Cluster;
 use crate::cluster::offsets::{At, EARLIEST, Found, LATEST};
+use crate::cluster::share_offsets::ShareOffset;
 use crate::error::Outcome;
 use crate::values::epoch_ms;
 
@@ -30,8 +34,14 @@ pub struct LagRow {
 }
 
 pub fn rows(cluster: &mut Cluster, view: &GroupView) -> Outcome<Vec<LagRow>> {
-    let committed = cluster.committed(&view.group)?;
-    let mut partitions: BTreeSet<At> = committed.keys().cloned().collect();
+    let (committed, shares) = if view.is_share() {
+        let shares = cluster.share_offsets(&view.group)?;
+        let known = |(at, one): (&At, &ShareOffset)| Some((at.clone(), one.start_offset?));
+        (shares.iter().filter_map(known).collect(), shares)
+    } else {
+        (cluster.committed(&view.group)?, BTreeMap::new())
+    };
+    let mut partitions: BTreeSet<At> = committed.keys().chain(shares.keys()).cloned().collect();
     for assigned in view.members.iter().filter_map(|m| m.assigned.as_ref()) {
         for (topic, of_topic) in assigned {
             partitions.extend(of_topic.iter().map(|index| (topic.clone(), *index)));
@@ -54,6 +64,11 @@ pub fn rows(cluster: &mut Cluster, view: &GroupView) -> Outcome<Vec<LagRow>> {
             let has_record = |_| !first.is_some_and(is_at_end);
             lag(offset, start.unwrap_or(0), end, has_record)
         });
+        // The broker's count includes deleted records and markers that no member has reached yet.
+        let lag = match shares.get(&at) {
+            Some(share) => share.lag.map(|count| count.min(lag.unwrap_or(count))),
+            None => lag,
+        };
         let lag_seconds = match (lag, first) {
             (Some(0), _) => Some(0.0),
             (_, Some(Found::At(written))) if *written >= 0 => Some(seconds_since(*written, now_ms)),

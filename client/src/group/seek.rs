@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
+use super::offsets::OffsetKind;
 use super::plan::{Move, PartitionOffsets, Target};
 use super::refused;
 use crate::cluster::Cluster;
-use crate::cluster::committed::NON_MEMBER;
 use crate::cluster::offsets::{At, EARLIEST, LATEST};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::values::time_ms_or;
@@ -70,9 +70,14 @@ pub fn plan(
     Ok(moves)
 }
 
-pub fn commit(cluster: &mut Cluster, group: &str, moves: &BTreeMap<At, Move>) -> Outcome {
+pub fn commit(
+    cluster: &mut Cluster,
+    group: &str,
+    kind: OffsetKind,
+    moves: &BTreeMap<At, Move>,
+) -> Outcome {
     let offsets = moves.iter().map(|(at, planned)| (at.clone(), planned.to));
-    match cluster.commit(group, NON_MEMBER, &offsets.collect())? {
+    match kind.write(cluster, group, &offsets.collect())? {
         0 => Ok(()),
         code => Err(refused(cluster, group, "resetting offsets", code)),
     }

@@ -1,15 +1,22 @@
-//! The description of one group, for both the classic and the consumer protocol.
+//! The description of one group of any type: classic, consumer, share or streams.
 //!
-//! Like Kafka's own tools, it tries ConsumerGroupDescribe first, and falls back to DescribeGroups
-//! for a classic group.
+//! Each type has its own describe request, which does not find the groups of other types. The
+//! requests are tried one after the other.
+
+mod share;
+mod streams;
 
 use ottla_protocol::consumer_protocol::{self, Assignment};
 use ottla_protocol::messages as api;
 
+use super::offsets::OffsetKind;
 use crate::cluster::{Cluster, accepted, group_id};
-use crate::error::{Error, ErrorKind, Outcome, Reason};
+use crate::error::Outcome;
 
+const DESCRIBE_GROUPS: i16 = 15;
 const CONSUMER_GROUP_DESCRIBE: i16 = 69;
+const SHARE_GROUP_DESCRIBE: i16 = 77;
+const STREAMS_GROUP_DESCRIBE: i16 = 89;
 const CONSUMER_GROUP_DESCRIBE_VERSION_MAX: i16 = 1;
 const DESCRIBE_GROUPS_VERSION_MAX: i16 = 6;
 const UNSUPPORTED_VERSION: i16 = 35;
@@ -20,14 +27,14 @@ const CONSUMER: &str = "consumer";
 pub struct GroupView {
     pub group: String,
     pub state: String,
-    /// "classic" or "consumer".
+    /// "classic", "consumer", "share" or "streams".
     pub kind: &'static str,
     pub protocol_type: String,
     /// The assignor, or the protocol that the members of a classic group agreed on.
     pub protocol: String,
     pub coordinator: i32,
     pub coordinator_address: String,
-    /// The group epoch and the assignment epoch. Only for groups of type "consumer".
+    /// The group epoch and the assignment epoch. A classic group has neither.
     pub epochs: Option<(i32, i32)>,
     pub members: Vec<MemberView>,
 }
@@ -38,56 +45,72 @@ pub struct MemberView {
     pub client_id: String,
     pub host: String,
     pub epoch: Option<i32>,
-    /// The protocol that this member speaks: "classic" or "consumer".
+    /// The protocol that this member speaks, named like the types of groups.
     pub protocol: Option<&'static str>,
     pub subscribed: Vec<String>,
     pub subscribed_regex: Option<String>,
-    /// `None` if the member is not a consumer, or its assignment cannot be decoded.
+    /// `None` if the member is not a consumer, or its assignment cannot be decoded. In a streams
+    /// group, these are the partitions that its active tasks read.
     pub assigned: Option<Assignment>,
-    /// The target assignment. Only for groups of type "consumer".
+    /// The target assignment. Only for consumer and streams groups.
     pub target: Option<Assignment>,
+    /// Only for streams groups.
+    pub tasks: Option<Tasks>,
+}
+
+/// The tasks of a member of a streams group: partition numbers by subtopology id.
+pub struct Tasks {
+    /// The instance of the application that runs the member.
+    pub process_id: String,
+    pub active: Assignment,
+    pub standby: Assignment,
+    pub warmup: Assignment,
 }
 
 impl GroupView {
     /// Describes a group. The error for a missing group suggests a similar name.
     pub fn of(cluster: &mut Cluster, group: &str) -> Outcome<GroupView> {
-        if cluster.coordinator_serves(group, CONSUMER_GROUP_DESCRIBE)?
-            && let Some(view) = consumer(cluster, group)?
-        {
-            return Ok(view);
+        type Describe = fn(&mut Cluster, &str) -> Outcome<Option<GroupView>>;
+        let types: [(i16, Describe); 4] = [
+            (CONSUMER_GROUP_DESCRIBE, consumer),
+            (DESCRIBE_GROUPS, classic),
+            (SHARE_GROUP_DESCRIBE, share::describe),
+            (STREAMS_GROUP_DESCRIBE, streams::describe),
+        ];
+        for (api_key, describe) in types {
+            if cluster.coordinator_serves(group, api_key)?
+                && let Some(view) = describe(cluster, group)?
+            {
+                return Ok(view);
+            }
         }
-        match classic(cluster, group)? {
-            Some(view) => Ok(view),
-            None => Err(other_kind(cluster, group)),
-        }
+        Err(cluster.unknown_group(group))
     }
 
-    /// Returns the member to which a partition is assigned.
+    pub fn offset_kind(&self) -> OffsetKind {
+        OffsetKind::of_type(Some(self.kind))
+    }
+
+    pub fn is_share(&self) -> bool {
+        self.offset_kind() == OffsetKind::ShareStart
+    }
+
+    /// Returns the member to which a partition is assigned. In a share group a partition may have
+    /// several members, and then none is its owner.
     pub fn owner(&self, topic: &str, partition: i32) -> Option<&MemberView> {
         let owns = |member: &&MemberView| {
             let assigned = member.assigned.as_ref().and_then(|all| all.get(topic));
             assigned.is_some_and(|partitions| partitions.contains(&partition))
         };
-        self.members.iter().find(owns)
+        let mut owners = self.members.iter().filter(owns);
+        let first = owners.next();
+        first.filter(|_| !self.is_share() || owners.next().is_none())
     }
 }
 
-/// Builds the error for a group that neither request describes. Share and streams groups appear in
-/// ListGroups, but have their own describe requests.
-fn other_kind(cluster: &mut Cluster, group: &str) -> Error {
-    let listed = cluster.list_groups(&[], &[]).unwrap_or_default();
-    let kind = listed
-        .into_iter()
-        .find(|listed| listed.group == group)
-        .and_then(|listed| listed.kind);
-    match kind {
-        Some(kind) => {
-            let what = format!("group \"{group}\" is a {kind} group");
-            Error::new(Reason::GroupProtocolMismatch, ErrorKind::Other, what)
-                .why("only classic and consumer groups are shown here")
-        }
-        None => cluster.unknown_group(group),
-    }
+/// Whether the error code of a describe request means that there is no such group of its type.
+fn is_other_type(code: i16) -> bool {
+    matches!(code, GROUP_ID_NOT_FOUND | UNSUPPORTED_VERSION)
 }
 
 fn check_described(group: &str, code: i16, message: Option<api::StrBytes>) -> Outcome {
@@ -108,9 +131,7 @@ fn consumer(cluster: &mut Cluster, group: &str) -> Outcome<Option<GroupView>> {
     let response =
         cluster.on_coordinator(group, CONSUMER_GROUP_DESCRIBE_VERSION_MAX, request, error)?;
     let found = match response.groups.into_iter().next() {
-        Some(found) if !matches!(found.error_code, GROUP_ID_NOT_FOUND | UNSUPPORTED_VERSION) => {
-            found
-        }
+        Some(found) if !is_other_type(found.error_code) => found,
         _ => return Ok(None),
     };
     check_described(group, found.error_code, found.error_message)?;
@@ -157,6 +178,7 @@ fn consumer_member(member: &api::consumer_group_describe_response::Member) -> Me
             .filter(|text| !text.is_empty()),
         assigned: Some(assigned(&member.assignment)),
         target: Some(assigned(&member.target_assignment)),
+        tasks: None,
     }
 }
 
@@ -213,5 +235,6 @@ fn classic_member(
         subscribed_regex: None,
         assigned,
         target: None,
+        tasks: None,
     }
 }

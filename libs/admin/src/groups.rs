@@ -1,10 +1,11 @@
-//! Deletes groups and their committed offsets.
+//! Deletes groups and their offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::cluster::offsets::{At, by_topic};
 use ottla_client::cluster::{Cluster, group_id};
 use ottla_client::error::Outcome;
+use ottla_client::group::offsets::OffsetKind;
 use ottla_client::group::refused;
 use ottla_protocol::messages as api;
 
@@ -24,8 +25,24 @@ pub fn delete_one(cluster: &mut Cluster, group: &str) -> Outcome {
     }
 }
 
-/// Sends OffsetDelete and returns the error code of each partition.
+/// Deletes offsets and returns the error code of each partition. A share group loses the offsets of
+/// all partitions of the named topics.
 pub fn ask_to_delete(
+    cluster: &mut Cluster,
+    group: &str,
+    kind: OffsetKind,
+    partitions: &BTreeSet<At>,
+) -> Outcome<BTreeMap<At, i16>> {
+    if kind == OffsetKind::Committed {
+        return delete_committed(cluster, group, partitions);
+    }
+    let topics = partitions.iter().map(|(topic, _)| topic.clone()).collect();
+    let codes = cluster.delete_share_offsets(group, &topics)?;
+    let with_code = |at: &At| Some((at.clone(), *codes.get(&at.0)?));
+    Ok(partitions.iter().filter_map(with_code).collect())
+}
+
+fn delete_committed(
     cluster: &mut Cluster,
     group: &str,
     partitions: &BTreeSet<At>,

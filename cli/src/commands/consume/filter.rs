@@ -7,10 +7,10 @@ use ottla_client::record::Record;
 pub(crate) struct Filter {
     /// Only records with exactly this key
     #[arg(short, long)]
-    key: Option<String>,
+    pub(super) key: Option<String>,
     /// Only records that contain this text in the key, the value or a header value
     #[arg(short = 'm', long = "match", value_name = "TEXT")]
-    text: Option<String>,
+    pub(super) text: Option<String>,
 }
 
 impl Filter {

@@ -47,6 +47,14 @@ impl Printer {
         })
     }
 
+    /// Adds the column for the records of a share group to the CSV header.
+    pub(super) fn with_delivery_counts(mut self) -> Self {
+        if self.text.pop().is_some() {
+            self.text.extend_from_slice(b",delivery_count\n");
+        }
+        self
+    }
+
     pub(super) fn print(&mut self, record: &Record) -> Outcome {
         match &self.form {
             Form::Pattern(format) => format.write(record, &mut self.text),
@@ -107,6 +115,10 @@ fn csv_line(record: &Record, into: &mut Vec<u8>) {
     let key = record.shown_key().text();
     let value = record.shown_value().text();
     csv::put_line(&[key, value, Some(&headers)], into);
+    if let Some(count) = record.delivery_count {
+        into.pop();
+        into.extend_from_slice(format!(",{count}\n").as_bytes());
+    }
 }
 
 #[cfg(test)]

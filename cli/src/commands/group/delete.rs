@@ -78,8 +78,16 @@ pub(super) fn delete_offsets(args: &OffsetDeleteArgs, client: &ClientArgs) -> Ou
     let scope = scope::parse(&args.topic)?;
     let mut cluster = client.connect()?;
     let group = args.group.as_str();
-    GroupView::of(&mut cluster, group)?;
-    let mut offsets = cluster.committed(group)?;
+    let view = GroupView::of(&mut cluster, group)?;
+    if view.is_share() && scope.values().any(Option::is_some) {
+        let what = "the offsets of a share group can be deleted only for whole topics";
+        return Err(Fault::usage(what).hint("omit the partitions from --topic"));
+    }
+    if view.is_share() && !view.members.is_empty() {
+        return Err(refused(&mut cluster, group, "deleting offsets", NON_EMPTY_GROUP).into());
+    }
+    let kind = view.offset_kind();
+    let mut offsets = kind.read_all(&mut cluster, group)?;
     offsets.retain(|(topic, index), _| match scope.get(topic) {
         Some(Some(partitions)) => partitions.contains(index),
         Some(None) => true,
@@ -96,7 +104,12 @@ pub(super) fn delete_offsets(args: &OffsetDeleteArgs, client: &ClientArgs) -> Ou
     let codes = if args.dry_run {
         offsets.keys().map(|at| (at.clone(), 0)).collect()
     } else {
-        ask_to_delete(&mut cluster, group, &offsets.keys().cloned().collect())?
+        ask_to_delete(
+            &mut cluster,
+            group,
+            kind,
+            &offsets.keys().cloned().collect(),
+        )?
     };
     let mut table = Table::new(&["group", "topic", "partition", "offset", "status"]);
     let mut failures = Vec::new();

@@ -1,4 +1,4 @@
-//! `ottla group describe`, `lag` and `members`. With `-w`, the output is refreshed periodically.
+//! `ottla group describe` and `lag`. With `-w`, the output is refreshed periodically.
 
 use std::io::IsTerminal;
 use std::iter::repeat;
@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use ottla_client::cluster::Cluster;
 use ottla_client::group::lag::{self, LagRow};
-use ottla_client::group::view::{GroupView, MemberView};
+use ottla_client::group::view::GroupView;
 use ottla_client::values::duration;
-use ottla_protocol::consumer_protocol::Assignment;
 use serde_json::{Value, json};
 
+use super::members::{member_json, members_table, tasks_table};
 use super::rebalance::{self, LastRebalance};
 use super::{past, resolve};
 use crate::arguments::ClientArgs;
@@ -23,10 +23,10 @@ use crate::output::{CLEAR_SCREEN, OutputFormat, Table, put, table};
 pub(crate) struct GroupNames {
     /// Names of the groups
     #[arg(required = true)]
-    groups: Vec<String>,
+    pub(super) groups: Vec<String>,
     /// Treat the names as regular expressions
     #[arg(short = 'e', long)]
-    regex: bool,
+    pub(super) regex: bool,
 }
 
 #[derive(Debug, Args)]
@@ -73,12 +73,6 @@ pub(crate) struct LagArgs {
     regex: bool,
     #[command(flatten)]
     watch: Watch,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct MembersArgs {
-    #[command(flatten)]
-    names: GroupNames,
 }
 
 /// A snapshot of one group and its lag.
@@ -300,6 +294,11 @@ fn described(seen: &GroupSample) -> String {
         text.push('\n');
         text.push_str(&members_table(std::slice::from_ref(view)).text(OutputFormat::Table));
     }
+    let tasks = tasks_table(view);
+    if !tasks.is_empty() {
+        text.push('\n');
+        text.push_str(&tasks.text(OutputFormat::Table));
+    }
     text
 }
 
@@ -319,80 +318,6 @@ fn lag_table(seen: &[GroupSample]) -> Table {
         "host" => owner.map(|member| &member.host),
         "client_id" => owner.map(|member| &member.client_id),
     }
-}
-
-pub(super) fn members(args: &MembersArgs, client: &ClientArgs) -> Outcome {
-    let mut cluster = client.connect()?;
-    let groups = resolve(&mut cluster, &args.names.groups, args.names.regex)?;
-    let mut views = Vec::new();
-    let mut failures = Vec::new();
-    for group in &groups {
-        match GroupView::of(&mut cluster, group) {
-            Ok(view) => views.push(view),
-            Err(fault) => failures.push(fault),
-        }
-    }
-    if !views.is_empty() {
-        members_table(&views).print(client.output);
-    }
-    first_of(failures, groups.len())
-}
-
-fn members_table(views: &[GroupView]) -> Table {
-    let members = views
-        .iter()
-        .flat_map(|view| repeat(view).zip(&view.members));
-    table! {
-        for (view, member) in members;
-        let assigned = member.assigned.as_ref();
-        let partitions = |all: &Assignment| all.values().map(|one| one.len()).sum::<usize>();
-        "group" => view.group,
-        "member_id" => member.member_id,
-        "instance_id" => member.instance_id,
-        "client_id" => member.client_id,
-        "host" => member.host,
-        "protocol" => member.protocol,
-        "epoch" => member.epoch,
-        "partitions" => assigned.map(partitions),
-        "assignment" => assigned.map_or(Value::Null, names),
-    }
-}
-
-/// Formats an assignment as one entry per topic, such as `orders:0,2`.
-fn names(assignment: &Assignment) -> Value {
-    let topics = assignment.iter().map(|(topic, partitions)| {
-        let partitions: Vec<String> = partitions.iter().map(ToString::to_string).collect();
-        json!(format!("{topic}:{}", partitions.join(",")))
-    });
-    match topics.collect::<Vec<Value>>() {
-        none if none.is_empty() => Value::Null,
-        topics => Value::Array(topics),
-    }
-}
-
-fn partitions_json(assignment: Option<&Assignment>) -> Value {
-    let Some(assignment) = assignment else {
-        return Value::Null;
-    };
-    let topics = assignment
-        .iter()
-        .map(|(topic, partitions)| json!({ "topic": topic, "partitions": partitions }));
-    Value::Array(topics.collect())
-}
-
-fn member_json(member: &MemberView) -> Value {
-    json!({
-        "member_id": member.member_id,
-        "instance_id": member.instance_id,
-        "client_id": member.client_id,
-        "host": member.host,
-        "protocol": member.protocol,
-        "epoch": member.epoch,
-        "subscribed_topics": member.subscribed,
-        "subscribed_regex": member.subscribed_regex,
-        "assignment": partitions_json(member.assigned.as_ref()),
-        "target_assignment": partitions_json(member.target.as_ref()),
-    })
 }
 
 fn document(seen: &GroupSample) -> Value {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use ottla_client::cluster::offsets::At as PartitionKey;
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::cut;
+use ottla_client::group::view::GroupView;
 use ottla_client::state::Remote;
 use ottla_client::values::show_time;
 use ottla_coordinator::OFFSETS_TOPIC;
@@ -27,6 +28,9 @@ pub(super) fn describe(
     at: &str,
     output: OutputFormat,
 ) -> Outcome {
+    for group in groups {
+        refuse_share_group(cluster, group)?;
+    }
     let moment = moment(cluster, at)?;
     let mut table = Table::new(&[
         "group",
@@ -68,6 +72,7 @@ pub(super) fn offsets(
     group: &str,
     at: &str,
 ) -> Outcome<BTreeMap<PartitionKey, i64>> {
+    refuse_share_group(cluster, group)?;
     let moment = moment(cluster, at)?;
     let mut then = committed(cluster, &moment, group)?;
     if then.is_empty() {
@@ -96,6 +101,15 @@ pub(super) fn offsets(
         .into_iter()
         .map(|(place, value)| (place, value.offset.0))
         .collect())
+}
+
+fn refuse_share_group(cluster: &mut Cluster, group: &str) -> Outcome {
+    if !GroupView::of(cluster, group).is_ok_and(|view| view.is_share()) {
+        return Ok(());
+    }
+    let what = format!("the earlier offsets of share group \"{group}\" are not kept");
+    Err(Fault::new("E1212", Exit::Failed, what)
+        .hint("`ottla group seek --to TIME` moves a group to the records of that time"))
 }
 
 fn moment(cluster: &mut Cluster, at: &str) -> Outcome<ResolvedCut> {

@@ -1,5 +1,5 @@
 //! `ottla group remove-member`: removes members that stopped without leaving the group, mainly
-//! static members. KIP-848 members are removed only when their session expires.
+//! static members. Members of the other protocols are removed only when their session expires.
 
 use clap::{ArgGroup, Args};
 use ottla_client::cluster::{accepted, group_id, str_bytes};
@@ -85,10 +85,10 @@ pub(super) fn run(args: &RemoveMemberArgs, client: &ClientArgs) -> Outcome {
 fn not_removed(member: &MemberView, code: i16) -> Fault {
     let fault = Fault::broker(&format!("removing {}", member.member_id), code, None);
     match (code, member.protocol) {
-        (UNKNOWN_MEMBER_ID, Some("consumer")) => fault.hint(
-            "a member that uses the consumer protocol cannot be removed; wait for its \
-                 session to time out",
-        ),
+        (UNKNOWN_MEMBER_ID, Some(protocol)) if protocol != "classic" => fault.hint(format!(
+            "a member that uses the {protocol} protocol cannot be removed; wait for its session to \
+             time out"
+        )),
         _ => fault,
     }
 }

@@ -9,6 +9,8 @@ use clap::{ArgGroup, Args};
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
 use ottla_client::error::Reason;
+use ottla_client::group::not_a_share_group;
+use ottla_client::group::offsets::OffsetKind;
 use ottla_client::group::plan::{Move, Target, from_csv};
 use ottla_client::group::seek::{commit, parse_to, plan};
 use ottla_client::group::view::GroupView;
@@ -63,6 +65,9 @@ pub(crate) struct SeekArgs {
     /// Only this topic, or some of its partitions; may be repeated
     #[arg(short, long, value_name = "TOPIC[:P,P]")]
     topic: Vec<String>,
+    /// Create the group as a share group if it does not exist
+    #[arg(long, conflicts_with = "to_state")]
+    share: bool,
     /// Show the new offsets without committing them
     #[arg(long)]
     dry_run: bool,
@@ -72,32 +77,40 @@ pub(super) fn run(args: &SeekArgs, client: &ClientArgs) -> Outcome {
     let scope = scope::parse(&args.topic)?;
     let target = target(args, client)?;
     let mut cluster = client.connect()?;
-    let moves = planned(&mut cluster, &args.group, &scope, &target)?;
+    let (kind, moves) = planned(&mut cluster, &args.group, args.share, &scope, &target)?;
     announce_if_new(&mut cluster, &args.group);
     if !args.dry_run {
-        commit(&mut cluster, &args.group, &moves)?;
+        commit(&mut cluster, &args.group, kind, &moves)?;
     }
     show(args, client.output, &moves);
     Ok(())
 }
 
 /// Computes the new offset of each partition in `scope`. An empty scope means all partitions for
-/// which the group has committed offsets.
+/// which the group has offsets. `is_share` demands a share group, or one that does not exist yet.
 pub(crate) fn planned(
     cluster: &mut Cluster,
     group: &str,
+    is_share: bool,
     scope: &scope::Scope,
     target: &Target,
-) -> Outcome<BTreeMap<At, Move>> {
+) -> Outcome<(OffsetKind, BTreeMap<At, Move>)> {
     let names_partitions = !scope.is_empty() || matches!(target, Target::Each(_));
-    match GroupView::of(cluster, group) {
-        Ok(view) if view.members.is_empty() => {}
+    let kind = match GroupView::of(cluster, group) {
+        Ok(view) if is_share && !view.is_share() => return Err(not_a_share_group(group).into()),
+        Ok(view) if view.members.is_empty() => view.offset_kind(),
         Ok(_) => return Err(refused(cluster, group, "resetting offsets", NON_EMPTY_GROUP).into()),
         // Treat a missing group as empty, so that its initial offsets can be set before it starts.
-        Err(fault) if fault.reason == Reason::UnknownGroup && names_partitions => {}
+        Err(fault) if fault.reason == Reason::UnknownGroup && names_partitions => {
+            OffsetKind::of_type(is_share.then_some("share"))
+        }
         Err(fault) => return Err(fault.into()),
-    }
-    let current = cluster.committed(group)?;
+    };
+    let known = kind.read_all(cluster, group)?;
+    let current = known
+        .iter()
+        .filter_map(|(at, offset)| Some((at.clone(), (*offset)?)));
+    let current = BTreeMap::from_iter(current);
     let partitions = match (target, scope.is_empty()) {
         (Target::Each(offsets), true) => offsets.keys().cloned().collect(),
         (Target::Each(offsets), false) => {
@@ -105,7 +118,7 @@ pub(crate) fn planned(
             wanted.retain(|at| offsets.contains_key(at));
             wanted
         }
-        (_, true) => current.keys().cloned().collect(),
+        (_, true) => known.into_keys().collect(),
         (_, false) => scope::partitions(cluster, scope)?,
     };
     if partitions.is_empty() {
@@ -114,7 +127,7 @@ pub(crate) fn planned(
             .why("the group has no committed offsets, and no topic was specified")
             .hint("specify the topics with --topic"));
     }
-    Ok(plan(cluster, target, &partitions, &current)?)
+    Ok((kind, plan(cluster, target, &partitions, &current)?))
 }
 
 fn target(args: &SeekArgs, client: &ClientArgs) -> Outcome<Target> {

@@ -1,4 +1,4 @@
-//! `kafka-configs`, for topics and brokers.
+//! `kafka-configs`, for topics, groups and brokers.
 
 use std::path::PathBuf;
 
@@ -15,13 +15,16 @@ use crate::output::put;
 use crate::tips;
 
 /// The names of the config sources, indexed by their protocol values.
-const SOURCES: [&str; 6] = [
+const SOURCES: [&str; 9] = [
     "UNKNOWN",
     "DYNAMIC_TOPIC_CONFIG",
     "DYNAMIC_BROKER_CONFIG",
     "DYNAMIC_DEFAULT_BROKER_CONFIG",
     "STATIC_BROKER_CONFIG",
     "DEFAULT_CONFIG",
+    "DYNAMIC_BROKER_LOGGER_CONFIG",
+    "DYNAMIC_CLIENT_METRICS_CONFIG",
+    "DYNAMIC_GROUP_CONFIG",
 ];
 
 #[derive(Debug, Args)]
@@ -41,10 +44,10 @@ pub(super) struct ConfigsArgs {
     /// Show every key
     #[arg(long)]
     all: bool,
-    /// The entity type: topics or brokers
+    /// The entity type: topics, groups or brokers
     #[arg(long, group = "entity")]
     entity_type: Option<String>,
-    /// Name of the topic, or id of the broker
+    /// Name of the topic or group, or id of the broker
     #[arg(long, group = "name")]
     entity_name: Option<String>,
     /// The cluster-wide default for brokers
@@ -53,6 +56,9 @@ pub(super) struct ConfigsArgs {
     /// Short for --entity-type topics --entity-name TOPIC
     #[arg(long, groups = ["entity", "name"])]
     topic: Option<String>,
+    /// Short for --entity-type groups --entity-name GROUP
+    #[arg(long, groups = ["entity", "name"])]
+    group: Option<String>,
     /// Short for --entity-type brokers --entity-name BROKER
     #[arg(long, groups = ["entity", "name"])]
     broker: Option<String>,
@@ -71,16 +77,17 @@ pub(super) struct ConfigsArgs {
 }
 
 pub(super) fn run(args: &ConfigsArgs) -> Outcome {
-    let of_topics = match args.entity_type.as_deref() {
-        None => args.topic.is_some(),
-        Some("topics") if args.entity_default => {
-            return Err(unsupported("--entity-default for topics"));
+    let entity_type = match args.entity_type.as_deref() {
+        None if args.topic.is_some() => "topics",
+        None if args.group.is_some() => "groups",
+        None => "brokers",
+        Some(named @ ("topics" | "groups")) if args.entity_default => {
+            return Err(unsupported(&format!("--entity-default for {named}")));
         }
-        Some("topics") => true,
-        Some("brokers") => false,
+        Some(named @ ("topics" | "groups" | "brokers")) => named,
         Some(other) => return Err(unsupported(&format!("--entity-type {other}"))),
     };
-    let name = [&args.entity_name, &args.topic, &args.broker]
+    let name = [&args.entity_name, &args.topic, &args.group, &args.broker]
         .into_iter()
         .flatten()
         .next();
@@ -88,13 +95,19 @@ pub(super) fn run(args: &ConfigsArgs) -> Outcome {
     let cluster = &mut args.connect.open()?;
     let brokers = cluster.broker_ids()?;
     let topics = topics_like(cluster, ".*", true)?;
-    let resources = match (of_topics, name) {
-        (true, Some(name)) => vec![Resource::Topic(name)],
-        (true, None) => topics
+    let groups = match (entity_type, name) {
+        ("groups", None) => cluster.list_groups(&[], &[])?,
+        _ => Vec::new(),
+    };
+    let resources = match (entity_type, name) {
+        ("groups", Some(name)) => vec![Resource::Group(name)],
+        ("groups", None) => groups.iter().map(|it| Resource::Group(&it.group)).collect(),
+        ("topics", Some(name)) => vec![Resource::Topic(name)],
+        ("topics", None) => topics
             .iter()
             .map(|(name, _)| Resource::Topic(name))
             .collect(),
-        (false, Some(id)) => {
+        (_, Some(id)) => {
             let id = id
                 .parse()
                 .map_err(|_| Fault::usage(format!("\"{id}\" is not a broker id")))?;
@@ -130,6 +143,7 @@ pub(super) fn run(args: &ConfigsArgs) -> Outcome {
 fn resource_name(resource: &Resource<'_>) -> String {
     match resource {
         Resource::Topic(name) => format!("topic {name}"),
+        Resource::Group(name) => format!("group {name}"),
         Resource::Broker(id) => format!("broker {id}"),
         Resource::Cluster => "brokers in the cluster".to_owned(),
     }

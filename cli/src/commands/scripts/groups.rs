@@ -1,4 +1,5 @@
-//! `kafka-consumer-groups`.
+//! `kafka-consumer-groups`. Like Kafka's script, it neither lists nor describes share and streams
+//! groups, and does not change the offsets of a share group.
 
 mod reset;
 mod tables;
@@ -6,14 +7,16 @@ mod tables;
 use clap::{ArgGroup, Args};
 use ottla_admin::groups::{ask_to_delete, delete_one};
 use ottla_client::cluster::{Cluster, ListedGroup};
+use ottla_client::group::offsets::OffsetKind;
 use ottla_client::group::view::GroupView;
 use ottla_client::group::{lag, refused};
+use ottla_client::values::shell_word;
 use ottla_protocol::error::ErrorCode;
 
 use super::{API_TIMEOUT_MS, Connect, open, unsupported};
 use crate::commands::group::list::STATES;
 use crate::commands::{canonical_names, first_of, scope};
-use crate::fault::{Fault, Outcome};
+use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{notice, put};
 use tables::Columns;
 
@@ -161,6 +164,9 @@ fn list(args: &GroupsArgs, cluster: &mut Cluster) -> Outcome {
 
 fn describe(args: &GroupsArgs, cluster: &mut Cluster, group: &str) -> Outcome {
     let view = GroupView::of(cluster, group)?;
+    if matches!(view.kind, "share" | "streams") {
+        return Err(not_a_consumer_group(&view, "describe"));
+    }
     match view.state.as_str() {
         "Stable" => {}
         "Empty" => notice!("\nConsumer group '{group}' has no active members."),
@@ -175,9 +181,31 @@ fn describe(args: &GroupsArgs, cluster: &mut Cluster, group: &str) -> Outcome {
     Ok(())
 }
 
+/// `command` is the subcommand of `ottla group` that does the same for a group of any type.
+fn not_a_consumer_group(view: &GroupView, command: &str) -> Fault {
+    let what = format!("group \"{}\" is not a consumer group", view.group);
+    let group = shell_word(&view.group);
+    Fault::new("E1212", Exit::Failed, what)
+        .why(format!("it is a {} group", view.kind))
+        .hint(format!("use `ottla group {command} {group}`"))
+}
+
+fn refuse_share_group(cluster: &mut Cluster, group: &str, command: &str) -> Outcome {
+    match GroupView::of(cluster, group) {
+        Ok(view) if view.is_share() => Err(not_a_consumer_group(&view, command)),
+        _ => Ok(()),
+    }
+}
+
 fn delete_offsets(cluster: &mut Cluster, group: &str, topics: &[String]) -> Outcome {
+    refuse_share_group(cluster, group, "offset-delete")?;
     let partitions = scope::partitions(cluster, &scope::parse(topics)?)?;
-    let codes = Vec::from_iter(ask_to_delete(cluster, group, &partitions)?);
+    let codes = Vec::from_iter(ask_to_delete(
+        cluster,
+        group,
+        OffsetKind::Committed,
+        &partitions,
+    )?);
     let refusal = codes.iter().map(|(_, code)| *code).find(|code| *code != 0);
     if refusal.is_none() {
         put(&format!(

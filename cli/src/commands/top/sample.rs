@@ -139,8 +139,7 @@ impl Sample {
         Ok(())
     }
 
-    /// Adds all groups. A group that is not a consumer group, or that was just deleted, gets no
-    /// member count or lag.
+    /// Adds all groups. A group that was just deleted gets no member count or lag.
     fn add_groups(&mut self, cluster: &mut Cluster) -> Outcome {
         for listed in cluster.list_groups(&[], &[])? {
             let view = GroupView::of(cluster, &listed.group).ok();

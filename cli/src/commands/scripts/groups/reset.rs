@@ -11,8 +11,8 @@ use ottla_client::group::seek::commit;
 use ottla_client::values::epoch_ms;
 use regex::Regex;
 
-use super::GroupsArgs;
 use super::tables::Columns;
+use super::{GroupsArgs, refuse_share_group};
 use crate::commands::group::seek::planned;
 use crate::commands::{first_of, scope};
 use crate::fault::{Fault, Outcome};
@@ -71,9 +71,10 @@ pub(super) fn run(all: &GroupsArgs, cluster: &mut Cluster, groups: &[String]) ->
     }
     let mut rows = Vec::new();
     let mut reset = |group: &String| {
-        let moves = planned(cluster, group, &scope, &target(args, group)?)?;
+        refuse_share_group(cluster, group, "seek")?;
+        let (kind, moves) = planned(cluster, group, false, &scope, &target(args, group)?)?;
         if args.execute {
-            commit(cluster, group, &moves)?;
+            commit(cluster, group, kind, &moves)?;
         }
         rows.extend(
             moves

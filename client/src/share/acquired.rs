@@ -1,0 +1,99 @@
+//! Picks the acquired records out of one partition of a ShareFetch response. The response has whole
+//! batches, whose other records may belong to other members.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use ottla_protocol::batch::RecordBatchView;
+use ottla_protocol::messages::share_fetch_response::{AcquiredRecords, PartitionData};
+use ottla_protocol::record::{RecordLimits, Records};
+
+use crate::consumer::reader::owned;
+use crate::record::Record;
+
+pub(super) struct Unpacked {
+    /// The acquired records, in offset order.
+    pub(super) records: Vec<Record>,
+    /// The acquired offsets without a record: transaction markers, offsets that compaction has
+    /// removed, and those of unreadable batches.
+    pub(super) missing: Vec<RangeInclusive<i64>>,
+    /// Why a batch with acquired offsets is unreadable.
+    pub(super) damage: Option<String>,
+}
+
+pub(super) fn unpack(topic: &str, partition: &PartitionData) -> Unpacked {
+    let mut acquired = Vec::from_iter(&partition.acquired_records);
+    acquired.retain(|range| (0..=range.last_offset).contains(&range.first_offset));
+    acquired.sort_by_key(|range| range.first_offset);
+    // Returns the first range that does not end before `offset`.
+    let range_from = |offset: i64| {
+        let index = acquired.partition_point(|range| range.last_offset < offset);
+        acquired.get(index)
+    };
+    let mut found = BTreeMap::new();
+    let mut damage = None;
+    let mut data = &partition.records[..];
+    let mut end = 0;
+    while !data.is_empty() {
+        let Ok(batch) = RecordBatchView::parse(data) else {
+            // Kafka may truncate a last batch of which nothing is acquired.
+            damage = damage.or_else(|| range_from(end).map(|_| "a batch is cut off".to_owned()));
+            break;
+        };
+        data = &data[batch.size_bytes()..];
+        let last = batch.last_offset().0;
+        end = last.saturating_add(1);
+        let range = range_from(batch.header().base_offset.0);
+        if batch.is_control() || range.is_none_or(|range| range.first_offset > last) {
+            continue;
+        }
+        let read = for_each_record(batch, |record| {
+            let offset = record.offset.0;
+            if let Some(range) = range_from(offset).filter(|it| it.first_offset <= offset) {
+                let mut record = owned(topic, partition.partition_index, record);
+                record.delivery_count = Some(range.delivery_count);
+                found.insert(offset, record);
+            }
+        });
+        damage = damage.or_else(|| read.err());
+    }
+    Unpacked {
+        missing: missing(&acquired, &found),
+        records: found.into_values().collect(),
+        damage,
+    }
+}
+
+fn for_each_record(
+    batch: RecordBatchView<'_>,
+    mut take: impl FnMut(ottla_protocol::record::Record),
+) -> Result<(), String> {
+    if !batch.crc_is_valid() {
+        return Err("a batch fails its CRC check".to_owned());
+    }
+    let records = Records::open(batch, RecordLimits::default());
+    for record in records.map_err(|error| error.to_string())? {
+        take(record.map_err(|error| error.to_string())?);
+    }
+    Ok(())
+}
+
+fn missing(
+    acquired: &[&AcquiredRecords],
+    found: &BTreeMap<i64, Record>,
+) -> Vec<RangeInclusive<i64>> {
+    let mut missing = Vec::new();
+    for range in acquired {
+        let mut previous = range.first_offset - 1;
+        for (offset, _) in found.range(range.first_offset..=range.last_offset) {
+            if offset - 1 > previous {
+                missing.push(previous + 1..=offset - 1);
+            }
+            previous = *offset;
+        }
+        if previous < range.last_offset {
+            missing.push(previous + 1..=range.last_offset);
+        }
+    }
+    missing
+}
