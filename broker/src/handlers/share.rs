@@ -93,11 +93,13 @@ macro_rules! acknowledgements {
             for partition in &mut topic.partitions {
                 let batches = partition.acknowledgement_batches.drain(..);
                 let id = (TopicId(topic.topic_id), partition.partition_index);
-                all.entry(id).or_default().extend(batches.map(|batch| Acknowledgement {
-                    first_offset: Offset(batch.first_offset),
-                    last_offset: Offset(batch.last_offset),
-                    types: batch.acknowledge_types,
-                }));
+                all.entry(id)
+                    .or_default()
+                    .extend(batches.map(|batch| Acknowledgement {
+                        first_offset: Offset(batch.first_offset),
+                        last_offset: Offset(batch.last_offset),
+                        types: batch.acknowledge_types,
+                    }));
             }
         }
         all
@@ -146,12 +148,9 @@ impl Acknowledged {
             unstored: Vec::new(),
             deadline: deadline_after_ms(ctx.now, ctx.broker.config.share.write_timeout_ms),
         };
-        for (id, batches) in all {
+        for (id, batches) in all.into_iter().filter(|(_, batches)| !batches.is_empty()) {
             let share = led_partition(ctx, requester.as_ref(), id).and_then(|_| {
                 check_acknowledgements(&batches, may_renew)?;
-                if batches.is_empty() {
-                    return Err(ErrorCode::NONE);
-                }
                 let share = ctx.broker.shares.get(&share_key(member, id));
                 let share = share.filter(|share| share.is_open());
                 share.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
@@ -191,3 +190,6 @@ fn lock_duration_ms(broker: &Broker, member: &MemberKey) -> i32 {
     let config = broker.shares.context.group_config(&image, &member.0);
     config.limits.lock_duration_ms
 }
+
+#[cfg(test)]
+mod tests;

@@ -110,6 +110,12 @@ impl SharePartition {
         self.check_leadership(&mut self.state.lock())
     }
 
+    /// Whether this share partition is open and `member` has joined it.
+    pub(crate) fn serves(&self, member: &str) -> bool {
+        let state = &mut *self.state.lock();
+        self.check_leadership(state) && state.members.contains_key(member)
+    }
+
     /// Adds a member whose session begins to fetch from here. Returns false if this share partition
     /// is closed.
     pub(super) fn join(&self, member: &Arc<str>, now: Instant) -> bool {

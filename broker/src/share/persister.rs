@@ -36,7 +36,10 @@ pub(crate) type StateResult = Result<StateReply, ErrorCode>;
 
 /// The coordinator, the group and the API key that the entries of one inter-broker request share.
 type Route = (BrokerId, Arc<str>, i16);
-type Queued = ((SharePartitionKey, StateRequest), Arc<ResultSlot<StateResult>>);
+type Queued = (
+    (SharePartitionKey, StateRequest),
+    Arc<ResultSlot<StateResult>>,
+);
 
 pub(crate) struct Persister {
     local: Arc<ShareStateRuntime>,
@@ -245,6 +248,10 @@ impl Parked<Vec<StateResult>> for AllCalls {
         }
         let results = self.calls.drain(..).map(|(_, result)| result);
         let timed_out = Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-        Some(results.map(|it| it.unwrap_or_else(|| timed_out.clone())).collect())
+        Some(
+            results
+                .map(|it| it.unwrap_or_else(|| timed_out.clone()))
+                .collect(),
+        )
     }
 }

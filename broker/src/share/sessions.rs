@@ -124,15 +124,11 @@ impl Sessions {
     /// Closes the sessions that were opened on a connection which has ended.
     pub(crate) fn disconnected(&self, connection: u64, now: Instant) {
         let mut table = self.table.lock();
-        let keys = table
-            .by_connection
-            .remove(&connection)
-            .into_iter()
-            .flatten();
-        let ended = Vec::from_iter(keys.filter_map(|key| Some((table.remove(&key)?, key.1))));
-        drop(table);
-        for (session, member) in ended {
-            session.lock().close(&member, now);
+        for key in table.by_connection.remove(&connection).unwrap_or_default() {
+            // The table stays locked, so that the member cannot open its next session meanwhile.
+            if let Some(session) = table.remove(&key) {
+                session.lock().close(&key.1, now);
+            }
         }
     }
 }

@@ -96,8 +96,12 @@ impl Acknowledging {
                 }),
             }
         }
-        let endpoints =
-            node_endpoints!(share_acknowledge_response, self.broker, &self.listener, leaders);
+        let endpoints = node_endpoints!(
+            share_acknowledge_response,
+            self.broker,
+            &self.listener,
+            leaders
+        );
         ShareAcknowledgeResponse::default()
             .with_acquisition_lock_timeout_ms(lock_duration_ms(&self.broker, &self.member))
             .with_responses(topics)

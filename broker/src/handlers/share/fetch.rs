@@ -45,17 +45,19 @@ pub fn handle(
     mut request: ShareFetchRequest,
 ) -> Reply<ShareFetchResponse> {
     let epoch = request.share_session_epoch;
-    let mut all = acknowledgements!(request);
+    let all = acknowledgements!(request);
     let named = Vec::from_iter(all.keys().copied());
-    all.retain(|_, batches| !batches.is_empty());
+    let has_acknowledgements = all.values().any(|batches| !batches.is_empty());
     let waiter = Waiter::new(ctx.signal);
     let deadline = deadline_after_ms(ctx.now, request.max_wait_ms.min(MAX_WAIT_MS_MAX));
     let failed = |error: ErrorCode| ShareFetchResponse::default().with_error_code(error.0);
-    let (member, session) = match find_session(ctx, &request, !all.is_empty()) {
+    let (member, session) = match find_session(ctx, &request, has_acknowledgements) {
         Ok(found) => found,
         // The client tries again at once, so the response waits as a fetch would.
         Err(error @ ErrorCode::SHARE_SESSION_LIMIT_REACHED) => {
-            return Reply::when(waiter, deadline, move |is_late| is_late.then(|| failed(error)));
+            return Reply::when(waiter, deadline, move |is_late| {
+                is_late.then(|| failed(error))
+            });
         }
         Err(error) => return Reply::Now(failed(error)),
     };
@@ -112,9 +114,11 @@ fn find_session(
     let sessions = &ctx.broker.shares.sessions;
     let session = match request.share_session_epoch {
         OPENING_EPOCH if has_acknowledgements => return Err(ErrorCode::INVALID_REQUEST),
-        OPENING_EPOCH => {
-            sessions.open(&member, ctx.connection, ctx.broker.config.share.sessions_max)?
-        }
+        OPENING_EPOCH => sessions.open(
+            &member,
+            ctx.connection,
+            ctx.broker.config.share.sessions_max,
+        )?,
         epoch => sessions.resume(&member, epoch)?,
     };
     let limits = [
@@ -141,7 +145,9 @@ fn update_session(session: &mut Session, request: &ShareFetchRequest, named: Vec
     }
     for topic in &request.forgotten_topics_data {
         for index in &topic.partitions {
-            session.partitions.remove(&(TopicId(topic.topic_id), *index));
+            session
+                .partitions
+                .remove(&(TopicId(topic.topic_id), *index));
         }
     }
 }
@@ -160,12 +166,15 @@ fn resolve(
     session.partitions.retain(|id, _| {
         let share = led_partition(ctx, requester.as_ref(), *id).map(|log| {
             let joined = session.joined.get(id).filter(|_| epoch != OPENING_EPOCH);
-            joined.filter(|it| it.is_open()).cloned().unwrap_or_else(|| {
-                let key = share_key(member, *id);
-                let share = ctx.broker.shares.join(&key, &log, &member.1, ctx.now);
-                session.joined.insert(*id, Arc::clone(&share));
-                share
-            })
+            joined
+                .filter(|it| it.serves(&member.1))
+                .cloned()
+                .unwrap_or_else(|| {
+                    let key = share_key(member, *id);
+                    let share = ctx.broker.shares.join(&key, &log, &member.1, ctx.now);
+                    session.joined.insert(*id, Arc::clone(&share));
+                    share
+                })
         });
         failures += usize::from(share.is_err());
         let is_kept = share.is_ok() || failures <= FAILED_PARTITIONS_MAX;

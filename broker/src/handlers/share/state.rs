@@ -116,7 +116,12 @@ fn write_request(
     asked: &api::write_share_group_state_request::PartitionData,
 ) -> Option<StateRequest> {
     let batches = asked.state_batches.iter().map(|it| {
-        state_batch(it.first_offset, it.last_offset, it.delivery_state, it.delivery_count)
+        state_batch(
+            it.first_offset,
+            it.last_offset,
+            it.delivery_state,
+            it.delivery_count,
+        )
     });
     Some(StateRequest::Write(StateWrite {
         state_epoch: asked.state_epoch,

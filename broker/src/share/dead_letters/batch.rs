@@ -80,7 +80,11 @@ impl Builder<'_> {
     fn add_from(&mut self, offset: Offset, letters: &DeadLetters) -> Result<Offset, ErrorCode> {
         const GONE: &str = "the log no longer has the record";
         const UNREADABLE: &str = "the record cannot be read";
-        if !self.chunk.as_ref().is_some_and(|it| it.offsets.contains(&offset)) {
+        if !self
+            .chunk
+            .as_ref()
+            .is_some_and(|it| it.offsets.contains(&offset))
+        {
             self.chunk = match Chunk::read(self.log, offset, Isolation::ReadUncommitted) {
                 Ok(chunk) => Some(chunk),
                 Err(ErrorCode::OFFSET_OUT_OF_RANGE) => None,
@@ -104,7 +108,11 @@ impl Builder<'_> {
             return Ok(end);
         }
         if self.contents != Contents::Copy {
-            return Ok(self.add(offset, letters, Err("the record is too large for this topic")));
+            return Ok(self.add(
+                offset,
+                letters,
+                Err("the record is too large for this topic"),
+            ));
         }
         let mut next = offset;
         let mut why_missing = UNREADABLE;
@@ -116,7 +124,9 @@ impl Builder<'_> {
             {
                 match record {
                     Ok(record) if record.offset < next => {}
-                    Ok(record) if record.offset == next => next = self.add(next, letters, Ok(&record)),
+                    Ok(record) if record.offset == next => {
+                        next = self.add(next, letters, Ok(&record))
+                    }
                     Ok(_) => break,
                     Err(_) => {
                         why_missing = UNREADABLE;
@@ -148,7 +158,10 @@ impl Builder<'_> {
             ("__dlq.errors.partition", self.log.index.to_string()),
             ("__dlq.errors.offset", offset.0.to_string()),
             ("__dlq.errors.group", self.group.to_owned()),
-            ("__dlq.errors.delivery.count", letters.delivery_count.to_string()),
+            (
+                "__dlq.errors.delivery.count",
+                letters.delivery_count.to_string(),
+            ),
             ("__dlq.errors.message", message.to_owned()),
         ];
         let headers = texts.iter();

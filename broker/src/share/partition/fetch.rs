@@ -130,7 +130,10 @@ impl SharePartition {
             && offset < state.readable_end
         {
             let at = (offset, isolation);
-            let chunk = match state.reader.chunk_at(&self.context, &self.log, at, &self.waiter) {
+            let chunk = match state
+                .reader
+                .chunk_at(&self.context, &self.log, at, &self.waiter)
+            {
                 Ok(Some(chunk)) => chunk,
                 // Retention has just removed the offset, and the next attempt moves on.
                 Ok(None) | Err(ErrorCode::OFFSET_OUT_OF_RANGE) => break,
@@ -174,11 +177,7 @@ impl SharePartition {
     }
 }
 
-fn is_store_behind(
-    start: Offset,
-    stored_start: Offset,
-    limits: &ShareLimits,
-) -> bool {
+fn is_store_behind(start: Offset, stored_start: Offset, limits: &ShareLimits) -> bool {
     start - stored_start > UNSTORED_LIMITS_MAX * i64::from(limits.max_record_locks)
 }
 

@@ -79,12 +79,15 @@ pub(super) fn send(
                 .with_topics(topics.collect());
             inter_broker.send(to, Channel::ShareState, &request, move |response| {
                 let topics = response.into_iter().flat_map(|response| response.results);
-                let results = topics.flat_map(|topic| topic.partitions).map(|result| {
-                    match ErrorCode(result.error_code) {
-                        ErrorCode::NONE => $reply(result).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR),
-                        error => Err(error),
-                    }
-                });
+                let results =
+                    topics.flat_map(|topic| topic.partitions).map(|result| {
+                        match ErrorCode(result.error_code) {
+                            ErrorCode::NONE => {
+                                $reply(result).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)
+                            }
+                            error => Err(error),
+                        }
+                    });
                 done(results.collect());
             });
         }};
@@ -150,7 +153,12 @@ fn empty_reply<T>(_: T) -> Option<StateReply> {
 
 fn read_reply(result: api::read_share_group_state_response::PartitionResult) -> Option<StateReply> {
     let batches = result.state_batches.iter().map(|it| {
-        state_batch(it.first_offset, it.last_offset, it.delivery_state, it.delivery_count)
+        state_batch(
+            it.first_offset,
+            it.last_offset,
+            it.delivery_state,
+            it.delivery_count,
+        )
     });
     Some(StateReply {
         state_epoch: result.state_epoch,
