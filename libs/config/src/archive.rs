@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_coordinator::transactions::TRANSACTIONS_TOPIC;
+use ottla_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_security::Secret;
 use regex::Regex;
@@ -28,14 +28,14 @@ pub struct ArchiveConfig {
 
 impl ArchiveConfig {
     /// Returns true if `topic` is archived. Records are of little use without their schemas and
-    /// consumer offsets, so those two topics are archived unless explicitly excluded.
+    /// the positions of their groups, so those topics are archived unless explicitly excluded.
     pub fn includes(&self, topic: &str) -> bool {
         let matches = |pattern: &Regex| pattern.is_match(topic);
         self.url.is_some()
             && topic != TRANSACTIONS_TOPIC
             && !self.excluded.as_ref().is_some_and(matches)
             && (self.topics.as_ref().is_none_or(matches)
-                || [OFFSETS_TOPIC, SCHEMAS_TOPIC].contains(&topic))
+                || [OFFSETS_TOPIC, SHARE_STATE_TOPIC, SCHEMAS_TOPIC].contains(&topic))
     }
 
     /// Returns the object store's options, including credentials. Returns `None` if an option has

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::cluster::Cluster;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_coordinator::SHARE_STATE_TOPIC;
 use ottla_protocol::types::TopicId;
 
 use crate::catalog::{Catalog, Hole};
@@ -39,6 +40,13 @@ pub struct Task {
 impl Task {
     pub(crate) fn of(&self) -> (TopicId, i32) {
         (self.topic_id, self.partition)
+    }
+
+    /// Returns whether a backup is complete without this partition. The share coordinator deletes
+    /// its old records by itself, under load faster than a backup can copy them, and the manifest
+    /// has the start offsets of share groups too.
+    fn is_optional(&self) -> bool {
+        self.topic == SHARE_STATE_TOPIC
     }
 
     fn at(&self) -> (String, i32) {
@@ -109,7 +117,10 @@ pub fn create(
                 .holes
                 .iter()
                 .any(|hole| marks[&task.of()].needs(&hole.offsets));
-            for hole in copied.holes {
+            if lacks_records && goal.drop_if_optional(task) {
+                continue;
+            }
+            for hole in copied.holes.into_iter().filter(|_| !task.is_optional()) {
                 created.holes.insert(
                     (task.topic.clone(), task.partition, hole.offsets.start),
                     hole,

@@ -5,9 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::cluster::{Cluster, name_of};
+use ottla_client::cluster::{Cluster, ListedGroup, name_of};
 use ottla_client::configuration::{self, Resource};
 use ottla_client::error::Outcome;
+use ottla_client::group::configs;
+use ottla_client::group::offsets::OffsetKind;
 use ottla_client::quotas::{self, Quota};
 use ottla_client::users::User;
 use ottla_client::{acls, users};
@@ -22,6 +24,7 @@ pub(crate) const SECRET: &str = "it is a secret";
 pub(crate) const KEYS_HIDDEN: &str = "without an authorizer only super.users get their keys";
 
 pub type Configs = BTreeMap<String, String>;
+pub type Groups = BTreeMap<String, Vec<Position>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -31,7 +34,14 @@ pub struct Settings {
     pub is_whole: bool,
     /// The dynamic configuration that applies to all brokers.
     pub cluster: Configs,
-    pub groups: BTreeMap<String, Vec<Position>>,
+    /// The committed offsets of consumer groups and streams groups.
+    pub groups: Groups,
+    /// The start offsets of share groups. A partition that has none yet has the offset -1.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub share_groups: Groups,
+    /// The keys that are set on groups.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub group_configs: BTreeMap<String, Configs>,
     pub users: Vec<User>,
     pub acls: Vec<Acl>,
     pub quotas: Vec<Quota>,
@@ -73,8 +83,8 @@ impl TopicSettings {
 }
 
 impl Settings {
-    /// Reads the settings of these topics and the offsets of their groups. With `whole`, also reads
-    /// the cluster-wide settings.
+    /// Reads the settings of these topics, and the positions and keys of their groups. With
+    /// `whole`, also reads the cluster-wide settings and the keys of all groups.
     pub fn of(cluster: &mut Cluster, topics: &[String], whole: bool) -> Outcome<Settings> {
         let mut settings = if whole {
             Settings::of_cluster(cluster)?
@@ -83,10 +93,25 @@ impl Settings {
         };
         settings.read_topics(cluster, topics)?;
         // An unavailable group coordinator must not prevent the backup of the records.
-        if let Err(error) = settings.read_groups(cluster) {
+        let listed = cluster.list_groups(&[], &[]).unwrap_or_else(|error| {
+            settings.lack("positions of some groups", &error.what);
+            Vec::new()
+        });
+        if let Err(error) = settings.read_groups(cluster, &listed) {
             settings.lack("positions of some groups", &error.what);
         }
+        if let Err(error) = settings.read_share_groups(cluster, &listed) {
+            settings.lack("start offsets of some share groups", &error.what);
+        }
+        if let Err(error) = settings.read_group_configs(cluster, &listed) {
+            settings.lack("settings of some groups", &error.what);
+        }
         Ok(settings)
+    }
+
+    /// Returns whether the backup has positions of this group.
+    pub(crate) fn has_group(&self, group: &str) -> bool {
+        self.groups.contains_key(group) || self.share_groups.contains_key(group)
     }
 
     /// Reads the cluster-wide settings: configuration, ACLs, quotas and users.
@@ -132,8 +157,8 @@ impl Settings {
         Ok(())
     }
 
-    fn read_groups(&mut self, cluster: &mut Cluster) -> Outcome {
-        for listed in cluster.list_groups(&[], &[])? {
+    fn read_groups(&mut self, cluster: &mut Cluster, all: &[ListedGroup]) -> Outcome {
+        for listed in all.iter().filter(|listed| !is_share(listed)) {
             let what = format!("positions of group \"{}\"", listed.group);
             let mut readable =
                 self.readable(&what, cluster.committed_with_metadata(&listed.group))?;
@@ -145,8 +170,43 @@ impl Settings {
                 metadata,
             };
             if !readable.is_empty() {
-                self.groups
-                    .insert(listed.group, readable.into_iter().map(position).collect());
+                let positions = readable.into_iter().map(position).collect();
+                self.groups.insert(listed.group.clone(), positions);
+            }
+        }
+        Ok(())
+    }
+
+    fn read_share_groups(&mut self, cluster: &mut Cluster, all: &[ListedGroup]) -> Outcome {
+        for ListedGroup { group, .. } in all.iter().filter(|listed| is_share(listed)) {
+            let what = format!("start offsets of group \"{group}\"");
+            for ((topic, partition), found) in self.readable(&what, cluster.share_offsets(group))? {
+                if self.topics.contains_key(&topic) {
+                    let positions = self.share_groups.entry(group.clone()).or_default();
+                    positions.push(Position {
+                        topic,
+                        partition,
+                        offset: found.start_offset.unwrap_or(-1),
+                        metadata: String::new(),
+                    });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn read_group_configs(&mut self, cluster: &mut Cluster, all: &[ListedGroup]) -> Outcome {
+        // Listing the configured groups needs a right on the cluster. Without it, ask only about
+        // the groups that depend on their keys, because there may be thousands of others.
+        let mut groups = configs::configured(cluster).unwrap_or_else(|_| {
+            let dependent = all.iter().filter(|listed| configs::depends_on_keys(listed));
+            dependent.map(|listed| listed.group.clone()).collect()
+        });
+        groups.retain(|group| self.is_whole || self.has_group(group));
+        for group in groups {
+            let (own, _) = self.configs(cluster, &Resource::Group(&group))?;
+            if !own.is_empty() {
+                self.group_configs.insert(group, own);
             }
         }
         Ok(())
@@ -190,4 +250,8 @@ impl Settings {
     fn lack(&mut self, what: &str, why: &str) {
         self.lacks.push(format!("no {what}: {why}"));
     }
+}
+
+fn is_share(listed: &ListedGroup) -> bool {
+    OffsetKind::of_type(listed.kind.as_deref()) == OffsetKind::ShareStart
 }

@@ -67,7 +67,7 @@ fn cells(manifest: &Manifest) -> Vec<serde_json::Value> {
         time_text(manifest.time_ms),
         manifest.current().count(),
         partitions,
-        manifest.settings.groups.len(),
+        manifest.settings.groups.len() + manifest.settings.share_groups.len(),
         Vec::from_iter(lacks)
     ]
 }

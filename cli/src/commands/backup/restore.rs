@@ -51,7 +51,7 @@ pub(crate) struct RestoreArgs {
     /// Append this suffix to each group name
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = suffix)]
     group_suffix: Option<String>,
-    /// Do not restore the committed offsets of groups
+    /// Do not restore the positions and settings of groups
     #[arg(long, conflicts_with = "group_suffix")]
     no_groups: bool,
     /// Replicas per partition [default: as in the backup, at most the number of brokers]
@@ -198,11 +198,15 @@ fn show(plan: &Plan, output: OutputFormat) {
         "action" => action,
     };
     table.print(output);
-    for (group, positions) in &plan.groups {
+    for (group, planned) in &plan.groups {
         notice!(
             "group \"{group}\" gets {}",
-            counted(positions.len() as u64, "position")
+            counted(planned.positions.len() as u64, "position")
         );
+    }
+    for (group, keys) in &plan.group_configs {
+        let keys = counted(keys.len() as u64, "setting");
+        notice!("group \"{group}\" gets {keys}, unless it has its own values");
     }
     plan.notes.iter().for_each(|note| log_notice(note));
     plan.missing

@@ -79,8 +79,9 @@ pub(super) const KEYS: &[Key] = &[
     list(
         "ottla.archive.topics",
         "",
-        "Regular expressions that select the topics to archive, in addition to __consumer_offsets \
-         and _schemas. Each must match a whole topic name. Empty selects all topics.",
+        "Regular expressions that select the topics to archive, in addition to \
+         __consumer_offsets, __share_group_state and _schemas. Each must match a whole topic name. \
+         Empty selects all topics.",
     )
     .grammar(check_patterns)
     .cluster_wide()

@@ -152,6 +152,16 @@ impl Goal {
         self.tasks.retain(|task| task.topic_id != topic_id);
     }
 
+    /// Removes the task's topic without a report if the backup is complete without it. Returns
+    /// whether that is so.
+    pub(super) fn drop_if_optional(&mut self, task: &Task) -> bool {
+        if task.is_optional() {
+            self.manifest.topics.retain(|one| one.id != task.topic_id);
+            self.tasks.retain(|one| one.topic_id != task.topic_id);
+        }
+        task.is_optional()
+    }
+
     pub(super) fn fail(&mut self, topic_id: TopicId, error: Error) {
         self.leave_out(topic_id, &error.what);
         self.errors.push(error);
@@ -174,7 +184,7 @@ impl Goal {
                 let why = "the log ends before the last backup: it was truncated, or two backups \
                      ran concurrently";
                 self.fail(task.topic_id, unfinished(task, why));
-            } else if marks[&task.of()].needs(&(0..lost_to)) {
+            } else if marks[&task.of()].needs(&(0..lost_to)) && !self.drop_if_optional(task) {
                 self.fail(task.topic_id, overtaken(task));
             }
             self.stored.insert(task.of(), stored);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
-use ottla_coordinator::OFFSETS_TOPIC;
+use ottla_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_state::time_text;
 
@@ -65,7 +65,9 @@ pub(super) fn is_wanted(name: &str, request: &RestoreRequest) -> bool {
     } else {
         request.renames.contains_key(name) || request.topics.iter().any(|one| one.1(name))
     };
-    is_asked && name != OFFSETS_TOPIC && !request.exclude.as_ref().is_some_and(|is| is(name))
+    // The positions in these topics are restored through requests to the coordinators.
+    let is_internal = [OFFSETS_TOPIC, SHARE_STATE_TOPIC].contains(&name);
+    is_asked && !is_internal && !request.exclude.as_ref().is_some_and(|is| is(name))
 }
 
 /// Checks that a name or pattern given by the user selects at least one topic at that time.

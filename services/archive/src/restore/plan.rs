@@ -1,18 +1,21 @@
 //! Plans a restore, without I/O: the actions to take, the differences from the source cluster, and
 //! the obstacles.
 
+mod groups;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_client::cluster::offsets::At;
 use ottla_client::error::{Error, ErrorKind, Reason};
+use ottla_client::group::offsets::OffsetKind;
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::users::User;
 use ottla_state::time_text;
 
 use super::RestoreRequest;
-use super::source::{Groups, Log, Source, SourceTopic};
-use super::target::{Mark, PROGRESS_GROUP_PREFIX, Target};
+use super::source::{Log, Source, SourceTopic};
+use super::target::{Mark, Target};
 use crate::settings::{Configs, KEYS_HIDDEN, SECRET, Settings};
+pub use groups::GroupPlan;
 
 const DAY_MS: i64 = 86_400_000;
 const MIN_INSYNC: &str = "min.insync.replicas";
@@ -21,8 +24,9 @@ const MIN_INSYNC: &str = "min.insync.replicas";
 pub struct Plan {
     pub time_ms: i64,
     pub topics: Vec<TopicPlan>,
-    /// The offsets to commit for each group, with their metadata.
-    pub groups: BTreeMap<String, BTreeMap<At, (i64, String)>>,
+    pub groups: BTreeMap<String, GroupPlan>,
+    /// The keys to set on each group, unless the cluster has its own values for them.
+    pub group_configs: BTreeMap<String, Configs>,
     /// The cluster-wide settings that the target cluster does not have yet.
     pub settings: Settings,
     pub notes: Vec<String>,
@@ -82,7 +86,11 @@ impl Plan {
             plan.report_flaws(&topic.source, request);
             plan.topics.push(topic);
         }
-        plan.add_groups(source.groups, target, request);
+        let groups = [
+            (OffsetKind::ShareStart, source.share_groups),
+            (OffsetKind::Committed, source.groups),
+        ];
+        plan.add_groups(groups, source.group_configs, target, request);
         plan.add_configs(&source.settings.cluster, target);
         plan.add_acls_users_and_quotas(source.settings, target);
         plan
@@ -189,46 +197,6 @@ impl Plan {
                 self.missing.push(error.what)
             } else {
                 self.obstacles.push(error)
-            }
-        }
-    }
-
-    fn add_groups(&mut self, groups: Groups, target: &Target, request: &RestoreRequest) {
-        let unfilled = self
-            .topics
-            .iter()
-            .filter(|topic| topic.stage != Stage::Filled);
-        let topics = BTreeMap::from_iter(unfilled.map(|topic| (&topic.source.name, topic)));
-        for (group, positions) in groups {
-            let group = group + &request.group_suffix;
-            let mut keeps_a_name = false;
-            let clamped = BTreeMap::from_iter(positions.into_iter().filter_map(|one| {
-                let topic = topics.get(&one.topic).filter(|_| one.offset >= 0)?;
-                let log = topic
-                    .source
-                    .logs
-                    .get(usize::try_from(one.partition).ok()?)?;
-                keeps_a_name |= topic.name == one.topic;
-                let offset = one.offset.clamp(log.offsets.start, log.offsets.end);
-                Some(((topic.name.clone(), one.partition), (offset, one.metadata)))
-            }));
-            if clamped.is_empty() || group.starts_with(PROGRESS_GROUP_PREFIX) {
-                continue;
-            }
-            let active = format!("group \"{group}\" has members");
-            if !target.active_groups.contains(&group) {
-                self.groups.insert(group, clamped);
-            } else if keeps_a_name {
-                // The group's members would start consuming the topic without their committed
-                // offsets.
-                let hint = "stop the group's consumers, or add --group-suffix or --no-groups";
-                self.obstacles.push(
-                    Error::new(Reason::RestoreGroupActive, ErrorKind::Conflict, active).hint(hint),
-                );
-            } else {
-                self.notes.push(format!(
-                    "{active}, so its offsets are not restored; see --group-suffix"
-                ));
             }
         }
     }

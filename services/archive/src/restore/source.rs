@@ -1,17 +1,17 @@
-//! Reads what the archive contains for the chosen time: cuts, objects, settings and committed group
-//! offsets.
+//! Reads what the archive contains for the chosen time: cuts, objects, settings and groups.
+
+mod positions;
+mod share_state;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
-use ottla_coordinator::OFFSETS_TOPIC;
-use ottla_coordinator::records::{Decoded, GroupRecord};
 use ottla_protocol::types::TopicId;
 use ottla_state::query::Basis;
 use ottla_state::topic::Window;
-use ottla_state::{At, Offsets, StateError, time_text};
+use ottla_state::{Offsets, time_text};
 
 use super::RestoreRequest;
 use super::choice::{Choice, is_wanted};
@@ -19,18 +19,18 @@ use crate::as_of::{Archived, TopicCut};
 use crate::catalog::{Catalog, Cause, Object, Part};
 use crate::format::{Manifest, Topic, batches};
 use crate::parallel::on_threads;
-use crate::settings::{Position, Settings, TopicSettings};
+use crate::settings::{Configs, Groups, Settings, TopicSettings};
 
 /// How many backups are searched, in each direction, for one that has the settings.
 const BACKUPS_MAX: usize = 200;
-
-pub type Groups = BTreeMap<String, Vec<Position>>;
 
 #[derive(Debug, Default)]
 pub struct Source {
     pub time_ms: i64,
     pub topics: Vec<SourceTopic>,
     pub groups: Groups,
+    pub share_groups: Groups,
+    pub group_configs: BTreeMap<String, Configs>,
     /// The cluster-wide settings, if they are to be restored.
     pub settings: Settings,
     pub notes: Vec<String>,
@@ -258,6 +258,9 @@ impl Source {
         }
         if !request.no_groups {
             source.read_groups(&archived, backups.before.as_deref())?;
+            source.read_share_groups(&archived, &backups)?;
+            let whole = whole.as_deref().filter(|_| request.is_whole());
+            source.choose_group_configs(&backups, whole);
         }
         if request.is_whole() {
             source.take_settings(whole.as_deref());
@@ -321,18 +324,8 @@ impl Source {
             .flatten();
         self.note_cut(name, &cut);
         let logs = logs(catalog, &mut cut, &settings, request)?;
-        // Committed offsets from a later backup would make consumers skip records.
-        let is_earlier = backup.time_ms <= self.time_ms;
         if !request.no_groups {
-            for (group, positions) in &backup.settings.groups {
-                let own = positions
-                    .iter()
-                    .filter(|one| is_earlier && one.topic == *name);
-                self.groups
-                    .entry(group.clone())
-                    .or_default()
-                    .extend(own.cloned());
-            }
+            self.take_groups(&backup, name);
         }
         self.topics.push(SourceTopic {
             id: topic.id,
@@ -362,70 +355,6 @@ impl Source {
                 "may get old records that retention had removed by then; a backup's time is exact",
             );
         }
-    }
-
-    /// Replaces the manifests' group offsets with those in the archived offsets topic, if the
-    /// archive has that topic.
-    fn read_groups(&mut self, archived: &Archived, before: Option<&Manifest>) -> Outcome {
-        let mut lacks = before
-            .iter()
-            .flat_map(|one| one.lacks.iter().chain(&one.settings.lacks));
-        let lack =
-            lacks.find(|one| one.starts_with(OFFSETS_TOPIC) || one.starts_with("no positions"));
-        if lack.is_none()
-            && self.groups.is_empty()
-            && archived.topic_at(OFFSETS_TOPIC, self.time_ms).is_none()
-        {
-            return Ok(());
-        }
-        let why = match self.commits(archived) {
-            Ok(groups) => {
-                self.groups = groups;
-                return Ok(());
-            }
-            Err(error) => match Error::from(error) {
-                error if error.is_unavailable() => return Err(error),
-                error => error.what,
-            },
-        };
-        self.notes.push(format!(
-            "groups get the positions of the last backup up to that time, if any, and may \
-             read records again: {why}"
-        ));
-        self.notes
-            .extend(lack.map(|lack| format!("groups may be missing: {lack}")));
-        Ok(())
-    }
-
-    fn commits(&self, archived: &Archived) -> Result<Groups, StateError> {
-        let ids = BTreeMap::from_iter(self.topics.iter().map(|topic| (&topic.name, topic.id)));
-        let moment = archived.moment(OFFSETS_TOPIC, &At::Time(self.time_ms))?;
-        let brokers = &mut archived.brokers();
-        let mut groups = Groups::new();
-        let mut entries = moment.state(brokers, &[])?.records().entries();
-        while let Some(entry) = entries.next(brokers)? {
-            let key = entry.record.key.unwrap_or_default();
-            let decoded = GroupRecord::decode(&key, entry.record.value.as_deref());
-            let decoded = decoded.map_err(|why| StateError::Garbled(why.to_string()))?;
-            if let Decoded::Record(GroupRecord::Offset {
-                group,
-                topic,
-                partition,
-                value: Some(value),
-            }) = decoded
-                && ids.get(&topic).is_some_and(|id| value.is_of(*id))
-            {
-                let offset = value.offset.0;
-                let metadata = value.metadata;
-                groups.entry(group).or_default().push(Position {
-                    topic,
-                    partition,
-                    offset,
-                    metadata,
-                });
-            }
-        }
-        Ok(groups)
     }
 
     fn take_settings(&mut self, whole: Option<&Manifest>) {

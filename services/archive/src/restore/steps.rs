@@ -8,19 +8,22 @@ use std::sync::atomic::AtomicBool;
 use ottla_client::cluster::committed::NON_MEMBER;
 use ottla_client::cluster::{ClientOptions, Cluster, accepted, str_bytes};
 use ottla_client::configuration::{self, Resource};
-use ottla_client::error::{Error, ErrorKind, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::group::configs;
+use ottla_client::group::offsets::OffsetKind;
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::{acls, quotas, topics, users};
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use ottla_security::acl::{Acls, ResourceType};
 
 use super::RestoreRequest;
 use super::copy::Job;
-use super::plan::{Plan, Stage, TopicPlan};
+use super::plan::{GroupPlan, Plan, Stage, TopicPlan};
 use super::target::PROGRESS_GROUP_PREFIX;
 use crate::catalog::Catalog;
 use crate::parallel::on_threads;
-use crate::settings::Settings;
+use crate::settings::{Configs, Settings};
 
 const TOPICS_AT_ONCE: usize = 50;
 
@@ -135,18 +138,21 @@ fn finish(cluster: &mut Cluster, plan: &Plan, notify: &dyn Fn(Event)) -> Outcome
         [] => Ok(()),
         all => acls::create(cluster, all),
     };
+    for (group, keys) in &plan.group_configs {
+        set_group_keys(cluster, group, keys, notify)?;
+    }
     if plan.topics.is_empty() {
         apply(cluster, settings, notify)?;
         return add_acls(cluster);
     }
     let progress_group = format!("{PROGRESS_GROUP_PREFIX}{}", plan.time_ms);
     let mark = |topic: &TopicPlan| ((topic.name.clone(), 0), (0, topic.mark.to_string()));
-    let marks = plan.topics.iter().map(mark).collect();
-    for (group, positions) in plan.groups.iter().chain([(&progress_group, &marks)]) {
-        // The coordinator rejects a commit from a non-member if the group has gained members in the
-        // meantime.
-        let code = cluster.commit_with_metadata(group, NON_MEMBER, positions)?;
-        accepted(&format!("committing for group \"{group}\""), code, None)?;
+    let marks = GroupPlan {
+        kind: OffsetKind::Committed,
+        positions: plan.topics.iter().map(mark).collect(),
+    };
+    for (group, planned) in plan.groups.iter().chain([(&progress_group, &marks)]) {
+        set_positions(cluster, group, planned, notify)?;
     }
     for topic in &plan.topics {
         cluster.release(&topic.name)?;
@@ -176,6 +182,62 @@ fn finish(cluster: &mut Cluster, plan: &Plan, notify: &dyn Fn(Event)) -> Outcome
         )));
     }
     Ok(())
+}
+
+/// Sets the keys for which the group has no value of its own.
+fn set_group_keys(
+    cluster: &mut Cluster,
+    group: &str,
+    keys: &Configs,
+    notify: &dyn Fn(Event),
+) -> Outcome {
+    let refused = configs::read(cluster, group).and_then(|own| {
+        let unset = keys
+            .iter()
+            .filter(|(key, _)| !matches!(own.get(*key), Some(Some(_))));
+        let changed = unset.map(|(key, value)| (key.clone(), Some(value.clone())));
+        configs::change_accepted(cluster, group, &changed.collect())
+    });
+    let refused = match refused {
+        Err(error) if error.kind == ErrorKind::AccessDenied => {
+            vec![format!(
+                "the settings of group \"{group}\": {}",
+                error.summary()
+            )]
+        }
+        other => other?,
+    };
+    refused.into_iter().map(Event::Missing).for_each(notify);
+    Ok(())
+}
+
+/// Sets a group's positions. The coordinator refuses that if the group has gained members since the
+/// plan was made.
+fn set_positions(
+    cluster: &mut Cluster,
+    group: &str,
+    GroupPlan { kind, positions }: &GroupPlan,
+    notify: &dyn Fn(Event),
+) -> Outcome {
+    if *kind == OffsetKind::Committed {
+        let code = cluster.commit_with_metadata(group, NON_MEMBER, positions)?;
+        return accepted(&format!("committing for group \"{group}\""), code, None);
+    }
+    let starts = positions
+        .iter()
+        .map(|(at, (start, _))| (at.clone(), *start));
+    let code = match cluster.alter_share_offsets(group, &starts.collect()) {
+        Err(error) if error.reason == Reason::UnsupportedApi => ErrorCode::UNSUPPORTED_VERSION.0,
+        other => other?,
+    };
+    if code == ErrorCode::UNSUPPORTED_VERSION.0 {
+        notify(Event::Missing(format!(
+            "the start offsets of group \"{group}\": share groups are not enabled in this cluster"
+        )));
+        return Ok(());
+    }
+    let doing = format!("setting the start offsets of group \"{group}\"");
+    accepted(&doing, code, None)
 }
 
 fn delete_progress_group(cluster: &mut Cluster, progress_group: &str) {

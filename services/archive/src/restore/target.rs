@@ -10,6 +10,7 @@ use std::fmt;
 
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::error::{Error, ErrorKind, Outcome};
+use ottla_client::group::offsets::OffsetKind;
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::{acls, topics, users};
 use ottla_protocol::error::ErrorCode;
@@ -54,6 +55,8 @@ pub struct Target {
     /// The topics of an interrupted restore that already have all their records and group offsets.
     pub filled: BTreeSet<String>,
     pub active_groups: BTreeSet<String>,
+    /// The kind of positions that each existing group stores.
+    pub group_kinds: BTreeMap<String, OffsetKind>,
     /// The default configuration of a new topic.
     pub defaults: Configs,
     pub has_authorizer: bool,
@@ -87,6 +90,8 @@ impl Target {
             ..Target::default()
         };
         for listed in cluster.list_groups(&[], &[])? {
+            let kind = OffsetKind::of_type(listed.kind.as_deref());
+            target.group_kinds.insert(listed.group.clone(), kind);
             if listed.group.starts_with(PROGRESS_GROUP_PREFIX) {
                 for ((topic, _), (_, text)) in cluster.committed_with_metadata(&listed.group)? {
                     if let Some(mark) = Mark::parse(&text)
