@@ -1,4 +1,4 @@
-//! Decides which topic settings and which group offsets a copy takes from its source.
+//! Decides which topic settings, group keys and group offsets a copy takes from its source.
 
 use ottla_client::configuration::Changed;
 use ottla_client::mirror::MIRROR_OF;
@@ -74,6 +74,13 @@ pub fn changes(here: &Keys, wanted: &Keys) -> Changed {
         .filter(|(key, value)| here.get(*key) != Some(value));
     let other = other.map(|(key, value)| (key.clone(), Some(value.clone())));
     gone.map(|key| (key.clone(), None)).chain(other).collect()
+}
+
+/// Returns the changes that give a group the source's keys. Both arguments have all keys that their
+/// cluster knows, so a key that only this cluster knows keeps its value.
+pub fn group_changes(here: &Changed, mut source: Changed) -> Changed {
+    source.retain(|key, value| here.get(key).and_then(Option::as_ref) != value.as_ref());
+    source
 }
 
 /// Returns whether a group's local offset `here` is replaced. An offset moves backwards only if the

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_link::compare::{batches, divergence};
 use ottla_link::definition::{Keys, Link, mark};
-use ottla_link::follow::{changes, is_followed, should_replace_offset};
+use ottla_link::follow::{changes, group_changes, is_followed, should_replace_offset};
 use ottla_link::layout::{Layout, LocalTopic, Topic};
 use ottla_link::report::{Health, Progress};
 use ottla_protocol::batch::BatchBuilder;
@@ -116,4 +116,22 @@ fn the_lag_is_the_time_since_the_source_had_no_more_than_the_copy_has() {
     assert_eq!(progress.reported(10_400).lag_ms, 0);
     progress.fail(Health::Retrying, "gone", 11_000);
     assert_eq!(progress.reported(15_000).lag_ms, 5_000);
+}
+
+#[test]
+fn a_group_keeps_only_the_keys_that_its_source_does_not_know() {
+    let keys = |pairs: &[(&str, Option<&str>)]| {
+        let all = pairs.iter();
+        BTreeMap::from_iter(all.map(|(key, value)| (key.to_string(), value.map(str::to_owned))))
+    };
+    let (one, two) = (Some("1"), Some("2"));
+    let here = keys(&[("same", one), ("other", one), ("reset", one), ("ours", one)]);
+    let source = keys(&[
+        ("same", one),
+        ("other", two),
+        ("reset", None),
+        ("theirs", None),
+    ]);
+    let changed = keys(&[("other", two), ("reset", None)]);
+    assert_eq!(group_changes(&here, source), changed);
 }

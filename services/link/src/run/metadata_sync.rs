@@ -1,20 +1,20 @@
 //! The metadata sync, which one broker runs for the whole link. It creates new topics and
-//! partitions, and copies settings and group offsets.
+//! partitions, and copies settings and groups.
 //!
 //! Each round compares both clusters from scratch, so another broker can take over at any time. A
 //! failure for one topic or group does not block the others.
 
+mod groups;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ottla_client::cluster::committed::NON_MEMBER;
-use ottla_client::cluster::offsets::{At, Leaders};
+use ottla_client::cluster::offsets::Leaders;
 use ottla_client::cluster::{Cluster, accepted};
 use ottla_client::configuration::{self, Resource, SOURCE_TOPIC};
 use ottla_client::error::Outcome;
 use ottla_client::mirror::MIRROR_OF;
 use ottla_client::topics;
-use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResult;
 
@@ -24,14 +24,12 @@ use crate::definition::{FOLLOWED_PREFIX, Keys, Link, State, mark};
 use crate::follow;
 use crate::layout::{Layout, LocalTopic, Topic};
 use crate::report::{Line, Round, sentence};
+use groups::CommittedByLink;
 
 const TOPICS_PER_REQUEST: usize = 50;
 const RECORDS_PER_REQUEST: usize = 500;
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-
-/// The offsets that the link has committed in this cluster, by group.
-type CommittedByLink = BTreeMap<String, BTreeMap<At, i64>>;
 
 struct MetadataSync<'a> {
     run: &'a Run,
@@ -252,83 +250,6 @@ impl MetadataSync<'_> {
                 self.record_failure(topics::created(&one));
             }
         }
-        Ok(())
-    }
-
-    fn follow_groups(&mut self, leaders: &Leaders, put: &mut CommittedByLink) -> Outcome {
-        if leaders.is_empty() {
-            return Ok(());
-        }
-        let groups = self.source.list_groups(&[], &[])?;
-        self.here.broker_ids()?;
-        let ends = self
-            .here
-            .mirror_ends(leaders, &leaders.keys().cloned().collect());
-        let ends = ends
-            .into_iter()
-            .filter_map(|(at, end)| Some((at, self.record_failure(end)?)))
-            .collect();
-        let mut before = std::mem::take(put);
-        for listed in groups {
-            let mut of_group = before.remove(&listed.group).unwrap_or_default();
-            let outcome = self.follow_group(&listed.group, &ends, &mut of_group);
-            put.insert(listed.group, of_group);
-            self.record_failure(outcome);
-        }
-        Ok(())
-    }
-
-    fn follow_group(
-        &mut self,
-        group: &str,
-        ends: &BTreeMap<At, i64>,
-        put: &mut BTreeMap<At, i64>,
-    ) -> Outcome {
-        let mut wanted = self.source.committed_with_metadata(group)?;
-        wanted.retain(|at, _| ends.contains_key(at));
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        let here = self.here.committed(group)?;
-        let mut is_ahead = false;
-        wanted.retain(|at, (offset, _)| {
-            *offset = ends[at].min(*offset);
-            let here = here.get(at).copied();
-            let last_put = put.get(at).copied();
-            let moves = follow::should_replace_offset(here, *offset, last_put);
-            is_ahead |= !moves;
-            moves && (here, last_put) != (Some(*offset), Some(*offset))
-        });
-        if is_ahead {
-            self.notes.push(format!(
-                "group \"{group:.200}\" is further ahead in this cluster, so its offsets are not \
-                 moved back"
-            ));
-        }
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        // The coordinator accepts a commit from a non-member only if the group has no members.
-        let code = self
-            .run
-            .write(|| self.here.commit_with_metadata(group, NON_MEMBER, &wanted))?;
-        if [
-            ErrorCode::UNKNOWN_MEMBER_ID.0,
-            ErrorCode::REBALANCE_IN_PROGRESS.0,
-        ]
-        .contains(&code)
-        {
-            self.notes.push(format!(
-                "group \"{group:.200}\" is left out: it has members here"
-            ));
-            return Ok(());
-        }
-        accepted(
-            &format!("committing the offsets of group \"{group}\""),
-            code,
-            None,
-        )?;
-        put.extend(wanted.into_iter().map(|(at, (offset, _))| (at, offset)));
         Ok(())
     }
 }
