@@ -47,13 +47,13 @@ const AUTHORIZER: &str = "super.users=User:ANONYMOUS
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A broker, and the working directory for commands. The archive is in its `archive` subdirectory.
-struct Site {
+pub(crate) struct Site {
     broker: Broker,
     folder: PathBuf,
 }
 
 impl Site {
-    fn start(folder: &tempfile::TempDir, name: &str, more: &[&str]) -> Site {
+    pub(crate) fn start(folder: &tempfile::TempDir, name: &str, more: &[&str]) -> Site {
         let few = [
             "offsets.topic.num.partitions=2",
             "transaction.state.log.num.partitions=1",
@@ -80,7 +80,7 @@ impl Site {
 
     /// Runs a command, checks its exit code and standard error, and returns its standard output.
     #[track_caller]
-    fn says(&self, line: &str, code: i32, wanted: &[&str]) -> String {
+    pub(crate) fn says(&self, line: &str, code: i32, wanted: &[&str]) -> String {
         let output = self.spawn(line).wait_with_output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "{line}\n{said}");
@@ -92,7 +92,7 @@ impl Site {
     }
 
     #[track_caller]
-    fn run(&self, line: &str) -> String {
+    pub(crate) fn run(&self, line: &str) -> String {
         self.says(line, 0, &[])
     }
 
@@ -110,13 +110,21 @@ impl Site {
         text.lines().map(str::to_owned).collect()
     }
 
-    fn cluster(&self) -> Cluster {
+    pub(crate) fn address(&self) -> &str {
+        &self.broker.address
+    }
+
+    pub(crate) fn cluster(&self) -> Cluster {
         connect(&self.broker.address, Access::default())
     }
 
-    fn catalog(&self) -> Catalog {
-        Catalog::open(Store::open(self.folder.join("archive").to_str().unwrap(), &[]).unwrap())
-            .unwrap()
+    pub(crate) fn catalog(&self) -> Catalog {
+        self.try_catalog().unwrap()
+    }
+
+    pub(crate) fn try_catalog(&self) -> Option<Catalog> {
+        let store = Store::open(self.folder.join("archive").to_str().unwrap(), &[]);
+        store.and_then(Catalog::open).ok()
     }
 
     /// Returns the archive file that contains `offset` of partition 0.
@@ -154,7 +162,7 @@ fn damage(object: &Path) {
     std::fs::write(object, bytes).unwrap();
 }
 
-fn now_ms() -> i64 {
+pub(crate) fn now_ms() -> i64 {
     UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
 }
 

@@ -25,3 +25,4 @@ pub mod upgrade;
 pub mod usage;
 pub mod wire;
 pub mod witness;
+pub mod workers;

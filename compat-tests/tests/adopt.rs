@@ -3,16 +3,18 @@
 //!
 //! A Kafka node is given every kind of on-disk data: several segments, every codec, an idempotent
 //! producer, committed and aborted transactions, a compacted topic, deleted records and committed
-//! offsets. The node is stopped or killed, the files that Kafka derives from the log are damaged,
-//! and `ottla storage adopt` takes over the directory. Ottla must then give the same responses as
-//! Kafka, including the leader epochs of all of Kafka's starts. In the other direction, Ottla's
-//! partition directories are put into Kafka's log directory.
+//! offsets, and in one test a share group and a streams group. The node is stopped or killed, the
+//! files that Kafka derives from the log are damaged, and `ottla storage adopt` takes over the
+//! directory. Ottla must then give the same responses as Kafka, including the leader epochs of all
+//! of Kafka's starts. In the other direction, Ottla's partition directories are put into Kafka's
+//! log directory.
 //!
 //! Needs Java and Kafka's jars (`scripts/kafka-jars`), and reports when they are missing.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_compat_tests::rust_client::{self as client, Producer, Record};
 use ottla_compat_tests::wire::{Raw, header};
+use ottla_compat_tests::workers;
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::process::{Output, run, run_ok};
 use ottla_testkit::require;
@@ -244,6 +246,7 @@ fn kafka_properties() -> Vec<(String, String)> {
         ("log.cleaner.backoff.ms", "200"),
         ("offsets.topic.num.partitions", "3"),
         ("transaction.state.log.num.partitions", "2"),
+        ("share.coordinator.state.topic.num.partitions", "7"),
         ("log.segment.delete.delay.ms", "100"),
         // Otherwise a killed Kafka loses up to a minute of log start offset changes.
         ("log.flush.start.offset.checkpoint.interval.ms", "200"),
@@ -335,6 +338,11 @@ fn hand_over(killed: bool, more_dirs: &[&str]) -> Result<()> {
     let _ = kafka.stop();
     let kafka = Broker::start_apache_kafka_in(settings.clone(), &properties)?;
     fill_transactions(&bootstrap)?;
+    // After the restart, the stored share state has a leader epoch above 0.
+    let has_workers = !killed && more_dirs.is_empty();
+    if has_workers {
+        workers::begin(&bootstrap)?;
+    }
     produce(
         &bootstrap,
         ("many", 0),
@@ -390,6 +398,10 @@ fn hand_over(killed: bool, more_dirs: &[&str]) -> Result<()> {
     let after = look(&bootstrap, &PARTITIONS)?;
     compare(&before, &after)?;
     ensure!(topic_ids(&dirs)? == ids, "topic ids changed");
+    if has_workers {
+        let repeated = workers::resume(&bootstrap, &[2, 5, 6, 7])?;
+        ensure!(repeated == [2, 5], "{repeated:?}");
+    }
     for pair in kafkas_epochs.windows(2) {
         let end = told_epoch_end(&bootstrap, ("many", 0), pair[0].0)?;
         ensure!(end == pair[1].1, "{end} {kafkas_epochs:?}");

@@ -7,6 +7,7 @@ use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, Producer, Record};
 use ottla_compat_tests::s3::proxy::{Mishap, Proxy};
 use ottla_compat_tests::s3::{ACCESS_KEY, BUCKET, S3, SECRET};
+use ottla_compat_tests::workers;
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::process::{Output, run};
 use ottla_testkit::require;
@@ -382,4 +383,21 @@ fn followers_copy_and_what_is_unshared_or_offline_stops_no_other_topic() -> Resu
             .lines()
             .any(|line| line.contains("alone") && line.contains("no leader")))
     })
+}
+
+#[test]
+fn java_workers_and_a_streams_application_resume_after_a_restore() -> Result<()> {
+    require!(JAVA);
+    let folder = tempfile::tempdir()?;
+    let few = |settings: Settings| {
+        let settings = settings.with("offsets.topic.num.partitions", 1);
+        settings.with("share.coordinator.state.topic.num.partitions", 3)
+    };
+    let (source, target) = (Broker::start_ours(few)?, Broker::start_ours(few)?);
+    let (from, to) = (source.bootstrap(), target.bootstrap());
+    workers::begin(from)?;
+    let archive = folder.path().display();
+    ottla(&format!("-b {from} backup create {archive}"))?;
+    ottla(&format!("-b {to} backup restore {archive}"))?;
+    workers::resume(to, &[2, 3, 4, 5, 6, 7]).map(drop)
 }

@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{Raw, header};
+use ottla_compat_tests::workers;
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::process::{self, Output};
 use rdkafka::Message as _;
@@ -201,6 +202,7 @@ fn topics_of_apache_kafka_arrive_byte_for_byte_and_their_clients_go_on() -> Resu
         ("log.cleaner.backoff.ms", "100"),
         ("offsets.topic.num.partitions", "1"),
         ("transaction.state.log.num.partitions", "1"),
+        ("share.coordinator.state.topic.num.partitions", "1"),
         ("quota.window.num", "2"),
     ];
     let kafka = Broker::start_apache_kafka(&properties.map(|(k, v)| (k.into(), v.into())))?;
@@ -238,10 +240,16 @@ fn topics_of_apache_kafka_arrive_byte_for_byte_and_their_clients_go_on() -> Resu
     }
     soon_says(b, "topic config codecs -o json", "987654321000")?;
     read_one(a, "billing", "codecs")?;
+    workers::begin(a)?;
     ottla(a, "produce trimmed last")?;
     assert_eq!(json(b, "link promote l")?, serde_json::json!([]));
     assert_eq!(values(b, "trimmed")?, "c d last");
     assert_eq!(read_one(b, "billing", "codecs")?.1, 1);
+    let start = json(a, "group lag workers")?[0]["committed"].as_i64();
+    let start = start
+        .filter(|start| *start <= 2)
+        .context("no start offset")?;
+    workers::resume(b, &Vec::from_iter(start..8))?;
     // Both clusters assign producer IDs from 0, so these batches look like duplicates of the copied
     // ones.
     for _ in 0..3 {
