@@ -6,6 +6,7 @@ pub mod clients;
 pub mod groups;
 pub mod leaders;
 pub mod problems;
+mod shares;
 pub(crate) mod unread;
 
 use std::sync::Arc;
@@ -46,6 +47,8 @@ pub fn observe(broker: &Broker) -> Observation {
         software: broker.clients.by_software(),
         recent_requests: broker.metrics.recent_requests(broker.clock.now()),
         fetch_sessions: broker.sessions.len(),
+        share_sessions: broker.shares.sessions.count(),
+        dead_letters_waiting: shares::dead_letters_waiting(broker),
         links: broker
             .links
             .as_ref()

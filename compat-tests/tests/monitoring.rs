@@ -21,7 +21,9 @@ use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::{Value, json};
 
-const DASHBOARDS: [&str; 4] = ["cluster", "producers", "consumers", "replication"];
+use crate::http::{Http, numbered};
+
+const DASHBOARDS: [&str; 5] = ["cluster", "producers", "consumers", "queues", "replication"];
 
 /// A child process that is killed on drop.
 struct Beside(Child);
@@ -191,6 +193,26 @@ fn check_numbers(prometheus: &Prometheus, topic: &str) -> Result<()> {
     ))
 }
 
+/// Lets a share group accept two of nine records. Its lag must be counted once, although the
+/// brokers report its members, its partitions and its records separately.
+fn check_share_group(prometheus: &Prometheus, http: Http) -> Result<()> {
+    let topic = json!({"name": "jobs", "partitions": 3, "replication_factor": 3});
+    http.post("/admin/topics", topic, 201);
+    http.post("/produce/jobs", numbered(0..9, 3), 200);
+    for _ in 0..2 {
+        eventually(|| {
+            let (_, taken) = http.ask("GET", "/queues/mailers/jobs?from=start", &[], "");
+            let accept = json!({"accept": [taken["messages"][0]["receipt"]]}).to_string();
+            let (status, answer) = http.ask("POST", "/queues/mailers/jobs", &[], &accept);
+            ensure!(status == 200, "{taken} {answer}");
+            Ok(())
+        })?;
+    }
+    prometheus.finds("sum(commitlog_consumer_lag{group='mailers'}) == 7")?;
+    prometheus.finds("count(kafka_consumergroup_members{consumergroup='mailers'}) == 1")?;
+    prometheus.finds("sum(ottla_share_records_total{event='accepted'}) == 2")
+}
+
 fn check_format(broker: &Settings) -> Result<()> {
     let text = get(broker.http_port, "/metrics", &[])?;
     ensure!(text.contains("commitlog_replication_lag_ms{"));
@@ -225,6 +247,7 @@ fn prometheus_has_the_right_numbers_of_a_cluster_and_data_for_every_panel() -> R
     kcat(bootstrap, "-C -t copied -e", "")?;
     prometheus.finds("sum(commitlog_messages_consumed_total) == 3030")?;
     prometheus.finds("sum(ottla_metadata_lag_records) == 0")?;
+    check_share_group(&prometheus, Http(cluster.settings(1).http_port))?;
     for dashboard in DASHBOARDS {
         queries(dashboard)?
             .iter()

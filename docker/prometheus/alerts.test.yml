@@ -26,6 +26,7 @@ tests:
       - { series: 'ottla_health_problems{problem="log_dir_low"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="records_quarantined"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="moves_starved"}', values: 0x10 1x60 }
+      - { series: 'ottla_health_problems{problem="dead_letters_blocked"}', values: 0x10 1x60 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -49,6 +50,7 @@ tests:
           - { labels: '{alertname="OttlaDiskLow"}', value: 1 }
           - { labels: '{alertname="OttlaRecordsAtRisk"}', value: 1 }
           - { labels: '{alertname="OttlaMovesStalled"}', value: 1 }
+          - { labels: '{alertname="OttlaDeadLettersBlocked"}', value: 1 }
   - interval: 1m
     input_series:
       - { series: 'ottla_health_problems{problem="reassignment_waiting"}', values: 1x400 }

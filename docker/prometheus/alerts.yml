@@ -148,3 +148,10 @@ groups:
         annotations:
           summary: "A decommission or a throttled move makes no progress: {{ $labels.problem }}"
           runbook: "`ottla cluster moves` shows the cause. Add brokers or disk space, or raise the throttle."
+      - alert: OttlaDeadLettersBlocked
+        expr: ottla_health_problems{problem="dead_letters_blocked"} > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write the dead letters of {{ $value }} share partitions"
+          runbook: "`ottla cluster health` names the group, its dead-letter topic and the cause. Create or repair that topic, and the waiting records are written."

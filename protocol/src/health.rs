@@ -146,6 +146,12 @@ kinds! {
         "Records may be lost: the log of the only in-sync replica was missing or older than before"
         "read the note in the named folder on that broker, restore the records if they are needed, \
          then move or remove the folder";
+    DEAD_LETTERS_BLOCKED "dead_letters_blocked" Degraded
+        "A share group cannot write the dead letters of 1 partition, so it will stall there"
+        | "Share groups cannot write the dead letters of {count} partitions, so they will stall \
+           there"
+        "create or repair the named dead-letter topic, with errors.deadletterqueue.group.enable=\
+         true; or remove the group's errors.deadletterqueue.topic.name, which drops these records";
     STRAY_FOLDERS "stray_folders" Remark
         "A folder takes up space but belongs to no replica of this broker"
         | "{count} folders take up space but belong to no replica of this broker"

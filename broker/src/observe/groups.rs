@@ -15,6 +15,7 @@ use ottla_protocol::consumer_protocol::{self, Assignment};
 use ottla_protocol::error::ErrorCode;
 
 use super::leaders;
+use super::shares::{self, GroupProgress};
 use crate::broker::Broker;
 
 /// The only protocol type whose subscriptions and assignments can be parsed.
@@ -31,6 +32,7 @@ struct GroupSnapshot {
     offsets: BTreeMap<(String, i32), i64>,
 }
 
+#[derive(Clone, Default)]
 struct Member {
     /// The topics subscribed to by name, excluding those matched by a regex.
     subscribed: Vec<String>,
@@ -87,11 +89,24 @@ fn snapshot(broker: &Broker, group: &str) -> Result<Option<GroupSnapshot>, Error
     if let Ok(classic) = classic.result {
         return Ok(Some(of_classic(classic, offsets)));
     }
-    let consumer = coordinators.describe_consumer(&shard, group).result;
-    Ok(consumer.ok().map(|consumer| GroupSnapshot {
-        state: consumer.state,
-        protocol_type: CONSUMER.to_owned(),
-        members: consumer.members.into_iter().map(consumer_member).collect(),
+    if let Ok(consumer) = coordinators.describe_consumer(&shard, group).result {
+        return Ok(Some(GroupSnapshot {
+            state: consumer.state,
+            protocol_type: CONSUMER.to_owned(),
+            members: consumer.members.into_iter().map(consumer_member).collect(),
+            offsets,
+        }));
+    }
+    // The members of share groups and streams groups are only counted.
+    let share = coordinators.describe_share(&shard, group).result;
+    let counted = share.map(|it| (it.state, it.members.len())).or_else(|_| {
+        let streams = coordinators.read(&shard, |machine| machine.describe_streams(group));
+        streams.result.map(|it| (it.state, it.members.len()))
+    });
+    Ok(counted.ok().map(|(state, members)| GroupSnapshot {
+        state,
+        protocol_type: String::new(),
+        members: vec![Member::default(); members],
         offsets,
     }))
 }
@@ -126,11 +141,12 @@ fn consumer_member(member: DescribedConsumerMember) -> Member {
     }
 }
 
-/// Samples this broker's groups. All groups are counted, and `bounds` limits how many are reported
-/// individually. Non-empty groups come first.
+/// Samples this broker's groups, and the share groups of which it stores share partitions. `bounds`
+/// limits how many groups are reported individually. Groups that are known to have members come
+/// first.
 pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
     let mut sample = GroupsSample::default();
-    let mut names = Vec::new();
+    let mut names = BTreeMap::new();
     let shards = broker.coordinators.groups.shards();
     for shard in shards.into_iter().filter(|shard| shard.is_responsive()) {
         let listed = broker
@@ -140,62 +156,111 @@ pub fn sample(broker: &Broker, bounds: GroupBounds) -> GroupsSample {
         for group in listed.result {
             let counted = (group.group_type, group.state);
             *sample.by_state.entry(counted).or_default() += 1;
-            names.push((group.state == EMPTY, group.group));
+            let rank = match group.state {
+                EMPTY => Rank::Empty,
+                _ => Rank::HasMembers,
+            };
+            names.insert(group.group, rank);
         }
     }
+    let image = broker.metadata.image();
+    let stored = shares::stored(broker, &image);
+    for group in stored.keys() {
+        names.entry(group.clone()).or_insert(Rank::Elsewhere);
+    }
+    let mut names = Vec::from_iter(names.into_iter().map(|(name, rank)| (rank, name)));
     names.sort_unstable();
     sample.left_out = names.len().saturating_sub(bounds.groups);
     names.truncate(bounds.groups);
-    let image = broker.metadata.image();
-    for (_, name) in names {
-        // Skip a group that has disappeared in the meantime.
-        let Ok(Some(snapshot)) = snapshot(broker, &name) else {
-            continue;
+    for (rank, name) in names {
+        let coordinated = match rank {
+            Rank::Elsewhere => None,
+            // Skip a group that has disappeared in the meantime.
+            _ => match snapshot(broker, &name) {
+                Ok(Some(snapshot)) => Some(snapshot),
+                _ => continue,
+            },
         };
-        let unowned = snapshot.unowned(&image);
-        if broker.metrics.groups.note_unowned(&name, unowned) {
-            tracing::warn!(
-                group = name,
-                unowned,
-                "group {name} has {unowned} partitions of its subscribed topics that are assigned \
-                 to no member"
-            );
-        }
+        let committed = coordinated.as_ref().map(offsets).unwrap_or_default();
         sample.shown.push(GroupSample {
-            members: snapshot.members.len(),
-            unowned,
-            offsets: offsets(&snapshot),
+            members: coordinated.as_ref().map(|it| it.members.len()),
+            unowned: coordinated.map(|it| note_unowned(broker, &name, it.unowned(&image))),
+            offsets: match stored.get(&name) {
+                Some(progress) if committed.is_empty() => start_offsets(progress),
+                _ => committed,
+            },
             group: name,
         });
     }
     let series: usize = sample.shown.iter().map(|group| group.offsets.len()).sum();
     sample.in_detail = series <= bounds.offsets;
-    fill_lag(broker, &mut sample);
+    fill_lag(broker, &stored, &mut sample);
+    broker.metrics.shares.forget_idle(broker.clock.wall_ms());
     sample
 }
 
-fn offsets(snapshot: &GroupSnapshot) -> Vec<OffsetSample> {
-    let sampled = snapshot.partitions().into_iter().map(|key| OffsetSample {
-        committed: snapshot.offsets.get(&key).copied().unwrap_or(-1),
-        topic: key.0,
-        partition: key.1,
+/// The order in which groups are reported if there are too many.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    HasMembers,
+    /// A share group that another broker coordinates.
+    Elsewhere,
+    Empty,
+}
+
+fn note_unowned(broker: &Broker, name: &str, unowned: usize) -> usize {
+    if broker.metrics.groups.note_unowned(name, unowned) {
+        tracing::warn!(
+            group = name,
+            unowned,
+            "group {name} has {unowned} partitions of its subscribed topics that are assigned to \
+             no member"
+        );
+    }
+    unowned
+}
+
+fn offset_sample((topic, partition): (String, i32), committed: i64) -> OffsetSample {
+    OffsetSample {
+        topic,
+        partition,
+        committed,
         lag: None,
         lag_seconds: None,
+    }
+}
+
+fn offsets(snapshot: &GroupSnapshot) -> Vec<OffsetSample> {
+    let sampled = snapshot.partitions().into_iter().map(|key| {
+        let committed = snapshot.offsets.get(&key).copied().unwrap_or(-1);
+        offset_sample(key, committed)
     });
     sampled.collect()
 }
 
+fn start_offsets(progress: &GroupProgress) -> Vec<OffsetSample> {
+    let all = progress.iter();
+    Vec::from_iter(all.map(|(key, one)| offset_sample(key.clone(), one.start_offset)))
+}
+
 /// Fills in the lag of each offset. Each distinct position is looked up once, however many groups
 /// have committed it.
-fn fill_lag(broker: &Broker, sample: &mut GroupsSample) {
+fn fill_lag(broker: &Broker, stored: &BTreeMap<String, GroupProgress>, sample: &mut GroupsSample) {
     let position = |one: &OffsetSample| (one.topic.clone(), one.partition, one.committed);
     let offsets = sample.shown.iter().flat_map(|group| &group.offsets);
     let committed = offsets.filter(|offset| offset.committed >= 0);
     let answers = leaders::unread(broker, committed.map(position).collect());
     let now_ms = broker.clock.wall_ms();
-    for offset in sample.shown.iter_mut().flat_map(|group| &mut group.offsets) {
-        if let Some(unread) = answers.get(&position(offset)) {
-            (offset.lag, offset.lag_seconds) = (Some(unread.lag), unread.seconds(now_ms));
+    for group in &mut sample.shown {
+        let progress = stored.get(&group.group);
+        for offset in &mut group.offsets {
+            if let Some(unread) = answers.get(&position(offset)) {
+                let progress =
+                    progress.and_then(|all| all.get(&(offset.topic.clone(), offset.partition)));
+                let finished = progress.map_or(0, |one| one.finished);
+                offset.lag = Some((unread.lag - finished).max(0));
+                offset.lag_seconds = unread.seconds(now_ms);
+            }
         }
     }
 }

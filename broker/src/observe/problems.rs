@@ -17,6 +17,7 @@ use ottla_replica::assignments::topic_config;
 use ottla_replica::incidents::IncidentKind;
 use ottla_replica::log_dirs::{LogDir, Room};
 
+use super::shares::blocked_dead_letters;
 use crate::broker::Broker;
 
 /// A voter that is missing more committed entries than this is reported as lagging.
@@ -30,6 +31,7 @@ pub fn problems(broker: &Broker) -> Vec<Problem> {
     let mut own = of_metadata(broker, &quorum, now);
     own.extend(of_log_dirs(broker, now));
     own.extend(of_replicas(broker, now));
+    own.extend(blocked_dead_letters(broker));
     own.extend(voters_differ(broker, &quorum));
     own.extend(starved_moves(broker, &image, now));
     own.extend(health::BALANCER_STALLED.of(broker.balancer_obstacles.lock().iter().cloned()));

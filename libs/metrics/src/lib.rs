@@ -25,6 +25,7 @@ pub mod histogram;
 pub mod last_hour;
 mod observation;
 mod recent;
+mod shares;
 mod striped;
 mod table;
 
@@ -47,6 +48,7 @@ use counters::{Snapshot, counters};
 use groups::{GroupCounters, GroupCounts};
 use histogram::{Histogram, HistogramSnapshot};
 use recent::{Latencies, Recent};
+use shares::{ShareCounters, ShareCounts};
 use striped::Striped;
 
 /// The number of API keys that have a latency histogram. A request with a higher key is counted
@@ -97,6 +99,7 @@ counters! {
     spans_dropped: AtomicU64 => u64,
     audit_lost: AtomicU64 => u64,
     pub groups: GroupCounters => GroupCounts,
+    pub shares: ShareCounters => ShareCounts,
     /// The number of segments and bytes that retention deleted, by reason.
     expired: Mutex<BTreeMap<Reason, (u64, u64)>> => BTreeMap<Reason, (u64, u64)>,
 }

@@ -58,7 +58,8 @@ pub struct GroupBounds {
     pub offsets: usize,
 }
 
-/// The groups that this broker coordinates.
+/// The groups that this broker coordinates, and the share groups of which it stores share
+/// partitions.
 #[derive(Clone, Debug, Default)]
 pub struct GroupsSample {
     /// The number of groups by type and state.
@@ -74,9 +75,11 @@ pub struct GroupsSample {
 #[derive(Clone, Debug)]
 pub struct GroupSample {
     pub group: String,
-    pub members: usize,
-    /// The number of subscribed partitions that are assigned to no member.
-    pub unowned: usize,
+    /// `None` if another broker coordinates the group.
+    pub members: Option<usize>,
+    /// The number of subscribed partitions that are assigned to no member. `None` if another broker
+    /// coordinates the group.
+    pub unowned: Option<usize>,
     /// The group's offsets, sorted by topic and partition.
     pub offsets: Vec<OffsetSample>,
 }
@@ -87,7 +90,7 @@ pub struct GroupSample {
 pub struct OffsetSample {
     pub topic: String,
     pub partition: i32,
-    /// -1 if no offset is committed.
+    /// -1 if no offset is committed. For a share group, this is the start offset.
     pub committed: i64,
     /// `None` if no offset is committed, or the partition's leader does not respond.
     pub lag: Option<i64>,
@@ -188,6 +191,9 @@ pub struct Observation {
     pub software: BTreeMap<(String, String), usize>,
     pub recent_requests: Latencies,
     pub fetch_sessions: usize,
+    pub share_sessions: usize,
+    /// The number of records that wait for their dead letters.
+    pub dead_letters_waiting: u64,
     pub state_jobs: usize,
     pub links: Vec<LinkSample>,
     pub groups: GroupsSample,

@@ -16,7 +16,7 @@ use super::exposition::{Gathered, Samples};
 use super::histogram::HistogramSnapshot;
 use super::{
     GroupSample, LogDirSample, LogSample, OffsetSample, PartitionCounts, PartitionSample,
-    ProcessSample,
+    ProcessSample, shares,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -206,9 +206,15 @@ fn per_offset_or_topic(
     }
 }
 
-fn per_group(gathered: &Gathered<'_>, samples: &mut Samples, value: fn(&GroupSample) -> usize) {
+fn per_group(
+    gathered: &Gathered<'_>,
+    samples: &mut Samples,
+    value: fn(&GroupSample) -> Option<usize>,
+) {
     for group in &gathered.observation.groups.shown {
-        samples.add(&[&group.group], value(group) as f64);
+        if let Some(value) = value(group) {
+            samples.add(&[&group.group], value as f64);
+        }
     }
 }
 
@@ -303,8 +309,9 @@ pub const METRICS: &[Metric] = &[
     gauge(
         "commitlog_consumer_lag",
         "records",
-        "Records between a group's committed offset and the high watermark. With many offsets, \
-         summed per topic under partition \"all\".",
+        "Records between a group's committed offset and the high watermark; for a share group, the \
+         unfinished records from its start offset on. With many offsets, summed per topic under \
+         partition \"all\".",
         Labeled(GROUP_OFFSET, |gathered, samples| {
             per_offset_or_topic(gathered, samples, |one| Some(one.lag? as f64), lag_sum)
         }),
@@ -406,7 +413,8 @@ pub const METRICS: &[Metric] = &[
     gauge(
         "kafka_consumergroup_current_offset",
         "offset",
-        "A group's committed offset; -1 for an assigned partition without a committed offset.",
+        "A group's committed offset, or a share group's start offset; -1 for an assigned partition \
+         without one.",
         Labeled(EXPORTER_GROUP_OFFSET, |gathered, samples| {
             per_offset(gathered, samples, |one| Some(one.committed as f64))
         }),
@@ -1139,6 +1147,33 @@ pub const METRICS: &[Metric] = &[
         "seconds",
         "Time taken to load a coordinator from its partition.",
         Latency(|gathered| &gathered.counters.groups.loads),
+    ),
+    counter(
+        "ottla_share_records_total",
+        "records",
+        "Records of share groups that were `acquired`, `accepted`, `released`, `rejected` or \
+         `renewed`, or that had the event `lock_expired`, `delivery_limit_reached` or \
+         `dead_letter_written`. Groups beyond `ottla.metrics.group.limit` are summed under an \
+         empty name.",
+        Labeled(&["group", "event"], |gathered, samples| {
+            for (group, records) in &gathered.counters.shares {
+                for (event, count) in shares::EVENTS.into_iter().zip(records) {
+                    samples.add_count(&[group, event], *count);
+                }
+            }
+        }),
+    ),
+    gauge(
+        "ottla_share_sessions",
+        "sessions",
+        "Share sessions: the members of share groups that fetch from this broker.",
+        Number(|gathered| gathered.observation.share_sessions as f64),
+    ),
+    gauge(
+        "ottla_share_dead_letters_waiting",
+        "records",
+        "Records of share groups whose dead letters are not written yet.",
+        Number(|gathered| gathered.observation.dead_letters_waiting as f64),
     ),
     gauge(
         "ottla_metrics_left_out",

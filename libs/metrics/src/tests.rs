@@ -110,8 +110,8 @@ fn groups() -> GroupsSample {
         by_state: BTreeMap::from([(("classic", "Stable"), 1), (("classic", "Empty"), 4)]),
         shown: vec![GroupSample {
             group: "g".into(),
-            members: 2,
-            unowned: 1,
+            members: Some(2),
+            unowned: Some(1),
             offsets: vec![
                 offset("a", 0, 5, Some(2)),
                 offset("a", 1, -1, None),
