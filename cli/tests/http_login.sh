@@ -92,7 +92,7 @@ HTTPS=$SCHEMAS is 403 - /subjects/salaries-value/versions -H "$(bearer 3600)"
 while read -r method path; do
     is 403 reader "$path" -X "$method"
 done < <(grep -E 'salaries|/api/v1|groups/1$' <<<"$routes" |
-    grep -vE '^PATCH|/(produce|consume)/|diff|session|/(revert|trim|partitions)$')
+    grep -vE '^PATCH|/(produce|consume|queues)/|diff|session|/(revert|trim|partitions)$')
 is 403 reader /state/salaries/revert -d '{"at": "0:0"}'
 is 403 reader /admin/topics/salaries/trim -d '{}'
 is 403 reader /admin/topics/salaries/partitions -d '{"total": 9}'
@@ -100,6 +100,8 @@ is 403 reader '/api/v1/charts?topic=salaries'
 is 403 reader '/api/v1/charts?group=other'
 is 200 reader '/api/v1/charts?topic=shop-orders'
 is 403 reader '/consume/salaries?group=shop'
+is 403 reader /queues/shop/salaries
+is 403 reader /queues/other/shop-orders
 is 403 reader '/state/salaries/diff?from=0:0'
 is 403 reader /admin/topics/shop-orders/config -X PATCH -d '{"retention.ms": "1"}'
 is 403 reader /admin/topics -d '{"name": "shop-more"}'
@@ -147,7 +149,7 @@ is 204 admin /admin/users/guest -X DELETE
 sleep 3
 is 401 - /api/v1/session "${cookie[@]}"
 
-# Users share no producer, no receipt, no consumer and no state.
+# Users share no producer, no receipt, no consumer, no worker and no state.
 paid=(/produce/shop-orders -H 'Idempotency-Key: 1' -d '{"key": "a", "value": "paid"}')
 is 200 writer "${paid[@]}"
 is 403 reader "${paid[@]}"
@@ -160,6 +162,14 @@ is 200 reader /consumers/shop/c/offsets -d '{"offsets": [{"partition": 0, "offse
 denied DELETE /admin/consumer-groups/shop/offsets/shop-orders -X DELETE
 is 404 writer /consumers/shop/c -X DELETE
 is 403 writer '/consume/shop-orders?group=shop&consumer=c&timeout_ms=20000'
+admin acl create reader read --group mailers
+queue=/queues/mailers/shop-orders
+until is 200 reader "$queue?from=start" && has paid; do has messages; done
+accept=$(jq '{accept: [.messages[].receipt]}' body)
+is 404 admin $queue -d "$accept"
+is 403 writer $queue
+is 200 reader $queue -d "$accept"
+until grep ShareAcknowledge audit.log | grep reader | grep -q mailers; do sleep 0.1; done
 is 200 reader '/state/shop-orders?limit=1'
 is 403 writer '/state/shop-orders?limit=1'
 

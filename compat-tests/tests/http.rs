@@ -17,7 +17,7 @@ use rdkafka::consumer::Consumer as _;
 use serde_json::{Value, json};
 
 #[derive(Clone, Copy)]
-struct Http(u16);
+pub(crate) struct Http(pub(crate) u16);
 
 impl Http {
     fn curl(self, path: &str, headers: &[&str]) -> Command {
@@ -27,7 +27,13 @@ impl Http {
         curl
     }
 
-    fn ask(self, method: &str, path: &str, headers: &[&str], body: &str) -> (u16, Value) {
+    pub(crate) fn ask(
+        self,
+        method: &str,
+        path: &str,
+        headers: &[&str],
+        body: &str,
+    ) -> (u16, Value) {
         let mut curl = self.curl(path, headers);
         curl.args(["-X", method, "-w", "\n%{http_code}", "--data-binary", "@-"]);
         let said = process::run(&mut curl, body.as_bytes()).unwrap().stdout;
@@ -39,14 +45,14 @@ impl Http {
     }
 
     #[track_caller]
-    fn post(self, path: &str, body: Value, expected: u16) -> Value {
+    pub(crate) fn post(self, path: &str, body: Value, expected: u16) -> Value {
         let (status, answer) = self.ask("POST", path, &[], &body.to_string());
         assert_eq!(status, expected, "{answer}");
         answer
     }
 
     #[track_caller]
-    fn get(self, path: &str) -> Value {
+    pub(crate) fn get(self, path: &str) -> Value {
         let (status, answer) = self.ask("GET", path, &[], "");
         assert_eq!(status, 200, "{answer}");
         answer
@@ -73,12 +79,12 @@ fn start(partitions: i32, config: Value) -> Result<(Broker, Http)> {
 }
 
 /// Builds a request body that sends each number to partition `number % partitions`.
-fn numbered(numbers: std::ops::Range<i64>, partitions: i64) -> Value {
+pub(crate) fn numbered(numbers: std::ops::Range<i64>, partitions: i64) -> Value {
     let messages = numbers.map(|number| json!({"value": number, "partition": number % partitions}));
     json!({"messages": messages.collect::<Value>()})
 }
 
-fn numbers(records: &Value) -> Vec<i64> {
+pub(crate) fn numbers(records: &Value) -> Vec<i64> {
     let number = |record: &Value| record["value"].as_str().unwrap().parse().unwrap();
     records.as_array().unwrap().iter().map(number).collect()
 }

@@ -1,4 +1,4 @@
-// Consumer groups: the lag of each, and resetting or deleting its offsets after a preview.
+// Groups of all types: the lag of each, and resetting or deleting its offsets after a preview.
 
 import { reload } from "./address.js";
 import { ask, path, query } from "./api.js";
@@ -25,12 +25,15 @@ import { topicLink } from "./topics.js";
 
 /**
  * @typedef {{lag: number | null, lag_seconds: number | null}} Lag
- * @typedef {Lag & {group: string, state: string, members: number | null, topics: string[]}} Listed
+ * @typedef {Lag & {group: string, type: string | null, state: string, members: number | null,
+ *   topics: string[]}} Listed
  * @typedef {Lag & {topic: string, partition: number, committed: number | null, end: number | null,
  *   member_id: string | null}} Offset
+ * @typedef {{subtopology: string, partitions: number[]}[]} Tasks
  * @typedef {{member_id: string, client_id: string, host: string,
- *   assignment: {topic: string, partitions: number[]}[]}} Member
- * @typedef {Lag & {group: string, state: string, members: Member[], offsets: Offset[],
+ *   assignment: {topic: string, partitions: number[]}[],
+ *   tasks?: {process_id: string, active: Tasks, standby: Tasks}}} Member
+ * @typedef {Lag & {group: string, type: string, state: string, members: Member[], offsets: Offset[],
  *   last_rebalance: {at_ms: number, reason: string} | null}} Group
  * @typedef {{topic: string, partition: number, from: number | null, to: number}} Move
  */
@@ -56,6 +59,7 @@ export function groupList(left, topic) {
     if (match !== wanted.value) return;
     const rows = table(groups, [
       ["Group", (one) => h("a", { href: path`#/groups/${one.group}` }, one.group), "text"],
+      ["Type", (one) => one.type ?? "–"],
       ["State", (one) => one.state],
       ["Members", (one) => count(one.members), "number"],
       ["Topics", (one) => one.topics.join(", "), "text"],
@@ -94,27 +98,34 @@ export function groupPage(left, name) {
   return [head, problem, summary, charts(left, "group", name), content];
 }
 
-/** @param {Offset[]} offsets */
-const committedTable = (offsets) =>
+/** @param {string} type */
+const offsetName = (type) => (type === "share" ? "Start offset" : "Committed");
+
+/** @type {(type: string, offsets: Offset[]) => HTMLElement} */
+const committedTable = (type, offsets) =>
   table(
     offsets.filter((one) => one.committed !== null),
     [
       ["Topic", (one) => one.topic, "text"],
       ["Partition", (one) => one.partition, "number"],
-      ["Committed", (one) => count(one.committed), "number"],
+      [offsetName(type), (one) => count(one.committed), "number"],
     ],
   );
 
-const AFTERWARDS = "Without them, consumers begin where their auto.offset.reset says.";
+/** @param {string} type */
+const afterwards = (type) =>
+  type === "share"
+    ? "Without them, the group begins where its share.auto.offset.reset says."
+    : "Without them, consumers begin where their auto.offset.reset says.";
 
 /** @type {(name: string, describe: () => Promise<Group>) => void} */
 function deleteGroup(name, describe) {
   /** @param {Group} group */
-  const show = ({ members, offsets }) => ({
+  const show = ({ type, members, offsets }) => ({
     content: [
       members.length > 0 && h("p", "warning", "Stop the group's consumers first."),
-      p("The group will be deleted with these offsets. ", AFTERWARDS),
-      committedTable(offsets),
+      p("The group will be deleted with these offsets. ", afterwards(type)),
+      committedTable(type, offsets),
     ],
   });
   const act = () =>
@@ -123,7 +134,7 @@ function deleteGroup(name, describe) {
 }
 
 /** @param {Group} group */
-function deleteOffsets({ group, offsets }) {
+function deleteOffsets({ group, type, offsets }) {
   const topics = new Set(offsets.filter((one) => one.committed !== null).map((one) => one.topic));
   const topic = choice([...topics].map((name) => [name, name]));
   previewed(
@@ -131,7 +142,7 @@ function deleteOffsets({ group, offsets }) {
     async () => offsets.filter((one) => one.topic === topic.value),
     (own) => ({
       isEmpty: own.length === 0,
-      content: [p("These offsets will be deleted. ", AFTERWARDS), committedTable(own)],
+      content: [p("These offsets will be deleted. ", afterwards(type)), committedTable(type, own)],
     }),
     [
       "Delete",
@@ -141,15 +152,41 @@ function deleteOffsets({ group, offsets }) {
   );
 }
 
+/** Names tasks as Kafka Streams does: `0_1` is partition 1 of subtopology 0. */
+const taskNames = (/** @type {Tasks} */ tasks = []) =>
+  tasks.flatMap((of) => of.partitions.map((index) => `${of.subtopology}_${index}`)).join(", ") ||
+  "–";
+
+/** @type {import("./dom.js").Column<Member>[]} */
+const TASKS = [
+  ["Active tasks", (one) => taskNames(one.tasks?.active), "text"],
+  ["Standby tasks", (one) => taskNames(one.tasks?.standby), "text"],
+  ["Process id", (one) => one.tasks?.process_id, "text"],
+];
+
 /** @param {Group} group */
-function described({ state, members, offsets, lag, lag_seconds, last_rebalance: last }) {
+function described({ type, state, members, offsets, lag, lag_seconds, last_rebalance: last }) {
   const clients = new Map(members.map((one) => [one.member_id, one.client_id]));
   /** @param {Member} one */
   const reads = (one) => one.assignment.map((of) => `${of.topic} ${of.partitions.join(", ")}`);
+  /** @param {Offset} at */
+  const readers = ({ topic, partition }) =>
+    members.filter((one) =>
+      one.assignment.some((of) => of.topic === topic && of.partitions.includes(partition)),
+    ).length;
+  /** @type {import("./dom.js").Column<Offset>} */
+  const owner =
+    type === "share"
+      ? ["Consumers", readers, "number"]
+      : ["Consumer", (one) => clients.get(one.member_id ?? "") ?? "–"];
+  /** @type {import("./dom.js").Column<Member>[]} */
+  const work =
+    type === "streams" ? TASKS : [["Partitions", (one) => reads(one).join("; "), "text"]];
   return [
     h(
       "div",
       "tiles",
+      tile("Type", type),
       tile("State", state),
       tile("Members", members.length),
       tile("Lag in records", count(lag)),
@@ -160,16 +197,16 @@ function described({ state, members, offsets, lag, lag_seconds, last_rebalance: 
     table(offsets, [
       ["Topic", (one) => topicLink(one.topic), "text"],
       ["Partition", (one) => one.partition, "number"],
-      ["Committed", (one) => count(one.committed), "number"],
+      [offsetName(type), (one) => count(one.committed), "number"],
       ["End", (one) => count(one.end), "number"],
       ...LAG,
-      ["Consumer", (one) => clients.get(one.member_id ?? "") ?? "–"],
+      owner,
     ]),
     h("h2", {}, "Members"),
     table(members, [
       ["Client id", (one) => one.client_id, "text"],
       ["Host", (one) => one.host],
-      ["Partitions", (one) => reads(one).join("; "), "text"],
+      ...work,
       ["Member id", (one) => one.member_id, "text"],
     ]),
   ];
@@ -187,12 +224,12 @@ function effect({ from, to }) {
  * @param {Group} group
  * @param {() => void} moved
  */
-function reset({ group, members, offsets }, moved) {
+function reset({ group, type, members, offsets }, moved) {
   const { fields, place } = placeFields("To", [
     ["start", "The start"],
     ["end", "The end"],
   ]);
-  const topic = choice([["", "All topics with committed offsets"]]);
+  const topic = choice([["", "All topics with offsets"]]);
   for (const name of new Set(offsets.map((one) => one.topic))) topic.append(h("option", {}, name));
   const url = path`admin/consumer-groups/${group}/reset`;
   /** @returns {Promise<Move[]>} */
@@ -206,6 +243,8 @@ function reset({ group, members, offsets }, moved) {
     isEmpty: moves.length === 0,
     content: [
       members.length > 0 && h("p", "warning", "Stop the group's consumers first."),
+      type === "share" &&
+        p("Every record from the new offset on is delivered again, also if it was accepted."),
       table(moves, [
         ["Topic", (one) => one.topic, "text"],
         ["Partition", (one) => one.partition, "number"],

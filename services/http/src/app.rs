@@ -10,6 +10,8 @@ use crate::cookies::Cookies;
 use crate::idempotency::Keys;
 use crate::login::Logins;
 use crate::members::Members;
+use crate::members::consumer::Subscription;
+use crate::members::worker::Queue;
 use crate::producers::Producers;
 use crate::rebuilds::Rebuilds;
 use crate::scrape::Scraper;
@@ -39,7 +41,8 @@ app! {
     cookies: Cookies,
     producers: Producers,
     keys: Keys,
-    members: Members,
+    members: Members<Subscription>,
+    workers: Members<Queue>,
     rebuilds: Rebuilds,
     scraper: Scraper,
 }
@@ -54,6 +57,7 @@ impl App {
             producers: Arc::default(),
             keys: Arc::default(),
             members: Arc::default(),
+            workers: Arc::default(),
             rebuilds: Arc::default(),
             scraper: Arc::default(),
         }
@@ -63,8 +67,12 @@ impl App {
     pub(crate) fn drain(&self) {
         self.node.readiness.enter(Phase::Stopping);
         let give_up_at = Instant::now() + DRAIN_MAX;
-        let is_idle =
-            || self.node.is_idle() && self.producers.are_idle() && self.members.are_gone();
+        let is_idle = || {
+            self.node.is_idle()
+                && self.producers.are_idle()
+                && self.members.are_gone()
+                && self.workers.are_gone()
+        };
         while !is_idle() && Instant::now() < give_up_at {
             std::thread::sleep(Duration::from_millis(5));
         }

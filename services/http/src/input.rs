@@ -59,7 +59,7 @@ pub(crate) fn check_topic(name: &str) -> Answer<()> {
 
 pub(crate) fn check_name(what: &str, name: &str) -> Answer<()> {
     // Kafka clients also create groups and transactions, with any id that the protocol can carry.
-    let most = if matches!(what, "group" | "transaction") {
+    let most = if matches!(what, "group" | "share_group" | "transaction") {
         i16::MAX as usize
     } else {
         NAME_BYTES_MAX

@@ -1,16 +1,16 @@
-//! HTTP consumers. Each is an ordinary member of its group. It has a thread that keeps the
-//! membership alive between requests and executes the requests one at a time.
+//! The group members that HTTP clients use: consumers and workers. Each is an ordinary member of
+//! its group. It has a thread that keeps the membership alive between requests and executes the
+//! requests one at a time.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub(crate) mod consumer;
+pub(crate) mod worker;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender, TrySendError};
 use std::time::{Duration, Instant};
 
-use axum::http::StatusCode;
 use ottla_broker::panics;
-use ottla_client::consumer::member::Member;
-use ottla_client::consumer::place::ReadPosition;
-use ottla_client::consumer::reader::{Reader, ReaderOptions};
 use ottla_security::Identity;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -18,62 +18,78 @@ use tokio::sync::{oneshot, watch};
 use crate::permits::Permits;
 use crate::problem::{Answer, Problem};
 use crate::session::UserSession;
-use crate::state::TIMEOUT;
 
+/// The limit on the members of each kind.
 pub(crate) const MEMBERS_MAX: usize = 128;
-/// The session timeout: how long a group waits for the members of a broker that crashed.
-const SESSION_MS: i32 = 10_000;
 /// How often an idle member checks whether a heartbeat is due.
 const STEP: Duration = Duration::from_millis(200);
 const WAITING_MAX: usize = 64;
+/// A member does not leave for idleness this soon after a request has looked it up.
+const LOOKUP_GRACE: Duration = Duration::from_millis(500);
 
-/// The topics that a consumer reads, and its options.
-pub(crate) struct Subscription {
-    pub(crate) topics: BTreeSet<String>,
-    pub(crate) start: ReadPosition,
-    pub(crate) read_committed: bool,
-    /// The consumer leaves its group after this long without a request.
-    pub(crate) idle_max: Duration,
+/// What one kind of member subscribes to, and how it takes part in its group. The functions run on
+/// the member's thread.
+pub(crate) trait Membership: Send + Sync + 'static {
+    /// What error messages call a member of this kind.
+    const NOUN: &'static str;
+
+    type State: 'static;
+
+    fn join(&self, node: &UserSession, group: &str, id: &str) -> Answer<Self::State>;
+
+    /// Does the work between requests. Returns false while the member cannot serve them.
+    fn maintain(state: &mut Self::State) -> Answer<bool>;
+
+    /// Whether the member should leave, when it has had no request for `idle`.
+    fn is_abandoned(&self, state: &Self::State, idle: Duration) -> bool;
+
+    fn leave(state: Self::State);
+
+    /// The error for a request that names a member which does not exist.
+    fn absent(group: &str, id: &str) -> Problem;
 }
 
-/// The state of a consumer while it is a member of its group.
-pub(crate) struct ConsumerState {
-    pub(crate) member: Member,
-    pub(crate) reader: Reader,
-}
+type Job<M> = Box<dyn FnOnce(&mut <M as Membership>::State) + Send>;
 
-type Job = Box<dyn FnOnce(&mut ConsumerState) + Send>;
-
-/// A handle to a consumer's thread.
-pub(crate) struct Consumer {
+/// A handle to a member's thread.
+pub(crate) struct Member<M: Membership> {
     pub(crate) group: String,
     pub(crate) id: String,
-    pub(crate) subscription: Subscription,
+    pub(crate) subscription: M,
     owner: Option<Identity>,
-    jobs: SyncSender<Job>,
-    /// The reason why the consumer ended, once it has.
+    jobs: SyncSender<Job<M>>,
+    looked_up: Mutex<Instant>,
+    /// The reason why the member ended, once it has.
     ended: watch::Sender<Option<Problem>>,
 }
 
-/// Group, consumer id and owner. A consumer reads with the permissions of the principal and host
-/// that created it.
+/// Group, member name and owner. A member reads with the permissions of the principal and host that
+/// created it.
 type Name = (String, String, Option<Identity>);
 
-#[derive(Default)]
-pub(crate) struct Members {
-    /// A consumer that is removed from this map leaves its group.
-    consumers: Mutex<BTreeMap<Name, Arc<Consumer>>>,
+pub(crate) struct Members<M: Membership> {
+    /// A member that is removed from this map leaves its group.
+    by_name: Mutex<BTreeMap<Name, Arc<Member<M>>>>,
     permits: Permits<MEMBERS_MAX>,
 }
 
-impl Members {
+impl<M: Membership> Default for Members<M> {
+    fn default() -> Self {
+        Members {
+            by_name: Mutex::default(),
+            permits: Permits::default(),
+        }
+    }
+}
+
+impl<M: Membership> Members<M> {
     pub(crate) fn are_gone(&self) -> bool {
         self.permits.are_all_free()
     }
 
-    pub(crate) fn of_group(&self, session: &UserSession, group: &str) -> Vec<Arc<Consumer>> {
-        let consumers = self.consumers.lock();
-        consumers
+    pub(crate) fn of_group(&self, session: &UserSession, group: &str) -> Vec<Arc<Member<M>>> {
+        let by_name = self.by_name.lock();
+        by_name
             .values()
             .filter(|one| one.group == group && one.owner == session.user)
             .cloned()
@@ -85,76 +101,91 @@ impl Members {
         session: &UserSession,
         group: &str,
         id: &str,
-    ) -> Answer<Arc<Consumer>> {
-        let found = self
-            .consumers
-            .lock()
-            .get(&(group.to_owned(), id.to_owned(), session.user.clone()))
-            .cloned();
-        found.ok_or_else(|| absent(group, id))
+    ) -> Answer<Arc<Member<M>>> {
+        let by_name = self.by_name.lock();
+        let found = by_name.get(&(group.to_owned(), id.to_owned(), session.user.clone()));
+        let found = found.ok_or_else(|| M::absent(group, id))?;
+        *found.looked_up.lock() = Instant::now();
+        Ok(Arc::clone(found))
     }
 
-    /// Makes the consumer leave its group, unless it has already been replaced.
-    pub(crate) fn remove(&self, consumer: &Arc<Consumer>) {
-        self.consumers
-            .lock()
-            .retain(|_, one| !Arc::ptr_eq(one, consumer));
+    /// Makes the member leave its group, unless it has already been replaced.
+    pub(crate) fn remove(&self, member: &Arc<Member<M>>) {
+        let mut by_name = self.by_name.lock();
+        by_name.retain(|_, one| !Arc::ptr_eq(one, member));
     }
 
-    fn holds(&self, session: &UserSession, consumer: &Arc<Consumer>) -> bool {
-        let now = self.get(session, &consumer.group, &consumer.id);
-        now.is_ok_and(|now| Arc::ptr_eq(&now, consumer))
+    /// Like `remove`, unless a request has just looked the member up and is about to use it.
+    fn remove_abandoned(&self, member: &Arc<Member<M>>) {
+        let mut by_name = self.by_name.lock();
+        if member.looked_up.lock().elapsed() >= LOOKUP_GRACE {
+            by_name.retain(|_, one| !Arc::ptr_eq(one, member));
+        }
+    }
+
+    fn holds(&self, member: &Arc<Member<M>>) -> bool {
+        let by_name = self.by_name.lock();
+        let current = by_name.get(&member.name());
+        current.is_some_and(|current| Arc::ptr_eq(current, member))
     }
 }
 
-/// Starts a consumer, replacing any consumer of the same name.
-pub(crate) fn start_consumer(
-    members: &Arc<Members>,
+/// Starts a member, replacing any member of the same name.
+pub(crate) fn start_member<M: Membership>(
+    members: &Arc<Members<M>>,
     node: &UserSession,
     group: &str,
     id: &str,
-    subscription: Subscription,
-) -> Answer<Arc<Consumer>> {
-    let busy = || format!("this broker has reached its limit of {MEMBERS_MAX} HTTP consumers");
+    subscription: M,
+) -> Answer<Arc<Member<M>>> {
+    let noun = M::NOUN;
+    let busy = || format!("this broker has reached its limit of {MEMBERS_MAX} HTTP {noun}s");
     let permit = members.permits.try_take(busy)?;
     let (jobs, waiting) = mpsc::sync_channel(WAITING_MAX);
-    let consumer = Arc::new(Consumer {
+    let member = Arc::new(Member {
         group: group.to_owned(),
         id: id.to_owned(),
         subscription,
         owner: node.user.clone(),
         jobs,
+        looked_up: Mutex::new(Instant::now()),
         ended: watch::Sender::new(None),
     });
-    let name = (group.to_owned(), id.to_owned(), node.user.clone());
-    members.consumers.lock().insert(name, Arc::clone(&consumer));
+    let running = Arc::clone(&member);
+    members
+        .by_name
+        .lock()
+        .insert(member.name(), Arc::clone(&member));
     let members = Arc::clone(members);
     let node = node.clone();
-    let running = Arc::clone(&consumer);
     tokio::task::spawn_blocking(move || {
         let ended = panics::catch(|| running.run_thread(&members, &node, &waiting).err());
         let failure = ended.unwrap_or_else(|| Some(Problem::internal()));
         members.remove(&running);
         drop(permit);
-        let why = failure.unwrap_or_else(|| absent(&running.group, &running.id));
+        let why = failure.unwrap_or_else(|| M::absent(&running.group, &running.id));
         running.ended.send_replace(Some(why));
     });
-    Ok(consumer)
+    Ok(member)
 }
 
-impl Consumer {
-    /// Runs `work` on the consumer's thread once it has joined its group. Returns `None` if the
+impl<M: Membership> Member<M> {
+    fn name(&self) -> Name {
+        (self.group.clone(), self.id.clone(), self.owner.clone())
+    }
+
+    /// Runs `work` on the member's thread once it has joined its group. Returns `None` if the
     /// work did not start within `timeout`. If the request has been dropped in the meantime, `undo`
     /// receives the result.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         timeout: Duration,
-        work: impl FnOnce(&mut ConsumerState) -> T + Send + 'static,
-        undo: impl FnOnce(&mut ConsumerState, T) + Send + 'static,
+        work: impl FnOnce(&mut M::State) -> T + Send + 'static,
+        undo: impl FnOnce(&mut M::State, T) + Send + 'static,
     ) -> Answer<Option<T>> {
         let (begin, mut begun) = oneshot::channel();
         let (answer, answered) = oneshot::channel();
-        let job = move |state: &mut ConsumerState| {
+        let job = move |state: &mut M::State| {
             if begin.send(()).is_ok()
                 && let Err(done) = answer.send(work(state))
             {
@@ -163,7 +194,8 @@ impl Consumer {
         };
         if let Err(TrySendError::Full(_)) = self.jobs.try_send(Box::new(job)) {
             return Err(Problem::busy(format!(
-                "{WAITING_MAX} requests are already waiting for this consumer"
+                "{WAITING_MAX} requests are already waiting for this {}",
+                M::NOUN
             )));
         }
         if tokio::time::timeout(timeout, &mut begun).await.is_err() {
@@ -183,54 +215,34 @@ impl Consumer {
         answered.await.map(Some).map_err(why)
     }
 
-    /// Resolves when the consumer has left its group.
+    /// Resolves when the member has left its group.
     pub(crate) async fn left(&self) {
         let _ = self.ended.subscribe().wait_for(Option::is_some).await;
     }
 
     fn run_thread(
         self: &Arc<Self>,
-        members: &Members,
+        members: &Members<M>,
         node: &UserSession,
-        waiting: &Receiver<Job>,
+        waiting: &Receiver<Job<M>>,
     ) -> Answer<()> {
-        let Subscription {
-            start,
-            read_committed,
-            ..
-        } = self.subscription;
-        let topics = Vec::from_iter(self.subscription.topics.iter().cloned());
-        let reading = ReaderOptions {
-            read_committed,
-            has_end: false,
-            endless: false,
-            lost: Some(start),
-        };
-        let limits = &node.config.group_limits;
-        let session_ms = SESSION_MS
-            .max(limits.min_session_timeout_ms)
-            .min(limits.max_session_timeout_ms);
-        let session = Duration::from_millis(session_ms.unsigned_abs().into());
-        let mut state = ConsumerState {
-            member: Member::new(&self.group, &topics, start, None).with_session(session),
-            reader: Reader::new(node.connect(&self.id, TIMEOUT)?, reading),
-        };
+        let mut state = self.subscription.join(node, &self.group, &self.id)?;
         let served = self.serve(members, node, &mut state, waiting);
-        state.member.leave(&mut state.reader.cluster);
+        M::leave(state);
         served
     }
 
     fn serve(
         self: &Arc<Self>,
-        members: &Members,
+        members: &Members<M>,
         node: &UserSession,
-        state: &mut ConsumerState,
-        waiting: &Receiver<Job>,
+        state: &mut M::State,
+        waiting: &Receiver<Job<M>>,
     ) -> Answer<()> {
         let mut asked = Instant::now();
-        while members.holds(node, self) {
+        while members.holds(self) {
             node.must_be_ready()?;
-            if !state.member.maintain_membership(&mut state.reader)? {
+            if !M::maintain(state)? {
                 continue;
             }
             match waiting.recv_timeout(STEP) {
@@ -238,19 +250,14 @@ impl Consumer {
                     job(state);
                     asked = Instant::now();
                 }
-                Err(RecvTimeoutError::Timeout) if asked.elapsed() < self.subscription.idle_max => {}
-                Err(_) => break,
+                Err(RecvTimeoutError::Timeout) => {
+                    if self.subscription.is_abandoned(state, asked.elapsed()) {
+                        members.remove_abandoned(self);
+                    }
+                }
+                Err(RecvTimeoutError::Disconnected) => break,
             }
         }
         Ok(())
     }
-}
-
-fn absent(group: &str, id: &str) -> Problem {
-    Problem::new(
-        StatusCode::NOT_FOUND,
-        "E1606",
-        format!("consumer \"{id}\" never joined group \"{group}\" on this broker, or has left"),
-        "join with POST /consumers/{group}, and send all of a consumer's requests to one broker",
-    )
 }

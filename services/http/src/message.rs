@@ -172,6 +172,10 @@ impl JsonSchema for RecordSchema {
                 "timestamp": {"type": "integer", "description": "Milliseconds since 1970."},
                 "key": shown,
                 "value": shown,
+                "delivery_count": {
+                    "type": "integer",
+                    "description": "Only from a share group: 1 for the first delivery.",
+                },
                 "key_schema_id": id,
                 "key_bytes": bytes,
                 "value_schema_id": id,

@@ -196,6 +196,10 @@ fn status_and_hint(error: &Error) -> (StatusCode, &'static str) {
         _ if error.reason == Reason::UnknownSecurityEntry => {
             (S::NOT_FOUND, "GET /admin/users lists the users")
         }
+        _ if error.reason == Reason::RecordNotAcquired => (
+            S::CONFLICT,
+            "acknowledge or renew a record before its lock expires",
+        ),
         _ if error.reason == Reason::TooFewPartitions => (S::CONFLICT, "add partitions first"),
         (E::POLICY_VIOLATION, _) => (
             S::CONFLICT,

@@ -69,10 +69,11 @@ pub(crate) struct Example {
 }
 
 /// The path parameters, each with its description and its value in the examples.
-pub(crate) const NAMES: [(&str, &str, &str); 13] = [
+pub(crate) const NAMES: [(&str, &str, &str); 14] = [
     ("topic", "The topic's name.", "events"),
     ("key", "The key, percent-encoded.", "order123"),
     ("group", "The group's id.", "billing"),
+    ("share_group", "The share group's id.", "mailers"),
     ("consumer", "The consumer's name.", "consumer1"),
     ("broker", "The broker's id.", "1"),
     ("user", "The user's name.", "ann"),

@@ -14,6 +14,7 @@ pub(crate) mod logs;
 pub(crate) mod metrics;
 pub(crate) mod moves;
 pub(crate) mod produce;
+pub(crate) mod queues;
 pub(crate) mod quotas;
 pub(crate) mod records;
 pub(crate) mod session;

@@ -16,7 +16,7 @@ use crate::problem::{PROBLEM_JSON, Problem};
 use crate::route::{Api, JSON, Route, route};
 use crate::routes::{
     acls, brokers, charts, cluster, configs, consume, copies, groups, health, logs, metrics, moves,
-    produce, quotas, records, session, state, topics, transactions, users,
+    produce, queues, quotas, records, session, state, topics, transactions, users,
 };
 use crate::scan::Selection;
 use crate::{console, openapi};
@@ -229,8 +229,36 @@ pub(crate) const ROUTES: &[Route] = &[
     route("DELETE", "/consumers/{group}/{consumer}", || delete(consume::leave))
         .help("Leaves the group without committing.")
         .answers(&[(204, "the consumer has left")]),
+    route("GET", "/queues/{share_group}/{topic}", || get(queues::take))
+        .help(
+            "Takes records from a share group. Each record is locked for the caller until it is \
+             acknowledged or `lock_ms` has passed. The first request joins the group.",
+        )
+        .access(Access::ChangingGet)
+        .query::<queues::Take>("from=start")
+        .answers(&[
+            (200, "the records, or none if the wait timed out"),
+            (409, "the group is not a share group, or the worker belongs to another topic"),
+        ])
+        .result::<queues::Taken>(
+            r#"{"messages":[{"receipt":"0-0-1","lock_ms":...,"value":"paid",...}]}"#,
+        ),
+    route("POST", "/queues/{share_group}/{topic}", || post(queues::acknowledge))
+        .help("Acknowledges records that were taken on this broker, and responds once that is stored.")
+        .query::<queues::OfWorker>("")
+        .body::<queues::Receipts>(r#"{"accept": ["0-0-1"]}"#)
+        .answers(&[
+            (200, "all acknowledgements are confirmed"),
+            (207, "some acknowledgements have an `error` in `results`"),
+            (409, "the records are already acknowledged, or their locks have expired"),
+        ])
+        .result::<queues::Acknowledged>(r#"{"results":[{"receipt":"0-0-1"}]}"#),
+    route("DELETE", "/queues/{share_group}/{topic}", || delete(queues::leave))
+        .help("Makes the worker leave its share group at once, and releases its records.")
+        .query::<queues::OfWorker>("")
+        .answers(&[(204, "the worker has left"), (409, "the worker belongs to another topic")]),
     route("GET", "/admin/consumer-groups", || get(groups::list))
-        .help("The groups with their lag, 100 at a time.")
+        .help("The groups of all types with their lag, 100 at a time.")
         .query::<groups::Listing>("")
         .result::<groups::Groups>(
             r#"{"groups":[{"group":"billing","state":"Empty",..."lag":0,...}],"more":0}"#,
@@ -243,7 +271,8 @@ pub(crate) const ROUTES: &[Route] = &[
             r#"{..."offsets":[{..."committed":1,"end":1,"lag":0,"lag_seconds":0.0,...}],...}"#,
         ),
     route("POST", "/admin/consumer-groups/{group}/reset", || post(groups::reset))
-        .help("Resets the offsets of a group that has no members.")
+        .help("Resets the offsets of a group that has no members. A share group also forgets \
+             which records it has delivered or finished.")
         .body::<groups::Reset>(r#"{"to": "start"}"#)
         .large()
         .answers(&[(200, "the offsets that were changed, or would be in a dry run"), (409, "the group has members")])
@@ -253,7 +282,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route("DELETE", "/admin/consumer-groups/{group}/offsets/{topic}", || {
         delete(groups::delete_offsets)
     })
-        .help("Deletes the offsets that a group has committed for a topic.")
+        .help("Deletes the committed offsets or the start offsets that a group has in a topic.")
         .answers(&[
             (204, "the offsets are deleted"),
             (409, "the group is subscribed to the topic"),

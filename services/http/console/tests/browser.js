@@ -146,6 +146,26 @@ test("a group shows its lag, and is moved after a preview once it is empty", asy
   assert.equal(offsets[0].committed, late.offset);
 });
 
+test("a share group is among a topic's consumers, and is moved and deleted", async () => {
+  const queue = "/queues/mailers/orders";
+  while ((await api("GET", `${queue}?from=start`)).messages.length === 0);
+  await api("DELETE", queue);
+  await page.goto(`${SITE}/#/topics/orders/consumers`);
+  await page.getByRole("row", { name: /^mailers share Empty 0 orders / }).waitFor();
+  await follow("mailers");
+  await sees("Start offset");
+  await press("Reset offsets");
+  await field("To").selectOption("The end");
+  await sees(/^2\d\d skipped$/);
+  await press("Move offsets");
+  await closed();
+  assert.equal((await api("GET", "/admin/consumer-groups/mailers")).lag, 0);
+  await press("Delete group");
+  await sees("share.auto.offset.reset");
+  await press("Delete");
+  await page.waitForURL(/#\/groups$/);
+});
+
 test("every page fits a phone", async () => {
   await page.setViewportSize({ width: 360, height: 740 });
   const topic = ["messages", "partitions", "config"].map((tab) => `topics/orders/${tab}`);

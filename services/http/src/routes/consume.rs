@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::decode::{Decode, decoder};
 use crate::input::{Body, Path, Query, check_name, check_topic, within};
-use crate::members::{Consumer, ConsumerState, Members, Subscription, start_consumer};
+use crate::members::consumer::{ConsumerState, Subscription};
+use crate::members::{Member, Members, start_member};
 use crate::message::RecordSchema;
 use crate::problem::{Answer, Problem};
 use crate::scan::{Isolation, PORTION};
@@ -104,11 +105,11 @@ pub(crate) struct Joined {
 
 pub(crate) async fn join(
     node: UserSession,
-    State(members): State<Arc<Members>>,
+    State(members): State<Arc<Members<Subscription>>>,
     Path(group): Path<String>,
     Body(join): Body<Join>,
 ) -> Answer<Json<Joined>> {
-    let consumer = start_consumer(
+    let consumer = start_member(
         &members,
         &node,
         &group,
@@ -126,7 +127,7 @@ pub(crate) async fn join(
 
 pub(crate) async fn leave(
     node: UserSession,
-    State(members): State<Arc<Members>>,
+    State(members): State<Arc<Members<Subscription>>>,
     Path((group, id)): Path<(String, String)>,
 ) -> Answer<StatusCode> {
     let consumer = members.get(&node, &group, &id)?;
@@ -165,7 +166,7 @@ pub(crate) struct Consumed {
 
 pub(crate) async fn consume(
     node: UserSession,
-    State(members): State<Arc<Members>>,
+    State(members): State<Arc<Members<Subscription>>>,
     Path(topic): Path<String>,
     Query(poll): Query<Poll>,
 ) -> Answer<Json<Consumed>> {
@@ -225,11 +226,11 @@ pub(crate) async fn consume(
 
 /// Returns the consumer that a poll refers to, and starts it if it does not exist.
 async fn consumer_for(
-    members: &Arc<Members>,
+    members: &Arc<Members<Subscription>>,
     node: &UserSession,
     topic: &str,
     poll: &Poll,
-) -> Answer<Arc<Consumer>> {
+) -> Answer<Arc<Member<Subscription>>> {
     check_name("group", &poll.group)?;
     let id = match (&poll.consumer, &members.of_group(node, &poll.group)[..]) {
         (Some(named), _) => named,
@@ -256,7 +257,7 @@ async fn consumer_for(
     // Another request may have started the consumer in the meantime.
     members
         .get(node, &poll.group, id)
-        .or_else(|_| start_consumer(members, node, &poll.group, id, subscription))
+        .or_else(|_| start_member(members, node, &poll.group, id, subscription))
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -275,7 +276,7 @@ pub(crate) struct Committed {
 
 pub(crate) async fn commit(
     node: UserSession,
-    State(members): State<Arc<Members>>,
+    State(members): State<Arc<Members<Subscription>>>,
     Path((group, id)): Path<(String, String)>,
     Body(commit): Body<Commit>,
 ) -> Answer<Json<Committed>> {

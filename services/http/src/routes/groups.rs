@@ -1,4 +1,4 @@
-//! Shows the lag of groups, resets their offsets, and deletes both. Works for both group protocols
+//! Shows the lag of groups, resets their offsets, and deletes both. Works for every type of group
 //! and for any coordinator.
 
 use std::collections::BTreeSet;
@@ -10,9 +10,11 @@ use axum::http::StatusCode;
 use ottla_admin::groups::{ask_to_delete, delete_one};
 use ottla_client::cluster::offsets::At;
 use ottla_client::cluster::{Cluster, ListedGroup};
+use ottla_client::group::offsets::OffsetKind;
 use ottla_client::group::plan::Target;
-use ottla_client::group::view::{GroupView, MemberView};
+use ottla_client::group::view::{GroupView, MemberView, Tasks};
 use ottla_client::group::{lag, refused, seek};
+use ottla_protocol::consumer_protocol::Assignment;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +53,9 @@ pub(crate) struct Groups {
 struct GroupRow {
     group: String,
     state: Option<String>,
+    /// `classic`, `consumer`, `share` or `streams`.
+    #[serde(rename = "type")]
+    kind: Option<String>,
     members: Option<usize>,
     topics: BTreeSet<String>,
     lag: Option<i64>,
@@ -89,7 +94,7 @@ pub(crate) async fn list(
 
 /// A group whose coordinator cannot tell counts as a reader, so that it is not overlooked.
 fn reads(cluster: &mut Cluster, listed: &ListedGroup, topic: &str) -> bool {
-    let committed = cluster.committed(&listed.group);
+    let committed = OffsetKind::of_type(listed.kind.as_deref()).read(cluster, &listed.group);
     if committed.is_err() || committed.iter().flatten().any(|(at, _)| at.0 == topic) {
         return true;
     }
@@ -110,6 +115,7 @@ fn row(cluster: &mut Cluster, listed: ListedGroup, topic: Option<&str>) -> Group
     GroupRow {
         group: listed.group,
         state: listed.state,
+        kind: listed.kind,
         members: view.map(|view| view.members.len()),
         lag: rows
             .iter()
@@ -122,14 +128,15 @@ fn row(cluster: &mut Cluster, listed: ListedGroup, topic: Option<&str>) -> Group
 
 /// Lag is the distance from the committed offset to the end offset. Lag in seconds is the age of
 /// the first unread record. Both are 0 if all records are read, and `null` if no offset is
-/// committed.
+/// committed. For a share group, `committed` is the start offset, and the lag does not count the
+/// finished records above it.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Group {
     cluster_id: String,
     /// The group's coordinator.
     node_id: i32,
     group: String,
-    /// `classic` or `consumer`.
+    /// `classic`, `consumer`, `share` or `streams`.
     #[serde(rename = "type")]
     kind: &'static str,
     state: String,
@@ -150,6 +157,23 @@ struct Member {
     client_id: String,
     host: String,
     assignment: Vec<Assigned>,
+    /// Only the members of a streams group have tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tasks: Option<MemberTasks>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct MemberTasks {
+    process_id: String,
+    active: Vec<SubtopologyTasks>,
+    standby: Vec<SubtopologyTasks>,
+    warmup: Vec<SubtopologyTasks>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SubtopologyTasks {
+    subtopology: String,
+    partitions: BTreeSet<i32>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -166,6 +190,7 @@ struct Offset {
     end: Option<i64>,
     lag: Option<i64>,
     lag_seconds: Option<f64>,
+    /// `null` in a share group, whose members share the partitions.
     member_id: Option<String>,
 }
 
@@ -192,6 +217,7 @@ pub(crate) async fn describe(node: UserSession, Path(group): Path<String>) -> An
             lag_seconds: row.lag_seconds,
             member_id: view
                 .owner(&row.topic, row.partition)
+                .filter(|_| !view.is_share())
                 .map(|owner| owner.member_id.clone()),
         });
         let last = last.filter(|_| view.coordinator == here);
@@ -227,6 +253,25 @@ fn member(view: MemberView) -> Member {
         assignment: assigned
             .map(|(topic, partitions)| Assigned { topic, partitions })
             .collect(),
+        tasks: view.tasks.map(member_tasks),
+    }
+}
+
+fn member_tasks(tasks: Tasks) -> MemberTasks {
+    let listed = |of: Assignment| {
+        Vec::from_iter(
+            of.into_iter()
+                .map(|(subtopology, partitions)| SubtopologyTasks {
+                    subtopology,
+                    partitions,
+                }),
+        )
+    };
+    MemberTasks {
+        process_id: tasks.process_id,
+        active: listed(tasks.active),
+        standby: listed(tasks.standby),
+        warmup: listed(tasks.warmup),
     }
 }
 
@@ -283,8 +328,8 @@ pub(crate) async fn reset(
         .iter()
         .try_for_each(|topic| check_topic(topic))?;
     node.ask(move |cluster| {
-        GroupView::of(cluster, &group)?;
-        let current = cluster.committed(&group)?;
+        let kind = GroupView::of(cluster, &group)?.offset_kind();
+        let current = kind.read(cluster, &group)?;
         let partitions: BTreeSet<At> = match reset.topic {
             None if let Target::Each(listed) = &target => listed.keys().cloned().collect(),
             None => current.keys().cloned().collect(),
@@ -303,7 +348,7 @@ pub(crate) async fn reset(
         }
         let moves = seek::plan(cluster, &target, &partitions, &current)?;
         if !reset.dry_run {
-            seek::commit(cluster, &group, &moves)?;
+            seek::commit(cluster, &group, kind, &moves)?;
         }
         let moves = moves.into_iter();
         let moves = moves.map(|((topic, partition), one)| Move {
@@ -333,15 +378,15 @@ pub(crate) async fn delete_offsets(
     Path((group, topic)): Path<(String, String)>,
 ) -> Answer<StatusCode> {
     node.ask(move |cluster| {
-        GroupView::of(cluster, &group)?;
-        let committed = cluster.committed(&group)?.into_keys();
+        let kind = GroupView::of(cluster, &group)?.offset_kind();
+        let committed = kind.read(cluster, &group)?.into_keys();
         let partitions = BTreeSet::from_iter(committed.filter(|at| at.0 == topic));
         if partitions.is_empty() {
             let detail = format!("group \"{group}\" has no committed offset for \"{topic}\"");
             let hint = "GET /admin/consumer-groups/{group} shows its offsets";
             return Err(Problem::new(StatusCode::NOT_FOUND, "E1213", detail, hint));
         }
-        let codes = ask_to_delete(cluster, &group, &partitions);
+        let codes = ask_to_delete(cluster, &group, kind, &partitions);
         let codes = codes.map_err(|error| cluster.lacking(error, "DELETE", &group))?;
         match codes.into_values().find(|code| *code != 0) {
             None => Ok(StatusCode::NO_CONTENT),
