@@ -111,6 +111,15 @@ fn find_session(
     has_acknowledgements: bool,
 ) -> Result<(MemberKey, Arc<Mutex<Session>>), ErrorCode> {
     let member = member_key(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
+    let limits = [
+        request.max_bytes,
+        request.min_bytes,
+        request.max_records,
+        request.max_wait_ms,
+    ];
+    if request.is_renew_ack && limits != [0; 4] {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
     let sessions = &ctx.broker.shares.sessions;
     let session = match request.share_session_epoch {
         OPENING_EPOCH if has_acknowledgements => return Err(ErrorCode::INVALID_REQUEST),
@@ -121,18 +130,6 @@ fn find_session(
         )?,
         epoch => sessions.resume(&member, epoch)?,
     };
-    let limits = [
-        request.max_bytes,
-        request.min_bytes,
-        request.max_records,
-        request.max_wait_ms,
-    ];
-    if request.is_renew_ack && limits != [0; 4] {
-        if request.share_session_epoch == FINAL_EPOCH {
-            session.lock().close(&member.1, ctx.now);
-        }
-        return Err(ErrorCode::INVALID_REQUEST);
-    }
     Ok((member, session))
 }
 
