@@ -21,6 +21,7 @@ mod machine;
 mod network;
 pub mod operations;
 mod operator;
+pub mod queue;
 mod requests;
 mod scenarios;
 pub mod single;
@@ -39,6 +40,7 @@ use ottla_config::Config;
 use ottla_controller::command::{CreateTopics, NewTopic, TopicDefaults};
 use ottla_controller::image::PartitionImage;
 use ottla_controller::{Command, CommandReply, MetadataImage};
+use ottla_coordinator::SHARE_STATE_TOPIC;
 use ottla_protocol::types::{BrokerId, Offset, TopicId};
 use ottla_storage::disk::MemoryDisk;
 use parking_lot::Mutex;
@@ -68,6 +70,16 @@ use operator::OperatorPlan;
 const FAULT_PHASE: Duration = Duration::from_secs(40);
 /// The timeout for each startup step.
 const STARTUP_STEP_MAX: Duration = Duration::from_secs(60);
+
+/// The inter-broker channels that the network carries, with those of share groups last.
+const CHANNELS: [Channel; 6] = [
+    Channel::AddPartitions,
+    Channel::Markers,
+    Channel::Balancer,
+    Channel::ShareState,
+    Channel::DeadLetters,
+    Channel::Lag,
+];
 
 /// Brokers reject records when less disk space than this is free.
 const REJECT_BYTES: u64 = 64 << 20;
@@ -561,11 +573,14 @@ impl World {
         else {
             return Ok(());
         };
+        // Only share groups use the last channels here, and only once their state topic exists.
+        let has_shares = self.known.contains_key(SHARE_STATE_TOPIC);
+        let channels = &CHANNELS[..if has_shares { CHANNELS.len() } else { 3 }];
         if let Some(me) = self.machines[at].broker() {
             for machine in &self.machines {
-                let kinds = [Channel::AddPartitions, Channel::Markers, Channel::Balancer];
                 // Only the balancer sends requests to its own broker.
-                for kind in kinds.into_iter().skip(if machine.id == id { 2 } else { 0 }) {
+                let is_used = |kind: &&Channel| machine.id != id || **kind == Channel::Balancer;
+                for kind in channels.iter().filter(is_used).copied() {
                     let (line, (slow, until)) = ((machine.id, kind), self.markers_wait);
                     if line == (slow, Channel::Markers) && self.clock.elapsed() < until {
                         continue;

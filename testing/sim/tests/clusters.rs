@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_sim::cluster::states::{self, Counts};
-use ottla_sim::cluster::{self, Defect, Summary, bank};
+use ottla_sim::cluster::{self, Defect, Summary, bank, queue};
 
 /// The number of seeds in the long tier. The coverage thresholds are stated for this number.
 const SEEDS: u64 = 145;
@@ -237,4 +237,70 @@ fn operations_under_faults_lose_nothing_and_the_balancer_comes_to_rest() {
     for what in ["decommissions", "cancelled decommissions", "removed voters"] {
         assert!(counts.get(what) > Some(&0), "no {what}: {counts:?}");
     }
+}
+
+#[test]
+fn a_share_group_finishes_every_record_by_the_rules_under_faults() {
+    let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(12, 100));
+    in_parallel(seeds, |seed| {
+        let ran = queue::run(seed, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
+        for (what, count) in ran {
+            *met.lock().unwrap().entry(what).or_default() += count;
+        }
+    });
+    let met = met.into_inner().unwrap();
+    let wanted = [
+        ("accepted records", 300),
+        ("records archived after a rejection", 1),
+        ("records archived at the limit", 1),
+        ("records with a copy in a dead letter", 1),
+        ("records with a dead letter of headers", 1),
+        ("aborted records that were not delivered", 1),
+        ("fetches of whole batches", 20),
+        ("fetches with an exact limit", 20),
+        ("redeliveries after a pause", 10),
+        ("redeliveries by a new leader", 1),
+        ("releases", 20),
+        ("renewals", 1),
+        ("gaps", 5),
+        ("locks left to expire", 1),
+        ("refused acknowledgements", 1),
+        ("acknowledgements with an unknown outcome", 1),
+        ("worker crashes", 3),
+        ("closed workers", 3),
+        ("broker crashes", 1),
+        ("leader epochs of the share state", 2),
+    ];
+    let is_rare = |(what, least): &&(&str, u64)| met.get(what) < Some(&(least * seeds));
+    let rare = Vec::from_iter(wanted.iter().filter(is_rare));
+    assert!(rare.is_empty(), "too seldom: {rare:?} in {met:#?}");
+}
+
+#[test]
+fn each_check_of_a_share_group_fails_when_its_rule_is_broken_on_purpose() {
+    in_parallel(Defect::FOR_QUEUE.len() as u64, |number| {
+        let defect = Defect::FOR_QUEUE[number as usize];
+        let expected = match defect {
+            Defect::FinishedRangesAreNotStored => "is delivered after it was finished",
+            Defect::ReleasesAreNotStored => "has lost a delivery from its count",
+            Defect::GroupsStartAtTheEnd => "was skipped",
+            Defect::AbortedRecordsAreDelivered => "its transaction is not committed",
+            Defect::DeadLettersAreNotWritten => "was archived without its dead letter",
+            Defect::DeadLettersAreRefused => "the lag does not reach 0",
+            Defect::PausesAreSkipped => "is delivered during its pause",
+            _ => "is held twice",
+        };
+        let found = (0..40).find(|seed| {
+            let ran = queue::run(*seed, Some(defect));
+            ran.is_err_and(|failure| failure.violation.to_string().contains(expected))
+        });
+        println!("{defect:?}: world {found:?}");
+        assert!(found.is_some(), "not noticed: {defect:?}");
+    });
+}
+
+#[test]
+fn a_seed_of_a_share_group_repeats_exactly() {
+    let run = || queue::run(1, None).unwrap();
+    assert_eq!(run(), run());
 }

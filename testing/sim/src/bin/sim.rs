@@ -1,6 +1,7 @@
 //! `sim SEED [COUNT]` runs COUNT seeds starting at SEED, and prints a line for each failing seed
 //! and a summary. `sim cluster SEED [COUNT] [DEFECT]` simulates several brokers, optionally with an
-//! injected defect. `sim state` and `sim bank` also run state queries against the cluster.
+//! injected defect. `sim state` and `sim bank` also run state queries against the cluster, and
+//! `sim queue` runs a share group on it.
 
 use std::panic::catch_unwind;
 use std::process::ExitCode;
@@ -9,8 +10,8 @@ use std::time::Instant;
 use ottla_sim::cluster::states::{self, Counts};
 use ottla_sim::cluster::{self, Defect};
 
-const USAGE: &str =
-    "usage: sim [SEED] [COUNT]\n       sim cluster|state|bank|operations [SEED] [COUNT] [DEFECT]";
+const USAGE: &str = "usage: sim [SEED] [COUNT]
+       sim cluster|state|bank|queue|operations [SEED] [COUNT] [DEFECT]";
 
 #[allow(clippy::disallowed_methods)] // measures the real duration of the run
 fn main() -> ExitCode {
@@ -19,6 +20,7 @@ fn main() -> ExitCode {
         Some("cluster") => (of_several, &Defect::ALL),
         Some("state") => (of_states, &Defect::FOR_STATES),
         Some("bank") => (of_banks, &Defect::FOR_BANK),
+        Some("queue") => (of_queues, &Defect::FOR_QUEUE),
         Some("operations") => (of_operations, &[]),
         _ => (of_one, &[]),
     };
@@ -95,6 +97,11 @@ fn of_several(seed: u64, defect: Option<Defect>) -> Ran {
 
 fn of_banks(seed: u64, defect: Option<Defect>) -> Ran {
     let ran = cluster::bank::run(seed, defect).map_err(|failure| failure.to_string())?;
+    Ok((ran.clone(), format!("{ran:#?}")))
+}
+
+fn of_queues(seed: u64, defect: Option<Defect>) -> Ran {
+    let ran = cluster::queue::run(seed, defect).map_err(|failure| failure.to_string())?;
     Ok((ran.clone(), format!("{ran:#?}")))
 }
 

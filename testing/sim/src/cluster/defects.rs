@@ -94,6 +94,22 @@ pub enum Defect {
     CutsGoByMarkers,
     /// A tombstone expires although its key has an older value in another partition.
     TombstonesExpireAlone,
+    /// The share coordinator does not store which records above the start offset are finished.
+    FinishedRangesAreNotStored,
+    /// The share coordinator does not store the delivery counts of released records.
+    ReleasesAreNotStored,
+    /// A share group that should start at the earliest offset starts at the latest.
+    GroupsStartAtTheEnd,
+    /// A share group ignores `read_committed`.
+    AbortedRecordsAreDelivered,
+    /// A share group archives records without writing their dead letters.
+    DeadLettersAreNotWritten,
+    /// The dead-letter topic takes no dead letters, so the start offset stays behind for ever.
+    DeadLettersAreRefused,
+    /// A released record is available again at once, although the group has a pause.
+    PausesAreSkipped,
+    /// Acquisition locks last half as long as the group's setting says.
+    LocksEndEarly,
 }
 
 impl Defect {
@@ -133,6 +149,17 @@ impl Defect {
     ];
     /// The defects that the [`super::bank`] simulation detects.
     pub const FOR_BANK: [Defect; 2] = [Defect::CutsGoByMarkers, Defect::TombstonesExpireAlone];
+    /// The defects that the [`super::queue`] simulation detects.
+    pub const FOR_QUEUE: [Defect; 8] = [
+        Defect::FinishedRangesAreNotStored,
+        Defect::ReleasesAreNotStored,
+        Defect::GroupsStartAtTheEnd,
+        Defect::AbortedRecordsAreDelivered,
+        Defect::DeadLettersAreNotWritten,
+        Defect::DeadLettersAreRefused,
+        Defect::PausesAreSkipped,
+        Defect::LocksEndEarly,
+    ];
 
     pub(super) fn settings(self) -> &'static [(&'static str, &'static str)] {
         match self {

@@ -69,8 +69,8 @@ impl Plan {
         }
     }
 
-    /// Adapts the plan to the simulation of operations, which moves the leaders that class `memory`
-    /// relies on.
+    /// Adapts the plan to the simulations of operations and of a share group, which do without
+    /// class `memory`: operations move the leaders that it relies on.
     pub(super) fn for_operations(self, brokers: i32) -> Plan {
         Plan {
             brokers,

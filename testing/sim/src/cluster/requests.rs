@@ -1,13 +1,15 @@
-//! Request helpers for the clients of [`super::states`] and [`super::bank`].
+//! Request helpers for the clients of [`super::states`], [`super::bank`] and [`super::queue`].
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::ListenerName;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use ottla_replica::clock::Clock as _;
+use ottla_replica::partition::{Isolation, Partition, ReadFrom};
 use ottla_state::query::{Answer, Request, Work};
 use ottla_state::{Refusal, StateError, TopicLayout};
+use ottla_storage::disk::RecordData;
 use rand::Rng;
 
 use super::machine::Machine;
@@ -97,4 +99,22 @@ pub(super) fn layout_of_any(
     let broker = brokers.find(|one| one.metadata.image().topics.iter().count() == known.len());
     let broker = broker.ok_or_else(|| StateError::Unreachable("all are down".to_owned()))?;
     Ok(ottla_broker::state::layout(&broker.states, name))
+}
+
+/// Returns the batch that contains `offset`, or no bytes if it cannot be read.
+pub(super) fn batch_at(replica: &Partition, offset: Offset) -> Bytes {
+    let read = replica.read(&ReadFrom {
+        offset,
+        max_bytes: 1,
+        at_least_one: true,
+        isolation: Isolation::Copy,
+        current_leader_epoch: LeaderEpoch::NONE,
+        last_fetched_epoch: LeaderEpoch::NONE,
+        allows_follower: false,
+    });
+    match read.ok().and_then(|read| read.data.into_iter().next()) {
+        Some(RecordData::Bytes(bytes)) => bytes,
+        Some(RecordData::File(range)) => range.read().unwrap_or_default(),
+        None => Bytes::new(),
+    }
 }

@@ -5,10 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use ottla_broker::broker::Broker;
 use ottla_broker::inter_broker::{Call, Channel};
 use ottla_config::ListenerName;
-use ottla_protocol::messages::{WriteTxnMarkersRequest, decode_request};
+use ottla_coordinator::share_state::DeliveryState;
+use ottla_protocol::messages::{
+    Request, WriteShareGroupStateRequest, WriteTxnMarkersRequest, decode_request,
+};
 use ottla_protocol::types::BrokerId;
 
 use super::Defect;
@@ -120,7 +124,8 @@ fn send(
     let open = || Link::open(other.broker, number, ListenerName::new("PLAINTEXT"));
     let (mut link, mut again) = (open(), open());
     let frame = match (call.channel, defect) {
-        (Channel::Markers, Some(defect)) => corrupt_markers(&call.frame, defect),
+        (Channel::Markers, Some(defect)) => edited(&call.frame, |it| corrupt_markers(it, defect)),
+        (Channel::ShareState, Some(defect)) => edited(&call.frame, |it| remove_ranges(it, defect)),
         _ => call.frame.clone(),
     };
     link.send(&frame);
@@ -134,13 +139,22 @@ fn send(
     Some((running, again))
 }
 
-/// Removes private tags from the markers of a request, if the defect asks for that.
-fn corrupt_markers(frame: &bytes::Bytes, defect: Defect) -> bytes::Bytes {
+/// Returns the frame with its request changed, if it is a request of type `R`.
+fn edited<R: Request>(frame: &Bytes, edit: impl FnOnce(&mut R)) -> Bytes {
+    if frame[4..6] != R::KEY.to_be_bytes() {
+        return frame.clone();
+    }
     let header = ottla_protocol::header::RequestHeaderView::parse(&frame[4..], true);
     let (_, body_start) = header.expect("the broker has encoded this header");
     let version = i16::from_be_bytes([frame[6], frame[7]]);
-    let request = decode_request::<WriteTxnMarkersRequest>(frame.slice(4 + body_start..), version);
+    let request = decode_request::<R>(frame.slice(4 + body_start..), version);
     let mut request = request.expect("the broker has encoded this request");
+    edit(&mut request);
+    encode(1, version, &request)
+}
+
+/// Removes private tags from the markers of a request, if the defect asks for that.
+fn corrupt_markers(request: &mut WriteTxnMarkersRequest, defect: Defect) {
     for marker in &mut request.markers {
         match defect {
             Defect::MarkersHaveNoGeneration => marker.unknown_tagged_fields.clear(),
@@ -148,5 +162,18 @@ fn corrupt_markers(frame: &bytes::Bytes, defect: Defect) -> bytes::Bytes {
             _ => {}
         }
     }
-    encode(1, version, &request)
+}
+
+/// Removes ranges from a write of share state, if the defect asks for that.
+fn remove_ranges(request: &mut WriteShareGroupStateRequest, defect: Defect) {
+    for partition in request.topics.iter_mut().flat_map(|it| &mut it.partitions) {
+        partition.state_batches.retain(|range| {
+            let is_available = range.delivery_state == DeliveryState::Available as i8;
+            match defect {
+                Defect::FinishedRangesAreNotStored => is_available,
+                Defect::ReleasesAreNotStored => !is_available,
+                _ => true,
+            }
+        });
+    }
 }

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::record::{Record, RecordLimits, Records};
-use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::types::Offset;
 use ottla_replica::clock::Clock as _;
-use ottla_replica::partition::{Isolation, Partition, ReadFrom};
-use ottla_storage::disk::RecordData;
+use ottla_replica::partition::Partition;
 use ottla_storage::log::ended_transaction;
 use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::{PARTITIONS_MAX, THINK_MS, World};
+use crate::cluster::requests::batch_at;
 use crate::model::Violation;
 
 const ACCOUNTS: usize = 24;
@@ -173,22 +173,5 @@ impl Books {
             }
         }
         Ok(())
-    }
-}
-
-fn batch_at(replica: &Partition, offset: Offset) -> bytes::Bytes {
-    let read = replica.read(&ReadFrom {
-        offset,
-        max_bytes: 1,
-        at_least_one: true,
-        isolation: Isolation::Copy,
-        current_leader_epoch: LeaderEpoch::NONE,
-        last_fetched_epoch: LeaderEpoch::NONE,
-        allows_follower: false,
-    });
-    match read.ok().and_then(|read| read.data.into_iter().next()) {
-        Some(RecordData::Bytes(bytes)) => bytes,
-        Some(RecordData::File(range)) => range.read().unwrap_or_default(),
-        None => bytes::Bytes::new(),
     }
 }
