@@ -27,6 +27,7 @@ const OPERATIONS: &str = include_str!("../../docs/operations.md");
 const STATE: &str = include_str!("../../docs/state.md");
 const BACKUP: &str = include_str!("../../docs/backup.md");
 const RESTORE: &str = include_str!("../../docs/backup/restore.md");
+const QUEUES: &str = include_str!("../../docs/queues.md");
 const LINKS: &str = include_str!("../../docs/links.md");
 const SCHEMAS: &str = include_str!("../../docs/schemas/tools.md");
 const SECURED: &str = include_str!("../../docs/security/start.md");
@@ -126,6 +127,11 @@ fn every_command_of_the_page_on_backups_prints_what_it_shows() {
 }
 
 #[test]
+fn every_command_of_the_page_on_queues_prints_what_it_shows() {
+    execute(&steps(QUEUES));
+}
+
+#[test]
 fn every_command_of_the_page_on_links_prints_what_it_shows() {
     execute(&steps(LINKS));
 }
@@ -140,7 +146,7 @@ fn every_command_has_an_example() {
     let mut commands = crate::tree::commands("");
     assert!(commands.len() > 50, "{commands:?}");
     for step in [
-        EXAMPLES, LINKS, BACKUP, RESTORE, STATE, SCHEMAS, SECURITY, OPERATIONS,
+        EXAMPLES, QUEUES, LINKS, BACKUP, RESTORE, STATE, SCHEMAS, SECURITY, OPERATIONS,
     ]
     .into_iter()
     .flat_map(steps)

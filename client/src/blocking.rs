@@ -57,6 +57,9 @@ pub struct Client {
     /// When to re-authenticate, and with which credentials, if the broker limits the session
     /// lifetime.
     session: Option<(Instant, Login)>,
+    /// Whether a call goes on waiting after a signal. Otherwise it fails, which lets Ctrl-C end a
+    /// long wait.
+    pub(crate) outlasts_signals: bool,
 }
 
 /// Tries every address that the name resolves to. `timeout` covers all attempts together, and then
@@ -121,6 +124,7 @@ impl Client {
             connection: Connection::new(client_id),
             read_buffer: vec![0; READ_BUFFER_BYTES],
             session: None,
+            outlasts_signals: false,
         }
     }
 
@@ -221,7 +225,11 @@ impl Client {
                     self.connection.read_missing(socket)?
                 }
                 stream => {
-                    let read = stream.read(&mut self.read_buffer)?;
+                    let is_signal = |error: &io::Error| error.kind() == io::ErrorKind::Interrupted;
+                    let read = match stream.read(&mut self.read_buffer) {
+                        Err(error) if self.outlasts_signals && is_signal(&error) => continue,
+                        read => read?,
+                    };
                     self.connection.received(&self.read_buffer[..read]);
                     read
                 }

@@ -33,9 +33,17 @@ pub fn refused(cluster: &mut Cluster, group: &str, doing: &str, code: i16) -> Er
             let what = format!(
                 "group \"{group}\" has members; {doing} is possible only while it is empty"
             );
-            conflict(Reason::GroupNotEmpty, what).hint(format!(
-                "stop the consumers, or `ottla group remove-member {group} --all` if they are gone"
-            ))
+            let hint = match view::GroupView::of(cluster, group).map(|view| view.kind) {
+                Ok("share" | "streams") => {
+                    "stop the members; one that is gone is removed when its session times out"
+                        .to_owned()
+                }
+                _ => format!(
+                    "stop the consumers, or `ottla group remove-member {group} --all` if they are \
+                     gone"
+                ),
+            };
+            conflict(Reason::GroupNotEmpty, what).hint(hint)
         }
         69 => cluster.unknown_group(group),
         86 => {

@@ -78,6 +78,11 @@ impl Connection {
         Ok(())
     }
 
+    /// Makes a call go on waiting for its response after a signal, instead of failing.
+    pub(crate) fn outlast_signals(&mut self) {
+        self.client.outlasts_signals = true;
+    }
+
     pub fn serves(&self, api_key: i16) -> bool {
         self.client.connection().serves(api_key)
     }

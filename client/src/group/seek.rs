@@ -6,11 +6,13 @@ use std::time::SystemTime;
 
 use super::offsets::OffsetKind;
 use super::plan::{Move, PartitionOffsets, Target};
-use super::refused;
+use super::{not_a_share_group, refused};
 use crate::cluster::Cluster;
 use crate::cluster::offsets::{At, EARLIEST, LATEST};
 use crate::error::{Error, ErrorKind, Outcome, Reason};
 use crate::values::time_ms_or;
+
+const GROUP_ID_NOT_FOUND: i16 = 69;
 
 pub fn parse_to(text: &str, now: SystemTime) -> Outcome<Target> {
     match text {
@@ -79,6 +81,8 @@ pub fn commit(
     let offsets = moves.iter().map(|(at, planned)| (at.clone(), planned.to));
     match kind.write(cluster, group, &offsets.collect())? {
         0 => Ok(()),
+        // The request creates a missing group, so this code means a group of another type.
+        GROUP_ID_NOT_FOUND if kind == OffsetKind::ShareStart => Err(not_a_share_group(group)),
         code => Err(refused(cluster, group, "resetting offsets", code)),
     }
 }

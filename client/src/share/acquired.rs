@@ -97,3 +97,56 @@ fn missing(
     }
     missing
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::batch::BatchBuilder;
+    use ottla_protocol::types::Offset;
+
+    use super::*;
+
+    fn batch(base_offset: i64, deltas: &[i32]) -> Vec<u8> {
+        let mut builder = BatchBuilder::new().base_offset(Offset(base_offset));
+        for delta in deltas {
+            builder.append_at(*delta, 0, None, Some(b"v"), &[]);
+        }
+        builder.build().unwrap().bytes().to_vec()
+    }
+
+    fn unpacked(data: Vec<u8>, ranges: &[(i64, i64, i16)]) -> (Vec<(i64, i16)>, Unpacked) {
+        let range = |&(first_offset, last_offset, delivery_count)| AcquiredRecords {
+            first_offset,
+            last_offset,
+            delivery_count,
+        };
+        let partition = PartitionData::default()
+            .with_records(data.into())
+            .with_acquired_records(ranges.iter().map(range).collect());
+        let unpacked = unpack("t", &partition);
+        let counts = unpacked.records.iter();
+        let counts = counts.map(|it| (it.offset, it.delivery_count.unwrap()));
+        (counts.collect(), unpacked)
+    }
+
+    #[test]
+    fn only_acquired_records_are_returned_and_the_other_acquired_offsets_are_missing() {
+        let data = [batch(0, &[0, 1, 2, 5]), batch(8, &[0, 1])].concat();
+        let (records, rest) = unpacked(data, &[(1, 1, 3), (3, 8, 1), (20, i64::MAX, 1), (9, 2, 1)]);
+        assert_eq!(records, [(1, 3), (5, 1), (8, 1)]);
+        assert_eq!(rest.missing, [3..=4, 6..=7, 20..=i64::MAX]);
+        assert_eq!(rest.damage, None);
+    }
+
+    #[test]
+    fn an_unreadable_batch_counts_only_if_some_of_it_is_acquired() {
+        let mut flipped = batch(1, &[0]);
+        *flipped.last_mut().unwrap() ^= 1;
+        for bad in [flipped, batch(1, &[0])[..30].to_vec()] {
+            let data = [batch(0, &[0]), bad].concat();
+            assert_eq!(unpacked(data.clone(), &[(0, 0, 1)]).1.damage, None);
+            let (records, rest) = unpacked(data, &[(0, 1, 1)]);
+            assert_eq!((records, rest.missing), (vec![(0, 1)], vec![1..=1]));
+            assert!(rest.damage.is_some());
+        }
+    }
+}

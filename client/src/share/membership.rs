@@ -147,8 +147,11 @@ impl Heartbeats {
             self.shared.changed.notify_all();
         }
         self.epoch = LEAVE_EPOCH;
-        // The connection may have been lost since the last heartbeat.
-        self.send().or_else(|_| self.send())
+        // The connections may have been lost since the last heartbeat.
+        self.send().or_else(|_| {
+            self.cluster.close_connections();
+            self.send()
+        })
     }
 
     fn send(&mut self) -> Outcome {

@@ -66,12 +66,14 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(connection: Connection, group: &str, member_id: &str) -> Outcome<Self> {
+    pub(super) fn new(mut connection: Connection, group: &str, member_id: &str) -> Outcome<Self> {
         if connection.version_of::<api::ShareFetchRequest>(VERSION)? < VERSION {
             let what = "the broker cannot limit the records that a share consumer acquires";
             return Err(Error::new(Reason::UnsupportedApi, ErrorKind::Other, what)
                 .why("this needs ShareFetch version 2, which Kafka has since 4.2"));
         }
+        // Ctrl-C must not cost the session, or the result of an acknowledgement.
+        connection.outlast_signals();
         Ok(Self {
             connection,
             group: group_id(group),

@@ -13,7 +13,7 @@ use super::input::{LINE_SIZE_BYTES_MAX, Line};
 use crate::fault::{Fault, Outcome};
 
 /// The record fields that `consume` and `state` write.
-const FIELDS: [&str; 8] = [
+const FIELDS: [&str; 9] = [
     "key",
     "value",
     "headers",
@@ -22,6 +22,7 @@ const FIELDS: [&str; 8] = [
     "topic",
     "offset",
     "since",
+    "delivery_count",
 ];
 /// Additional JSON fields that `consume` and `state` write for a record decoded with a schema.
 const SCHEMA_FIELDS: [&str; 3] = ["key_schema_id", "value_schema_id", "key_bytes"];
