@@ -80,7 +80,7 @@ fn produce(bootstrap: &str, stop: &AtomicBool) -> Result<i64> {
         }
         count += 5;
         producer.flush(TIMEOUT)?;
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep(Duration::from_millis(50));
     }
     let error = producer.deliveries.first_error();
     ensure!(error.is_none(), "{error:?}");

@@ -19,7 +19,7 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client as client;
 use ottla_testkit::process::{self, cache, root};
-use ottla_testkit::wait::TIMEOUT;
+use ottla_testkit::wait::{TIMEOUT, eventually};
 
 /// A partition and an offset.
 pub(super) type Place = (i32, i64);
@@ -149,7 +149,7 @@ impl Drop for Worker {
 /// Reads partition 0 of a dead-letter topic, and checks the copies. Returns the place, the delivery
 /// count and the message of each dead letter.
 pub(super) fn dead_letters(bootstrap: &str, topic: &str) -> Result<Vec<(Place, i16, String)>> {
-    let records = client::read_to_end(bootstrap, topic, 0, &[])?;
+    let records = eventually(|| client::read_all(bootstrap, topic, 0))?;
     let letters = records.iter().map(|record| {
         let header = |name: &str| {
             let mut headers = record.headers.iter();
