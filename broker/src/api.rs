@@ -228,6 +228,8 @@ pub const APIS: &[Api] = &[
         DescribeTopicPartitionsRequest, 0 - 0,
         topics => topics::describe_topic_partitions::handle
     ),
+    row!(ShareGroupHeartbeatRequest, 1 - 1, groups => groups::share::heartbeat::handle),
+    row!(ShareGroupDescribeRequest, 1 - 1, groups => groups::share::describe::handle),
     row!(ShareFetchRequest, 1 - 2, logs => share::fetch::handle),
     row!(ShareAcknowledgeRequest, 1 - 2, logs => share::acknowledge::handle),
     row!(AddRaftVoterRequest, 0 - 1, cluster => cluster::raft_voters::add),
@@ -237,6 +239,17 @@ pub const APIS: &[Api] = &[
     row!(WriteShareGroupStateRequest, 0 - 1, logs => share::state::handle),
     row!(DeleteShareGroupStateRequest, 0 - 0, logs => share::state::handle),
     row!(ReadShareGroupStateSummaryRequest, 0 - 1, logs => share::state::handle),
+    row!(
+        StreamsGroupHeartbeatRequest, 0 - 1,
+        groups => groups::streams_group_heartbeat::handle
+    ),
+    row!(StreamsGroupDescribeRequest, 0 - 1, groups => groups::streams_group_describe::handle),
+    row!(
+        DescribeShareGroupOffsetsRequest, 0 - 1,
+        groups => groups::share::describe_offsets::handle
+    ),
+    row!(AlterShareGroupOffsetsRequest, 0 - 0, groups => groups::share::alter_offsets::handle),
+    row!(DeleteShareGroupOffsetsRequest, 0 - 0, groups => groups::share::delete_offsets::handle),
 ];
 
 /// Parses a Metadata request in place, because many short topic names would take too much memory if

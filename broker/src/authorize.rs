@@ -12,6 +12,8 @@ pub(crate) mod groups;
 pub(crate) mod records;
 pub(crate) mod right;
 pub(crate) mod share;
+mod share_groups;
+mod streams;
 pub(crate) mod table;
 pub(crate) mod topics;
 mod transactions;

@@ -7,11 +7,45 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 mod consumer;
+mod share;
+mod streams;
+mod tasks;
 
 pub use consumer::{
     AssignedTopic, ConsumerHeartbeat, ConsumerHeartbeatReply, DescribedConsumerGroup,
     DescribedConsumerMember, FetchOffsets, Refusal, TopicPartitions,
 };
+pub use share::{
+    DescribedShareGroup, DescribedShareMember, ShareHeartbeat, ShareHeartbeatStep, StateChange,
+};
+pub use streams::{
+    DescribedStreamsGroup, DescribedStreamsMember, Endpoint, EndpointPartitions, Status,
+    StatusCode, StreamsHeartbeat, StreamsHeartbeatReply, StreamsMemberMetadata,
+};
+pub use tasks::{
+    ByTask, CopartitionGroup, InternalTopic, KeyValues, Subtopology, Task, TaskSet, Tasks, Topology,
+};
+
+/// The protocol of a group. A group id belongs to one type at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupType {
+    Classic,
+    Consumer,
+    Share,
+    Streams,
+}
+
+impl GroupType {
+    /// Returns Kafka's name for the type.
+    pub fn name(self) -> &'static str {
+        match self {
+            GroupType::Classic => "classic",
+            GroupType::Consumer => "consumer",
+            GroupType::Share => "share",
+            GroupType::Streams => "streams",
+        }
+    }
+}
 
 /// The client that sent a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -215,7 +249,7 @@ pub struct ListedGroup {
     pub group: String,
     pub protocol_type: String,
     pub state: &'static str,
-    /// `classic` or `consumer`.
+    /// The name of the [`GroupType`].
     pub group_type: &'static str,
 }
 

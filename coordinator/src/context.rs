@@ -1,6 +1,8 @@
 //! The context that the broker provides for one command, and the replies and events that the
 //! coordinator returns through it.
 
+mod streams;
+
 use ottla_protocol::error::ErrorCode;
 use uuid::Uuid;
 
@@ -8,6 +10,7 @@ use crate::command::{JoinReply, SyncReply};
 use crate::records::GroupRecord;
 use crate::topics::{NoTopics, Topics};
 use crate::writer::PartitionWriter;
+pub use streams::{StreamsConfig, StreamsLimits, StreamsSettings};
 
 /// The broker's handle for a request whose reply is delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -24,6 +27,45 @@ pub struct GroupLimits {
     pub offset_metadata_max_bytes: usize,
     pub offsets_retention_ms: i64,
     pub consumer: ConsumerLimits,
+    pub share: ShareGroupLimits,
+    pub streams: StreamsLimits,
+}
+
+/// The `group.share.*` configuration keys that apply to members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareGroupLimits {
+    pub max_size: usize,
+    pub timing: Timing,
+}
+
+impl Default for ShareGroupLimits {
+    /// Kafka's defaults.
+    fn default() -> ShareGroupLimits {
+        ShareGroupLimits {
+            max_size: 200,
+            timing: Timing::default(),
+        }
+    }
+}
+
+/// The intervals of a group whose assignment is computed by the coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Timing {
+    pub session_timeout_ms: i32,
+    pub heartbeat_interval_ms: i32,
+    /// The minimum interval between two target assignments of a group.
+    pub assignment_interval_ms: i32,
+}
+
+impl Default for Timing {
+    /// Kafka's defaults.
+    fn default() -> Timing {
+        Timing {
+            session_timeout_ms: 45_000,
+            heartbeat_interval_ms: 5_000,
+            assignment_interval_ms: 1_000,
+        }
+    }
 }
 
 /// The `group.consumer.*` configuration keys.
@@ -94,13 +136,37 @@ impl MigrationPolicy {
     }
 }
 
-/// The `consumer.*` configuration of one group, already clamped to the broker's bounds. `None` uses
-/// the broker's default.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The configuration of one group for each group type, already clamped to the broker's bounds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupConfig {
+    pub consumer: TimingConfig,
+    pub share: TimingConfig,
+    pub streams: StreamsConfig,
+}
+
+/// The intervals that are set on one group. `None` uses the broker's default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TimingConfig {
     pub session_timeout_ms: Option<i32>,
     pub heartbeat_interval_ms: Option<i32>,
     pub assignment_interval_ms: Option<i32>,
+}
+
+impl TimingConfig {
+    /// Fills in the intervals that the group does not set.
+    pub(crate) fn or(self, defaults: Timing) -> Timing {
+        Timing {
+            session_timeout_ms: self
+                .session_timeout_ms
+                .unwrap_or(defaults.session_timeout_ms),
+            heartbeat_interval_ms: self
+                .heartbeat_interval_ms
+                .unwrap_or(defaults.heartbeat_interval_ms),
+            assignment_interval_ms: self
+                .assignment_interval_ms
+                .unwrap_or(defaults.assignment_interval_ms),
+        }
+    }
 }
 
 impl Default for GroupLimits {
@@ -114,6 +180,8 @@ impl Default for GroupLimits {
             offset_metadata_max_bytes: 4_096,
             offsets_retention_ms: 7 * 24 * 3_600_000,
             consumer: ConsumerLimits::default(),
+            share: ShareGroupLimits::default(),
+            streams: StreamsLimits::default(),
         }
     }
 }

@@ -6,7 +6,11 @@
 
 mod consumer_groups;
 mod conversion;
+mod share_groups;
+mod share_offsets;
+mod streams_groups;
 mod transactions;
+mod types;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +19,8 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::TopicId;
 
 use crate::command::{
-    CommitOffsets, DescribedGroup, FetchOffsets, FetchedOffset, Heartbeat, JoinGroup, LeaveGroup,
-    LeavingMember, LeftMember, ListFilter, ListedGroup, Refusal, SyncGroup,
+    CommitOffsets, DescribedGroup, FetchOffsets, FetchedOffset, GroupType, Heartbeat, JoinGroup,
+    LeaveGroup, LeavingMember, LeftMember, ListFilter, ListedGroup, Refusal, SyncGroup,
 };
 use crate::consumer::{ConsumerGroup, TopicHashes};
 use crate::context::{Answer, CommandContext, GroupEvent, Token};
@@ -24,8 +28,11 @@ use crate::group::{ClassicContext, Group};
 use crate::offsets::{ExpiryBasis, Offsets, tombstone};
 use crate::pending::PendingOffsets;
 use crate::records::GroupRecord;
+use crate::share_group::ShareGroup;
+use crate::streams::StreamsGroup;
 use crate::timers::{Kind, Timers};
 use crate::topics::Topics;
+use types::wrong_type;
 
 type WriteResult = Result<(), ErrorCode>;
 
@@ -46,8 +53,12 @@ const RENAMED_RECORDS_MAX: usize = 100;
 pub struct GroupCoordinator {
     /// The classic groups.
     groups: BTreeMap<Arc<str>, Group>,
-    /// The consumer groups (KIP-848). A group id is never in both maps.
+    /// The consumer groups (KIP-848). A group id is in at most one of the maps (`types.rs`).
     consumers: BTreeMap<Arc<str>, ConsumerGroup>,
+    /// The share groups (KIP-932).
+    shares: BTreeMap<Arc<str>, ShareGroup>,
+    /// The streams groups (KIP-1071).
+    streams: BTreeMap<Arc<str>, StreamsGroup>,
     hashes: TopicHashes,
     offsets: Offsets,
     pending: PendingOffsets,
@@ -79,12 +90,13 @@ impl GroupCoordinator {
                 group,
                 value: Some(value),
             } => {
-                // The latest record determines the group's type.
-                self.consumers.remove(group.as_str());
+                self.remove_group(group);
                 let id: Arc<str> = Arc::from(group.as_str());
                 self.groups.insert(Arc::clone(&id), Group::load(id, value));
             }
             GroupRecord::Consumer { group, record } => self.replay_consumer(group, record),
+            GroupRecord::Share { group, record } => self.replay_share(group, record),
+            GroupRecord::Streams { group, record } => self.replay_streams(group, record),
         }
     }
 
@@ -94,6 +106,8 @@ impl GroupCoordinator {
             group.finish_loading(now_ms, &mut self.timers);
         }
         self.finish_loading_consumers(now_ms);
+        self.finish_loading_shares(now_ms);
+        self.finish_loading_streams(now_ms);
         self.next_expiry_check_ms = Some(now_ms.saturating_add(EXPIRY_CHECK_MS));
     }
 
@@ -103,6 +117,8 @@ impl GroupCoordinator {
         let consumers = self.consumers.values().flat_map(ConsumerGroup::snapshot);
         groups
             .chain(consumers)
+            .chain(self.shares.values().flat_map(ShareGroup::snapshot))
+            .chain(self.streams.values().flat_map(StreamsGroup::snapshot))
             .chain(self.offsets.snapshot())
             .collect()
     }
@@ -113,13 +129,13 @@ impl GroupCoordinator {
     }
 
     fn has_anything(&self) -> bool {
-        !self.groups.is_empty() || !self.consumers.is_empty() || self.offsets.count() > 0
+        self.typed_count() > 0 || self.offsets.count() > 0
     }
 
     pub fn group_count(&self) -> usize {
         let only_offsets = |group: &&Arc<str>| !self.has_group(group);
         let simple = self.offsets.groups().filter(only_offsets).count();
-        self.groups.len() + self.consumers.len() + simple
+        self.typed_count() + simple
     }
 
     pub fn offset_count(&self) -> usize {
@@ -130,7 +146,14 @@ impl GroupCoordinator {
     pub fn tick(&mut self, context: &mut CommandContext<'_>) {
         while let Some((at_ms, id, kind)) = self.timers.pop_due(context.now_ms) {
             let Some(group) = self.groups.get_mut(&id) else {
-                self.consumer_timer_fired(context, &id, at_ms, kind);
+                match self.type_of(&id) {
+                    Some(GroupType::Consumer) => {
+                        self.consumer_timer_fired(context, &id, at_ms, kind)
+                    }
+                    Some(GroupType::Share) => self.share_timer_fired(context, &id, at_ms, kind),
+                    Some(GroupType::Streams) => self.streams_timer_fired(context, &id, at_ms, kind),
+                    Some(GroupType::Classic) | None => {}
+                }
                 continue;
             };
             let mut at = ClassicContext::new(context, &mut self.timers);
@@ -182,20 +205,29 @@ impl GroupCoordinator {
         if let Some(error) = error {
             return context.fail_join(token, error, &request.member_id);
         }
-        if let Some(consumers) = self.consumers.get(request.group.as_str()) {
-            if !consumers.is_empty() {
+        match (
+            self.type_of(&request.group),
+            self.has_members(&request.group),
+        ) {
+            (None | Some(GroupType::Classic), _) => {}
+            (Some(GroupType::Consumer), true) => {
                 let reply = self.join_consumer(context, &request);
                 return context.answer(token, Answer::Join(reply));
             }
-            let refused = if request.member_id.is_empty() {
-                // Delete the empty consumer group so that a classic group can take its id.
-                let tombstones = self.consumer_tombstones(&request.group);
-                self.write(context, &tombstones).err()
-            } else {
-                Some(ErrorCode::UNKNOWN_MEMBER_ID)
-            };
-            if let Some(error) = refused {
-                return context.fail_join(token, error, &request.member_id);
+            (Some(GroupType::Share), _) | (Some(GroupType::Streams), true) => {
+                return context.fail_join(token, ErrorCode::INCONSISTENT_GROUP_PROTOCOL, "");
+            }
+            (Some(GroupType::Consumer | GroupType::Streams), false) => {
+                let refused = if request.member_id.is_empty() {
+                    // Delete the empty group so that a classic group can take its id.
+                    let tombstones = self.tombstones_of(&request.group);
+                    self.write(context, &tombstones).err()
+                } else {
+                    Some(ErrorCode::UNKNOWN_MEMBER_ID)
+                };
+                if let Some(error) = refused {
+                    return context.fail_join(token, error, &request.member_id);
+                }
             }
         }
         let id: Arc<str> = Arc::from(request.group.as_str());
@@ -239,6 +271,9 @@ impl GroupCoordinator {
         if self.consumers.contains_key(request.group.as_str()) {
             return self.leave_consumer(context, request);
         }
+        if let Some(GroupType::Share | GroupType::Streams) = self.type_of(&request.group) {
+            return Err(ErrorCode::UNKNOWN_MEMBER_ID);
+        }
         let mut at = ClassicContext::new(context, &mut self.timers);
         let left = match self.groups.get_mut(request.group.as_str()) {
             Some(group) => group.leave(&mut at, request.members),
@@ -272,8 +307,13 @@ impl GroupCoordinator {
         if !is_old_group_id(&request.group) {
             return Err(ErrorCode::INVALID_GROUP_ID);
         }
+        self.check_may_have_offsets(&request.group)?;
         if let Some(group) = self.consumers.get(request.group.as_str()) {
             return group.check_commit(request);
+        }
+        if let Some(group) = self.streams.get(request.group.as_str()) {
+            group.check_commit(request)?;
+            return Ok(vec![ErrorCode::NONE; request.offsets.len()]);
         }
         match self.groups.get(request.group.as_str()) {
             Some(group) => group.check_commit(&request.member)?,
@@ -356,6 +396,9 @@ impl GroupCoordinator {
         if let Some(group) = self.consumers.get(request.group.as_str()) {
             group.check_fetch(request.member_id.as_deref(), request.member_epoch)?;
         }
+        if let Some(group) = self.streams.get(request.group.as_str()) {
+            group.check_fetch(request.member_id.as_deref(), request.member_epoch)?;
+        }
         let partitions = request.partitions.as_deref();
         let mut fetched = self.offsets.fetch(topics, &request.group, partitions);
         if request.only_stable && self.pending.has_any(&request.group) {
@@ -378,14 +421,17 @@ impl GroupCoordinator {
         if !self.knows(group) {
             return Err(ErrorCode::GROUP_ID_NOT_FOUND);
         }
+        self.check_may_have_offsets(group)?;
         let running = self.groups.get(group).filter(|group| !group.is_empty());
         if running.is_some_and(|group| group.protocol_type() != Some(crate::group::CONSUMER)) {
             return Err(ErrorCode::NON_EMPTY_GROUP);
         }
         let consumers = self.consumers.get(group);
+        let streamed = self.streams.get(group).map(StreamsGroup::subscribed_topics);
         let subscribed = |topic: &str| {
             running.is_some_and(|group| group.is_subscribed_to(topic))
                 || consumers.is_some_and(|group| group.is_subscribed_to(topic))
+                || streamed.as_ref().is_some_and(|names| names.contains(topic))
         };
         let (refused, allowed): (Vec<_>, Vec<_>) = partitions
             .iter()
@@ -404,23 +450,23 @@ impl GroupCoordinator {
         Ok(results)
     }
 
+    /// Deletes an empty group and its offsets. A share group is deleted by
+    /// [`GroupCoordinator::delete_share_group`] instead.
     pub fn delete_group(&mut self, context: &mut CommandContext<'_>, group: &str) -> ErrorCode {
         if !is_old_group_id(group) {
             return ErrorCode::INVALID_GROUP_ID;
         }
-        if !self.knows(group) {
+        if !self.knows(group) || self.type_of(group) == Some(GroupType::Share) {
             return ErrorCode::GROUP_ID_NOT_FOUND;
         }
-        if self.groups.get(group).is_some_and(|g| !g.is_empty())
-            || self.consumers.get(group).is_some_and(|g| !g.is_empty())
-        {
+        if self.has_members(group) {
             return ErrorCode::NON_EMPTY_GROUP;
         }
         let mut records = self.offsets.delete_group_records(group);
         // Pending transactional offsets need tombstones too, in case their transaction commits.
         let pending = self.pending.of_group(group);
         records.extend(pending.map(|(topic, partition)| tombstone(group, topic, *partition)));
-        records.extend(self.consumer_tombstones(group));
+        records.extend(self.tombstones_of(group));
         let classic = self.groups.get(group).filter(|group| group.is_persistent());
         records.extend(classic.map(Group::tombstone_record));
         if let Err(error) = self.write(context, &records) {
@@ -440,6 +486,8 @@ impl GroupCoordinator {
             .map(|id| Group::new(Arc::clone(id), -1).listed());
         let mut listed: Vec<ListedGroup> = self.groups.values().map(Group::listed).collect();
         listed.extend(self.consumers.values().map(ConsumerGroup::listed));
+        listed.extend(self.shares.values().map(ShareGroup::listed));
+        listed.extend(self.streams.values().map(StreamsGroup::listed));
         listed.extend(simple);
         let wanted = |wanted: &[String], is: &str| {
             wanted.is_empty() || wanted.iter().any(|name| name.eq_ignore_ascii_case(is))
@@ -451,21 +499,23 @@ impl GroupCoordinator {
         listed
     }
 
-    /// Describes a classic group. Fails with GROUP_ID_NOT_FOUND (69) if the group is unknown or is
-    /// a consumer group.
+    /// Describes a classic group. Fails with GROUP_ID_NOT_FOUND (69) if the group is unknown or
+    /// has another type.
     pub fn describe(&self, group: &str) -> Result<DescribedGroup, Refusal> {
-        if self.consumers.contains_key(group) {
-            let message = format!("Group {group} is not a classic group.");
-            return Err(Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message));
+        if self
+            .type_of(group)
+            .is_some_and(|it| it != GroupType::Classic)
+        {
+            return Err(wrong_type(group, GroupType::Classic));
         }
         match self.groups.get(group) {
             Some(group) => Ok(group.described()),
             None if self.offsets.has_any(group) => Ok(Group::new(Arc::from(group), -1).described()),
-            None => Err(group_not_found(group)),
+            None => Err(self.not_of_type(group, GroupType::Classic)),
         }
     }
 
-    /// Deletes the committed offsets of deleted topics.
+    /// Deletes the committed offsets of deleted topics, and removes the topics from share groups.
     pub fn topics_deleted(
         &mut self,
         context: &mut CommandContext<'_>,
@@ -474,6 +524,7 @@ impl GroupCoordinator {
         let records = self.offsets.topics_deleted_records(topics);
         // If the write fails, the offsets are removed when they expire.
         let _ = self.write(context, &records);
+        self.forget_share_topics(context, |id| topics.iter().any(|(_, gone)| *gone == id));
     }
 
     /// Moves the committed offsets of a topic that was hidden or undeleted to its new name.
@@ -491,14 +542,6 @@ impl GroupCoordinator {
                 return;
             }
         }
-    }
-
-    fn knows(&self, group: &str) -> bool {
-        self.has_group(group) || self.offsets.has_any(group)
-    }
-
-    fn has_group(&self, group: &str) -> bool {
-        self.groups.contains_key(group) || self.consumers.contains_key(group)
     }
 
     /// Appends the records and then applies them. Nothing is applied if the append fails.
@@ -523,13 +566,18 @@ impl GroupCoordinator {
 
     /// Deletes offsets that are past their retention time, and groups without members or offsets.
     fn expire(&mut self, context: &mut CommandContext<'_>) {
+        let topics = context.topics;
+        self.forget_share_topics(context, |id| {
+            topics.by_id(id).is_none() && !topics.is_hidden(id)
+        });
         let with_offsets: Vec<Arc<str>> = self.offsets.groups().cloned().collect();
         for id in with_offsets {
             let group = self.groups.get(&id);
             let read = self
                 .consumers
                 .get(&id)
-                .map(ConsumerGroup::subscribed_topics);
+                .map(ConsumerGroup::subscribed_topics)
+                .or_else(|| self.streams.get(&id).map(StreamsGroup::subscribed_topics));
             let basis = match (group, &read) {
                 (Some(group), _) => group.expiry_basis(),
                 (None, Some(topics)) => ExpiryBasis::CommitTimeExcept(topics),
@@ -551,11 +599,9 @@ impl GroupCoordinator {
             // A failed append is retried at the next expiry check.
             let _ = group.append_if_stale(context.writer);
         }
-        let empty = self.consumers.values().filter(|group| group.is_empty());
-        let empty = empty.filter(|group| !self.has_offsets(&group.id));
-        let gone: Vec<GroupRecord> = empty
-            .flat_map(|group| group.named(group.tombstone_records()))
-            .collect();
+        let ids = self.consumers.keys().chain(self.streams.keys());
+        let unused = ids.filter(|id| !self.has_members(id) && !self.has_offsets(id));
+        let gone: Vec<GroupRecord> = unused.flat_map(|id| self.tombstones_of(id)).collect();
         let _ = self.write(context, &gone);
         let gone: Vec<GroupRecord> = self
             .groups
@@ -573,13 +619,17 @@ impl GroupCoordinator {
         }
         for group in self.consumers.values() {
             group.check_invariants();
-            assert!(
-                !self.groups.contains_key(&group.id),
-                "{} is both a classic group and a consumer group",
-                group.id
-            );
         }
+        self.shares.values().for_each(ShareGroup::check_invariants);
+        self.streams
+            .values()
+            .for_each(StreamsGroup::check_invariants);
+        self.check_types();
     }
+}
+
+fn not_written(error: ErrorCode) -> Refusal {
+    Refusal::new(error, "The group could not be written.")
 }
 
 fn is_group_id(group: &str) -> bool {
@@ -609,11 +659,6 @@ fn fits_records(request: &JoinGroup) -> bool {
 fn unknown_members(leaving: Vec<LeavingMember>) -> Vec<LeftMember> {
     let unknown = |member: LeavingMember| member.into_result(ErrorCode::UNKNOWN_MEMBER_ID);
     leaving.into_iter().map(unknown).collect()
-}
-
-fn group_not_found(group: &str) -> Refusal {
-    let message = format!("Group {group} not found.");
-    Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
 }
 
 /// Returns Kafka's error code for a request from a member of a group that does not exist.

@@ -32,15 +32,18 @@ mod group;
 mod offsets;
 mod pending;
 pub mod records;
+mod share_group;
 pub mod share_partition;
 pub mod share_state;
+mod streams;
 mod timers;
 pub mod topics;
 pub mod transactions;
 mod writer;
 
 pub use context::{
-    Answer, CommandContext, ConsumerLimits, GroupConfig, GroupLimits, MigrationPolicy, Token,
+    Answer, CommandContext, ConsumerLimits, GroupConfig, GroupLimits, MigrationPolicy,
+    ShareGroupLimits, Timing, TimingConfig, Token,
 };
 pub use coordinator::GroupCoordinator;
 pub use share_state::SHARE_STATE_TOPIC;

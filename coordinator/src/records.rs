@@ -9,6 +9,10 @@ pub use consumer::{
     ClassicValue, ConsumerMemberValue, ConsumerRecord, CurrentValue, GroupEpochValue, OwnedTopic,
     RegexValue, TargetEpochValue,
 };
+pub use share::{
+    NamedPartitions, ShareCurrentValue, ShareGroupRecord, ShareMemberValue, StatePartitions,
+};
+pub use streams::{CurrentTasks, StreamsEpochValue, StreamsRecord, TaskState};
 
 /// One record of the topic; `None` values are tombstones.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +31,16 @@ pub enum GroupRecord {
     Consumer {
         group: String,
         record: ConsumerRecord,
+    },
+    /// One of the records that make up a share group (KIP-932).
+    Share {
+        group: String,
+        record: ShareGroupRecord,
+    },
+    /// One of the records that make up a streams group (KIP-1071).
+    Streams {
+        group: String,
+        record: StreamsRecord,
     },
 }
 
@@ -100,7 +114,9 @@ impl GroupRecord {
         match self {
             GroupRecord::Offset { group, .. }
             | GroupRecord::Group { group, .. }
-            | GroupRecord::Consumer { group, .. } => group,
+            | GroupRecord::Consumer { group, .. }
+            | GroupRecord::Share { group, .. }
+            | GroupRecord::Streams { group, .. } => group,
         }
     }
 }
@@ -120,5 +136,8 @@ mod consumer;
 mod consumer_codec;
 #[cfg(test)]
 mod consumer_tests;
+mod share;
+mod streams;
+mod streams_codec;
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,8 @@ use ottla_security::acl::{CLUSTER, Operation, ResourceType};
 
 use super::right::rights;
 use super::{
-    GuardOutcome, Guarded, Requester, Right, cluster, groups, records, share, topics, transactions,
+    GuardOutcome, Guarded, Requester, Right, cluster, groups, records, share, share_groups,
+    streams, topics, transactions,
 };
 
 macro_rules! table {
@@ -116,6 +117,8 @@ table! {
     PushTelemetryRequest [] allow_all;
     ListConfigResourcesRequest [DescribeConfigs Cluster] whole!();
     DescribeTopicPartitionsRequest [Describe Topic] topics::describe;
+    ShareGroupHeartbeatRequest [Read Group, Describe Topic] share_groups::heartbeat;
+    ShareGroupDescribeRequest [Describe Group, Describe Topic] share_groups::describe;
     ShareFetchRequest [Read Group, Read Topic] share::fetch;
     ShareAcknowledgeRequest [Read Group, Read Topic] share::acknowledge;
     AddRaftVoterRequest [Alter Cluster] whole!(with message);
@@ -125,4 +128,11 @@ table! {
     WriteShareGroupStateRequest [ClusterAction Cluster] share::state;
     DeleteShareGroupStateRequest [ClusterAction Cluster] share::state;
     ReadShareGroupStateSummaryRequest [ClusterAction Cluster] share::state;
+    StreamsGroupHeartbeatRequest [Read Group, Describe Topic, Create Topic, Create Cluster]
+        streams::heartbeat;
+    StreamsGroupDescribeRequest [Describe Group, Describe Topic] streams::describe;
+    DescribeShareGroupOffsetsRequest [Describe Group, Describe Topic]
+        share_groups::describe_offsets;
+    AlterShareGroupOffsetsRequest [Read Group, Read Topic] share_groups::alter_offsets;
+    DeleteShareGroupOffsetsRequest [Delete Group, Read Topic] share_groups::delete_offsets;
 }

@@ -13,11 +13,15 @@ pub mod list_groups;
 pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;
+pub mod share;
+pub mod streams_group_describe;
+pub mod streams_group_heartbeat;
 pub mod sync_group;
 pub mod txn_offset_commit;
 
 use std::sync::Arc;
 
+use ottla_controller::version::Level;
 use ottla_coordinator::command::{Client, MemberRef};
 use ottla_coordinator::{CommandContext, GroupCoordinator};
 use ottla_protocol::error::ErrorCode;
@@ -35,6 +39,7 @@ use crate::reply::Reply;
 pub(super) const ALL_GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
 
 const GROUP_VERSION: &str = "group.version";
+const STREAMS_VERSION: &str = "streams.version";
 
 pub(super) fn owned_text(text: &StrBytes) -> String {
     text.as_str().to_owned()
@@ -68,6 +73,15 @@ pub(super) fn member(id: &StrBytes, instance: Option<&StrBytes>, generation: i32
 /// broker's configuration does not disable them.
 pub(super) fn serves_consumer_groups(groups: &Groups<'_>) -> bool {
     groups.config.consumer_groups && groups.metadata.image().features.level(GROUP_VERSION) > 0
+}
+
+/// Whether streams groups (KIP-1071) are enabled: the cluster has finalized the feature, every
+/// broker can read their records, and this broker's configuration does not disable them.
+pub(super) fn serves_streams_groups(groups: &Groups<'_>) -> bool {
+    let image = groups.metadata.image();
+    groups.config.streams_groups
+        && image.features.level(STREAMS_VERSION) > 0
+        && Level::of(&image) >= Level::GROUP_TYPES
 }
 
 /// Runs a command on the coordinator shard (offsets topic partition) that owns `group`, and returns

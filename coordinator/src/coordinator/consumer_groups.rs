@@ -7,17 +7,17 @@ use std::sync::Arc;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::TopicId;
 
-use super::GroupCoordinator;
+use super::{GroupCoordinator, not_written, wrong_type};
 use crate::command::{
-    ConsumerHeartbeat, ConsumerHeartbeatReply, DescribedConsumerGroup, LeaveGroup, LeftMember,
-    Refusal,
+    ConsumerHeartbeat, ConsumerHeartbeatReply, DescribedConsumerGroup, GroupType, LeaveGroup,
+    LeftMember, Refusal,
 };
 use crate::consumer::{ConsumerGroup, GroupContext, STATIC_LEAVE_EPOCH, check_heartbeat};
 use crate::context::{
     CommandContext, ConsumerLimits, GroupEvent, GroupLimits, RebalanceCause, RemovalCause,
 };
 use crate::group::Group;
-use crate::records::{ConsumerRecord, GroupRecord};
+use crate::records::ConsumerRecord;
 use crate::timers::Kind;
 use crate::topics::Topics;
 
@@ -25,10 +25,6 @@ const SUBSCRIPTION_OR_TOPICS: &str = "changed its subscription, or the topics ha
 
 fn not_found(message: String) -> Refusal {
     Refusal::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
-}
-
-fn not_written(error: ErrorCode) -> Refusal {
-    Refusal::new(error, "The group could not be written.")
 }
 
 impl GroupCoordinator {
@@ -43,8 +39,7 @@ impl GroupCoordinator {
         if record.is_tombstone() {
             return;
         }
-        // The latest record determines the group's type.
-        self.groups.remove(group);
+        self.remove_group(group);
         let id: Arc<str> = Arc::from(group);
         let mut known = ConsumerGroup::new(Arc::clone(&id));
         known.apply(record);
@@ -93,6 +88,9 @@ impl GroupCoordinator {
         let group = match self.consumers.get(&id) {
             Some(group) => group,
             None => {
+                if self.shares.contains_key(&id) || self.streams.contains_key(&id) {
+                    return Err(wrong_type(&id, GroupType::Consumer));
+                }
                 let classic = self.groups.get(&id);
                 if request.member_epoch != 0 {
                     return Err(not_found(match classic {
@@ -174,11 +172,7 @@ impl GroupCoordinator {
     ) -> Result<ConsumerHeartbeatReply, Refusal> {
         let id: Arc<str> = Arc::from(request.group.as_str());
         let Some(group) = self.consumers.get(&id) else {
-            return Err(if self.knows(&id) {
-                not_found(format!("Group {id} is not a consumer group."))
-            } else {
-                super::group_not_found(&id)
-            });
+            return Err(self.not_of_type(&id, GroupType::Consumer));
         };
         let member_id = group.leaving(request)?.to_owned();
         if request.member_epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_some() {
@@ -285,7 +279,7 @@ impl GroupCoordinator {
     }
 
     /// Describes a consumer group, taking topic names from `topics`. Fails with GROUP_ID_NOT_FOUND
-    /// (69) if the group is unknown or is a classic group.
+    /// (69) if the group is unknown or has another type.
     pub fn describe_consumer(
         &self,
         topics: &dyn Topics,
@@ -294,18 +288,7 @@ impl GroupCoordinator {
     ) -> Result<DescribedConsumerGroup, Refusal> {
         match self.consumers.get(group) {
             Some(known) => Ok(known.described(topics, limits)),
-            None if self.knows(group) => {
-                Err(not_found(format!("Group {group} is not a consumer group.")))
-            }
-            None => Err(super::group_not_found(group)),
+            None => Err(self.not_of_type(group, GroupType::Consumer)),
         }
-    }
-
-    /// Returns the tombstones for an empty consumer group.
-    pub(super) fn consumer_tombstones(&self, group: &str) -> Vec<GroupRecord> {
-        let known = self.consumers.get(group);
-        known
-            .map(|group| group.named(group.tombstone_records()))
-            .unwrap_or_default()
     }
 }

@@ -14,7 +14,7 @@ use crate::group::{ClassicContext, Group};
 use crate::records::GroupRecord;
 
 impl GroupCoordinator {
-    /// Appends and applies records that may convert a classic group to a consumer group. The
+    /// Appends and applies records that may convert a classic group to another type. The
     /// classic group's waiting JoinGroup and SyncGroup requests are answered.
     pub(super) fn write_converting(
         &mut self,

@@ -10,7 +10,8 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_protocol::wire::{Reader, put_nullable_string, put_string};
 
 use super::{
-    Decoded, GroupRecord, GroupValue, MemberValue, OffsetValue, RecordError, consumer_codec,
+    Decoded, GroupRecord, GroupValue, MemberValue, OffsetValue, RecordError, consumer_codec, share,
+    streams_codec,
 };
 
 const OFFSET_KEY: i16 = 1;
@@ -48,6 +49,8 @@ impl GroupRecord {
             GroupRecord::Consumer { group, record } => {
                 return consumer_codec::encode(group, record);
             }
+            GroupRecord::Share { group, record } => return share::encode(group, record),
+            GroupRecord::Streams { group, record } => return streams_codec::encode(group, record),
         };
         (key.freeze(), value)
     }
@@ -78,6 +81,16 @@ impl GroupRecord {
                 let group = reader.string(false)?.to_owned();
                 let record = consumer_codec::decode(version, &mut reader, value)?;
                 GroupRecord::Consumer { group, record }
+            }
+            version if share::is_key(version) => {
+                let group = reader.string(false)?.to_owned();
+                let record = share::decode(version, &mut reader, value)?;
+                GroupRecord::Share { group, record }
+            }
+            version if streams_codec::is_key(version) => {
+                let group = reader.string(false)?.to_owned();
+                let record = streams_codec::decode(version, &mut reader, value)?;
+                GroupRecord::Streams { group, record }
             }
             _ => return Ok(Decoded::Unknown { key_version }),
         };

@@ -54,13 +54,18 @@ pub(super) fn encode(group: &str, record: &ConsumerRecord) -> (Bytes, Option<Byt
             (REGEX, Some(regex), value.as_ref().map(encode_regex))
         }
     };
+    (key(version, group, name.map(String::as_str)), value)
+}
+
+/// Encodes a key that consists of a group id and, for some records, a second name.
+pub(super) fn key(version: i16, group: &str, name: Option<&str>) -> Bytes {
     let mut key = BytesMut::new();
     key.put_i16(version);
     put_string(&mut key, false, group);
     if let Some(name) = name {
         put_string(&mut key, false, name);
     }
-    (key.freeze(), value)
+    key.freeze()
 }
 
 /// Decodes a record. `key` must be positioned after the group id.
@@ -93,7 +98,7 @@ pub(super) fn decode(
     Ok(record)
 }
 
-fn read<T>(
+pub(super) fn read<T>(
     value: Option<&[u8]>,
     decode: impl FnOnce(&mut Reader<'_>) -> Result<T, RecordError>,
 ) -> Result<Option<T>, RecordError> {
@@ -108,7 +113,7 @@ fn read<T>(
     decode(&mut reader).map(Some)
 }
 
-fn value() -> BytesMut {
+pub(super) fn value() -> BytesMut {
     let mut buf = BytesMut::new();
     buf.put_i16(VALUE);
     buf
@@ -134,21 +139,21 @@ fn tagged_i64(reader: &mut Reader<'_>) -> Result<i64, RecordError> {
 }
 
 /// Writes the tagged fields: only `field`, under the tag `TAG`.
-fn put_tagged(buf: &mut BytesMut, field: &[u8]) {
+pub(super) fn put_tagged(buf: &mut BytesMut, field: &[u8]) {
     buf.put_slice(&[1, 0]);
     // The length fits in a `u32`, because the data comes from a request.
     put_unsigned_varint(buf, u32::try_from(field.len()).unwrap_or(u32::MAX));
     buf.put_slice(field);
 }
 
-fn put_strings(buf: &mut BytesMut, strings: &[String]) {
+pub(super) fn put_strings(buf: &mut BytesMut, strings: &[String]) {
     put_array_len(buf, true, strings.len());
     for string in strings {
         put_string(buf, true, string);
     }
 }
 
-fn strings(reader: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {
+pub(super) fn strings(reader: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {
     let count = reader.array_len(true, 1)?;
     (0..count)
         .map(|_| Ok(reader.string(true)?.to_owned()))
@@ -169,14 +174,16 @@ fn decode_group_epoch(reader: &mut Reader<'_>) -> Result<GroupEpochValue, Record
     })
 }
 
-fn encode_target_epoch(epoch: &TargetEpochValue) -> Bytes {
+pub(super) fn encode_target_epoch(epoch: &TargetEpochValue) -> Bytes {
     let mut buf = value();
     buf.put_i32(epoch.epoch);
     put_tagged_i64(&mut buf, epoch.timestamp_ms);
     buf.freeze()
 }
 
-fn decode_target_epoch(reader: &mut Reader<'_>) -> Result<TargetEpochValue, RecordError> {
+pub(super) fn decode_target_epoch(
+    reader: &mut Reader<'_>,
+) -> Result<TargetEpochValue, RecordError> {
     Ok(TargetEpochValue {
         epoch: reader.i32()?,
         timestamp_ms: tagged_i64(reader)?,
@@ -263,34 +270,38 @@ fn decode_classic(field: &mut Reader<'_>) -> Result<Option<ClassicValue>, Record
     Ok(Some(classic))
 }
 
-fn put_numbers(buf: &mut BytesMut, numbers: &[i32]) {
+pub(super) fn put_numbers(buf: &mut BytesMut, numbers: &[i32]) {
     put_array_len(buf, true, numbers.len());
     for number in numbers {
         buf.put_i32(*number);
     }
 }
 
-fn numbers(reader: &mut Reader<'_>) -> Result<Vec<i32>, DecodeError> {
+pub(super) fn numbers(reader: &mut Reader<'_>) -> Result<Vec<i32>, DecodeError> {
     let count = reader.array_len(true, 4)?;
     (0..count).map(|_| reader.i32()).collect()
 }
 
 /// The minimum size of a topic: its id, an empty partition list and no tags.
-const TOPIC_MIN_BYTES: usize = 18;
+pub(super) const TOPIC_MIN_BYTES: usize = 18;
 
-fn encode_target(topics: &[TopicPartitions]) -> Bytes {
+pub(super) fn encode_target(topics: &[TopicPartitions]) -> Bytes {
     let mut buf = value();
-    put_array_len(&mut buf, true, topics.len());
-    for topic in topics {
-        buf.put_slice(topic.topic_id.0.as_bytes());
-        put_numbers(&mut buf, &topic.partitions);
-        put_no_tags(&mut buf, true);
-    }
+    put_topics(&mut buf, topics);
     put_no_tags(&mut buf, true);
     buf.freeze()
 }
 
-fn decode_target(reader: &mut Reader<'_>) -> Result<Vec<TopicPartitions>, RecordError> {
+pub(super) fn put_topics(buf: &mut BytesMut, topics: &[TopicPartitions]) {
+    put_array_len(buf, true, topics.len());
+    for topic in topics {
+        buf.put_slice(topic.topic_id.0.as_bytes());
+        put_numbers(buf, &topic.partitions);
+        put_no_tags(buf, true);
+    }
+}
+
+pub(super) fn decode_target(reader: &mut Reader<'_>) -> Result<Vec<TopicPartitions>, RecordError> {
     let count = reader.array_len(true, TOPIC_MIN_BYTES)?;
     let mut topics = Vec::with_capacity(count);
     for _ in 0..count {

@@ -211,8 +211,8 @@ fn partitions_without_epochs_are_read_and_null_epochs_too() {
 }
 
 #[test]
-fn keys_of_share_and_streams_groups_are_passed_over() {
-    for key_version in [10, 15, 17, 23] {
+fn keys_of_unknown_types_are_passed_over() {
+    for key_version in [9, 24, 99] {
         let key = [&i16::to_be_bytes(key_version)[..], b"\0\x01g"].concat();
         let decoded = GroupRecord::decode(&key, Some(&[0, 0]));
         assert_eq!(decoded, Ok(Decoded::Unknown { key_version }));

@@ -8,7 +8,8 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use ottla_coordinator::GroupConfig;
+use ottla_coordinator::context::StreamsConfig;
+use ottla_coordinator::{GroupConfig, TimingConfig};
 
 use super::Config;
 use super::key::{Key, Value};
@@ -137,9 +138,12 @@ impl<'a> Values<'a> {
     }
 
     fn own(&self, name: &str) -> Option<i64> {
-        let key = group_key(name).expect("a bounded key is a group key");
-        let value = key.parse(self.set.get(name)?).ok()?;
-        Some(value.integer())
+        Some(self.own_value(name)?.integer())
+    }
+
+    fn own_value(&self, name: &str) -> Option<Value> {
+        let key = group_key(name).expect("the caller names a group key");
+        key.parse(self.set.get(name)?).ok()
     }
 
     fn in_force(&self, name: &str) -> i64 {
@@ -223,10 +227,23 @@ pub fn effective<S: Borrow<str> + Ord>(set: &BTreeMap<S, S>, config: &Config) ->
         values.own(name)?;
         i32::try_from(values.clamped(name)).ok()
     };
+    let timing = |protocol: &str| TimingConfig {
+        session_timeout_ms: bounded(&format!("{protocol}.session.timeout.ms")),
+        heartbeat_interval_ms: bounded(&format!("{protocol}.heartbeat.interval.ms")),
+        assignment_interval_ms: bounded(&format!("{protocol}.assignment.interval.ms")),
+    };
     GroupConfig {
-        session_timeout_ms: bounded("consumer.session.timeout.ms"),
-        heartbeat_interval_ms: bounded("consumer.heartbeat.interval.ms"),
-        assignment_interval_ms: bounded("consumer.assignment.interval.ms"),
+        consumer: timing("consumer"),
+        share: timing("share"),
+        streams: StreamsConfig {
+            timing: timing("streams"),
+            initial_delay_ms: bounded("streams.initial.rebalance.delay.ms"),
+            standby_replicas: bounded("streams.num.standby.replicas")
+                .and_then(|count| count.try_into().ok()),
+            rack_aware_tags: values
+                .own_value("streams.rack.aware.assignment.tags")
+                .map(|tags| tags.list().to_vec()),
+        },
     }
 }
 
@@ -325,9 +342,13 @@ mod tests {
         let set = BTreeMap::from([
             ("consumer.session.timeout.ms", "55000"),
             ("consumer.heartbeat.interval.ms", "6000"),
+            ("share.heartbeat.interval.ms", "1"),
             ("unknown", "1"),
         ]);
-        let group = effective(&set, &narrow);
+        let share = effective(&set, &narrow).share;
+        assert_eq!(share.heartbeat_interval_ms, Some(5_000));
+        assert_eq!(share.session_timeout_ms, None);
+        let group = effective(&set, &narrow).consumer;
         assert_eq!(group.session_timeout_ms, Some(50_000));
         assert_eq!(group.heartbeat_interval_ms, Some(6_000));
         assert_eq!(group.assignment_interval_ms, None);

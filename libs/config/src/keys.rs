@@ -69,10 +69,9 @@ mod why {
     pub(super) const BUFFERS: &str = "Ottla has no buffer that this key would size";
     pub(super) const EXPIRY: &str = "the broker checks for expired offsets every ten minutes";
     pub(super) const OFFSETS_CODEC: &str = "group and offset records are not compressed";
-    pub(super) const SHARE: &str = "share groups are not supported yet";
+    pub(super) const ONE_ASSIGNOR: &str = "the default is the only assignor for this group type";
     pub(super) const SHARE_SNAPSHOTS: &str =
         "all share partitions of a coordinator get a snapshot together, after 10,000 records";
-    pub(super) const STREAMS: &str = "streams groups are not supported yet";
     pub(super) const TRANSACTION_WAITS: &str =
         "the partition leader waits for the coordinator's response instead of retrying";
     pub(super) const TRANSACTION_TIMERS: &str = "each transaction has its own timer";

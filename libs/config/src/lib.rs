@@ -252,6 +252,8 @@ blank::with_blank! {
         pub group_limits: GroupLimits,
         /// Whether the consumer group protocol (KIP-848) is enabled.
         pub consumer_groups: bool,
+        /// Whether the streams group protocol (KIP-1071) is enabled.
+        pub streams_groups: bool,
         pub offsets_topic: InternalTopic,
         pub transactions: TransactionConfig,
         pub share: share::ShareBrokerConfig,

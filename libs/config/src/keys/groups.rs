@@ -139,7 +139,10 @@ pub(super) const KEYS: &[Key] = &[
         "Group protocols that are enabled.",
     )
     .each_of(&["classic", "consumer", "share", "streams"])
-    .sets(|c, v| c.consumer_groups = v.list().iter().any(|name| name == "consumer")),
+    .sets(|c, v| {
+        c.consumer_groups = v.list().iter().any(|name| name == "consumer");
+        c.streams_groups = v.list().iter().any(|name| name == "streams");
+    }),
     int(
         "group.coordinator.threads",
         "4",
@@ -180,14 +183,14 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide()
-    .without_effect(why::SHARE),
+    .sets(|c, v| c.group_limits.share.timing.assignment_interval_ms = v.i32()),
     list(
         "group.share.assignors",
         "simple",
         "Assignors available to share groups; the first is the default.",
     )
     .not_empty()
-    .without_effect(why::SHARE),
+    .without_effect(why::ONE_ASSIGNOR),
     int(
         "group.share.delivery.count.limit",
         "5",
@@ -201,14 +204,14 @@ pub(super) const KEYS: &[Key] = &[
         "Time between the heartbeats of a share group's member.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .sets(|c, v| c.group_limits.share.timing.heartbeat_interval_ms = v.i32()),
     int(
         "group.share.max.assignment.interval.ms",
         "15000",
         "Largest assignment interval that a share group may be configured with.",
     )
     .at_least(0)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.max.delivery.count.limit",
         "10",
@@ -222,7 +225,7 @@ pub(super) const KEYS: &[Key] = &[
         "Largest heartbeat interval that a share group may be configured with.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.max.partition.max.record.locks",
         "4000",
@@ -243,7 +246,7 @@ pub(super) const KEYS: &[Key] = &[
         "Largest session timeout that a share group may be configured with.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.max.share.sessions",
         "2000",
@@ -257,14 +260,14 @@ pub(super) const KEYS: &[Key] = &[
         "Maximum number of members in a share group.",
     )
     .between(1, 1000)
-    .without_effect(why::SHARE),
+    .sets(|c, v| c.group_limits.share.max_size = usize::try_from(v.i32()).unwrap_or(0)),
     int(
         "group.share.min.assignment.interval.ms",
         "0",
         "Smallest assignment interval that a share group may be configured with.",
     )
     .at_least(0)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.min.delivery.count.limit",
         "2",
@@ -278,7 +281,7 @@ pub(super) const KEYS: &[Key] = &[
         "Smallest heartbeat interval that a share group may be configured with.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.min.partition.max.record.locks",
         "100",
@@ -299,7 +302,7 @@ pub(super) const KEYS: &[Key] = &[
         "Smallest session timeout that a share group may be configured with.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .combined(),
     int(
         "group.share.partition.max.record.locks",
         "2000",
@@ -321,7 +324,7 @@ pub(super) const KEYS: &[Key] = &[
         "Time without a heartbeat after which a member is removed from a share group.",
     )
     .at_least(1)
-    .without_effect(why::SHARE),
+    .sets(|c, v| c.group_limits.share.timing.session_timeout_ms = v.i32()),
     int(
         "group.streams.assignment.interval.ms",
         "1000",
@@ -329,7 +332,13 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide()
-    .without_effect(why::STREAMS),
+    .sets(|c, v| {
+        c.group_limits
+            .streams
+            .defaults
+            .timing
+            .assignment_interval_ms = v.i32()
+    }),
     list(
         "group.streams.assignors",
         "sticky",
@@ -337,97 +346,100 @@ pub(super) const KEYS: &[Key] = &[
          also accepted.",
     )
     .not_empty()
-    .without_effect(why::STREAMS),
+    .without_effect(why::ONE_ASSIGNOR),
     int(
         "group.streams.heartbeat.interval.ms",
         "5000",
         "Time between the heartbeats of a streams group's member.",
     )
     .at_least(1)
-    .without_effect(why::STREAMS),
+    .sets(|c, v| c.group_limits.streams.defaults.timing.heartbeat_interval_ms = v.i32()),
     int(
         "group.streams.initial.rebalance.delay.ms",
         "3000",
         "Time that an empty streams group waits for more members before its first assignment.",
     )
     .at_least(0)
-    .without_effect(why::STREAMS),
+    .sets(|c, v| c.group_limits.streams.defaults.initial_delay_ms = v.i32()),
     int(
         "group.streams.max.assignment.interval.ms",
         "15000",
         "Largest assignment interval that a streams group may be configured with.",
     )
     .at_least(0)
-    .without_effect(why::STREAMS),
+    .combined(),
     int(
         "group.streams.max.heartbeat.interval.ms",
         "15000",
         "Largest heartbeat interval that a streams group may be configured with.",
     )
     .at_least(1)
-    .without_effect(why::STREAMS),
+    .combined(),
     int(
         "group.streams.max.session.timeout.ms",
         "60000",
         "Largest session timeout that a streams group may be configured with.",
     )
     .at_least(1)
-    .without_effect(why::STREAMS),
+    .combined(),
     int(
         "group.streams.max.size",
         "2147483647",
         "Maximum number of members in a streams group.",
     )
     .at_least(1)
-    .without_effect(why::STREAMS),
+    .sets(|c, v| c.group_limits.streams.max_size = usize::try_from(v.i32()).unwrap_or(0)),
     int(
         "group.streams.max.standby.replicas",
         "2",
         "Largest number of standby replicas that a streams group may be configured with.",
     )
     .at_least(0)
-    .without_effect(why::STREAMS),
+    .combined(),
     int(
         "group.streams.min.assignment.interval.ms",
         "0",
         "Smallest assignment interval that a streams group may be configured with.",
     )
     .at_least(0)
-    .without_effect(why::STREAMS),
+    .combined(),
     int(
         "group.streams.min.heartbeat.interval.ms",
         "5000",
         "Smallest heartbeat interval that a streams group may be configured with.",
     )
     .at_least(1)
-    .without_effect(why::STREAMS),
+    .combined(),
     int(
         "group.streams.min.session.timeout.ms",
         "45000",
         "Smallest session timeout that a streams group may be configured with.",
     )
     .at_least(1)
-    .without_effect(why::STREAMS),
+    .combined(),
     int(
         "group.streams.num.standby.replicas",
         "0",
-        "Number of standby replicas of each task in a streams group.",
+        "Number of standby replicas of each stateful task in a streams group.",
     )
     .at_least(0)
-    .without_effect(why::STREAMS),
+    .sets(|c, v| {
+        c.group_limits.streams.defaults.standby_replicas = usize::try_from(v.i32()).unwrap_or(0);
+    }),
     list(
         "group.streams.rack.aware.assignment.tags",
         "",
-        "Client tags that a streams group uses for rack-aware placement of standby tasks.",
+        "Client tags that the members of a streams group are told to set. As in Kafka 4.4, the \
+         assignor does not use them.",
     )
-    .without_effect(why::STREAMS),
+    .sets(|c, v| c.group_limits.streams.defaults.rack_aware_tags = v.list().to_vec()),
     int(
         "group.streams.session.timeout.ms",
         "45000",
         "Time without a heartbeat after which a member is removed from a streams group.",
     )
     .at_least(1)
-    .without_effect(why::STREAMS),
+    .sets(|c, v| c.group_limits.streams.defaults.timing.session_timeout_ms = v.i32()),
     unset(
         "group.streams.topology.description.plugin.class",
         KeyType::Class,
@@ -558,8 +570,8 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .sets(|c, v| {
- c.share.state_topic.replication_factor = i16::try_from(v.integer()).unwrap_or(i16::MAX);
-}),
+        c.share.state_topic.replication_factor = i16::try_from(v.integer()).unwrap_or(i16::MAX);
+    }),
     int(
         "share.coordinator.state.topic.segment.bytes",
         "104857600",

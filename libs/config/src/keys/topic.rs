@@ -60,6 +60,13 @@ fn offset_reset(text: &str) -> Result<(), GrammarError> {
     crate::share::OffsetReset::parse(text).map(|_| ())
 }
 
+fn dead_letter_topic(text: &str) -> Result<(), GrammarError> {
+    if text.starts_with("__") {
+        return Err(GrammarError("a topic name that does not begin with __"));
+    }
+    Ok(())
+}
+
 pub const TOPIC_KEYS: &[Key] = &[
     inherited("cleanup.policy", "log.cleanup.policy").sets_topic(|t, v| {
         let has = |word: &str| v.list().iter().any(|item| item == word);
@@ -343,6 +350,7 @@ pub const GROUP_KEYS: &[Key] = &[
         "",
         "Dead-letter topic of the share group; empty for none.",
     )
+    .grammar(dead_letter_topic)
     .combined(),
     long(
         "ottla.share.retry.backoff.max.ms",
@@ -364,7 +372,8 @@ pub const GROUP_KEYS: &[Key] = &[
     inherited(
         "share.assignment.interval.ms",
         "group.share.assignment.interval.ms",
-    ),
+    )
+    .combined(),
     text(
         "share.auto.offset.reset",
         "latest",
@@ -384,7 +393,8 @@ pub const GROUP_KEYS: &[Key] = &[
     inherited(
         "share.heartbeat.interval.ms",
         "group.share.heartbeat.interval.ms",
-    ),
+    )
+    .combined(),
     text(
         "share.isolation.level",
         "read_uncommitted",
@@ -395,18 +405,20 @@ pub const GROUP_KEYS: &[Key] = &[
     inherited(
         "share.partition.max.record.locks",
         "group.share.partition.max.record.locks",
-    ).combined(),
+    )
+    .combined(),
     inherited(
         "share.record.lock.duration.ms",
         "group.share.record.lock.duration.ms",
-    ).combined(),
+    )
+    .combined(),
     boolean(
         "share.renew.acknowledge.enable",
         "true",
         "Whether a member may renew its lock on a record.",
     )
     .combined(),
-    inherited("share.session.timeout.ms", "group.share.session.timeout.ms"),
+    inherited("share.session.timeout.ms", "group.share.session.timeout.ms").combined(),
     inherited(
         "streams.assignment.interval.ms",
         "group.streams.assignment.interval.ms",
@@ -417,7 +429,7 @@ pub const GROUP_KEYS: &[Key] = &[
         "Assignor of the group, one of group.streams.assignors.",
     )
     .synonyms(&["group.streams.assignors"])
-    .without_effect(why::STREAMS),
+    .without_effect(why::ONE_ASSIGNOR),
     inherited(
         "streams.heartbeat.interval.ms",
         "group.streams.heartbeat.interval.ms",
