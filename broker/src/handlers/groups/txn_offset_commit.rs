@@ -76,7 +76,9 @@ pub fn handle(
         Err(error) => Reply::Now(Err(error)),
     });
     committed.map(move |committed| {
-        let committed = committed.map_err(|error| error_for_client(error, version));
+        let translate = |error| error_for_client(error, version);
+        let committed = committed.map(|errors| errors.into_iter().map(translate).collect());
+        let committed = committed.map_err(translate);
         response(&request, refused, committed)
     })
 }
@@ -133,6 +135,8 @@ fn error_for_client(error: ErrorCode, version: i16) -> ErrorCode {
         ErrorCode::TRANSACTION_ABORTABLE if version < ABORTABLE_FROM => {
             ErrorCode::INVALID_TXN_STATE
         }
+        // Producers know this code only from version 6 on, and treat it as fatal before.
+        ErrorCode::STALE_MEMBER_EPOCH => ErrorCode::ILLEGAL_GENERATION,
         // Clients expect CONCURRENT_TRANSACTIONS only from the transaction coordinator. This code
         // makes them retry.
         ErrorCode::CONCURRENT_TRANSACTIONS => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
