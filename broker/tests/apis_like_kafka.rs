@@ -19,11 +19,7 @@ const LOWER: &[(i16, i16, &str)] = &[
 
 /// APIs that Kafka serves and this broker does not serve yet.
 const ABSENT: &[(&[i16], &str)] = &[
-    (
-        &[76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92],
-        "share groups",
-    ),
-    (&[88, 89, 93], "streams groups"),
+    (&[93], "topology descriptions, which need a Java plug-in"),
     (&[94], "controllers that can leave the quorum"),
 ];
 

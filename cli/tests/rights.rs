@@ -66,6 +66,14 @@ fn text<T: From<StrBytes>>(text: &str) -> T {
     StrBytes::from_string(text.to_owned()).into()
 }
 
+/// Returns a topology that reads `topic` and has the changelog topic `topic-log`.
+fn reading(topic: &str) -> api::streams_group_heartbeat_request::Topology {
+    let mut topology = api::streams_group_heartbeat_request::Topology::default();
+    set!(topology: subtopologies[subtopology_id = text("0"), source_topics = vec![text(topic)],
+        state_changelog_topics[name = text(&format!("{topic}-log"))]]);
+    topology
+}
+
 /// Returns a batch of one record. The batch is transactional if `producer` is given.
 fn batch(key: &str, producer: Option<(i64, i16)>) -> Option<Bytes> {
     let mut batch = BatchBuilder::new();

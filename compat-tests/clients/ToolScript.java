@@ -20,12 +20,16 @@ import org.apache.kafka.tools.ConsoleProducer;
 import org.apache.kafka.tools.DelegationTokenCommand;
 import org.apache.kafka.tools.FeatureCommand;
 import org.apache.kafka.tools.GetOffsetShell;
+import org.apache.kafka.tools.GroupsCommand;
 import org.apache.kafka.tools.MetadataQuorumCommand;
 import org.apache.kafka.tools.ProducerPerformance;
 import org.apache.kafka.tools.TopicCommand;
 import org.apache.kafka.tools.consumer.ConsoleConsumer;
+import org.apache.kafka.tools.consumer.ConsoleShareConsumer;
 import org.apache.kafka.tools.consumer.group.ConsumerGroupCommand;
+import org.apache.kafka.tools.consumer.group.ShareGroupCommand;
 import org.apache.kafka.tools.reassign.ReassignPartitionsCommand;
+import org.apache.kafka.tools.streams.StreamsGroupCommand;
 
 public final class ToolScript {
     private static final class Ended extends RuntimeException {
@@ -40,6 +44,9 @@ public final class ToolScript {
         switch (tool) {
             case "groups" -> ConsumerGroupCommand.main(arguments);
             case "console" -> ConsoleConsumer.main(arguments);
+            case "all-groups" -> GroupsCommand.main(arguments);
+            case "shares" -> ShareGroupCommand.main(arguments);
+            case "share-console" -> ConsoleShareConsumer.main(arguments);
             case "configs" -> ConfigCommand.main(arguments);
             case "features" -> FeatureCommand.main(arguments);
             case "topics" -> TopicCommand.main(arguments);
@@ -51,6 +58,8 @@ public final class ToolScript {
             case "load" -> ProducerPerformance.main(arguments);
             case "quorum" -> MetadataQuorumCommand.main(arguments);
             case "reassign" -> ReassignPartitionsCommand.main(arguments);
+            case "streams-groups" -> StreamsGroupCommand.main(arguments);
+            case "request" -> JsonRequest.main(arguments);
             default -> throw new IllegalArgumentException(tool);
         }
     }

@@ -1,4 +1,5 @@
-// Counts words with Kafka Streams, exactly once: `WordCounter BOOTSTRAP STATE_FOLDER`.
+// Counts words with Kafka Streams, exactly once:
+// `WordCounter BOOTSTRAP STATE_FOLDER [KEY=VALUE ...]`.
 //
 // Reads the topic `words` and writes every new count to the topic `counts`. The store is in memory:
 // after a kill it is built again from its changelog topic.
@@ -45,6 +46,16 @@ public final class WordCounter {
             .toStream()
             .mapValues(String::valueOf)
             .to("counts", Produced.with(strings, strings));
-        new KafkaStreams(builder.build(), settings(arguments[0], arguments[1])).start();
+        Properties settings = settings(arguments[0], arguments[1]);
+        for (int at = 2; at < arguments.length; at++) {
+            String[] setting = arguments[at].split("=", 2);
+            settings.put(setting[0], setting[1]);
+        }
+        if ("streams".equals(settings.get("group.protocol"))) {
+            // With this protocol the broker sets both.
+            settings.remove("consumer.session.timeout.ms");
+            settings.remove("consumer.heartbeat.interval.ms");
+        }
+        new KafkaStreams(builder.build(), settings).start();
     }
 }

@@ -4,12 +4,14 @@
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, Record, value_record};
+use ottla_compat_tests::tools::Tools;
 use ottla_testkit::broker::Broker;
 use ottla_testkit::ports::free_port;
 use ottla_testkit::process::cache;
 use ottla_testkit::require;
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{CommitMode, Consumer as _};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -31,13 +33,20 @@ fn kills() -> usize {
 }
 
 /// A broker that starts the first rebalance without delay and aborts expired transactions at once;
-/// only Apache Kafka, under `OTTLA_COMPAT_BROKER=kafka`, needs a setting for the latter.
+/// only Apache Kafka, under `OTTLA_COMPAT_BROKER=kafka`, needs a setting for the latter. A
+/// streams group has standby tasks and a short session timeout.
 fn start_broker() -> Result<Broker> {
     Broker::start_fresh(|settings| {
         let search = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
         settings
             .with("group.initial.rebalance.delay.ms", 0)
             .with(search, 500)
+            .with("group.streams.initial.rebalance.delay.ms", 0)
+            .with("group.streams.num.standby.replicas", 1)
+            .with("group.streams.min.heartbeat.interval.ms", 500)
+            .with("group.streams.heartbeat.interval.ms", 500)
+            .with("group.streams.min.session.timeout.ms", 6000)
+            .with("group.streams.session.timeout.ms", 6000)
     })
 }
 
@@ -90,6 +99,13 @@ impl Program {
             ensure!(committed < count, "it was killed too late");
             self.running = self.java.spawn()?;
         }
+        let records = self.wait_for(output, count)?;
+        println!("{}: finished after {:?}", output.topic, began.elapsed());
+        Ok(records)
+    }
+
+    /// Waits for `count` committed records in `output` and returns them.
+    fn wait_for(&mut self, output: &Output, count: usize) -> Result<Vec<Record>> {
         let mut records = Vec::new();
         self.wait_until(|| {
             if output.written()? >= count {
@@ -97,7 +113,6 @@ impl Program {
             }
             Ok(records.len() >= count)
         })?;
-        println!("{}: finished after {:?}", output.topic, began.elapsed());
         Ok(records)
     }
 
@@ -185,37 +200,33 @@ fn numbers(range: std::ops::Range<usize>) -> Vec<Record> {
         .collect()
 }
 
-#[test]
-fn kafka_streams_counts_every_word_once_though_it_is_killed() -> Result<()> {
-    const COUNT: usize = 100_000;
+/// The counts that `WordCounter` must write for each word.
+type Counts = BTreeMap<String, Vec<String>>;
+
+/// Produces `count` more words, and adds their counts to `expected`.
+fn produce_words(bootstrap: &str, count: usize, expected: &mut Counts) -> Result<()> {
     const WORDS: usize = 97;
-    require!(JAVA);
-    let (folder, broker) = (tempfile::tempdir()?, start_broker()?);
-    let bootstrap = broker.bootstrap();
-    client::create_topic(bootstrap, "words", 2, &[])?;
-    let output = Output::create(bootstrap, "counts", 2)?;
-    let mut expected: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut words = Vec::new();
-    for n in 0..COUNT {
+    for n in 0..count {
         let word = format!("word {}", n % WORDS);
         words.push(value_record(word.as_bytes()));
         let counts = expected.entry(word).or_default();
         counts.push((counts.len() + 1).to_string());
     }
-    let (first, second) = words.split_at(COUNT / 3);
+    let (first, second) = words.split_at(count / 3);
     client::produce(bootstrap, "words", 0, first, &[])?;
     client::produce(bootstrap, "words", 1, second, &[])?;
+    Ok(())
+}
 
-    let state = folder.path().join("state").display().to_string();
-    let arguments = [bootstrap, &state];
-    let mut program = Program::start(folder.path(), "kafka/cp", "WordCounter", &arguments)?;
-    let mut counts: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for record in program.run_to_end(&output, COUNT)? {
+fn ensure_counts(records: &[Record], expected: &Counts) -> Result<()> {
+    let mut counts = Counts::new();
+    for record in records {
         let word = text(record.key.as_ref())?;
         let count = text(record.value.as_ref())?;
         counts.entry(word).or_default().push(count);
     }
-    for (word, expected) in &expected {
+    for (word, expected) in expected {
         let found = counts.remove(word).unwrap_or_default();
         let differs = found.iter().zip(expected).find(|(one, other)| one != other);
         ensure!(
@@ -227,6 +238,70 @@ fn kafka_streams_counts_every_word_once_though_it_is_killed() -> Result<()> {
     }
     ensure!(counts.is_empty(), "{counts:?}");
     Ok(())
+}
+
+#[test]
+fn kafka_streams_counts_every_word_once_though_it_is_killed() -> Result<()> {
+    const COUNT: usize = 100_000;
+    require!(JAVA);
+    let (folder, broker) = (tempfile::tempdir()?, start_broker()?);
+    let bootstrap = broker.bootstrap();
+    client::create_topic(bootstrap, "words", 2, &[])?;
+    let output = Output::create(bootstrap, "counts", 2)?;
+    let mut expected = Counts::new();
+    produce_words(bootstrap, COUNT, &mut expected)?;
+    let state = folder.path().join("state").display().to_string();
+    let arguments = [bootstrap, &state];
+    let mut program = Program::start(folder.path(), "kafka/cp", "WordCounter", &arguments)?;
+    ensure_counts(&program.run_to_end(&output, COUNT)?, &expected)
+}
+
+/// Returns the numbers of active and standby tasks of each member of the word counter's streams
+/// group, or nothing unless the group is stable.
+fn stable_tasks(tools: &mut Tools) -> Result<Vec<[usize; 2]>> {
+    let described = tools.call("request", r#"89 1 {"groupIds":["word-counter"]}"#)?;
+    let described: Value = serde_json::from_str(&described).context(described)?;
+    let group = &described["groups"][0];
+    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let tasks = |member: &Value| {
+        ["activeTasks", "standbyTasks"].map(|role| {
+            let parts = list(&member["assignment"][role]).into_iter();
+            parts.map(|part| list(&part["partitions"]).len()).sum()
+        })
+    };
+    let mut members: Vec<[usize; 2]> = list(&group["members"]).iter().map(tasks).collect();
+    members.retain(|_| group["groupState"] == "Stable");
+    Ok(members)
+}
+
+#[test]
+fn a_streams_group_counts_every_word_once_though_one_of_two_instances_is_killed() -> Result<()> {
+    const PART: usize = 10_000;
+    require!(JAVA);
+    let broker = start_broker()?;
+    let bootstrap = broker.bootstrap();
+    client::create_topic(bootstrap, "words", 2, &[])?;
+    let output = Output::create(bootstrap, "counts", 2)?;
+    let mut tools = Tools::start(bootstrap)?;
+    let folders = [tempfile::tempdir()?, tempfile::tempdir()?];
+    let start = |folder: &Path| {
+        let state = folder.join("state").display().to_string();
+        let arguments = [bootstrap, &state, "group.protocol=streams"];
+        Program::start(folder, "kafka/cp", "WordCounter", &arguments)
+    };
+    let mut expected = Counts::new();
+    produce_words(bootstrap, PART, &mut expected)?;
+    // The second instance joins while the first has state, and takes half of its tasks.
+    let mut survivor = start(folders[0].path())?;
+    survivor.wait_until(|| Ok(output.written()? > 0))?;
+    let mut victim = start(folders[1].path())?;
+    victim.wait_until(|| Ok(stable_tasks(&mut tools)? == [[2, 1], [2, 1]]))?;
+    produce_words(bootstrap, 3 * PART, &mut expected)?;
+    victim.wait_until(|| Ok(output.written()? > 2 * PART))?;
+    drop(victim);
+    produce_words(bootstrap, PART, &mut expected)?;
+    survivor.wait_until(|| Ok(stable_tasks(&mut tools)? == [[4, 0]]))?;
+    ensure_counts(&survivor.wait_for(&output, 5 * PART)?, &expected)
 }
 
 /// Submits the connector to a Connect worker, which accepts it once the worker has joined its

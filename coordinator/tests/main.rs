@@ -6,8 +6,11 @@
 )]
 
 mod foreign_records;
+mod harness;
 mod pending_offsets;
 mod random;
 mod random_consumers;
 mod scale;
 mod scenarios;
+mod share_groups;
+mod streams;

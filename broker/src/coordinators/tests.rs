@@ -28,6 +28,7 @@ use crate::reply::Reply;
 mod closed;
 mod consumer;
 mod panics;
+mod streams;
 use crate::handlers::testing::TestBroker;
 
 const NOW: &[(&str, &str)] = &[

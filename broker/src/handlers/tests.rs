@@ -91,6 +91,20 @@ fn every_answer_fits_every_version_it_is_served_in() {
         DescribeTopicPartitionsRequest
         AddRaftVoterRequest
         RemoveRaftVoterRequest
+        ShareGroupHeartbeatRequest
+        ShareGroupDescribeRequest
+        ShareFetchRequest
+        ShareAcknowledgeRequest
+        InitializeShareGroupStateRequest
+        ReadShareGroupStateRequest
+        WriteShareGroupStateRequest
+        DeleteShareGroupStateRequest
+        ReadShareGroupStateSummaryRequest
+        StreamsGroupHeartbeatRequest
+        StreamsGroupDescribeRequest
+        DescribeShareGroupOffsetsRequest
+        AlterShareGroupOffsetsRequest
+        DeleteShareGroupOffsetsRequest
     );
     for api in APIS {
         assert!(
@@ -102,7 +116,7 @@ fn every_answer_fits_every_version_it_is_served_in() {
 
 /// APIs that Kafka 4.4 serves and this broker does not serve yet. Clients change their behaviour
 /// when they see these advertised.
-const SWITCHES: &[i16] = &[76, 77, 78, 79, 88, 89, 93];
+const SWITCHES: &[i16] = &[93];
 
 #[test]
 fn nothing_that_switches_clients_is_served() {
@@ -358,6 +372,8 @@ fn features_are_updated_all_or_none() {
         ("group.version", 1),
         ("metadata.version", 20),
         ("ottla.version", 1),
+        ("share.version", 2),
+        ("streams.version", 1),
         ("transaction.version", 2),
     ];
     assert_eq!(told, expected);

@@ -220,6 +220,9 @@ fn of_groups(asking: &mut Asking<'_>) {
         ConsumerGroupHeartbeatRequest(..) { group_id = text("open-not"), member_epoch = 5,
             member_id = text("member"), subscribed_topic_names = Some(vec![text(it.name)]) }
         ConsumerGroupDescribeRequest(..) { group_ids = vec![text(it.name)] }
+        StreamsGroupHeartbeatRequest(..) { group_id = text("open-not"), member_epoch = 5,
+            member_id = text("member"), topology = Some(reading(it.name)) }
+        StreamsGroupDescribeRequest(..) { group_ids = vec![text(it.name)] }
     }
 }
 

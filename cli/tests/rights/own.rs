@@ -347,3 +347,42 @@ fn a_broker_that_cannot_do_as_configured_does_not_start() {
         );
     }
 }
+
+#[test]
+fn a_streams_group_gets_only_the_internal_topics_that_its_member_may_create() {
+    let (server, _) = server("");
+    server.add_acl("reader", "allow read group g");
+    server.add_acl("other", "allow describe group g");
+    server.add_acl("reader", "allow describe topic open");
+    let mut reader = server.user("reader");
+    let join = request!(StreamsGroupHeartbeatRequest: group_id = text("g"), member_id = text("m"),
+        rebalance_timeout_ms = 60_000, topology = Some(reading("open")),
+        active_tasks = Some(Vec::new()), standby_tasks = Some(Vec::new()),
+        warmup_tasks = Some(Vec::new()));
+    let mut missing = || {
+        let told = reader.call(1, &join).unwrap();
+        let mut statuses = told.status.into_iter().flatten();
+        let missing = statuses.find(|status| status.status_code == 3);
+        (
+            told.error_code,
+            missing.map(|it| it.status_detail.to_string()),
+        )
+    };
+    until(|| missing().1.is_some());
+    let why = missing().1.unwrap();
+    assert!(
+        why.contains("open-log cannot be created") && why.contains("CREATE"),
+        "{why}"
+    );
+    server.add_acl("reader", "allow create topic open-log");
+    until(|| missing() == (0, None));
+    let describe = request!(StreamsGroupDescribeRequest: group_ids = vec![text("g")]);
+    let described = server.user("other").call(1, &describe).unwrap();
+    assert_eq!(
+        (
+            described.groups[0].error_code,
+            &described.groups[0].topology
+        ),
+        (29, &None)
+    );
+}
