@@ -24,7 +24,7 @@ pub(crate) const EVENTS: [&str; 8] = [
 const KEPT_MS: i64 = 3_600_000;
 
 /// The numbers of records by group, in the order of `EVENTS`.
-pub type ShareCounts = BTreeMap<Arc<str>, [u64; EVENTS.len()]>;
+pub(crate) type ShareCounts = BTreeMap<Arc<str>, [u64; EVENTS.len()]>;
 
 #[derive(Debug, Default)]
 struct Entry {
