@@ -13,7 +13,7 @@
 //! There is one file per command or concern. This file has the fields and applies records to them.
 //! Offsets and classic groups (`group/`) are handled elsewhere.
 
-mod assignment;
+pub(crate) mod assignment;
 mod assignor;
 mod classic;
 mod commit;
@@ -48,14 +48,16 @@ use index::Index;
 use member::Member;
 use watch::Watch;
 
+pub(crate) use describe::by_topic;
 pub(crate) use member::STATIC_LEAVE_EPOCH;
 pub(crate) use metadata::TopicHashes;
+pub(crate) use target::assignment_delay_ms;
 pub(crate) use validate::check_heartbeat;
 
 /// The initial group epoch and target epoch. At this epoch no member has an assignment.
-const FIRST_EPOCH: i32 = 1;
+pub(crate) const FIRST_EPOCH: i32 = 1;
 
-/// The part of the [`CommandContext`] that a consumer group command needs.
+/// The part of the [`CommandContext`] that is needed to plan a heartbeat.
 pub(crate) struct GroupContext<'a> {
     pub(crate) now_ms: i64,
     pub(crate) limits: &'a GroupLimits,
@@ -80,17 +82,17 @@ impl<'a> GroupContext<'a> {
     }
 
     pub(crate) fn session_timeout_ms(&self) -> i32 {
-        let configured = self.config.session_timeout_ms;
+        let configured = self.config.consumer.session_timeout_ms;
         configured.unwrap_or(self.limits.consumer.session_timeout_ms)
     }
 
     fn heartbeat_interval_ms(&self) -> i32 {
-        let configured = self.config.heartbeat_interval_ms;
+        let configured = self.config.consumer.heartbeat_interval_ms;
         configured.unwrap_or(self.limits.consumer.heartbeat_interval_ms)
     }
 
     fn assignment_interval_ms(&self) -> i32 {
-        let configured = self.config.assignment_interval_ms;
+        let configured = self.config.consumer.assignment_interval_ms;
         configured.unwrap_or(self.limits.consumer.assignment_interval_ms)
     }
 }

@@ -102,7 +102,7 @@ impl Story {
             *ids += 1;
             Uuid::from_u128(*ids)
         };
-        let configs = |group: &str| self.configs.get(group).copied().unwrap_or_default();
+        let configs = |group: &str| self.configs.get(group).cloned().unwrap_or_default();
         let turn = CommandContext::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
         let mut turn = turn.with_topics(&self.cluster).with_configs(&configs);
         let result = body(&mut self.coordinator, &mut turn);
@@ -177,10 +177,14 @@ impl Story {
                 String::new()
             }
             "config" => {
-                let config = GroupConfig {
+                let consumer = ottla_coordinator::TimingConfig {
                     session_timeout_ms: words.get("session").map(|ms| ms.parse().unwrap()),
                     heartbeat_interval_ms: words.get("heartbeat").map(|ms| ms.parse().unwrap()),
                     assignment_interval_ms: words.get("interval").map(|ms| ms.parse().unwrap()),
+                };
+                let config = GroupConfig {
+                    consumer,
+                    ..GroupConfig::default()
                 };
                 self.configs.insert(words.next(), config);
                 String::new()

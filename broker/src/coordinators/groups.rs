@@ -16,7 +16,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_coordinator::command::{DescribedConsumerGroup, FetchOffsets, FetchedOffset, Refusal};
+use ottla_coordinator::command::{
+    DescribedConsumerGroup, DescribedShareGroup, FetchOffsets, FetchedOffset, Refusal,
+};
 use ottla_coordinator::context::GroupEvent;
 use ottla_coordinator::records::{Decoded, GroupRecord};
 use ottla_coordinator::{Answer, CommandContext, GroupCoordinator, OFFSETS_TOPIC, Token};
@@ -260,6 +262,16 @@ impl GroupRuntime {
         self.read(shard, |machine| {
             machine.describe_consumer(&topics, limits, group)
         })
+    }
+
+    /// Describes a share group, with the current names of its topics.
+    pub fn describe_share(
+        &self,
+        shard: &GroupShard,
+        group: &str,
+    ) -> CoordinatorResult<Result<DescribedShareGroup, Refusal>> {
+        let topics = self.topics();
+        self.read(shard, |machine| machine.describe_share(&topics, group))
     }
 
     /// Deletes the offsets of deleted topics from the shards in `log_dir`, and moves those of

@@ -226,6 +226,36 @@ fn of_groups(asking: &mut Asking<'_>) {
     }
 }
 
+/// None of these requests reaches a stored state, so neither broker needs a share state topic.
+fn of_share_groups(asking: &mut Asking<'_>) {
+    ask! { asking, it;
+        ShareGroupHeartbeatRequest(..) { group_id = text("open-not"), member_epoch = 5,
+            member_id = text("member"), subscribed_topic_names = Some(vec![text(it.name)]) }
+        ShareGroupDescribeRequest(..) { group_ids = vec![text(it.name)] }
+        ShareFetchRequest(..) { group_id = Some(text(it.name)), member_id = Some(text("member")),
+            share_session_epoch = 5 }
+        ShareAcknowledgeRequest(..) { group_id = Some(text(it.name)),
+            member_id = Some(text("member")), share_session_epoch = 5 }
+        DescribeShareGroupOffsetsRequest(..) { groups[group_id = text(it.name), topics = None] }
+        DescribeShareGroupOffsetsRequest(..) { groups = Vec::new(), groups[group_id = text("open"),
+            topics[topic_name = text(&format!("{}-not", it.name)), partitions = vec![0]]] }
+        AlterShareGroupOffsetsRequest(..) { group_id = text("open-queue"),
+            topics[topic_name = text(it.name), partitions[partition_index = 7]] }
+        DeleteShareGroupOffsetsRequest(..) { group_id = text("open-queue"),
+            topics[topic_name = text(&format!("{}-not", it.name))] }
+        InitializeShareGroupStateRequest(..) {
+            topics[topic_id = it.id, partitions[partition = 0]] }
+        ReadShareGroupStateRequest(..) {
+            topics[topic_id = it.id, partitions[partition = 0]] }
+        WriteShareGroupStateRequest(..) {
+            topics[topic_id = it.id, partitions[partition = 0]] }
+        DeleteShareGroupStateRequest(..) {
+            topics[topic_id = it.id, partitions[partition = 0]] }
+        ReadShareGroupStateSummaryRequest(..) {
+            topics[topic_id = it.id, partitions[partition = 0]] }
+    }
+}
+
 fn of_transactions(asking: &mut Asking<'_>) {
     let stranger = api::ProducerId(999_999);
     ask! { asking, it;
@@ -310,6 +340,7 @@ fn every_api_refuses_what_apache_kafka_refuses() {
                 of_records,
                 of_topics,
                 of_groups,
+                of_share_groups,
                 of_transactions,
                 of_the_cluster,
             ] {

@@ -76,11 +76,13 @@ pub const FEATURES: &[Feature] = &[
 
 const METADATA_VERSION: &str = "metadata.version";
 
+/// The features that nodes below [`Level::GROUP_TYPES`] do not support. A cluster gets them when it
+/// reaches that level.
+const GROUP_TYPE_FEATURES: [&str; 2] = ["share.version", "streams.version"];
+
 /// Features of Kafka 4.4 that Ottla does not support. An upgrade to a whole release lists them
 /// together with `metadata.version`, and they are ignored in that case.
-const UNSUPPORTED: &[&str] = &[
-    "eligible.leader.replicas.version",
-];
+const UNSUPPORTED: &[&str] = &["eligible.leader.replicas.version"];
 
 /// Returns the feature ranges that a broker of this release registers.
 pub fn supported_features() -> Vec<FeatureRange> {
@@ -106,6 +108,9 @@ pub fn bootstrap_at(cluster_id: &Arc<str>, ottla_level: Level) -> Vec<MetadataRe
     }];
     let levels = FEATURES.iter().map(|feature| match feature.name {
         OTTLA_VERSION => (feature.name, ottla_level.0),
+        name if GROUP_TYPE_FEATURES.contains(&name) && ottla_level < Level::GROUP_TYPES => {
+            (name, 0)
+        }
         name => (name, feature.bootstrap),
     });
     for (epoch, (name, level)) in (0i64..).zip(levels.filter(|(_, level)| *level > 0)) {
@@ -135,7 +140,9 @@ pub(super) fn update(
     });
     let mut records = Vec::new();
     if checked.is_ok() && !validate_only {
-        let changed = updates.filter(|u| u.level != image.features.level(&u.name));
+        let implied = implied_updates(image, updates.clone());
+        let changed = updates.chain(&implied);
+        let changed = changed.filter(|u| u.level != image.features.level(&u.name));
         for (update, epoch) in changed.zip(image.features.epoch() + 1..) {
             let name = update.name.clone();
             let level = update.level;
@@ -146,6 +153,27 @@ pub(super) fn update(
         records,
         reply: CommandReply::FeaturesUpdated(checked),
     }
+}
+
+/// Returns the updates that turn on share groups and streams groups, if `updates` finalise
+/// [`Level::GROUP_TYPES`]. A feature that is on already, or that `updates` name, is left alone.
+fn implied_updates<'a>(
+    image: &MetadataImage,
+    updates: impl Iterator<Item = &'a FeatureUpdate> + Clone,
+) -> Vec<FeatureUpdate> {
+    let requested = |name: &str| updates.clone().find(|update| *update.name == *name);
+    let is_due = requested(OTTLA_VERSION).is_some_and(|u| Level(u.level) >= Level::GROUP_TYPES);
+    let features = FEATURES.iter();
+    features
+        .filter(|feature| is_due && GROUP_TYPE_FEATURES.contains(&feature.name))
+        .filter(|f| requested(f.name).is_none() && image.features.level(f.name) == 0)
+        .map(|feature| FeatureUpdate {
+            name: Arc::from(feature.name),
+            level: feature.bootstrap,
+            mode: FeatureUpdateMode::Upgrade,
+        })
+        .filter(|update| check(image, update).is_ok())
+        .collect()
 }
 
 fn check(image: &MetadataImage, update: &FeatureUpdate) -> Result<(), UpdateFeaturesError> {

@@ -788,22 +788,22 @@ fn features_move_within_their_range_and_their_epoch_only_grows() {
     use FeatureUpdateMode::{SafeDowngrade, Upgrade};
     let version = "metadata.version";
     let name: Arc<str> = Arc::from(version);
-    assert_eq!(update(version, 33, Upgrade), Ok((33, 3)));
+    assert_eq!(update(version, 33, Upgrade), Ok((33, 5)));
     let refused = UpdateFeaturesError::DowngradeNotAllowed {
         name: name.clone(),
         current: 33,
     };
     assert_eq!(update(version, 32, Upgrade), Err(refused));
-    assert_eq!(update(version, 32, SafeDowngrade), Ok((32, 4)));
+    assert_eq!(update(version, 32, SafeDowngrade), Ok((32, 6)));
     let refused = UpdateFeaturesError::NotADowngrade {
         name: name.clone(),
         current: 32,
         requested: 33,
     };
     assert_eq!(update(version, 33, SafeDowngrade), Err(refused));
-    assert_eq!(update(version, 33, Upgrade), Ok((33, 5)));
-    assert_eq!(update("group.version", 0, SafeDowngrade), Ok((33, 6)));
-    assert_eq!(update("group.version", 1, Upgrade), Ok((33, 7)));
+    assert_eq!(update(version, 33, Upgrade), Ok((33, 7)));
+    assert_eq!(update("group.version", 0, SafeDowngrade), Ok((33, 8)));
+    assert_eq!(update("group.version", 1, Upgrade), Ok((33, 9)));
     for level in [0, 6, 34, -1] {
         let name = name.clone();
         let refused = UpdateFeaturesError::UnsupportedLevel {
@@ -814,11 +814,42 @@ fn features_move_within_their_range_and_their_epoch_only_grows() {
         };
         assert_eq!(update(version, level, SafeDowngrade), Err(refused));
     }
-    for name in ["magic", "share.version"] {
+    for name in ["magic", "eligible.leader.replicas.version"] {
         let unknown = UpdateFeaturesError::UnknownFeature {
             name: Arc::from(name),
         };
         assert_eq!(update(name, 1, Upgrade), Err(unknown));
+    }
+}
+
+#[test]
+fn share_and_streams_groups_are_turned_on_when_the_upgrade_is_finalised() {
+    use crate::version::{Level, OTTLA_VERSION};
+    for (also, expected) in [(None, [2, 1]), (Some(0), [0, 1]), (Some(1), [1, 1])] {
+        let mut cluster = Cluster::new();
+        cluster.image = MetadataImage::empty();
+        for record in bootstrap_at(&Arc::from("test-cluster"), Level::BASE) {
+            cluster.image.apply(&record);
+        }
+        cluster.image.applied = Offset(2);
+        cluster.run(&Command::RegisterBroker(registration(1, 1)));
+        let levels = |cluster: &Cluster| {
+            ["share.version", "streams.version"].map(|name| cluster.image.features.level(name))
+        };
+        // A node of the previous release supports neither feature.
+        assert_eq!(levels(&cluster), [0, 0]);
+        let updates = [(OTTLA_VERSION, Level::GROUP_TYPES.0)].into_iter();
+        let updates = updates.chain(also.map(|level| ("share.version", level)));
+        let updates = updates.map(|(name, level)| FeatureUpdate {
+            name: Arc::from(name),
+            level,
+            mode: FeatureUpdateMode::Upgrade,
+        });
+        cluster.run(&Command::UpdateFeatures {
+            updates: updates.collect(),
+            validate_only: false,
+        });
+        assert_eq!(levels(&cluster), expected);
     }
 }
 
@@ -855,6 +886,8 @@ fn an_update_to_a_release_of_kafka_finalises_what_is_served_of_it() {
         ("kraft.version", 1),
         ("metadata.version", 33),
         ("ottla.version", crate::version::Level::NEWEST.0),
+        ("share.version", 2),
+        ("streams.version", 1),
         ("transaction.version", 2),
     ];
     assert_eq!(finalised, expected);

@@ -37,7 +37,7 @@ pub struct ConsumerHeartbeat {
     pub makes_own_id: bool,
 }
 
-/// The reply to ConsumerGroupHeartbeat. It is never delayed.
+/// The reply to ConsumerGroupHeartbeat or ShareGroupHeartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerHeartbeatReply {
     pub error: ErrorCode,

@@ -77,7 +77,8 @@ impl ConsumerGroup {
     }
 }
 
-fn by_topic(
+/// Groups partitions by topic and adds the topic names. Deleted topics are left out.
+pub(crate) fn by_topic(
     topics: &dyn Topics,
     partitions: impl Iterator<Item = (TopicId, i32)>,
 ) -> Vec<AssignedTopic> {

@@ -20,7 +20,7 @@ pub(crate) struct TopicHashes {
 impl TopicHashes {
     /// Returns the combined hash of the topics `names`, which must be sorted, or 0 if none of them
     /// exists.
-    pub(super) fn of_group<'n>(
+    pub(crate) fn of_group<'n>(
         &mut self,
         topics: &dyn Topics,
         names: impl Iterator<Item = &'n str>,

@@ -24,17 +24,17 @@ impl ConsumerGroup {
             .cloned()
             .unwrap_or_default()
     }
+}
 
-    /// Returns true if the assignment interval has elapsed. Assigning more often would only move
-    /// partitions back and forth.
-    fn may_assign(&self, group_context: &GroupContext<'_>) -> bool {
-        let interval_ms = i64::from(group_context.assignment_interval_ms());
-        self.target_timestamp_ms == 0
-            || interval_ms == 0
-            // The clock was set back. Unlike Kafka, do not wait for it to catch up.
-            || group_context.now_ms < self.target_timestamp_ms
-            || group_context.now_ms >= self.target_timestamp_ms.saturating_add(interval_ms)
+/// Returns the time until a group that was last assigned at `last_ms` may be assigned again, or 0
+/// if it may be assigned now. Assigning more often would only move partitions back and forth.
+pub(crate) fn assignment_delay_ms(last_ms: i64, interval_ms: i32, now_ms: i64) -> i64 {
+    // If the clock was set back, do not wait for it to catch up, unlike Kafka.
+    if last_ms == 0 || now_ms < last_ms {
+        return 0;
     }
+    let due_ms = last_ms.saturating_add(i64::from(interval_ms));
+    due_ms.saturating_sub(now_ms).max(0)
 }
 
 impl Draft<'_> {
@@ -42,7 +42,10 @@ impl Draft<'_> {
     /// member's target.
     pub(super) fn put_target(&mut self, group_context: &GroupContext<'_>) -> (i32, Target) {
         let group = self.group;
-        if group.target_epoch >= self.epoch || !group.may_assign(group_context) {
+        let interval_ms = group_context.assignment_interval_ms();
+        let delay_ms =
+            assignment_delay_ms(group.target_timestamp_ms, interval_ms, group_context.now_ms);
+        if group.target_epoch >= self.epoch || delay_ms > 0 {
             return (group.target_epoch, group.target_of(&self.member));
         }
         let mut asked = group.index.assignors.clone();

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use super::ConsumerGroup;
 use super::member::MemberState;
 use crate::context::RemovalCause;
-use crate::timers::{Kind, Timers};
+use crate::timers::{Kind, RETRY_MS, SessionTimer, Timers};
 
 /// The deadlines of one member. Postponing a deadline does not move its timer: the deadline is
 /// checked when the original timer fires.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Watch {
-    session: Deadline,
+    session: SessionTimer,
     /// The deadline for revoking partitions, and the member epoch that it applies to.
     rebalance: Option<(i64, i32)>,
     /// The deadline for a classic member to rejoin.
@@ -21,23 +21,14 @@ pub(super) struct Watch {
     sync_ms: Option<i64>,
 }
 
-#[derive(Clone, Debug, Default)]
-struct Deadline {
-    at_ms: i64,
-    armed_ms: Option<i64>,
-}
-
 impl Watch {
     pub(super) fn is_watching(&self) -> bool {
-        self.session.armed_ms.is_some()
+        self.session.is_armed()
     }
 }
 
 /// The reason for removing a member of the consumer protocol at the rebalance timeout.
 const UNREVOKED: &str = "it did not revoke its partitions within the rebalance timeout";
-
-/// The delay before a failed removal is retried.
-const RETRY_MS: i64 = 500;
 
 impl ConsumerGroup {
     /// Extends the member's session until `until_ms`.
@@ -46,15 +37,7 @@ impl ConsumerGroup {
             return;
         };
         let session = &mut self.watches.entry(Arc::clone(id)).or_default().session;
-        session.at_ms = until_ms;
-        if session.armed_ms.is_none_or(|armed_ms| until_ms < armed_ms) {
-            session.armed_ms = Some(until_ms);
-            timers.add(
-                until_ms,
-                &self.id,
-                Kind::MemberSession(member_id.to_owned()),
-            );
-        }
+        session.renew(timers, &self.id, member_id, until_ms);
     }
 
     /// Called after a member's assignment has changed. Starts the rebalance timeout if the member
@@ -133,13 +116,7 @@ impl ConsumerGroup {
         let (member_id, reason) = match kind {
             Kind::MemberSession(member_id) => {
                 let session = &mut self.watches.get_mut(member_id.as_str())?.session;
-                if session.armed_ms != Some(at_ms) {
-                    return None;
-                }
-                session.armed_ms = None;
-                let until_ms = session.at_ms;
-                if until_ms > now_ms {
-                    self.renew_session(timers, member_id, until_ms);
+                if !session.has_expired(timers, &self.id, member_id, at_ms, now_ms) {
                     return None;
                 }
                 (member_id, RemovalCause::Session.reason())

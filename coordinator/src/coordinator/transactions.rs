@@ -19,6 +19,7 @@ impl GroupCoordinator {
         producer: Producer,
         request: CommitOffsets,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
+        self.check_may_have_offsets(&request.group)?;
         // Some clients send only the group id. Their transaction is what entitles them to commit.
         let allowed = if request.member.is_anonymous() && !request.group.is_empty() {
             vec![ErrorCode::NONE; request.offsets.len()]

@@ -103,6 +103,7 @@ pub(crate) fn record(record: &GroupRecord) -> String {
         GroupRecord::Consumer { group, record } => {
             crate::scenarios::consumer::record(group, record)
         }
+        other => format!("{other:?}"),
     }
 }
 

@@ -1,14 +1,19 @@
 //! DeleteGroups: deletes empty groups and their offsets, with one result per group. From version 3
 //! on, a failed result includes an error message, which Kafka leaves out.
+//!
+//! A share group is deleted after the share coordinator has deleted its states.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use ottla_coordinator::command::GroupType;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_groups_response::DeletableGroupResult;
 use ottla_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
 use crate::broker::Groups;
 use crate::context::RequestContext;
+use crate::handlers::groups::share::Steps;
 use crate::handlers::groups::{Ends, group_id, when_committed, write};
 use crate::handlers::wire::text;
 use crate::reply::Reply;
@@ -25,30 +30,49 @@ pub fn handle(
         .iter()
         .map(|id| id.0.as_str())
         .collect();
-    let results = names.into_iter().map(|group| {
+    let mut results = BTreeMap::new();
+    let mut changes = Vec::new();
+    for group in names {
         let deleted = write(&groups, ctx, group, |machine, turn| {
-            machine.delete_group(turn, group)
+            if machine.type_of(group) == Some(GroupType::Share) {
+                let begun = machine.delete_share_group(turn, group);
+                return begun.map_err(|refusal| refusal.error).map(Some);
+            }
+            match machine.delete_group(turn, group) {
+                ErrorCode::NONE => Ok(None),
+                error => Err(error),
+            }
         });
-        let error = match deleted {
-            Ok((shard, written)) => {
-                ends.push((shard, written.end));
-                if written.result == ErrorCode::NONE {
-                    ctx.broker.metrics.groups.deleted(group);
-                }
-                written.result
-            }
-            Err(error) => error,
-        };
-        result(group, error)
+        let deleted = deleted.and_then(|(shard, written)| {
+            ends.push((Arc::clone(&shard), written.end));
+            changes.extend(written.result?.map(|change| (shard, written.end, change)));
+            Ok(())
+        });
+        results.insert(group.to_owned(), deleted.err().unwrap_or(ErrorCode::NONE));
+    }
+    let results = when_committed(ctx, ends, results, |mut results, error| {
+        let deleted = results.values_mut().filter(|result| result.is_ok());
+        deleted.for_each(|result| *result = error);
+        results
     });
-    let response = DeleteGroupsResponse::default().with_results(results.collect());
-    when_committed(ctx, ends, response, |mut response, error| {
-        for result in &mut response.results {
-            if result.error_code == ErrorCode::NONE.0 {
-                *result = self::result(&result.group_id.0, error);
+    let (steps, metrics) = (Steps::of(ctx), Arc::clone(&ctx.broker.metrics));
+    results.then(ctx.now, move |mut results, now| {
+        let shares = changes
+            .iter()
+            .map(|(_, _, change)| change.group.to_string());
+        let shares: Vec<String> = shares.collect();
+        steps.execute(now, changes).map(move |outcomes| {
+            for (group, outcome) in shares.into_iter().zip(outcomes) {
+                let errors = outcome.unwrap_or_else(|error| vec![error]);
+                let error = errors.into_iter().find(|error| !error.is_ok());
+                results.insert(group, error.unwrap_or(ErrorCode::NONE));
             }
-        }
-        response
+            for (group, _) in results.iter().filter(|(_, error)| error.is_ok()) {
+                metrics.groups.deleted(group);
+            }
+            let results = results.iter().map(|(group, error)| result(group, *error));
+            DeleteGroupsResponse::default().with_results(results.collect())
+        })
     })
 }
 
@@ -68,7 +92,7 @@ fn why(group: &str, error: ErrorCode) -> Option<String> {
         ErrorCode::GROUP_ID_NOT_FOUND => format!("group '{group}' does not exist"),
         ErrorCode::INVALID_GROUP_ID => format!("'{group}' is not a valid group id"),
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => {
-            format!("the coordinator of group '{group}' is still loading; try again")
+            format!("the coordinator of group '{group}' is loading or changing it; try again")
         }
         other => format!("group '{group}' could not be deleted: {other}"),
     })

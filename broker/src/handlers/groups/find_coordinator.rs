@@ -12,12 +12,12 @@ use ottla_coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::find_coordinator_response::Coordinator;
 use ottla_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, StrBytes};
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, TopicId};
 
 use crate::broker::{Broker, Topics};
 use crate::context::RequestContext;
-use crate::coordinators::runtime::coordinator_for;
 use crate::coordinators::internal_topics::{coordinator_topic, create};
+use crate::coordinators::runtime::coordinator_for;
 use crate::handlers::wire::{Address, address, broker_id, text};
 use crate::reply::Reply;
 
@@ -43,7 +43,12 @@ pub fn handle(
     let version = ctx.version;
     let no_place = topics.takes_more().is_err();
     let is_served = request.key_type != SHARE_PARTITION
-        || (version >= SHARE_PARTITION_FROM && crate::share::is_enabled(&topics.metadata.image()));
+        || (version >= SHARE_PARTITION_FROM
+            && crate::share::is_enabled(&topics.metadata.image())
+            && request
+                .coordinator_keys
+                .iter()
+                .any(|key| is_share_partition(key)));
     let Some(topic) = topic_of(request.key_type).filter(|_| is_served) else {
         return Reply::Now(response(&broker, &listener, version, &request));
     };
@@ -172,7 +177,7 @@ fn find(
 fn is_share_partition(key: &str) -> bool {
     let mut parts = key.rsplitn(3, ':');
     let partition = parts.next().is_some_and(|text| text.parse::<u32>().is_ok());
-    let topic_id = parts.next().is_some_and(|text| !text.is_empty());
+    let topic_id = parts.next().and_then(TopicId::parse).is_some();
     let group = parts.next().is_some_and(|text| !text.is_empty());
     partition && topic_id && group
 }

@@ -22,8 +22,8 @@ use crate::output::{OutputFormat, log_notice, notice, table};
 
 #[derive(Debug, Args)]
 pub(crate) struct UpgradeArgs {
-    /// Raise the ottla.version feature level to the newest one; afterwards no node can be
-    /// downgraded
+    /// Raise the ottla.version feature level to the newest one and turn on share groups and streams
+    /// groups; afterwards no node can be downgraded
     #[arg(long)]
     finalize: bool,
 }
@@ -39,8 +39,8 @@ pub(super) fn run(args: &UpgradeArgs, client: &ClientArgs) -> Outcome {
     let mut status = Status::collect(&mut cluster)?;
     let target = status.target();
     let waiting = status.waiting().join(", ");
-    let is_due = target > status.finalized;
-    if args.finalize && is_due && waiting.is_empty() {
+    // Finalising the current level again turns on the features that belong to it.
+    if args.finalize && waiting.is_empty() {
         finalize(&mut cluster, target)?;
         status.finalized = target;
     }

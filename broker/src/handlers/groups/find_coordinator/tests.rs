@@ -35,9 +35,9 @@ fn one_key_per_request_before_version_4() {
 fn many_keys_with_an_answer_each_from_version_4() {
     let broker = TestBroker::new();
     for version in 4..=6 {
-        let share = if version == 6 { [42, 15, 42] } else { [42; 3] };
+        let share = if version == 6 { [42, 0, 42] } else { [42; 3] };
         for (key_type, codes) in [(2, share), (9, [42; 3])] {
-            let keys = vec![key("a"), key("g:x:cAxsVmRDTE2kF0Zf0Zk8AA:0"), key("")];
+            let keys = vec![key("a"), key("g:x:cAxsVmRDTE2kF0Zf0Zk8AA:0"), key("g:x:0")];
             let request = FindCoordinatorRequest::default()
                 .with_coordinator_keys(keys.clone())
                 .with_key_type(key_type);
@@ -52,7 +52,7 @@ fn many_keys_with_an_answer_each_from_version_4() {
                 response
                     .coordinators
                     .iter()
-                    .all(|c| c.node_id.0 == -1 && c.port == -1)
+                    .all(|c| c.error_code == 0 || (c.node_id.0 == -1 && c.port == -1))
             );
         }
     }
