@@ -31,6 +31,7 @@ pub mod paced;
 mod pages;
 pub mod peer;
 pub mod process;
+pub mod queue;
 #[cfg(feature = "librdkafka")]
 pub mod real_client;
 pub mod recovery;

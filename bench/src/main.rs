@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 use ottla_bench::options::Common;
 use ottla_bench::{
-    backup, compaction, fleet, fsync, groups, http, replicas, schemas, side_by_side, single, sync,
-    tls, views,
+    backup, compaction, fleet, fsync, groups, http, queue, replicas, schemas, side_by_side, single,
+    sync, tls, views,
 };
 use std::path::PathBuf;
 
@@ -77,6 +77,8 @@ enum Command {
     Compaction(compaction::Plan),
     /// Measure the cost of many groups with one offset each
     Groups(groups::Plan),
+    /// Compare a share group of 1 and of 100 workers on one partition with Apache Kafka's
+    Queue(queue::Plan),
     /// Send pre-encoded batches to a running broker
     Produce(single::Produce),
 }
@@ -138,6 +140,7 @@ fn main() -> Result<()> {
         Command::Scale(common) => ottla_bench::scale::run(&common.places()?),
         Command::Compaction(plan) => compaction::run(&plan),
         Command::Groups(plan) => groups::run(&plan),
+        Command::Queue(plan) => queue::run(&plan),
         Command::Produce(arguments) => single::produce(&arguments),
     }
 }

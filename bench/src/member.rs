@@ -74,7 +74,11 @@ impl Connection {
         Ok(connection)
     }
 
-    async fn call<Q: Request, A: Response>(&mut self, version: i16, request: &Q) -> Result<A> {
+    pub(crate) async fn call<Q: Request, A: Response>(
+        &mut self,
+        version: i16,
+        request: &Q,
+    ) -> Result<A> {
         let frame = messages::encode_request(1, "ottla-bench", version, request)?;
         self.stream.write_all(&frame).await?;
         let length = usize::try_from(self.stream.read_i32().await?)?;

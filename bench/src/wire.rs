@@ -243,6 +243,15 @@ impl Client {
 
     /// Sets configuration keys of a topic.
     pub fn set_topic(&mut self, topic: &str, settings: &[(String, String)]) -> Result<()> {
+        self.configure(TOPIC_RESOURCE, topic, settings)
+    }
+
+    /// Sets configuration keys of a group.
+    pub fn set_group(&mut self, group: &str, settings: &[(String, String)]) -> Result<()> {
+        self.configure(GROUP_RESOURCE, group, settings)
+    }
+
+    fn configure(&mut self, kind: i8, name: &str, settings: &[(String, String)]) -> Result<()> {
         if settings.is_empty() {
             return Ok(());
         }
@@ -252,15 +261,15 @@ impl Client {
                 .with_value(Some(text(value)))
         });
         let resource = messages::incremental_alter_configs_request::AlterConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
-            .with_resource_name(text(topic))
+            .with_resource_type(kind)
+            .with_resource_name(text(name))
             .with_configs(settings.collect());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         let response: IncrementalAlterConfigsResponse = self.call(0, &request)?;
         let result = response.responses.first().context("an empty answer")?;
         ensure!(
             result.error_code == 0,
-            "configure {topic}: error {}",
+            "configure {name}: error {}",
             result.error_code
         );
         Ok(())
@@ -325,6 +334,7 @@ impl Client {
 /// The config resource type of a topic.
 const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
+const GROUP_RESOURCE: i8 = 32;
 
 /// Retries `attempt` until it succeeds or `LIMIT` has passed.
 pub(crate) fn with_retries<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {

@@ -7,4 +7,5 @@
 
 mod defaults;
 mod instructions;
+mod queue;
 mod scenarios;
