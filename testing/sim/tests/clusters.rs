@@ -241,7 +241,7 @@ fn operations_under_faults_lose_nothing_and_the_balancer_comes_to_rest() {
 
 #[test]
 fn a_share_group_finishes_every_record_by_the_rules_under_faults() {
-    let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(12, 100));
+    let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(8, 100));
     in_parallel(seeds, |seed| {
         let ran = queue::run(seed, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
         for (what, count) in ran {

@@ -21,7 +21,6 @@ use ottla_protocol::messages as api;
 use ottla_protocol::messages::describe_share_group_offsets_request as describe;
 use ottla_storage::disk::memory::Crash;
 use rand::Rng;
-use rand::rngs::StdRng;
 
 use super::machine::Machine;
 use super::operator::OperatorPlan;
@@ -66,15 +65,17 @@ struct Settings {
 }
 
 impl Settings {
-    fn of(rng: &mut StdRng) -> Settings {
+    /// Any eight consecutive seeds have every value of each setting.
+    fn of(seed: u64) -> Settings {
+        let one_in = |count: u64| seed.is_multiple_of(count);
         Settings {
-            lock: Duration::from_secs(rng.random_range(1..=2)),
-            delivery_limit: [2, 3, 5][rng.random_range(0..3)],
-            pause: Duration::from_millis([0, 100][rng.random_range(0..2)]),
-            starts_at_end: rng.random_ratio(1, 4),
-            is_read_committed: rng.random(),
-            has_dead_letters: rng.random(),
-            copies_records: rng.random(),
+            lock: Duration::from_secs(if one_in(5) { 2 } else { 1 }),
+            delivery_limit: [2, 3, 5][(seed % 3) as usize],
+            pause: Duration::from_millis(if seed % 7 < 3 { 100 } else { 0 }),
+            starts_at_end: seed % 5 == 2,
+            is_read_committed: seed % 8 < 4,
+            has_dead_letters: one_in(2),
+            copies_records: one_in(4),
         }
     }
 
@@ -170,7 +171,7 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
         let config = config(machine.id.0, brokers, journal_bytes(seed), &BROKER_SETTINGS);
         *machine = Machine::new(machine.id, config, &world.clock, world.rng.random());
     }
-    let counts = Queue::begin(&mut world).and_then(Queue::simulate);
+    let counts = Queue::begin(&mut world, Settings::of(seed)).and_then(Queue::simulate);
     counts.map_err(|violation| Failure {
         violation,
         history: world.history,
@@ -179,9 +180,8 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Result<Counts, Failure> {
 
 impl Queue<'_> {
     /// Starts the cluster and its producers, and configures the group.
-    fn begin(world: &mut World) -> Result<Queue<'_>, Violation> {
+    fn begin(world: &mut World, mut settings: Settings) -> Result<Queue<'_>, Violation> {
         world.begin()?;
-        let mut settings = Settings::of(&mut world.rng);
         let given = settings.split_by(world.defect);
         world.note(format!("{given:?}"));
         let mut letters = create(&[DEAD_LETTER_TOPIC.to_owned()]);
