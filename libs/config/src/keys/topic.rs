@@ -422,7 +422,8 @@ pub const GROUP_KEYS: &[Key] = &[
     inherited(
         "streams.assignment.interval.ms",
         "group.streams.assignment.interval.ms",
-    ),
+    )
+    .combined(),
     text(
         "streams.assignor.name",
         "sticky",
@@ -433,23 +434,28 @@ pub const GROUP_KEYS: &[Key] = &[
     inherited(
         "streams.heartbeat.interval.ms",
         "group.streams.heartbeat.interval.ms",
-    ),
+    )
+    .combined(),
     inherited(
         "streams.initial.rebalance.delay.ms",
         "group.streams.initial.rebalance.delay.ms",
-    ),
+    )
+    .combined(),
     inherited(
         "streams.num.standby.replicas",
         "group.streams.num.standby.replicas",
-    ),
+    )
+    .combined(),
     inherited(
         "streams.rack.aware.assignment.tags",
         "group.streams.rack.aware.assignment.tags",
-    ),
+    )
+    .combined(),
     inherited(
         "streams.session.timeout.ms",
         "group.streams.session.timeout.ms",
-    ),
+    )
+    .combined(),
 ];
 
 pub const CLIENT_METRICS_KEYS: &[Key] = &[
