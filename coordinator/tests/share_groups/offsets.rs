@@ -15,7 +15,7 @@ fn empty_group() -> World {
 }
 
 #[test]
-fn setting_one_offset_creates_the_group_and_leaves_the_other_partitions_to_the_reset_policy() {
+fn setting_one_offset_creates_the_group_and_its_other_partitions_begin_at_zero() {
     let mut world = World::new(&[("a", 2)]);
     let a = world.id("a");
     assert_eq!(world.delete_offsets(a).unwrap_err().error.0, 69);
@@ -25,7 +25,7 @@ fn setting_one_offset_creates_the_group_and_leaves_the_other_partitions_to_the_r
     world.complete(&change).unwrap();
     assert_eq!(world.coordinator.share_partitions(GROUP), [(a, vec![1])]);
     assert_eq!(assigned(&world.join("m", &["a"])).len(), 2);
-    assert_eq!(world.starts("a"), [Some(-1), Some(7)]);
+    assert_eq!(world.starts("a"), [Some(0), Some(7)]);
     for refused in [
         world.alter((a, 0), 0),
         world.delete_offsets(a),

@@ -197,7 +197,11 @@ fn a_group_has_its_keys_whether_or_not_it_exists() {
     let broker = TestBroker::new();
     broker.set_config(GROUP, "g", "consumer.session.timeout.ms", "50000");
     let result = ask(&broker, 4, GROUP, "g", None);
-    assert_eq!(result.configs.len(), GROUP_KEYS.len());
+    // Ottla's own group keys are listed only when they are set.
+    let kafkas = GROUP_KEYS
+        .iter()
+        .filter(|it| !it.name.starts_with("ottla."));
+    assert_eq!(result.configs.len(), kafkas.count());
     let row_ = row(&result, "consumer.session.timeout.ms");
     assert_eq!(
         (row_.value.as_deref(), row_.config_source),

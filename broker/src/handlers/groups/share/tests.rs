@@ -29,6 +29,7 @@ fn broker() -> TestBroker {
     ]);
     broker.create_topic("jobs", 2);
     broker.append("jobs", 0, &[b"a", b"b", b"c"]);
+    broker.sync("jobs", 0);
     broker.call(3, FindCoordinatorRequest::default().with_key(text("g")));
     broker
 }
@@ -98,7 +99,7 @@ fn a_join_is_answered_with_partitions_and_deleting_the_group_deletes_their_state
         joined.assignment.unwrap().topic_partitions[0].partitions,
         [0, 1]
     );
-    assert_eq!(offsets(&broker), [(1, 2), (-1, -1)]);
+    assert_eq!(offsets(&broker), [(1, 2), (0, 0)]);
     let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group_id("g")]);
     let described = broker.call(1, request).groups.remove(0);
     assert_eq!(
