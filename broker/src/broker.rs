@@ -251,6 +251,7 @@ impl Broker {
         };
         let share_state = ShareStateService {
             hold: Arc::clone(&replicas.hold),
+            unfinished: Arc::default(),
         };
         let coordinators = Coordinators {
             groups,

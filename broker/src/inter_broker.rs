@@ -19,8 +19,10 @@ use ottla_protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxn
 use ottla_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use ottla_protocol::messages::write_txn_markers_response::WritableTxnMarkerResult;
 use ottla_protocol::messages::{
-    DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest, AddPartitionsToTxnRequest, DescribeLogDirsRequest, ListOffsetsRequest, ProduceRequest, Request,
-    Response, WriteTxnMarkersRequest, decode_response, encode_request,
+    AddPartitionsToTxnRequest, DeleteShareGroupStateRequest, DescribeLogDirsRequest,
+    InitializeShareGroupStateRequest, ListOffsetsRequest, ProduceRequest,
+    ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, Request, Response,
+    WriteShareGroupStateRequest, WriteTxnMarkersRequest, decode_response, encode_request,
 };
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock;
@@ -68,10 +70,10 @@ impl Channel {
     /// must not wait for each other. Share groups should not wait for each other's commits.
     pub fn in_flight_max(self) -> usize {
         match self {
-Channel::State => 64,
-Channel::ShareState | Channel::DeadLetters => 4,
-_ => 1,
-}
+            Channel::State => 64,
+            Channel::ShareState | Channel::DeadLetters => 4,
+            _ => 1,
+        }
     }
 
     /// The time after which a request fails, counted from when it is queued.

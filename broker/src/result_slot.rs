@@ -1,4 +1,4 @@
-//! Passes the result of a disk read or a remote call from the thread that performs it to the request that waits.
+//! Passes the result of a disk read or a remote call to the request that waits for it.
 
 use std::sync::Arc;
 use std::time::Instant;

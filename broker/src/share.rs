@@ -14,6 +14,7 @@ mod fetchers;
 pub(crate) mod partition;
 pub(crate) mod persister;
 mod reader;
+mod resume;
 pub(crate) mod sessions;
 mod store;
 
@@ -88,7 +89,13 @@ impl Shares {
             }
             let mut partitions = self.partitions.lock();
             if partitions.get(key).map(Arc::as_ptr) == known.as_ref().map(Arc::as_ptr) {
-                let new = Arc::new(SharePartition::new(&self.context, key, log, member, now));
+                let new = Arc::new(SharePartition::new(
+                    &self.context,
+                    key,
+                    log,
+                    Some(member),
+                    now,
+                ));
                 partitions.insert(key.clone(), Arc::clone(&new));
                 self.context.woken.add(key);
                 return new;

@@ -136,6 +136,15 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         build: |it| one(Arc::clone(&it.broker.shares).task()),
     },
     TaskSpec {
+        name: "share-resume",
+        duty: "Asks partition leaders to write the dead letters that the share state still lacks.",
+        kind: Kind::Normal,
+        build: |it| {
+            let shares = Arc::clone(&it.broker.shares);
+            one(shares.resume_task(&it.broker.coordinators.share_state))
+        },
+    },
+    TaskSpec {
         name: "state-tombstones",
         duty: "Checks which tombstones of a topic may expire. The row precedes those that delete them.",
         kind: Kind::LowPriority,

@@ -132,6 +132,27 @@ fn a_share_group_is_restored_to_any_time_and_under_other_names() {
 }
 
 #[test]
+fn jobs_in_a_partition_that_no_member_has_seen_count_as_lag_and_survive_a_restore() {
+    let folder = tempfile::tempdir().unwrap();
+    let site = start(&folder, "site", &[]);
+    site.run("topic create jobs -p 1");
+    site.run("group seek w --share -t jobs --to start");
+    site.run("topic alter jobs -p 2");
+    site.run("produce jobs -p 1 a b");
+    let lag = site.run("group lag w -o csv");
+    assert!(lag.contains("w,jobs,1,0,2,2,"), "{lag}");
+    site.run("backup create");
+    site.run("backup restore --suffix 1 --group-suffix 1");
+    assert_eq!(work(&site, "w1", "jobs1", &[Accept; 2]), [0, 1]);
+
+    // A copy of a Kafka group, or of an earlier time, may lack the partition.
+    let first_only = [(("jobs".to_owned(), 0), 0)].into();
+    let code = site.cluster().alter_share_offsets("partial", &first_only);
+    assert_eq!(code.unwrap(), 0);
+    assert_eq!(work(&site, "partial", "jobs", &[Accept; 2]), [0, 1]);
+}
+
+#[test]
 fn a_restore_leaves_groups_with_members_or_of_another_type_alone() {
     let folder = tempfile::tempdir().unwrap();
     let wider = ["group.share.max.delivery.count.limit=20"];

@@ -308,3 +308,15 @@ fn a_streams_group_shows_its_tasks_its_offsets_and_its_lag() -> Result<()> {
     ];
     has_metrics(&broker, &lines)
 }
+
+#[test]
+fn a_receipt_of_a_worker_that_has_left_does_not_act_on_a_later_delivery() -> Result<()> {
+    require!(CURL);
+    let (_broker, http) = start(1, 1, &[])?;
+    let first = take(http, "")?;
+    assert_eq!(http.ask("DELETE", QUEUE, &[], "").0, 204);
+    let second = take(http, "")?;
+    acknowledge(http, "release", &first[0], 409);
+    acknowledge(http, "accept", &second[0], 200);
+    Ok(())
+}

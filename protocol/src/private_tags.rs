@@ -104,6 +104,10 @@ private_tags! {
     /// Empty in the request. In the response, as JSON: the finalised feature level and the version
     /// of each node.
     VERSIONS_TAG: i32 = 10_100 in DescribeQuorum, level 0;
+
+    /// Empty in the request: nothing is read, and the receiver loads the share partitions that it
+    /// leads, to write their dead letters.
+    RESUME_TAG: i32 = 10_000 in ReadShareGroupState, level 1;
 }
 
 #[cfg(test)]

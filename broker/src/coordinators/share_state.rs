@@ -1,6 +1,6 @@
 //! The share coordinator: one [`ShareCoordinator`] state machine for each partition of
 //! `__share_group_state` that this broker leads. Its timer task writes the checkpoints and deletes
-//! the records before them.
+//! the records before them, and reports the records that wait for a dead letter.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_coordinator::SHARE_STATE_TOPIC;
 use ottla_coordinator::share_state::{
-    ShareContext, ShareCoordinator, SharePartitionKey, ShareRecord, StateReply, StateRequest,
+    DeliveryState, ShareContext, ShareCoordinator, SharePartitionKey, ShareRecord, StateBatch,
+    StateReply, StateRequest,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
@@ -16,9 +17,14 @@ use ottla_replica::hold::Hold;
 use ottla_replica::listener::NameChange;
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::partition::{CommitCondition, Partition};
+use ottla_replica::task::Notifier;
+use parking_lot::Mutex;
 
 use super::runtime::commit::poll_commit;
 use super::runtime::{Coordinator, CoordinatorRuntime, Entry, LogWriter, Operation, Record};
+
+/// The interval at which records that wait for a dead letter are reported.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 pub type ShareStateRuntime = CoordinatorRuntime<ShareStateService>;
 
@@ -26,6 +32,26 @@ pub type ShareStateRuntime = CoordinatorRuntime<ShareStateService>;
 pub struct ShareStateService {
     /// Records that the archive does not have yet are kept until the next checkpoint.
     pub hold: Arc<Hold>,
+    /// The share partitions with records that wait for a dead letter.
+    pub(crate) unfinished: Arc<KeyQueue>,
+}
+
+/// Passes share partitions to a task.
+#[derive(Default)]
+pub(crate) struct KeyQueue {
+    keys: Mutex<Vec<SharePartitionKey>>,
+    pub(crate) notifier: Arc<Notifier>,
+}
+
+impl KeyQueue {
+    pub(crate) fn add(&self, key: &SharePartitionKey) {
+        self.keys.lock().push(key.clone());
+        self.notifier.notify();
+    }
+
+    pub(crate) fn take(&self) -> Vec<SharePartitionKey> {
+        std::mem::take(&mut self.keys.lock())
+    }
 }
 
 /// The work in progress on one shard.
@@ -33,6 +59,8 @@ pub struct ShareStateService {
 pub struct Pending {
     /// The offsets of a checkpoint that is not committed yet.
     checkpoint: Option<(Offset, Offset)>,
+    /// When the shard next looks for records that wait for a dead letter, if it may have any.
+    report_at: Option<Instant>,
 }
 
 /// The result of a request, which holds once `promise` is fulfilled in `partition`.
@@ -63,12 +91,15 @@ impl Coordinator for ShareStateService {
     }
 
     fn finish_loading(
-        _: &ShareStateRuntime,
+        runtime: &ShareStateRuntime,
         _: &mut ShareCoordinator,
         _: Offset,
         _: Duration,
     ) -> Pending {
-        Pending::default()
+        Pending {
+            checkpoint: None,
+            report_at: Some(runtime.resources.clock.now()),
+        }
     }
 
     fn key_count(machine: &ShareCoordinator) -> usize {
@@ -99,6 +130,7 @@ impl Coordinator for ShareStateService {
     fn on_deadline(_: &mut Operation<'_, Self>) {}
 
     fn poll(operation: &mut Operation<'_, Self>) {
+        report_unfinished(operation);
         if operation.state.machine.is_checkpoint_due() {
             let first = operation.state.end;
             if operation.execute(ShareCoordinator::checkpoint).is_ok() {
@@ -125,6 +157,32 @@ impl Coordinator for ShareStateService {
     }
 }
 
+fn report_unfinished(operation: &mut Operation<'_, ShareStateService>) {
+    let state = &mut *operation.state;
+    if state
+        .pending
+        .report_at
+        .is_some_and(|at| at <= operation.now)
+    {
+        state.pending.report_at = None;
+        for (key, stored) in state.machine.states() {
+            if has_archiving(&stored.batches) {
+                operation.runtime.coordinator.unfinished.add(key);
+                state.pending.report_at = Some(operation.now + REPORT_INTERVAL);
+            }
+        }
+    }
+    if let Some(at) = state.pending.report_at {
+        operation.runtime.timer.schedule(at);
+    }
+}
+
+fn has_archiving(batches: &[StateBatch]) -> bool {
+    batches
+        .iter()
+        .any(|it| it.state == DeliveryState::Archiving)
+}
+
 impl Record for ShareRecord {
     fn to_bytes(&self) -> (Bytes, Option<Bytes>) {
         self.encode()
@@ -132,6 +190,10 @@ impl Record for ShareRecord {
 }
 
 impl ShareStateRuntime {
+    pub(crate) fn unfinished(&self) -> &Arc<KeyQueue> {
+        &self.coordinator.unfinished
+    }
+
     /// Executes a request. Fails if this broker is not the coordinator of `key`.
     pub(crate) fn execute(
         &self,
@@ -140,8 +202,13 @@ impl ShareStateRuntime {
         now: Instant,
     ) -> Result<Executed, ErrorCode> {
         let shard = self.shard_for(&key.to_string())?;
-        let written = self.write(&shard, now, |machine, context| {
-            machine.execute(context, key, request)
+        let written = self.with_shard(&shard, now, |operation| {
+            if matches!(request, StateRequest::Write(write) if has_archiving(&write.batches)) {
+                let report_at = &mut operation.state.pending.report_at;
+                self.timer
+                    .schedule(*report_at.get_or_insert(now + REPORT_INTERVAL));
+            }
+            operation.execute(|machine, context| machine.execute(context, key, request))
         });
         Ok(Executed {
             result: written.result,

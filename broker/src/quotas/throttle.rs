@@ -8,7 +8,8 @@ use ottla_protocol::fetch_view::{FETCH_KEY, FetchRequest};
 use ottla_protocol::frame::Piece;
 use ottla_protocol::header::{RequestHeader, RequestHeaderView};
 use ottla_protocol::messages::{
-    AddPartitionsToTxnRequest, ApiVersionsRequest, InitializeShareGroupStateRequest, ReadShareGroupStateSummaryRequest, Request as _, ShareFetchRequest, WriteTxnMarkersRequest,
+    AddPartitionsToTxnRequest, ApiVersionsRequest, InitializeShareGroupStateRequest,
+    ReadShareGroupStateSummaryRequest, Request as _, ShareFetchRequest, WriteTxnMarkersRequest,
 };
 use ottla_protocol::produce_view::PRODUCE_KEY;
 use ottla_security::quota::{Kind, Limit};

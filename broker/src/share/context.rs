@@ -5,17 +5,14 @@ use std::sync::Arc;
 use ottla_config::share::ShareGroupConfig;
 use ottla_controller::MetadataImage;
 use ottla_controller::record::ConfigResource;
-use ottla_coordinator::share_state::SharePartitionKey;
 use ottla_replica::cold_reads::ColdReads;
 use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::Waiter;
-use ottla_replica::task::Notifier;
-use parking_lot::Mutex;
 
 use super::persister::Persister;
 use crate::controller_handle::ControllerHandle;
 use crate::coordinators::runtime::Resources;
-use crate::coordinators::share_state::ShareStateRuntime;
+use crate::coordinators::share_state::{KeyQueue, ShareStateRuntime};
 use crate::inter_broker::InterBroker;
 use crate::result_slot::ResultSlot;
 use crate::steady_clock::SteadyClock;
@@ -31,25 +28,8 @@ pub(crate) struct ShareContext {
     pub(super) inter_broker: Arc<InterBroker>,
     pub(super) controller: Arc<dyn ControllerHandle>,
     pub(super) cold_reads: Arc<ColdReads>,
-    pub(super) woken: Arc<Woken>,
-}
-
-/// The share partitions whose background work can continue.
-#[derive(Default)]
-pub(super) struct Woken {
-    keys: Mutex<Vec<SharePartitionKey>>,
-    pub(super) notifier: Arc<Notifier>,
-}
-
-impl Woken {
-    pub(super) fn add(&self, key: &SharePartitionKey) {
-        self.keys.lock().push(key.clone());
-        self.notifier.notify();
-    }
-
-    pub(super) fn take(&self) -> Vec<SharePartitionKey> {
-        std::mem::take(&mut self.keys.lock())
-    }
+    /// The share partitions whose background work can continue.
+    pub(super) woken: Arc<KeyQueue>,
 }
 
 /// The result of work on a thread that may block on the disk. It is `None` if the work panicked.

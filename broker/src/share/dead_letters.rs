@@ -22,6 +22,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::{ProduceRequest, StrBytes, TopicName};
 use ottla_protocol::types::{BrokerId, Offset};
+use ottla_replica::assignments::topic_config;
 use ottla_replica::partition::{CommitCondition, Partition};
 use ottla_replica::purgatory::Waiter;
 
@@ -59,6 +60,8 @@ pub(crate) enum Obstacle {
     Missing,
     #[error("it does not have {ENABLE_KEY}=true")]
     NotEnabled,
+    #[error("it is compacted, and compaction would remove dead letters")]
+    Compacted,
     #[error("writing to it fails with {0}")]
     Write(ErrorCode),
     #[error("reading the records fails with {0}")]
@@ -240,6 +243,12 @@ fn destination(source: &Source<'_>, topic: &str) -> Result<(i32, BrokerId), Obst
     let is_true = |value: &Arc<str>| value.trim().eq_ignore_ascii_case("true");
     if !set.get(ENABLE_KEY).is_some_and(is_true) {
         return Err(Obstacle::NotEnabled);
+    }
+    if topic_config(&config, &image, &found.name)
+        .cleanup_policy
+        .compact
+    {
+        return Err(Obstacle::Compacted);
     }
     let index = source.key.partition as usize % found.partitions.len().max(1);
     let leader = found.partitions.get(index).map(|it| it.leader);

@@ -52,6 +52,8 @@ struct State {
     /// The members with an open session. Each gets records once its write is stored, which shows
     /// that the state was not reset before the member joined.
     members: BTreeMap<Arc<str>, WriteNumber>,
+    /// Whether loading continues without members.
+    is_resumed: bool,
     /// No member gets records before this write is stored.
     first_write: WriteNumber,
     /// The end of the readable log at the last fetch.
@@ -71,11 +73,12 @@ enum Phase {
 }
 
 impl SharePartition {
+    /// Without a `member`, the share partition is loaded to write its dead letters.
     pub(super) fn new(
         context: &Arc<ShareContext>,
         key: &SharePartitionKey,
         log: &Arc<Partition>,
-        member: &Arc<str>,
+        member: Option<&Arc<str>>,
         now: Instant,
     ) -> SharePartition {
         let (_, leader_epoch) = log.leadership();
@@ -96,7 +99,10 @@ impl SharePartition {
                 phase: Phase::Loading(read),
                 config: context.group_config(&image, &key.group),
                 config_image: Arc::downgrade(&image),
-                members: BTreeMap::from([(Arc::clone(member), WriteNumber::default())]),
+                members: BTreeMap::from_iter(
+                    member.map(|it| (Arc::clone(it), WriteNumber::default())),
+                ),
+                is_resumed: member.is_none(),
                 first_write: WriteNumber::default(),
                 readable_end: Offset::ZERO,
                 store: Store::new(key, leader_epoch),
@@ -206,7 +212,7 @@ impl SharePartition {
             if is_unused {
                 self.close(state, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
-        } else if state.members.is_empty() {
+        } else if state.members.is_empty() && !state.is_resumed {
             self.close(state, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         self.store_changes(state, now);

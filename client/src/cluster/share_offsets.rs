@@ -12,7 +12,7 @@ use ottla_protocol::messages::delete_share_group_offsets_request as delete;
 use ottla_protocol::messages::describe_share_group_offsets_request as describe;
 
 use super::offsets::{At, by_topic};
-use super::{Cluster, accepted, group_id, topic_name};
+use super::{Cluster, accepted, group_id, name_of, topic_name};
 use crate::error::Outcome;
 
 /// The position of a share group in one partition.
@@ -22,6 +22,9 @@ pub struct ShareOffset {
     pub start_offset: Option<i64>,
     /// The number of records that the group has not finished, if the broker knows it.
     pub lag: Option<i64>,
+    /// The partition was added to its topic after the group last had a member. The broker has no
+    /// state for it yet, and will begin it at offset 0.
+    pub is_added: bool,
 }
 
 impl Cluster {
@@ -50,12 +53,34 @@ impl Cluster {
                 let offset = ShareOffset {
                     start_offset: known(one.start_offset),
                     lag: known(one.lag),
+                    is_added: false,
                 };
                 let at = (topic.topic_name.0.to_string(), one.partition_index);
                 offsets.insert(at, offset);
             }
         }
+        self.add_new_partitions(&mut offsets)?;
         Ok(offsets)
+    }
+
+    fn add_new_partitions(&mut self, offsets: &mut BTreeMap<At, ShareOffset>) -> Outcome<()> {
+        let mut names = Vec::from_iter(offsets.keys().map(|(name, _)| name.clone()));
+        names.dedup();
+        if names.is_empty() {
+            return Ok(());
+        }
+        let added = ShareOffset {
+            start_offset: Some(0),
+            lag: None,
+            is_added: true,
+        };
+        for topic in &self.metadata(Some(&names), false)?.topics {
+            for partition in &topic.partitions {
+                let at = (name_of(topic).to_owned(), partition.partition_index);
+                offsets.entry(at).or_insert(added);
+            }
+        }
+        Ok(())
     }
 
     /// Sets start offsets, and creates the group if it does not exist. The group forgets the state

@@ -65,7 +65,7 @@ pub fn rows(cluster: &mut Cluster, view: &GroupView) -> Outcome<Vec<LagRow>> {
             lag(offset, start.unwrap_or(0), end, has_record)
         });
         // The broker's count includes deleted records and markers that no member has reached yet.
-        let lag = match shares.get(&at) {
+        let lag = match shares.get(&at).filter(|share| !share.is_added) {
             Some(share) => share.lag.map(|count| count.min(lag.unwrap_or(count))),
             None => lag,
         };

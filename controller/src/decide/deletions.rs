@@ -15,7 +15,11 @@ use crate::record::{
 };
 
 /// The coordinators find their logs by name, so these topics are always deleted at once.
-const NEVER_HIDDEN: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+const NEVER_HIDDEN: [&str; 3] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+];
 
 pub(super) fn hide(
     image: &MetadataImage,

@@ -13,7 +13,11 @@ use crate::image::MetadataImage;
 use crate::record::{ConfigResource, MetadataRecord, PartitionChangeRecord, PartitionEpoch};
 
 /// Topics that cannot be mirrors, because their coordinators must be able to write to them.
-const NEVER_MIRRORS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+const NEVER_MIRRORS: [&str; 3] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+];
 
 fn makes_mirror(name: &str, value: &str) -> bool {
     name == MIRROR_OF && !value.trim().is_empty()

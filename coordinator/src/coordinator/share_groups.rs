@@ -143,7 +143,7 @@ impl GroupCoordinator {
             session_ms += INITIALIZATION_MS;
             let mut states = group.states.clone();
             for topic in &uninitialized {
-                states.add_topic(topic);
+                states.add_topic(topic, 0..topic.partitions);
                 requests.extend(states.missing(topic).into_iter().map(|(partition, start)| {
                     let key = SharePartitionKey {
                         group: Arc::clone(&group.id),

@@ -38,7 +38,8 @@ impl GroupCoordinator {
         let mut states = self.states_to_change(group, &topics, context.now_ms)?;
         for id in topics {
             if let Some(topic) = context.topics.by_id(id) {
-                states.add_topic(&topic);
+                let named = starts.range((id, i32::MIN)..=(id, i32::MAX));
+                states.add_topic(&topic, named.map(|((_, index), _)| *index));
             }
         }
         let starts = starts.iter();

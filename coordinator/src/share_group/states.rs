@@ -6,7 +6,8 @@
 //!
 //! The partitions that a topic has when the group first meets it are `initializing`, and begin
 //! where `share.auto.offset.reset` says. Partitions that are added later begin at offset 0, so that
-//! the group skips none of their records.
+//! the group skips none of their records. So do the partitions that are left out when start offsets
+//! are set in a topic that the group does not know.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -146,14 +147,15 @@ impl StatePartitions {
         known.chain(self.deleting.keys()).copied().collect()
     }
 
-    /// Adds a topic that the group does not know, with all its partitions as initializing.
-    pub(crate) fn add_topic(&mut self, topic: &Topic<'_>) {
+    /// Adds a topic that the group does not know, with `partitions` as initializing. Its other
+    /// partitions count as added later.
+    pub(crate) fn add_topic(&mut self, topic: &Topic<'_>, partitions: impl Iterator<Item = i32>) {
         self.deleting.remove(&topic.id);
         if !self.initialized.contains_key(&topic.id) {
             let entry = self.initializing.entry(topic.id);
             entry.or_insert_with(|| NamedPartitions {
                 topic: topic.name.to_string(),
-                partitions: (0..topic.partitions).collect(),
+                partitions: partitions.collect(),
             });
         }
     }

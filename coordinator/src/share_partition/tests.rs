@@ -215,7 +215,7 @@ proptest! {
                     let first = (start + ahead).min(110);
                     let batch = (first, first + more, kind);
                     let result = queue.acknowledge(&member.to_string(), &[batch]);
-                    let offsets = (first as usize..=batch.1 as usize).filter(|it| *it as i64 >= start);
+                    let offsets = first.max(start) as usize..=batch.1 as usize;
                     let is_held = offsets.clone().all(|it| holds(model[it].0, member));
                     prop_assert_eq!(result.is_ok(), is_held);
                     for offset in offsets.filter(|_| is_held) {
@@ -253,7 +253,8 @@ proptest! {
                     for batch in queue.in_flight.take_changes() {
                         for offset in batch.first_offset.0..=batch.last_offset.0 {
                             let (first_offset, last_offset) = (Offset(offset), Offset(offset));
-                            stored.insert(offset, StateBatch { first_offset, last_offset, ..batch });
+                            let one = StateBatch { first_offset, last_offset, ..batch };
+                            stored.insert(offset, one);
                         }
                     }
                     let batches = Vec::from_iter(stored.values().copied());

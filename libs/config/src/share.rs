@@ -35,9 +35,11 @@ impl OffsetReset {
         match text {
             "earliest" => Ok(OffsetReset::Earliest),
             "latest" => Ok(OffsetReset::Latest),
-            _ => by_duration().map(OffsetReset::ByDuration).ok_or(GrammarError(
-                "earliest, latest or by_duration: with an ISO 8601 duration such as P1DT2H",
-            )),
+            _ => by_duration()
+                .map(OffsetReset::ByDuration)
+                .ok_or(GrammarError(
+                    "earliest, latest or by_duration: with an ISO 8601 duration such as P1DT2H",
+                )),
         }
     }
 }

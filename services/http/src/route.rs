@@ -66,6 +66,9 @@ pub(crate) struct Example {
     pub(crate) body: &'static str,
     /// The expected output, in which `...` matches anything.
     pub(crate) output: &'static str,
+    /// A shell pipeline in which `CURL` stands for the request. If it ends with the request, that
+    /// reads its body from the pipe.
+    pub(crate) pipeline: &'static str,
 }
 
 /// The path parameters, each with its description and its value in the examples.
@@ -116,6 +119,7 @@ pub(crate) const fn route(
             query: "",
             body: "",
             output: "",
+            pipeline: "CURL",
         },
         served_by,
     }
@@ -189,6 +193,11 @@ impl Route {
         self
     }
 
+    pub(crate) const fn pipeline(mut self, example: &'static str) -> Route {
+        self.example.pipeline = example;
+        self
+    }
+
     /// Returns the example as a curl command line.
     pub(crate) fn curl(&self, address: &str) -> String {
         let named = |path: String, (name, _, example): (&str, &str, &str)| {
@@ -201,7 +210,11 @@ impl Route {
             "" => format!("{address}{path}"),
             query => format!("'{address}{path}?{query}'"),
         });
-        words.extend(self.body.map(|_| format!("-d '{}'", self.example.body)));
-        words.join(" ")
+        let pipeline = self.example.pipeline;
+        words.extend(self.body.map(|_| match pipeline.ends_with("| CURL") {
+            true => "-d @-".to_owned(),
+            false => format!("-d '{}'", self.example.body),
+        }));
+        pipeline.replace("CURL", &words.join(" "))
     }
 }

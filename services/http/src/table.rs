@@ -236,23 +236,25 @@ pub(crate) const ROUTES: &[Route] = &[
         )
         .access(Access::ChangingGet)
         .query::<queues::Take>("from=start")
+        .pipeline("CURL | tee taken.json")
         .answers(&[
             (200, "the records, or none if the wait timed out"),
             (409, "the group is not a share group, or the worker belongs to another topic"),
         ])
         .result::<queues::Taken>(
-            r#"{"messages":[{"receipt":"0-0-1","lock_ms":...,"value":"paid",...}]}"#,
+            r#"{"messages":[{"receipt":"0-0-...","lock_ms":...,"value":"paid",...}]}"#,
         ),
     route("POST", "/queues/{share_group}/{topic}", || post(queues::acknowledge))
         .help("Acknowledges records that were taken on this broker, and responds once that is stored.")
         .query::<queues::OfWorker>("")
-        .body::<queues::Receipts>(r#"{"accept": ["0-0-1"]}"#)
+        .body::<queues::Receipts>(r#"{"accept": ["0-0-83712"]}"#)
+        .pipeline("jq '{accept: [.messages[].receipt]}' taken.json | CURL")
         .answers(&[
             (200, "all acknowledgements are confirmed"),
             (207, "some acknowledgements have an `error` in `results`"),
             (409, "the records are already acknowledged, or their locks have expired"),
         ])
-        .result::<queues::Acknowledged>(r#"{"results":[{"receipt":"0-0-1"}]}"#),
+        .result::<queues::Acknowledged>(r#"{"results":[{"receipt":"0-0-..."}]}"#),
     route("DELETE", "/queues/{share_group}/{topic}", || delete(queues::leave))
         .help("Makes the worker leave its share group at once, and releases its records.")
         .query::<queues::OfWorker>("")

@@ -22,10 +22,10 @@ use crate::broker::{Broker, Logs};
 use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
-use crate::result_slot::ResultSlot;
 use crate::metadata_history;
 use crate::observe::leaders;
 use crate::reply::Reply;
+use crate::result_slot::ResultSlot;
 use crate::views::View;
 
 const LATEST: i64 = -1;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ottla_coordinator::share_state::{SharePartitionKey, StateReply, StateRequest, StateWrite};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
+use ottla_protocol::private_tags::RESUME_TAG;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use crate::broker::Logs;
@@ -129,6 +130,21 @@ fn write_request(
         start_offset: Offset(asked.start_offset),
         batches: batches.collect::<Option<_>>()?,
     }))
+}
+
+/// With [`RESUME_TAG`], the request comes from a coordinator and goes to a partition leader.
+pub(crate) fn read(
+    logs: Logs<'_>,
+    ctx: &RequestContext<'_>,
+    request: api::ReadShareGroupStateRequest,
+) -> Reply<api::ReadShareGroupStateResponse> {
+    if !request.unknown_tagged_fields.contains_key(&RESUME_TAG) {
+        return handle(logs, ctx, request);
+    }
+    for (key, _) in request.requests() {
+        logs.broker.shares.resume(&key, ctx.now);
+    }
+    Reply::Now(api::ReadShareGroupStateResponse::default())
 }
 
 pub(crate) fn handle<R>(logs: Logs<'_>, ctx: &RequestContext<'_>, request: R) -> Reply<R::Response>

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_controller::command::MorePartitions;
 use ottla_controller::{Command, CommandReply};
+use ottla_coordinator::SHARE_STATE_TOPIC;
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use ottla_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
@@ -33,8 +34,11 @@ pub fn handle(
     let needs_place = |topic: &&CreatePartitionsTopic| cordoned.is_some() && grows(&topics, topic);
     let (placeless, placed): (Vec<_>, Vec<_>) = request.topics.iter().partition(needs_place);
     let placeless: BTreeSet<_> = placeless.iter().map(|topic| owned(&topic.name.0)).collect();
+    let allowed = placed
+        .into_iter()
+        .filter(|it| *it.name.0 != *SHARE_STATE_TOPIC);
     let command = Command::CreatePartitions {
-        topics: placed.into_iter().map(more_partitions).collect(),
+        topics: allowed.map(more_partitions).collect(),
         validate_only: request.validate_only,
     };
     ctx.mutate(command, request.timeout_ms, move |reply| {
@@ -43,6 +47,10 @@ pub fn handle(
             other => Err(failure_of(other)),
         };
         response(&names, |name| match &cordoned {
+            _ if **name == *SHARE_STATE_TOPIC => Err(Failure::invalid_request(
+                "the partition count of this topic cannot change, because share groups would lose \
+                 their positions",
+            )),
             // The topic was not submitted, because no log directory accepts new partitions.
             Some(no_room) if placeless.contains(name) => Err(no_room.clone().into()),
             _ => result_for(&results, name),

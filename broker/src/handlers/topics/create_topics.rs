@@ -20,9 +20,9 @@ use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
 use crate::broker::{Broker, Topics};
 use crate::context::RequestContext;
+use crate::coordinators::internal_topics::defaults;
 use crate::errors::Failure;
 use crate::handlers::configs::describe_configs::topic_entries;
-use crate::coordinators::internal_topics::defaults;
 use crate::handlers::wire::{
     CLUSTER_METADATA_TOPIC, ItemResults, distinct_names, failure_of, our_broker_ids, owned,
     result_for, text, wire_name,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use ottla_controller::command::{DeleteTopicError, DeletedTopic, TopicRef};
 use ottla_controller::{Command, CommandReply, MetadataImage};
+use ottla_coordinator::SHARE_STATE_TOPIC;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_topics_response::DeletableTopicResult;
 use ottla_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
@@ -42,6 +43,7 @@ pub fn handle(
         refuse_all(&mut entries, ctx.version);
     }
     refuse_repeated(&mut entries, &topics.metadata.image());
+    refuse_share_state(&mut entries, &topics.metadata.image());
     let targets: Vec<TopicRef> = entries
         .iter()
         .filter_map(|entry| entry.target.as_ref().ok().cloned())
@@ -110,6 +112,19 @@ fn refuse_all(entries: &mut [Entry], version: i16) {
             code,
             "topic deletion is disabled: delete.topic.enable is false",
         ));
+    }
+}
+
+fn refuse_share_state(entries: &mut [Entry], image: &MetadataImage) {
+    let Some(topic) = image.topics.by_name(SHARE_STATE_TOPIC) else {
+        return;
+    };
+    for entry in entries {
+        if entry.id == topic.id || entry.name.as_deref() == Some(SHARE_STATE_TOPIC) {
+            let message =
+                "this topic holds the positions of share groups; delete the groups instead";
+            entry.target = Err(Failure::invalid_request(message));
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_config::ListenerName;
-use ottla_controller::command::{CreateTopicError, CreateTopics, NewTopic, TopicDefaults};
+use ottla_controller::command::{CreateTopicError, NewTopic};
 use ottla_controller::image::{PartitionImage, TopicImage};
 use ottla_controller::{Command, CommandReply, MetadataImage};
 use ottla_protocol::error::ErrorCode;

@@ -17,6 +17,8 @@ use ottla_client::record::Record;
 use ottla_client::share::{AcknowledgeType, Acknowledgement, FetchLimits, ShareConsumer};
 use ottla_protocol::error::ErrorCode;
 use ottla_registry::codec::Decoder;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 use super::Membership;
 use crate::problem::{Answer, Problem};
@@ -43,8 +45,9 @@ pub(crate) struct Queue {
 pub(crate) struct Receipt {
     partition: i32,
     offset: i64,
-    /// The number of the worker's fetch that acquired the record.
-    fetch: u64,
+    /// A random number for the fetch that acquired the record, so that a receipt of an earlier
+    /// worker or process matches no later delivery.
+    fetch: u32,
 }
 
 impl Receipt {
@@ -73,7 +76,7 @@ pub(crate) struct Delivery {
 }
 
 struct Lock {
-    fetch: u64,
+    fetch: u32,
     until: Instant,
 }
 
@@ -81,7 +84,6 @@ struct Lock {
 pub(crate) struct WorkerState {
     consumer: ShareConsumer,
     topic: String,
-    fetches: u64,
     /// The latest delivery of each unacknowledged record, by partition and offset.
     locks: BTreeMap<(i32, i64), Lock>,
     /// The records that no response has carried yet. The next request gets them, so that they do
@@ -129,8 +131,7 @@ impl WorkerState {
             size_bytes: PORTION.size_bytes,
             wait,
         })?;
-        self.fetches += u64::from(!fetched.is_empty());
-        let fetch = self.fetches;
+        let fetch = StdRng::from_os_rng().random();
         let until = began + self.lock_duration();
         for record in fetched {
             let (partition, offset) = (record.partition, record.offset);
@@ -208,7 +209,6 @@ impl Membership for Queue {
         Ok(WorkerState {
             consumer: ShareConsumer::join(cluster, group, std::slice::from_ref(&self.topic))?,
             topic: self.topic.clone(),
-            fetches: 0,
             locks: BTreeMap::new(),
             unsent: VecDeque::new(),
         })

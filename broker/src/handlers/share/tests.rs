@@ -1,0 +1,337 @@
+//! Tests of ShareFetch and ShareAcknowledge on one broker, in which the test decides when the disk
+//! and the background task make progress.
+#![allow(clippy::unwrap_used)]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_coordinator::SHARE_STATE_TOPIC;
+use ottla_coordinator::share_state::{
+    DeliveryState, SharePartitionKey, StateBatch, StateRequest, StateWrite, UNKNOWN_START,
+};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use ottla_protocol::messages::share_acknowledge_request::{
+    AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
+};
+use ottla_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::{
+    CreatePartitionsRequest, DeleteTopicsRequest, FindCoordinatorRequest, GroupId,
+    ShareAcknowledgeRequest, ShareFetchRequest,
+};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
+
+use crate::handlers::testing::TestBroker;
+use crate::handlers::wire::{text, wire_name};
+use crate::reply::{Answer, Parked, Reply};
+
+const ACCEPT: i8 = 1;
+const REJECT: i8 = 3;
+const GROUP_RESOURCE: i8 = 32;
+
+struct Queue {
+    broker: TestBroker,
+    key: SharePartitionKey,
+}
+
+impl Queue {
+    fn new(start: Offset) -> Queue {
+        let broker =
+            TestBroker::with_config(&[("share.coordinator.state.topic.num.partitions", "1")]);
+        broker.create_topic("jobs", 1);
+        let key = SharePartitionKey {
+            group: Arc::from("g"),
+            topic_id: TopicId(broker.topic_id("jobs")),
+            partition: 0,
+        };
+        let request = FindCoordinatorRequest::default()
+            .with_key_type(2)
+            .with_coordinator_keys(vec![text(&key)]);
+        assert_eq!(broker.call(6, request).coordinators[0].error_code, 0);
+        let queue = Queue { broker, key };
+        queue.state(&StateRequest::Create(start));
+        queue
+    }
+
+    /// Executes a request of the share coordinator, and returns the stored start offset.
+    fn state(&self, request: &StateRequest) -> Offset {
+        let coordinator = &self.broker.broker.coordinators.share_state;
+        let executed = coordinator.execute(&self.key, request, self.broker.now);
+        executed.unwrap().result.unwrap().start_offset
+    }
+
+    /// Runs the disk and the background tasks, `after` the time of the requests.
+    fn work(&self, after: Duration) {
+        let broker = &self.broker.broker;
+        for _ in 0..6 {
+            while broker.replicas.flush.run_one() {}
+            broker.coordinators.share_state.run_timers(self.broker.now);
+            broker.shares.poll(false, self.broker.now + after);
+        }
+    }
+
+    fn append(&self, values: &[&[u8]]) {
+        self.broker.append("jobs", 0, values);
+        self.broker.sync("jobs", 0);
+        self.work(Duration::ZERO);
+    }
+
+    /// Begins a fetch that finds nothing at once.
+    fn fetch(&self, member: &str, epoch: i32) -> Box<dyn Parked<Answer>> {
+        let topic = FetchTopic::default()
+            .with_topic_id(self.key.topic_id.0)
+            .with_partitions(vec![FetchPartition::default()]);
+        let request = ShareFetchRequest::default()
+            .with_group_id(Some(GroupId(text("g"))))
+            .with_member_id(Some(text(member)))
+            .with_share_session_epoch(epoch)
+            .with_max_wait_ms(60_000)
+            .with_max_records(1)
+            .with_topics(vec![topic]);
+        parked(self.broker.begin(2, &request))
+    }
+
+    /// Returns the error and the acquired offsets of a fetch, or `None` while it waits.
+    fn fetched(&self, fetch: &mut dyn Parked<Answer>) -> Option<(ErrorCode, Vec<i64>)> {
+        let response = self.broker.resume::<ShareFetchRequest>(2, fetch)?;
+        let partition = &response.responses[0].partitions[0];
+        let ranges = partition.acquired_records.iter();
+        let offsets = ranges.flat_map(|range| range.first_offset..=range.last_offset);
+        Some((ErrorCode(partition.error_code), offsets.collect()))
+    }
+
+    /// Opens a session and returns its first records.
+    fn open(&self, member: &str) -> Vec<i64> {
+        let mut fetch = self.fetch(member, 0);
+        self.work(Duration::ZERO);
+        self.fetched(&mut *fetch).unwrap().1
+    }
+
+    fn acknowledge(
+        &self,
+        member: &str,
+        epoch: i32,
+        offset: i64,
+        kind: i8,
+    ) -> Box<dyn Parked<Answer>> {
+        let batch = AcknowledgementBatch {
+            first_offset: offset,
+            last_offset: offset,
+            acknowledge_types: vec![kind],
+        };
+        let partition = AcknowledgePartition::default().with_acknowledgement_batches(vec![batch]);
+        let topic = AcknowledgeTopic::default()
+            .with_topic_id(self.key.topic_id.0)
+            .with_partitions(vec![partition]);
+        let request = ShareAcknowledgeRequest::default()
+            .with_group_id(Some(GroupId(text("g"))))
+            .with_member_id(Some(text(member)))
+            .with_share_session_epoch(epoch)
+            .with_topics(vec![topic]);
+        parked(self.broker.begin(2, &request))
+    }
+
+    fn acknowledged(&self, request: &mut dyn Parked<Answer>) -> Option<ErrorCode> {
+        let response = self.broker.resume::<ShareAcknowledgeRequest>(2, request)?;
+        Some(ErrorCode(response.responses[0].partitions[0].error_code))
+    }
+}
+
+fn parked(reply: Reply<Answer>) -> Box<dyn Parked<Answer>> {
+    match reply {
+        Reply::Parked(parked) => parked,
+        _ => panic!("the request was answered at once"),
+    }
+}
+
+#[test]
+fn an_acknowledgement_and_its_repetition_are_confirmed_only_after_the_sync() {
+    let queue = Queue::new(Offset(0));
+    queue.append(&[b"a"]);
+    assert_eq!(queue.open("m"), [0]);
+    let mut requests = [1, 2].map(|epoch| queue.acknowledge("m", epoch, 0, ACCEPT));
+    queue.broker.broker.shares.poll(true, queue.broker.now);
+    for request in &mut requests {
+        assert_eq!(queue.acknowledged(&mut **request), None);
+    }
+    queue.work(Duration::ZERO);
+    for request in &mut requests {
+        assert_eq!(queue.acknowledged(&mut **request), Some(ErrorCode::NONE));
+    }
+}
+
+#[test]
+fn the_latest_offset_is_stored_by_the_first_fetch() {
+    let queue = Queue::new(UNKNOWN_START);
+    queue.append(&[b"a", b"b"]);
+    let _fetch = queue.fetch("m", 0);
+    queue.work(Duration::ZERO);
+    assert_eq!(queue.state(&StateRequest::Summary), Offset(2));
+}
+
+#[test]
+fn a_record_wakes_one_fetch_and_a_fetch_that_ends_wakes_the_next() {
+    let queue = Queue::new(Offset(0));
+    let [mut first, mut second, mut third] = ["a", "b", "c"].map(|member| queue.fetch(member, 0));
+    queue.work(Duration::ZERO);
+    for fetch in [&mut first, &mut second, &mut third] {
+        assert_eq!(queue.fetched(&mut **fetch), None);
+    }
+    queue.append(&[b"a"]);
+    assert!(first.waiter().fired() && !second.waiter().fired());
+    drop(first);
+    assert_eq!(
+        queue.fetched(&mut *second),
+        Some((ErrorCode::NONE, vec![0]))
+    );
+    assert!(!third.waiter().fired());
+}
+
+#[test]
+fn a_reset_takes_effect_although_an_old_session_is_still_open() {
+    let queue = Queue::new(Offset(1));
+    queue.append(&[b"a"]);
+    queue.append(&[b"b"]);
+    assert_eq!(queue.open("old"), [1]);
+    queue.state(&StateRequest::Reset(Offset(0)));
+    let mut fetch = queue.fetch("new", 0);
+    queue.work(Duration::ZERO);
+    let moved = (ErrorCode::NOT_LEADER_OR_FOLLOWER, Vec::new());
+    assert_eq!(queue.fetched(&mut *fetch), Some(moved));
+    assert_eq!(queue.open("new"), [0]);
+}
+
+#[test]
+fn a_rejected_record_waits_for_its_dead_letter_and_a_large_one_loses_only_its_copy() {
+    let queue = Queue::new(Offset(0));
+    for (key, value) in [("topic.name", "dlq.jobs"), ("copy.record.enable", "true")] {
+        let key = format!("errors.deadletterqueue.{key}");
+        queue.broker.set_config(GROUP_RESOURCE, "g", &key, value);
+    }
+    for value in [&b"small"[..], &[b'x'; 5_000], b"last"] {
+        queue.append(&[value]);
+    }
+    for (offset, member) in (0..).zip(["a", "b", "c"]) {
+        assert_eq!(queue.open(member), [offset]);
+        let mut request = queue.acknowledge(member, 1, offset, REJECT);
+        queue.work(Duration::ZERO);
+        assert_eq!(queue.acknowledged(&mut *request), Some(ErrorCode::NONE));
+    }
+    let retry = |seconds| {
+        let after = Duration::from_secs(seconds);
+        queue
+            .broker
+            .broker
+            .shares
+            .poll(true, queue.broker.now + after);
+        queue.work(after);
+        queue.state(&StateRequest::Summary)
+    };
+    assert_eq!(retry(1), Offset(0));
+    queue.broker.create_topic("dlq.jobs", 1);
+    queue
+        .broker
+        .configure("dlq.jobs", "max.message.bytes", "1000");
+    assert_eq!(retry(2), Offset(0));
+    queue
+        .broker
+        .configure("dlq.jobs", "errors.deadletterqueue.group.enable", "true");
+    queue
+        .broker
+        .configure("dlq.jobs", "cleanup.policy", "compact");
+    assert_eq!(retry(3), Offset(0));
+    queue
+        .broker
+        .configure("dlq.jobs", "cleanup.policy", "delete");
+    assert_eq!(retry(4), Offset(3));
+    assert_eq!(
+        queue.broker.values("dlq.jobs", 0),
+        [&b"small"[..], b"", b"last"]
+    );
+}
+
+#[test]
+fn the_state_topic_is_cut_after_a_checkpoint() {
+    let queue = Queue::new(Offset(0));
+    for start in 0..10_050 {
+        queue.state(&StateRequest::Reset(Offset(start)));
+    }
+    queue.work(Duration::ZERO);
+    let log = queue.broker.partition(SHARE_STATE_TOPIC, 0);
+    let marks = log.marks().unwrap();
+    assert_eq!(marks.log_end_offset - marks.log_start_offset, 1);
+    let loaded = queue
+        .broker
+        .broker
+        .coordinators
+        .share_state
+        .replay_log(&log);
+    assert_eq!(
+        loaded.unwrap().states()[&queue.key].start_offset,
+        Offset(10_049)
+    );
+}
+
+#[test]
+fn a_stored_rejection_gets_its_dead_letter_although_nobody_fetches() {
+    let queue = Queue::new(Offset(0));
+    let broker = &queue.broker;
+    broker.set_config(
+        GROUP_RESOURCE,
+        "g",
+        "errors.deadletterqueue.topic.name",
+        "dlq.jobs",
+    );
+    broker.create_topic("dlq.jobs", 1);
+    broker.configure("dlq.jobs", "errors.deadletterqueue.group.enable", "true");
+    queue.append(&[b"a"]);
+    // An earlier leader has stored the rejection.
+    queue.state(&StateRequest::Write(StateWrite {
+        state_epoch: 1,
+        leader_epoch: LeaderEpoch(0),
+        start_offset: Offset(0),
+        batches: vec![StateBatch {
+            first_offset: Offset(0),
+            last_offset: Offset(0),
+            state: DeliveryState::Archiving,
+            delivery_count: 1,
+        }],
+    }));
+    let coordinator = &broker.broker.coordinators.share_state;
+    let due = coordinator.run_timers(broker.now).unwrap();
+    coordinator.run_timers(due);
+    let mut task = Arc::clone(&broker.broker.shares).resume_task(coordinator);
+    ottla_replica::testing::run_at(&mut task, broker.now);
+    queue.work(Duration::ZERO);
+    assert_eq!(broker.values("dlq.jobs", 0).len(), 1);
+    assert_eq!(queue.state(&StateRequest::Summary), Offset(1));
+}
+
+#[test]
+fn the_state_topic_can_be_neither_grown_nor_deleted() {
+    let broker = Queue::new(Offset(0)).broker;
+    let name = wire_name(SHARE_STATE_TOPIC);
+    let more = CreatePartitionsTopic::default()
+        .with_name(name.clone())
+        .with_count(2);
+    let grown = broker.call(
+        3,
+        CreatePartitionsRequest::default().with_topics(vec![more]),
+    );
+    let deleted = broker.call(
+        5,
+        DeleteTopicsRequest::default().with_topic_names(vec![name]),
+    );
+    let codes = [grown.results[0].error_code, deleted.responses[0].error_code];
+    assert_eq!(codes.map(ErrorCode), [ErrorCode::INVALID_REQUEST; 2]);
+    let image = broker.image();
+    assert_eq!(
+        image
+            .topics
+            .by_name(SHARE_STATE_TOPIC)
+            .unwrap()
+            .partitions
+            .len(),
+        1
+    );
+}
