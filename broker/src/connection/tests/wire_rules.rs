@@ -78,7 +78,8 @@ fn a_transactional_batch_needs_a_transactional_id() {
     let id = TransactionalId(StrBytes::from_static_str("tx"));
     let named = request.with_transactional_id(Some(id));
     let response = wire.call(9, &named);
-    assert_eq!(response.responses[0].partition_responses[0].error_code, 48);
+    // No transaction coordinator is known yet, which the producer may retry.
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 19);
     assert_eq!(wire.produce(0, &sent), (0, 0), "nothing was written");
 }
 
