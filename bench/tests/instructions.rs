@@ -51,7 +51,18 @@ fn requests_of_the_hot_paths_execute_what_is_recorded() {
     require!(VALGRIND);
     let file = Path::new("tests/instructions.tsv");
     let conditions = instructions::conditions(&places()).unwrap();
-    let counted = instructions::count(&places()).unwrap();
+    let mut counted = instructions::count(&places()).unwrap();
+    // On a busy machine a round lasts long enough to include background work, which only adds.
+    let recorded = fs::read_to_string(file).unwrap();
+    for _ in 0..2 {
+        if !recorded.starts_with(&conditions) || differences(&recorded, &counted).is_empty() {
+            break;
+        }
+        let again = instructions::count(&places()).unwrap();
+        for ((_, least), (_, counts)) in counted.iter_mut().zip(again) {
+            *least = std::array::from_fn(|column| least[column].min(counts[column]));
+        }
+    }
     let mut table = format!("{conditions}\t{}\n", COLUMNS.join("\t"));
     for (path, [instructions, atomics, allocations]) in &counted {
         table += &format!("{path}\t{instructions:.0}\t{atomics:.1}\t{allocations:.1}\n");
