@@ -23,6 +23,7 @@ use ottla_replica::partition::map::PartitionMap;
 use ottla_replica::trust::LastRun;
 use ottla_security::quota::Buckets;
 use ottla_storage::image::StateStoreHome;
+use ottla_tier::Tier;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -73,6 +74,7 @@ pub struct Broker {
     pub coordinators: Coordinators,
     pub inter_broker: Arc<InterBroker>,
     pub states: Arc<States>,
+    pub tier: Arc<Tier>,
     /// Why the balancer cannot continue, if it runs on this broker.
     pub balancer_obstacles: Arc<Mutex<Vec<String>>>,
     pub clients: Clients,
@@ -224,6 +226,13 @@ impl Broker {
             memory_bytes: seams.memory_bytes,
             seed: chance.random(),
         });
+        let controller = Arc::clone(&seams.controller);
+        let tier = Tier::new(
+            &replicas,
+            seams.services.tier_store.clone(),
+            Box::new(move |command, done| controller.submit(command, done)),
+            seams.seed.rotate_left(16),
+        );
         let views = Arc::new(Views::default());
         let rng = Arc::new(Mutex::new(chance));
         let producer_ids = Arc::new(ProducerIds::default());
@@ -288,6 +297,7 @@ impl Broker {
             metrics: seams.metrics,
             producer_ids,
             states: Arc::new(states),
+            tier,
             balancer_obstacles: Arc::default(),
             coordinators,
             inter_broker,

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use ottla_state_engine::archive::Archive;
+use ottla_tier::store::ObjectStore;
 
 use crate::links::Runner;
 use crate::schemas::Catalog;
@@ -14,6 +15,8 @@ pub struct Services {
     pub schema_registry: Option<Arc<dyn Catalog>>,
     /// The archive from which topic states that are older than the local log are read.
     pub archive: Option<Arc<dyn Archive>>,
+    /// The store of the remote tier.
+    pub tier_store: Option<Arc<dyn ObjectStore>>,
     /// The links that copy topics from other clusters.
     pub links: Option<Arc<dyn Runner>>,
 }

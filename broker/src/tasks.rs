@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ottla_replica::log_dirs::LogDir;
 use ottla_replica::scope::Scope;
 use ottla_replica::task::{self, Task};
+use ottla_tier::{ManagerTask, ReadTask};
 use parking_lot::Mutex;
 
 use crate::balancer::Balancer;
@@ -76,6 +77,12 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         duty: "Reads records that are not in the page cache.",
         kind: Kind::Core,
         build: cold_readers,
+    },
+    TaskSpec {
+        name: "tier-read",
+        duty: "Loads records from the remote tier into its cache, if the broker has a tier.",
+        kind: Kind::Core,
+        build: |it| it.if_tiered(|| ReadTask::new(&it.broker.tier)),
     },
     TaskSpec {
         name: "validation",
@@ -155,6 +162,12 @@ pub const TASKS: &[TaskSpec<TaskContext>] = &[
         duty: "Applies retention, writes checkpoints and checks free space, in each log directory.",
         kind: Kind::Normal,
         build: |it| it.per_dir(|dir| it.broker.replicas.housekeeper_task(scope(dir))),
+    },
+    TaskSpec {
+        name: "tier",
+        duty: "Copies records to the remote tier, releases local segments and applies retention.",
+        kind: Kind::LowPriority,
+        build: |it| it.if_tiered(|| ManagerTask::new(&it.broker.tier)),
     },
     TaskSpec {
         name: "state-store",
@@ -289,6 +302,10 @@ impl TaskContext {
         } else {
             Vec::new()
         }
+    }
+
+    fn if_tiered<T: Task + 'static>(&self, build: impl Fn() -> T) -> Tasks {
+        many(self.broker.tier.is_enabled().into(), build)
     }
 
     fn scope_of(&self, dir: &Arc<LogDir>) -> Scope {

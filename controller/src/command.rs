@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use crate::decide::DiskTroubles;
 use crate::record::{BrokerEndpoint, BrokerEpoch, ConfigResource, FeatureRange, PartitionEpoch};
+use crate::tier::{TierChange, TierChangeError, TierState};
 use crate::version::Level;
 
 pub use nodes::{NodeChange, NodeError};
@@ -126,6 +127,7 @@ pub enum Command {
         node_id: BrokerId,
         change: NodeChange,
     },
+    AlterTier(TierChange),
     /// Moves leaderships off drained brokers and off stalled or full disks.
     /// The active controller submits this command to itself; it is never sent to another node.
     #[serde(skip)]
@@ -326,6 +328,8 @@ pub enum FeatureUpdateMode {
 /// The reply to a command, sent once the command's records are committed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum CommandReply {
+    /// The state of the tier after the change.
+    TierAltered(Result<TierState, TierChangeError>),
     BrokerRegistered(Result<BrokerEpoch, RegisterBrokerError>),
     BrokerUnregistered(Result<(), BrokerNotRegistered>),
     /// The reply to `FenceBroker` and `UnfenceBroker`.

@@ -22,6 +22,7 @@ mod producer_ids;
 mod reassignment;
 mod replicas;
 mod security;
+mod tiers;
 mod topics;
 
 #[cfg(test)]
@@ -161,6 +162,7 @@ pub fn decide(
             updates,
             validate_only,
         } => features::update(image, updates, *validate_only),
+        Command::AlterTier(change) => tiers::alter(image, change),
         Command::AlterSecurity { changes } => security::alter(image, changes, now_ms),
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use ottla_protocol::topic_name::hidden_name;
 use ottla_protocol::types::{BrokerId, TopicId};
 
-use crate::image::{MetadataImage, TopicImage};
+use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::record::{ConfigResource, MetadataRecord};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -23,6 +23,9 @@ pub struct MetadataDelta {
     /// New or changed partitions. Includes those of created topics, but not those of deleted
     /// topics.
     pub partitions_changed: BTreeMap<TopicId, BTreeSet<i32>>,
+    /// Partitions whose remote tier has changed. Such a change alone is not listed in
+    /// `partitions_changed`.
+    pub tiers_changed: BTreeSet<(TopicId, i32)>,
     pub configs_changed: BTreeSet<ConfigResource>,
     /// Brokers registered, changed or unregistered.
     pub brokers_changed: BTreeSet<BrokerId>,
@@ -50,6 +53,7 @@ impl MetadataDelta {
                 .or_default()
                 .extend(partitions);
         }
+        self.tiers_changed.extend(later.tiers_changed);
         self.configs_changed.extend(later.configs_changed);
         self.brokers_changed.extend(later.brokers_changed);
         self.features_changed |= later.features_changed;
@@ -109,6 +113,13 @@ impl MetadataDelta {
                 topic_id,
                 partition,
             } => self.note_partition(*topic_id, *partition),
+            MetadataRecord::Tier {
+                topic_id,
+                partition,
+                ..
+            } => {
+                self.tiers_changed.insert((*topic_id, *partition));
+            }
             MetadataRecord::Config { resource, .. } => {
                 self.configs_changed.insert(resource.clone());
             }
@@ -196,7 +207,16 @@ impl MetadataDelta {
         // Partitions are never removed, but `before` may be the newer image.
         let count = after.partitions.len().max(old_partitions.len());
         for (index, partition) in (0..count).zip(0i32..) {
-            if old_partitions.get(index) != after.partitions.get(index) {
+            let (old, new) = (old_partitions.get(index), after.partitions.get(index));
+            if old == new {
+                continue;
+            }
+            let tier = |one: Option<&PartitionImage>| one.and_then(|one| one.tier.clone());
+            if tier(old) != tier(new) {
+                self.tiers_changed.insert((after.id, partition));
+            }
+            let record = |one: &PartitionImage| one.clone().into_record(after.id, partition);
+            if old.map(record) != new.map(record) {
                 self.note_partition(after.id, partition);
             }
         }
@@ -213,6 +233,7 @@ impl MetadataDelta {
             && other.partitions_changed.iter().all(|(id, partitions)| {
                 partitions.is_subset(self.partitions_changed.get(id).unwrap_or(&empty))
             })
+            && other.tiers_changed.is_subset(&self.tiers_changed)
             && other.configs_changed.is_subset(&self.configs_changed)
             && other.brokers_changed.is_subset(&self.brokers_changed)
             && self.features_changed >= other.features_changed

@@ -137,6 +137,11 @@ impl MetadataImage {
             MetadataRecord::Node { node_id, state } => {
                 Arc::make_mut(&mut self.nodes).set(*node_id, state)
             }
+            MetadataRecord::Tier {
+                topic_id,
+                partition,
+                state,
+            } => Arc::make_mut(&mut self.topics).set_tier(*topic_id, *partition, state),
             MetadataRecord::LimitedMove {
                 topic_id,
                 partition,

@@ -34,6 +34,7 @@ pub mod kafka;
 pub mod raft;
 pub mod reconstruct;
 pub mod record;
+pub mod tier;
 pub mod version;
 
 pub use crate::raft::{

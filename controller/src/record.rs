@@ -18,6 +18,8 @@ use ottla_security::quota::{Entity, Kind, Rate};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::tier::TierState;
+
 pub(crate) use codec::{Field, Reader};
 pub use codec::{RecordError, decode_batch, encode_batch};
 
@@ -274,6 +276,12 @@ pub enum MetadataRecord {
     TopicDeletion {
         topic_id: TopicId,
         deletion: Option<Deletion>,
+    },
+    /// Replaces the state of a partition's remote tier.
+    Tier {
+        topic_id: TopicId,
+        partition: i32,
+        state: TierState,
     },
 }
 

@@ -37,6 +37,9 @@ impl Level {
     /// From this level on, there may be share groups and streams groups, with their records in
     /// `__consumer_offsets` and `__share_group_state`.
     pub const GROUP_TYPES: Level = Level(1);
+    /// From this level on, the metadata records the remote tiers of partitions, and a log may start
+    /// below its first segment.
+    pub const TIERS: Level = Level(1);
     /// The highest level that this release supports.
     pub const NEWEST: Level = Level::HISTORY;
 
@@ -81,6 +84,7 @@ impl MetadataRecord {
             MetadataRecord::Node { .. }
             | MetadataRecord::LimitedMove { .. }
             | MetadataRecord::TopicDeletion { .. } => Level::OPERATIONS,
+            MetadataRecord::Tier { .. } => Level::TIERS,
         }
     }
 }
@@ -110,6 +114,7 @@ impl Command {
             | Command::HideTopics { .. }
             | Command::UndeleteTopic { .. }
             | Command::PurgeTopic { .. } => Level::OPERATIONS,
+            Command::AlterTier(_) => Level::TIERS,
             // `HandOver` has no JSON form, so no level allows forwarding it.
             Command::HandOver(_) => Level(i16::MAX),
             Command::AlterSecurity { changes } => {

@@ -59,6 +59,10 @@ private_tags! {
     /// In the request: the HTTP user that the connection acts for. In the response it confirms that
     /// the broker has accepted the user.
     PROXY_USER_TAG: i32 = 10_003 in ListOffsets, level 0;
+    /// Empty in a partition of a follower's request for the log start offset. If the leader's disk
+    /// lacks the start of the log, it answers with its local start, and the tag has the log start
+    /// offset, the leader epochs and the producer snapshot.
+    TIER_BOUNDARY_TAG: i32 = 10_004 in ListOffsets, level 0;
 
     /// In a transaction marker: the marker's producer epoch belongs to the next transaction.
     OWN_EPOCH_TAG: i32 = 10_000 in WriteTxnMarkers, level 0;

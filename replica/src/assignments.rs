@@ -122,6 +122,7 @@ pub fn apply(
             host_topic(applier, &**listener, image, topic, now);
         }
     }
+    apply_tiers(applier, image, delta, now);
     applier.metadata.publish(Arc::clone(image));
     applier.following.tell();
     if concerns_groups(delta) {
@@ -138,7 +139,31 @@ pub fn apply(
             ConfigResource::Group(_) => {}
         }
     }
+    if delta.features_changed && applier.config.has_tier() {
+        for topic in applier.partitions.topics() {
+            configure_topic(applier, image, &topic.name, now);
+        }
+    }
     applier.metadata.note_applied();
+}
+
+/// Passes the changed states of remote tiers to the local replicas.
+fn apply_tiers(
+    applier: &MetadataApplier,
+    image: &MetadataImage,
+    delta: &MetadataDelta,
+    now: Instant,
+) {
+    for &(topic_id, index) in &delta.tiers_changed {
+        let hosted = applier.partitions.topic_by_id(topic_id);
+        let partition = hosted.as_ref().and_then(|topic| topic.partition(index));
+        if let Some((partition, assigned)) = partition.zip(image.topics.partition(topic_id, index))
+            && let Some(state) = assigned.tier.clone()
+            && partition.set_tier(state).is_err()
+        {
+            apply_role(applier, partition, assigned, now);
+        }
+    }
 }
 
 /// Removes the deleted topics, and renames those that were hidden or undeleted. Each name is given
@@ -211,6 +236,7 @@ pub fn assignment(me: BrokerId, partition: &PartitionImage) -> Assignment {
         isr: partition.isr.clone(),
         elr: partition.elr.clone(),
         trust: Trust::Proven,
+        tier: partition.tier.clone(),
     }
 }
 
@@ -541,6 +567,12 @@ pub fn topic_config(broker: &Config, image: &MetadataImage, topic: &Arc<str>) ->
     if is_coordinator_topic(topic) {
         config.durability = Durability::Commit;
     }
+    // Earlier releases stored `remote.storage.enable` without an effect, on any topic.
+    config.tiering.is_enabled = config.tiering.is_requested
+        && broker.has_tier()
+        && Level::of(image) >= Level::TIERS
+        && !config.cleanup_policy.compact
+        && !is_coordinator_topic(topic);
     config
 }
 

@@ -24,7 +24,7 @@ use ottla_protocol::messages::{
     BrokerId as WireBrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
     StrBytes, TopicName,
 };
-use ottla_protocol::private_tags::{APPEND_TIMES_TAG, OBJECTIONS_TAG, REMOVALS_TAG};
+use ottla_protocol::private_tags::{APPEND_TIMES_TAG, OBJECTIONS_TAG, REMOVALS_TAG, TIER_BOUNDARY_TAG};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::{AppendTimeMetadata, Removals};
 
@@ -39,6 +39,7 @@ use crate::partition::{
     Divergence, FollowFrom, LeaderOffsets, Partition, PartitionError, Truncation,
 };
 use crate::throttle::{COMPACTED_PAUSE_MAX, Throttles};
+use crate::tier_boundary;
 
 /// The Fetch version that followers use. It has topic ids and the follower's broker epoch.
 pub const FETCH_VERSION: i16 = 17;
@@ -412,7 +413,8 @@ impl Fetcher {
         let partition = ListOffsetsPartition::default()
             .with_partition_index(key.1)
             .with_current_leader_epoch(followed.sent?.leader_epoch.0)
-            .with_timestamp(EARLIEST);
+            .with_timestamp(EARLIEST)
+            .with_unknown_tagged_field(TIER_BOUNDARY_TAG, Bytes::new());
         let name = StrBytes::from_string(followed.partition.topic.to_string());
         let topic = ListOffsetsTopic::default()
             .with_name(TopicName(name))
@@ -425,7 +427,7 @@ impl Fetcher {
     }
 
     /// Handles the ListOffsets response: truncates the log fully and restarts it at the leader's
-    /// log start offset.
+    /// log start offset, or at its local start if the tier has the records before that.
     pub fn on_log_start_response(&mut self, key: Key, response: ListOffsetsResponse) {
         let mut answers = response.topics.into_iter().flat_map(|one| one.partitions);
         let answer = answers.next().filter(|answer| answer.error_code == 0);
@@ -436,7 +438,15 @@ impl Fetcher {
         let partition = &followed.partition;
         let offset = Offset(answer.offset);
         followed.is_start_unsaved = true;
-        match partition.truncate_fully_and_start_at(sent.unwrap_or(LeaderEpoch::NONE), offset) {
+        let epoch = sent.unwrap_or(LeaderEpoch::NONE);
+        let restarted = match answer.unknown_tagged_fields.get(&TIER_BOUNDARY_TAG) {
+            None => partition.truncate_fully_and_start_at(epoch, offset),
+            Some(bytes) => match tier_boundary::decode(bytes, offset) {
+                Some(boundary) => partition.follow_from_boundary(epoch, boundary),
+                None => return,
+            },
+        };
+        match restarted {
             Ok(()) => {
                 tracing::info!(
                     ?partition, %offset,
@@ -494,7 +504,9 @@ fn take(
 ) -> Result<Option<Offset>, Refused> {
     match ErrorCode(data.error_code) {
         ErrorCode::NONE => {}
-        ErrorCode::OFFSET_OUT_OF_RANGE => return Err(Refused::Lost),
+        ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE => {
+            return Err(Refused::Lost);
+        }
         error => return Err(Refused::ByLeader(error)),
     }
     if data.diverging_epoch.end_offset >= 0 {

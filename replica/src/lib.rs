@@ -55,5 +55,6 @@ mod tasks;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod throttle;
+pub mod tier_boundary;
 pub mod tombstones;
 pub mod trust;

@@ -25,6 +25,7 @@ mod refused;
 mod replica_selection;
 mod retaining;
 pub mod state;
+mod tiering;
 mod transactions;
 mod writing;
 
@@ -37,6 +38,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_config::TopicConfig;
 use ottla_controller::command::IsrChange;
 use ottla_controller::record::{BrokerEpoch, PartitionEpoch};
+use ottla_controller::tier::TierState;
 use ottla_metrics::PartitionCounters;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_storage::log::compact::TombstoneGuard;
@@ -63,6 +65,7 @@ pub use reading::{
     ColdPart, Follower, Isolation, PartitionRead, ReadFrom, Reading, Warmed, Watermarks,
 };
 pub use retaining::RetentionCheck;
+pub use tiering::{TierView, TieredRead};
 pub use transactions::{Epochs, Guard, TransactionStatus};
 pub use writing::{Appended, Flush, PartitionWriteBack, flush_policy};
 
@@ -109,6 +112,9 @@ pub enum PartitionError {
     /// The disk is stalled and may recover; see `crate::log_dirs`.
     #[error("the disk of the partition's log directory does not answer; try again")]
     DiskStalled,
+    /// The reader must get the records from the tier, or start above them if it is a follower.
+    #[error("only the remote tier has the records below offset {}", .0.local_start)]
+    Tiered(Box<TieredRead>),
     #[error("the leader epoch {asked} is older than the current one, {current}")]
     FencedLeaderEpoch {
         asked: LeaderEpoch,
@@ -273,6 +279,10 @@ struct Inner {
     /// Whether this replica leads a released mirror that still has open transactions from its
     /// source.
     owes_aborts: bool,
+    /// The newest state of the remote tier that this replica has seen in the metadata.
+    tier: Option<Arc<TierState>>,
+    /// Whether this replica is the leader, but its log disagrees with the tier.
+    is_behind_tier: bool,
     /// Set while an operation holds the lock. The next holder finds it set only after a panic.
     busy: bool,
 }
@@ -333,6 +343,7 @@ impl Partition {
             // can be older than the checkpointed log start offset.
             new.committed = new.committed.max(log.log_start_offset());
         }
+        let tier = new.assignment.tier.take();
         let mut state = PartitionState::new(new.policy, new.assignment, end, new.committed);
         state.insync.set_min_isr(min_isr(&new.config));
         let (validator, slot) = match new.log {
@@ -360,6 +371,8 @@ impl Partition {
             flush_held: false,
             flushing: 0,
             owes_aborts: false,
+            tier: None,
+            is_behind_tier: false,
             busy: false,
         };
         inner.look_for_foreign_transactions();
@@ -385,7 +398,10 @@ impl Partition {
             bound_for: ArcSwapOption::empty(),
             inner: Mutex::new(inner),
         };
-        partition.with(|inner, _| partition.note_deletion(inner));
+        partition.with(|inner, effects| {
+            partition.apply_tier(inner, tier, effects);
+            partition.note_deletion(inner);
+        });
         partition
     }
 
@@ -521,12 +537,14 @@ impl Partition {
     fn become_leader_or_follower(
         &self,
         inner: &mut Inner,
-        assignment: Assignment,
+        mut assignment: Assignment,
         now: Instant,
         effects: &mut Effects,
     ) {
         let led = inner.state.is_led_here();
+        let tier = assignment.tier.take();
         let (readable, begins) = inner.state.assign(assignment, now);
+        self.apply_tier(inner, tier, effects);
         let leads = inner.state.is_led_here();
         if begins || led != leads {
             let epoch = inner.state.leader_epoch();
@@ -873,7 +891,7 @@ impl Inner {
     }
 
     fn check_leads(&self) -> Result<(), PartitionError> {
-        if self.state.is_led_here() {
+        if self.state.is_led_here() && !self.is_behind_tier {
             Ok(())
         } else {
             Err(PartitionError::NotLeader)
@@ -894,7 +912,7 @@ impl Inner {
 
     fn log_start_offset(&self) -> Option<Offset> {
         match &self.slot {
-            LogSlot::Open(log) => Some(log.log_start_offset()),
+            LogSlot::Open(log) => Some(log.start_with_tier()),
             _ => None,
         }
     }
@@ -931,7 +949,7 @@ fn copy_of(error: &std::io::Error) -> std::io::Error {
 fn checkpoint_marks(log: &Log, state: &PartitionState) -> CheckpointOffsets {
     CheckpointOffsets {
         recovery_point: log.checkpointed_offset(),
-        log_start_offset: log.log_start_offset(),
+        log_start_offset: log.start_with_tier(),
         high_watermark: state.high_watermark(),
         compacted_to: log.compacted_to(),
     }

@@ -336,7 +336,8 @@ impl Recovery {
     fn open_log(&self, task: &Task) -> Result<(Log, RecoveryReport), LogError> {
         let name = task.name();
         let dir = layout::partition_dir(&name);
-        let config = assignments::log_config(&self.applier, &task.config);
+        let mut config = assignments::log_config(&self.applier, &task.config);
+        config.has_tier = task.topic.partitions[task.index as usize].tier.is_some();
         let (number, place) = match &task.place {
             Location::In(number, seat) => (*number, seat),
             Location::New(seat) => {

@@ -70,6 +70,18 @@ impl Retention {
         self.notifier.notify();
     }
 
+    /// Removes the segments below a log's local start, and schedules their files for deletion.
+    /// Returns whether a checkpoint would allow more to be removed.
+    pub fn remove_old_segments(
+        &self,
+        partition: &Partition,
+        now: Instant,
+    ) -> Result<bool, PartitionError> {
+        let (old, more) = partition.delete_old_segments()?;
+        schedule_deletion(self, partition, old, now);
+        Ok(more)
+    }
+
     /// Takes all scheduled files, due or not.
     fn all(&self) -> Vec<OldFiles> {
         let files = std::mem::take(&mut self.trash.lock().files);
@@ -270,9 +282,8 @@ impl RetentionRunner {
             if !seen.insert(Arc::as_ptr(&partition)) {
                 continue;
             }
-            match partition.delete_old_segments() {
-                Ok((old, more)) => {
-                    schedule_deletion(&self.parts.retention, &partition, old, now);
+            match self.parts.retention.remove_old_segments(&partition, now) {
+                Ok(more) => {
                     if more {
                         self.parts
                             .flush

@@ -14,6 +14,7 @@ pub mod start;
 pub mod startup_job;
 pub mod systemd;
 pub mod tasks;
+mod tier_store;
 
 pub use ottla_broker::logging;
 pub use ottla_http::{HttpError, REGISTRY_KEY};

@@ -17,6 +17,7 @@ use ottla_replica::shutdown::StopError;
 use ottla_storage::image::{RocksHome, StateStoreHome};
 use ottla_storage::layout;
 
+use crate::tier_store::TierStore;
 use crate::archive;
 use crate::executor::TaskGroup;
 use crate::links::{LinkService, SourceOptions};
@@ -105,6 +106,8 @@ impl Node {
         }
         let store = open_archive(&config)?;
         let archive_reader = open_archive(&config)?.map(ServedArchive::new);
+        let tier_store = open_archive(&config)?.filter(|_| config.has_tier());
+        let tier_store = tier_store.map(|store| TierStore::new(store, &config.tier) as _);
         let starting = Starting::bind(config).map_err(NodeError::Broker)?;
         let parts = NodeParts {
             config: Arc::clone(&starting.config),
@@ -118,6 +121,7 @@ impl Node {
         let services = Services {
             schema_registry: Some(http.schema_catalog()),
             archive: archive_reader.map(|reader| Arc::new(reader) as _),
+            tier_store,
             links: Some(Arc::clone(&links) as _),
         };
         let running = starting.start(storage, state_store, services, |broker| http.show(broker));

@@ -55,6 +55,8 @@ pub const CONTROLLER_DIR: &str = "ottla-metadata";
 pub const IMAGES_DIR: &str = "ottla-images";
 /// The folder of the topics' key indexes, which can be rebuilt from the logs.
 pub const KEYS_DIR: &str = "ottla-keys";
+/// The folder of the cache of tiered records. Every start empties it.
+pub const TIER_CACHE_DIR: &str = "ottla-tier-cache";
 pub const PARTITION_METADATA: &str = "partition.metadata";
 
 /// The format of a directory that has never had a journal. Release 46b5426 reads and writes this

@@ -10,6 +10,7 @@
     )
 )]
 
+pub mod archive;
 pub mod checkpoint;
 pub mod disk;
 pub mod image;

@@ -65,6 +65,7 @@ mod scan;
 mod scrub;
 mod segment;
 mod tail;
+mod tiered;
 mod truncate;
 mod unwritten;
 mod validate;
@@ -87,7 +88,7 @@ pub use history::{
     AppendTimeMetadata, Edge, History, Kept, Reached, Removals, Shrinking, Span, Timeline,
 };
 pub use index::AbortedTransaction;
-pub use lookup::{ByTime, TimeSearch, TimestampOffset};
+pub use lookup::{ByTime, TimeSearch, TimestampOffset, search_batch};
 pub use mirror::{BadBatchRange, BatchRange};
 pub use open::OpenLog;
 pub use producers::{ProducerBatch, ProducerEntry, ProducerError, Producers};
@@ -97,6 +98,7 @@ pub use report::{Damage, DamageKind, RecoveryReport};
 pub use retain::{Expired, OldFiles, Reason, Retention};
 pub use scrub::{DamagedRange, ScrubWork, Scrubbed};
 pub use tail::TailBudget;
+pub use tiered::{TailSize, TierBoundary};
 pub use youngest::AgeCheck;
 pub use zeros::ZEROS_FROM_BYTES;
 
@@ -148,6 +150,9 @@ pub struct LogConfig {
     /// Whether the log stores its append times and its window, the range of past states that can be
     /// rebuilt exactly (`log/history.rs`).
     pub keeps_history: bool,
+    /// Whether the partition has a remote tier when its log is opened. The log then starts at its
+    /// checkpointed offset, even if the first segment starts later.
+    pub has_tier: bool,
     pub validation: Validation,
     /// The codec in which clients' batches are stored. `None` keeps the producer's codec.
     pub recompression: Option<Codec>,
@@ -175,6 +180,7 @@ impl Default for LogConfig {
             producer_count_max: 20_000,
             compacted: false,
             keeps_history: false,
+            has_tier: false,
             validation: Validation::Header,
             recompression: None,
             record_limits: RecordLimits::default(),
@@ -194,6 +200,8 @@ pub struct Log {
     segments: Vec<Segment>,
     size_bytes: u64,
     log_start_offset: Offset,
+    /// The start of the whole log, if only the remote tier has its first records; see `tiered.rs`.
+    tier_start: Option<Offset>,
     log_end_offset: Offset,
     /// All records below this offset are synced.
     recovery_point: Offset,
@@ -283,6 +291,7 @@ impl Log {
             segments: Vec::new(),
             size_bytes: 0,
             log_start_offset: start,
+            tier_start: None,
             log_end_offset: start,
             recovery_point: start,
             durable: (start, 0),
@@ -337,6 +346,7 @@ impl Log {
         self.config = config;
     }
 
+    /// The first offset that is read from this disk; see also [`Log::start_with_tier`].
     pub fn log_start_offset(&self) -> Offset {
         self.log_start_offset
     }
@@ -508,6 +518,7 @@ impl Log {
     /// Asserts the log's invariants, for debug builds, simulation and tests.
     pub fn check_invariants(&self) {
         assert!(self.log_start_offset <= self.log_end_offset);
+        assert!(self.tier_start < Some(self.log_start_offset));
         assert!(self.recovery_point <= self.log_end_offset);
         assert!(self.checkpointed <= self.recovery_point);
         let bases = self.segments.windows(2);

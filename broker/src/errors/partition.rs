@@ -13,6 +13,8 @@ error_codes! {
         Offline | DiskStalled => KAFKA_STORAGE_ERROR,
         NotHosted | NotLeader | Moving | Unconfirmed => NOT_LEADER_OR_FOLLOWER,
         EndsElsewhere => OFFSET_OUT_OF_RANGE,
+        // Only followers get this. Other readers are served from the tier.
+        Tiered => OFFSET_MOVED_TO_TIERED_STORAGE,
         Mirror | NoMirror => POLICY_VIOLATION,
         BadBatchRange => INVALID_RECORD,
         TransactionEnded => INVALID_TXN_STATE,

@@ -71,8 +71,19 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "services/tier",
+        &[
+            "ottla-protocol",
+            "ottla-storage",
+            "ottla-controller",
+            "ottla-config",
+            "ottla-replica",
+        ],
+    ),
+    (
         "broker",
         &[
+            "ottla-tier",
             "ottla-security",
             "ottla-state-engine",
             "ottla-state",
@@ -107,6 +118,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "server",
         &[
+            "ottla-tier",
             "ottla-protocol",
             "ottla-security",
             "ottla-state",
@@ -146,6 +158,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "testing/sim",
         &[
+            "ottla-tier",
             "ottla-state",
             "ottla-protocol",
             "ottla-storage",
@@ -201,6 +214,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("libs/metrics", &["tokio", "socket2", "axum", "rustix"]),
     ("broker", &["tokio", "socket2", "axum", "rustix", "ureq"]),
     ("replica", &["tokio", "socket2", "axum"]),
+    ("services/tier", &["tokio", "socket2", "axum", "rustix"]),
 ];
 
 pub(crate) fn wrong_dependencies(root: &Path) -> Vec<String> {
@@ -278,6 +292,7 @@ const LOGIC: &[&str] = &[
     "libs/config/src",
     "libs/metrics/src",
     "replica/src",
+    "services/tier/src",
     "broker/src",
     "testing/sim/src",
 ];

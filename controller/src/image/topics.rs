@@ -17,6 +17,7 @@ use crate::record::{
     Deletion, MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord,
     UnsafeElection,
 };
+use crate::tier::TierState;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartitionImage {
@@ -34,6 +35,10 @@ pub struct PartitionImage {
     pub leader: BrokerId,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
+    /// The state of the remote tier, if the partition was ever tiered. Only
+    /// [`MetadataRecord::Tier`] changes it.
+    #[serde(skip)]
+    pub tier: Option<Arc<TierState>>,
 }
 
 impl PartitionImage {
@@ -184,6 +189,14 @@ impl TopicsImage {
         }
     }
 
+    pub(super) fn set_tier(&mut self, id: TopicId, index: i32, state: &TierState) {
+        if self.partition(id, index).is_some()
+            && let Some(topic) = self.by_id.get_mut(&id)
+        {
+            Arc::make_mut(topic).partitions[index as usize].tier = Some(Arc::new(state.clone()));
+        }
+    }
+
     pub(super) fn note_unsafe_election(
         &mut self,
         id: TopicId,
@@ -276,6 +289,7 @@ impl TopicsImage {
             leader: r.leader,
             leader_epoch: r.leader_epoch,
             partition_epoch: r.partition_epoch,
+            tier: topic.partitions.get(index).and_then(|old| old.tier.clone()),
         };
         if !partition.is_reassigning() {
             self.limited_moves.remove(&(r.topic_id, r.partition));
@@ -332,6 +346,11 @@ impl TopicsImage {
             }
             for (partition, p) in (0i32..).zip(&topic.partitions) {
                 records.push(p.clone().into_record(topic_id, partition));
+                records.extend(p.tier.iter().map(|state| MetadataRecord::Tier {
+                    topic_id,
+                    partition,
+                    state: TierState::clone(state),
+                }));
             }
         }
         for &(topic_id, partition) in &self.limited_moves {

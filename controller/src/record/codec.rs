@@ -11,13 +11,14 @@
 mod field;
 mod security;
 
-use ottla_protocol::types::{BrokerId, LeaderEpoch, ProducerId, TopicId};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 
 use super::{
     BrokerEndpoint, BrokerEpoch, BrokerRegistrationRecord, ConfigResource, ControllerAddress,
     Deletion, FeatureRange, MetadataRecord, NodeState, PartitionChangeRecord, PartitionEpoch,
     PartitionRecord, RemovedReplica, UnsafeElection,
 };
+use crate::tier::{TierIndex, TierState};
 use field::{BATCH_FORMAT, put, put_bytes, put_varint, struct_fields};
 
 pub use field::RecordError;
@@ -49,6 +50,7 @@ const UNSAFE_ELECTION: u8 = 19;
 const NODE: u8 = 20;
 const LIMITED_MOVE: u8 = 21;
 const TOPIC_DELETION: u8 = 22;
+const TIER: u8 = 23;
 
 const RESOURCE_TOPIC: u8 = 2;
 const RESOURCE_BROKER: u8 = 4;
@@ -58,6 +60,12 @@ const RESOURCE_GROUP: u8 = 32;
 struct_fields! {
     BrokerId { 0 }
     BrokerEpoch { 0 }
+    Offset { 0 }
+    TierState { start, index }
+    TierIndex {
+        version, root, end, last_epoch, size_bytes, objects, oldest_ms, oldest_bytes, dropped_to,
+        swept_to
+    }
     LeaderEpoch { 0 }
     PartitionEpoch { 0 }
     ProducerId { 0 }
@@ -157,6 +165,11 @@ fn encode_record(out: &mut Vec<u8>, record: &MetadataRecord) {
             topic_id,
             partition,
         } => put!(out, LIMITED_MOVE, topic_id, partition),
+        MetadataRecord::Tier {
+            topic_id,
+            partition,
+            state,
+        } => put!(out, TIER, topic_id, partition, state),
         MetadataRecord::TopicDeletion { topic_id, deletion } => {
             put!(out, TOPIC_DELETION, topic_id, deletion)
         }
@@ -265,6 +278,11 @@ fn decode_record(bytes: &[u8]) -> Result<MetadataRecord, RecordError> {
         TOPIC_DELETION => MetadataRecord::TopicDeletion {
             topic_id: r.read()?,
             deletion: r.read()?,
+        },
+        TIER => MetadataRecord::Tier {
+            topic_id: r.read()?,
+            partition: partition(r)?,
+            state: r.read()?,
         },
         LIMITED_MOVE => MetadataRecord::LimitedMove {
             topic_id: r.read()?,

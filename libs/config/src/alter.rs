@@ -102,11 +102,6 @@ const UNSUPPORTED_VALUES: &[(&str, &str, &str)] = &[
         "0",
         "the level must be from 1 to 9, or -1 for the default",
     ),
-    (
-        "remote.storage.enable",
-        "true",
-        "tiered storage is not supported",
-    ),
 ];
 
 fn hint(suggestion: Option<&'static str>) -> String {

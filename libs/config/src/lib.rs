@@ -17,6 +17,7 @@
 
 pub mod alter;
 pub mod archive;
+pub mod tier;
 mod blank;
 mod build;
 pub mod check;
@@ -260,6 +261,7 @@ blank::with_blank! {
         pub quotas: quotas::QuotaConfig,
         pub tokens: tokens::TokenConfig,
         pub archive: archive::ArchiveConfig,
+        pub tier: tier::TierConfig,
         pub default_replication_factor: i32,
         pub auto_create_topics: bool,
         pub delete_topics: bool,

@@ -148,7 +148,9 @@ fn reopen(
         let marks = replica.former.checkpoint_marks();
         let marks = marks.ok_or_else(|| failure(&name, "it was offline"))?;
         let folder = layout::partition_dir(&name);
-        let config = replica.config.clone();
+        let mut config = replica.config.clone();
+        let assigned = replica.topic.partition(replica.former.index);
+        config.has_tier = assigned.is_some_and(|assigned| assigned.tier.is_some());
         let has_folder = dir.disk.exists(&folder);
         let log = if has_folder.map_err(|error| failure(&name, &error.to_string()))? {
             let open = OpenLog {

@@ -24,6 +24,7 @@ pub struct FollowFrom {
     pub leader_epoch: LeaderEpoch,
     /// The leader epoch of the follower's last record; `NONE` if its log is empty.
     pub last_epoch: LeaderEpoch,
+    /// The first offset on the follower's disk.
     pub log_start_offset: Offset,
 }
 
@@ -79,7 +80,7 @@ impl Partition {
             let offset = log.log_end_offset();
             let epochs = log.leader_epochs();
             let last = Offset(offset.0 - 1);
-            let has_records = last >= log.log_start_offset();
+            let has_records = last >= log.start_with_tier();
             let last_epoch = has_records.then(|| epochs.epoch_of(last)).flatten();
             Ok((!inner.state.is_led_here()).then(|| FollowFrom {
                 offset,
@@ -212,7 +213,7 @@ impl Partition {
             self.fetches.lock().fire_all(&mut effects.fetches);
         }
         let start = leader.log_start_offset.min(log.log_end_offset());
-        if start > log.log_start_offset() {
+        if start > log.start_with_tier() {
             log.advance_log_start_offset(start)?;
             self.fire_fetches(effects);
         }

@@ -11,10 +11,12 @@
 //! wakes a delayed fetch a little early or late.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_controller::command::IsrChange;
 use ottla_controller::record::{BrokerEpoch, PartitionEpoch};
+use ottla_controller::tier::TierState;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use super::state::Position;
@@ -37,6 +39,9 @@ pub struct Assignment {
     /// A replica whose log is not proven current must not lead, because its followers would have to
     /// truncate the records it lacks.
     pub trust: Trust,
+    /// The state of the remote tier. It arrives with the role, so that no leader appends before it
+    /// has compared its log with the tier. The partition takes it out of the assignment.
+    pub tier: Option<Arc<TierState>>,
 }
 
 impl Assignment {

@@ -115,7 +115,7 @@ impl Partition {
         let log = inner.log_mut()?;
         if log.log_end_offset() < start {
             log.truncate_fully_and_start_at(start)?
-        } else {
+        } else if log.log_start_offset() < start {
             log.advance_log_start_offset(start)?
         }
         let size_bytes = inner.state.log_end().bytes - before.bytes;
@@ -135,14 +135,14 @@ impl Partition {
         let keeps =
             inner.config.state_window_ms > 0 && !inner.config.is_being_restored && !at.is_lost;
         let log = inner.log_mut()?;
-        let rises = start > log.log_start_offset();
+        let rises = start > log.start_with_tier();
         log.advance_log_start_offset(start)?;
-        let start = log.log_start_offset();
+        let start = log.start_with_tier();
         if keeps && rises {
             self.note_expiry(inner);
         } else if let Some(append_metadata) =
             append_metadata.filter(|it| it.deletion.below == start)
-            && log.window_start() == start
+            && log.window_start() >= start
         {
             log.inherit(append_metadata);
             self.place.load().marks_moved.raise();

@@ -196,7 +196,7 @@ impl Partition {
         self.with(|inner, effects| {
             let original = inner.log()?;
             copy.set_config(original.config().clone());
-            copy.advance_log_start_offset(original.log_start_offset())?;
+            copy.adopt_starts_of(original)?;
             copy.assign_leader_epoch(inner.state.leader_epoch());
             copy.use_journal(Arc::clone(&dir.journal));
             inner.slot = LogSlot::Open(Box::new(copy));

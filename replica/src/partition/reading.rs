@@ -89,6 +89,7 @@ pub struct ReadFrom {
 /// A partition's offsets and watermarks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermarks {
+    /// The start of the whole log, including the records that only the remote tier has.
     pub log_start_offset: Offset,
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
@@ -176,7 +177,7 @@ impl Warmed {
 
 impl PartitionRead {
     #[inline]
-    pub(super) fn nothing(
+    pub fn nothing(
         marks: Watermarks,
         offset: Offset,
         diverging: Option<(LeaderEpoch, Offset)>,
@@ -276,7 +277,10 @@ impl Partition {
     fn check_reader(&self, inner: &Inner, from: &ReadFrom) -> Result<(), PartitionError> {
         match from.isolation {
             Isolation::Copy | Isolation::State | Isolation::StableCopy | Isolation::Verbatim => {
-                Ok(())
+                match inner.is_behind_tier {
+                    true => Err(PartitionError::NotLeader),
+                    false => Ok(()),
+                }
             }
             Isolation::Follower(_) | Isolation::All => inner.check_epoch(from.current_leader_epoch),
             Isolation::ReadUncommitted | Isolation::ReadCommitted => {
@@ -293,6 +297,10 @@ impl Partition {
 
     #[cold]
     fn out_of_range(&self, inner: &Inner, from: &ReadFrom, marks: &Watermarks) -> PartitionError {
+        if (marks.log_start_offset..marks.log_end_offset.next()).contains(&from.offset) {
+            let tiered = inner.tiered_read(from.offset);
+            return tiered.map_or_else(|error| error, |it| PartitionError::Tiered(it.into()));
+        }
         if from.isolation.is_consumer()
             && from.offset > marks.log_end_offset
             && let Err(error) = self.check_not_stale_leader(inner)
@@ -321,7 +329,7 @@ impl Partition {
             return Ok(Ok(nothing));
         }
         let is_kept = || from.isolation == Isolation::State && from.offset >= log.readable_from();
-        if (from.offset < marks.log_start_offset && !is_kept())
+        if (from.offset < log.log_start_offset() && !is_kept())
             || from.offset > marks.log_end_offset
         {
             return Err(self.out_of_range(inner, from, &marks));
@@ -655,7 +663,7 @@ impl Inner {
             "the last stable offset must be between the log start offset and the high watermark"
         );
         Ok(Watermarks {
-            log_start_offset: log.log_start_offset(),
+            log_start_offset: log.start_with_tier(),
             high_watermark,
             last_stable_offset,
             log_end_offset: log.log_end_offset(),
@@ -687,6 +695,6 @@ pub(super) fn diverging(log: &Log, from: &ReadFrom) -> Option<(LeaderEpoch, Offs
     }
     let (epoch, end) = log
         .end_offset_for_epoch(from.last_fetched_epoch)
-        .unwrap_or_else(|| (LeaderEpoch::NONE, log.log_start_offset()));
+        .unwrap_or_else(|| (LeaderEpoch::NONE, log.start_with_tier()));
     (epoch < from.last_fetched_epoch || end < from.offset).then_some((epoch, end))
 }

@@ -12,7 +12,7 @@ use ottla_storage::log::{AgeCheck, Expired, Log, LogError, OldFiles, Retention};
 use super::{Partition, PartitionError};
 
 /// Returns a topic's retention limits. There are none unless its cleanup policy contains `delete`.
-fn retention_of(config: &TopicConfig) -> Retention {
+pub(super) fn retention_of(config: &TopicConfig) -> Retention {
     if !config.cleanup_policy.delete || config.is_being_restored {
         return Retention::default();
     }
@@ -30,6 +30,7 @@ pub(super) fn period_ms(config: &TopicConfig) -> Option<i64> {
 }
 
 /// The result of a retention check of one log.
+#[derive(Default)]
 pub struct RetentionCheck {
     pub expired: Option<Expired>,
     /// Set if the next segment's age must be verified first. Pass the result to
@@ -86,10 +87,14 @@ impl Partition {
             let is_short = inner.seat.space.room().is_short();
             // On a follower, the leader determines when records leave the topic's state.
             let follows = window_ms > 0 && !is_short && !inner.state.is_led_here();
+            let is_retained_by_tier = inner.is_retained_by_tier();
             let log = inner.log_mut()?;
             log.release_expired(now_ms.saturating_sub(window_ms), now_ms);
             if is_short {
                 log.forget_expired(Offset(i64::MAX));
+            }
+            if is_retained_by_tier {
+                return Ok(RetentionCheck::default());
             }
             let held_from = if follows {
                 Some(Offset::ZERO)

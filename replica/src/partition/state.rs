@@ -375,6 +375,10 @@ impl PartitionState {
             !self.is_led_here(),
             "only a follower may truncate, because a leader's high watermark must not decrease"
         );
+        self.end_at(log_end);
+    }
+
+    fn end_at(&mut self, log_end: Offset) {
         let end = self.log_end.at(log_end);
         self.log_end = end;
         self.flushed = end.at(self.flushed.offset.min(log_end));
@@ -386,6 +390,17 @@ impl PartitionState {
     /// Records that the log was truncated fully and restarts at `offset`.
     pub fn restarted(&mut self, offset: Offset) {
         self.truncated(Offset::ZERO);
+        self.start_at(offset);
+    }
+
+    /// Like `restarted`, for a leader that has served nothing in its epoch.
+    pub fn restarted_as_leader(&mut self, offset: Offset) {
+        self.end_at(Offset::ZERO);
+        self.start_at(offset);
+        self.epoch_start_offset = offset;
+    }
+
+    fn start_at(&mut self, offset: Offset) {
         let at = self.log_end.at(offset);
         (self.log_end, self.flushed, self.high_watermark) = (at, at, at);
     }

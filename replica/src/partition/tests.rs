@@ -29,6 +29,7 @@ impl Assignment {
             isr: vec![me],
             elr: Vec::new(),
             trust: Trust::Proven,
+            tier: None,
         }
     }
 }

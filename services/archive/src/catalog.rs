@@ -14,7 +14,7 @@ mod objects;
 mod parts;
 mod pruned;
 
-pub(crate) use objects::folder;
+pub(crate) use ottla_storage::archive::folder;
 pub use parts::{Cause, Hole, Object, Part, arrange};
 pub use pruned::Pruned;
 

@@ -5,20 +5,24 @@
 //! appends to the object's name.
 
 mod manifest;
-mod name;
-mod object;
+
+use ottla_client::mirror::BatchRange;
+use ottla_storage::log::AppendTimeMetadata;
 
 pub use manifest::{Manifest, PartitionOffsets, Topic};
-pub use name::{Kind, Name, Seal};
-pub(crate) use object::last_batch;
-pub use object::{Draft, Piece, batches, decode, decode_head};
+pub use ottla_storage::archive::{
+    Draft, Kind, Name, Piece, Seal, VERSION, batches, decode, decode_head,
+};
+pub(crate) use ottla_storage::archive::{SIZE_BYTES_MAX, checksum, last_batch};
 
-/// The format version. Increment it when an older program would misread an archive. New JSON fields
-/// do not require that.
-pub const VERSION: u32 = 1;
-/// The maximum size of an object or a manifest.
-pub(crate) const SIZE_BYTES_MAX: u64 = 1 << 30;
-
-fn checksum(bytes: &[u8]) -> u64 {
-    twox_hash::XxHash3_64::oneshot(bytes)
+/// Converts a piece for appending it to a mirror.
+pub fn batch_range(piece: Piece) -> BatchRange {
+    let append_metadata = piece.append_metadata.as_ref();
+    BatchRange {
+        from: piece.offsets.start,
+        end: piece.offsets.end,
+        append_metadata: append_metadata.map(AppendTimeMetadata::encode),
+        batches: piece.batches,
+        ..BatchRange::default()
+    }
 }

@@ -8,7 +8,6 @@
 pub mod archiver;
 pub mod as_of;
 pub mod backup;
-mod buffers;
 pub mod catalog;
 pub mod format;
 mod parallel;

@@ -2,6 +2,7 @@
 //!
 //! An object is written atomically, and is durable when [`Store::put`] returns.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +13,7 @@ mod directory;
 mod options;
 mod roles;
 
-use crate::buffers::BufferPool;
+use ottla_storage::archive::BufferPool;
 use bucket::Bucket;
 use directory::Directory;
 
@@ -73,12 +74,17 @@ impl Store {
 
     /// Returns the first `max_bytes` of an object, or `None` if it does not exist.
     pub fn get(&self, path: &str, max_bytes: u64) -> Outcome<Option<Bytes>> {
+        self.get_range(path, 0..max_bytes)
+    }
+
+    /// Returns as much of a range as the object has, or `None` if the object does not exist.
+    pub fn get_range(&self, path: &str, range: Range<u64>) -> Outcome<Option<Bytes>> {
         let buffers = self.buffers.clone().unwrap_or_default();
         self.either(
             "read",
             path,
-            |directory| directory.get(path, max_bytes, &buffers),
-            |bucket| bucket.get(path, max_bytes, &buffers),
+            |directory| directory.get(path, &range, &buffers),
+            |bucket| bucket.get(path, &range, &buffers),
         )
     }
 
@@ -92,7 +98,7 @@ impl Store {
         )
     }
 
-    pub(crate) fn delete(&self, path: &str) -> Outcome {
+    pub fn delete(&self, path: &str) -> Outcome {
         self.either(
             "delete",
             path,
@@ -103,12 +109,24 @@ impl Store {
 
     /// Returns the sorted names in `folder`. With `after`, returns only the names of objects that
     /// sort after it.
-    pub(crate) fn list(&self, folder: &str, after: Option<&str>) -> Outcome<Vec<String>> {
+    pub fn list(&self, folder: &str, after: Option<&str>) -> Outcome<Vec<String>> {
+        self.list_at_most(folder, after, usize::MAX)
+    }
+
+    /// Returns the first `limit` names of objects in `folder` that sort after `after`.
+    pub fn list_page(&self, folder: &str, after: &str, limit: usize) -> Outcome<Vec<String>> {
+        // Every name of ours sorts after "0", and an empty name cannot be part of a path.
+        let mut names = self.list_at_most(folder, Some(after.max("0")), limit.saturating_add(1))?;
+        names.truncate(limit);
+        Ok(names)
+    }
+
+    fn list_at_most(&self, folder: &str, after: Option<&str>, limit: usize) -> Outcome<Vec<String>> {
         let mut names = self.either(
             "list",
             folder,
             |directory| directory.list(folder),
-            |bucket| bucket.list(folder, after),
+            |bucket| bucket.list(folder, after, limit),
         )?;
         names.retain(|name| Some(name.as_str()) > after);
         names.sort_unstable();

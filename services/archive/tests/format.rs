@@ -115,7 +115,7 @@ proptest! {
         let mut head = chunks[0].to_vec();
         *at.get_mut(&mut head) = byte;
         let Kind::Records(seal) = &mut name.kind else { panic!() };
-        seal.checksum = twox_hash::XxHash3_64::oneshot(&head);
+        seal.checksum = ottla_storage::archive::checksum(&head);
         if let Ok(read) = decode(OF, &name, &[&head[..], &chunks[1]].concat().into()) {
             prop_assert!(read.iter().flat_map(|one| one.offsets.clone()).eq(name.offsets));
             prop_assert!(read.iter().zip(&pieces).all(|(a, b)| a.batches == b.batches));

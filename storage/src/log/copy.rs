@@ -115,7 +115,7 @@ impl Log {
         // Discard a snapshot built from the batches alone, which has less information.
         self.snapshots.remove(&end);
         self.pending_snapshots.retain(|(offset, _)| *offset != end);
-        self.advance_log_start_offset(original.log_start_offset)
+        self.adopt_starts_of(original)
     }
 
     /// Makes the copy durable and writes its completion marker. Blocks on disk I/O.

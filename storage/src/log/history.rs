@@ -24,6 +24,7 @@ use super::error::LogError;
 
 mod expired;
 mod format;
+mod local_start;
 mod shrink;
 mod timeline;
 mod times_file;
@@ -103,9 +104,10 @@ impl Log {
     }
 
     fn unnoted_deletion(&self, noted: Edge, stable_end: Offset, now_ms: i64) -> Option<Edge> {
-        (noted.below != self.log_start_offset).then(|| Edge {
-            below: self.log_start_offset,
-            cut: stable_end.max(self.log_start_offset),
+        let start = self.start_with_tier();
+        (noted.below != start).then(|| Edge {
+            below: start,
+            cut: stable_end.max(start),
             time_ms: Some(now_ms),
         })
     }

@@ -13,7 +13,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_protocol::batch::{RecordBatchView, TimestampType};
+use bytes::Bytes;
+use ottla_protocol::batch::{BatchHeader, RecordBatchView, TimestampType};
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
@@ -21,9 +22,9 @@ use super::Log;
 use super::cold::Stamp;
 use super::error::{LogError, ReadError};
 use super::index::{self, OffsetEntry, SegmentIndex};
-use super::scan::{Found, LOOKUP_BYTES, WALK_BYTES};
+use super::scan::{LOOKUP_BYTES, WALK_BYTES};
 use super::segment::{InSegment, Segment};
-use crate::disk::{Disk, DiskFile};
+use crate::disk::Disk;
 
 /// The result of a search by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -241,7 +242,9 @@ impl TimeSearch {
             if index::largest_timestamp(&found.header) < least || below {
                 continue;
             }
-            let record = self.search_batch(&**file, &found, least);
+            let read = || file.view(found.position..found.end());
+            let wanted = (self.by, least);
+            let record = search_batch(&found.header, read, wanted, self.from, self.record_limits);
             let record = record.in_segment(&self.dir, segment)?;
             if let Some(record) = record {
                 least = record.timestamp.saturating_add(1);
@@ -292,24 +295,27 @@ impl TimeSearch {
             if index::largest_timestamp(&found.header) < timestamp || below {
                 continue;
             }
-            let record = self.search_batch(&**file, &found, timestamp);
+            let read = || file.view(found.position..found.end());
+            let wanted = (self.by, timestamp);
+            let record = search_batch(&found.header, read, wanted, self.from, self.record_limits);
             let record = record.in_segment(&self.dir, segment)?;
             if record.is_some() {
                 return Ok(record);
             }
         }
     }
+}
 
-    /// Returns a batch's first record at or after `timestamp` and the search's start offset. In a
-    /// search for the maximum timestamp, returns the one with the largest timestamp instead.
-    fn search_batch(
-        &self,
-        file: &dyn DiskFile,
-        found: &Found,
-        timestamp: i64,
-    ) -> std::io::Result<Option<TimestampOffset>> {
-        let from = self.from;
-        let header = &found.header;
+/// Returns a batch's first record at or after `timestamp` and the offset `from`. In a search for
+/// the maximum timestamp, returns the one with the largest timestamp instead. `read` returns the
+/// batch's bytes, and is called only if they are needed.
+pub fn search_batch(
+    header: &BatchHeader,
+    read: impl FnOnce() -> std::io::Result<Bytes>,
+    (by, timestamp): (ByTime, i64),
+    from: Offset,
+    record_limits: RecordLimits,
+) -> std::io::Result<Option<TimestampOffset>> {
         let leader_epoch = header.leader_epoch;
         let whole_batch = TimestampOffset {
             offset: header.base_offset.max(from),
@@ -319,10 +325,10 @@ impl TimeSearch {
         if header.timestamp_type() == TimestampType::LogAppendTime {
             return Ok(Some(whole_batch));
         }
-        let bytes = file.view(found.position..found.end())?;
+        let bytes = read()?;
         let records = RecordBatchView::parse(&bytes)
             .ok()
-            .and_then(|view| Records::open(view, self.record_limits).ok());
+            .and_then(|view| Records::open(view, record_limits).ok());
         let Some(mut records) = records else {
             return Ok(Some(whole_batch));
         };
@@ -340,14 +346,13 @@ impl TimeSearch {
                 timestamp: record.timestamp,
                 leader_epoch,
             });
-            if self.by != ByTime::Youngest {
+            if by != ByTime::Youngest {
                 break;
             }
             least = record.timestamp.saturating_add(1);
         }
         Ok(best)
     }
-}
 
 impl std::fmt::Debug for TimeSearch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -59,7 +59,13 @@ impl Log {
         log.topic_id = metadata::read(&*log.disk, dir);
         let names = log.read_directory(now_ms)?;
         let is_sound = log.open_window(&names)?;
+        if log.config.has_tier {
+            log.log_start_offset = start.max(log.timeline().read_local_start(&names)?);
+        }
         let report = log.recover(&open)?;
+        if log.config.has_tier {
+            log.set_tier_start(start);
+        }
         log.open_history(&names, is_sound, now_ms)?;
         if log.config.compacted {
             // A compaction round may have been interrupted.

@@ -107,7 +107,11 @@ impl Log {
                 .map_or_else(|| self.segments_start(), |(at, _)| *at);
             open.recovery_point.min(promised)
         };
-        let epochs_known = self.load_epochs(trusted)?;
+        let epochs_known = self.load_epochs(match self.config.has_tier {
+            // The epochs of the records in the tier cannot be rebuilt from the segments.
+            true => trusted.max(self.segments_start()),
+            false => trusted,
+        })?;
         report.epochs_rebuilt = !epochs_known && !self.segments.is_empty();
         let mut walk = self.plan_walk(trusted, snapshot, report)?;
         walk.connected = connected;
@@ -512,8 +516,12 @@ impl Log {
         if walk.producers_from > self.log_end_offset || has_newer {
             self.producers = self.producers_at(self.log_end_offset)?;
         }
+        let start = match self.config.has_tier {
+            true => open.log_start_offset,
+            false => self.log_start_offset,
+        };
         let changed = self.epochs.truncate_from_end(self.log_end_offset)
-            | self.epochs.truncate_from_start(self.log_start_offset);
+            | self.epochs.truncate_from_start(start);
         self.epochs_version += u64::from(changed);
         if !open.clean {
             // Directory entries may be visible without being durable.

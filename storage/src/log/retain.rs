@@ -32,6 +32,20 @@ pub struct Retention {
     pub max_bytes: Option<u64>,
 }
 
+impl Retention {
+    /// Whether a log of `total_bytes` still reaches the size limit without its `oldest_bytes`.
+    pub fn is_exceeded_without(&self, total_bytes: u64, oldest_bytes: u64) -> bool {
+        let excess = self.max_bytes.map(|most| total_bytes.saturating_sub(most));
+        excess.is_some_and(|excess| excess >= oldest_bytes)
+    }
+
+    /// Whether records that are not younger than `time_ms` have expired.
+    pub fn is_too_old(&self, time_ms: i64, now_ms: i64) -> bool {
+        let age_ms = now_ms.saturating_sub(time_ms);
+        self.max_age_ms.is_some_and(|most| age_ms > most)
+    }
+}
+
 /// Why a segment has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
@@ -223,16 +237,13 @@ impl Log {
             return Ok(Decision::Keep);
         };
         let size_bytes = u64::from(self.segments[at].size_bytes);
-        let excess = retention
-            .max_bytes
-            .map(|most| left_bytes.saturating_sub(most));
-        if excess.is_some_and(|excess| excess >= size_bytes) {
+        if retention.is_exceeded_without(left_bytes, size_bytes) {
             return Ok(Decision::Delete(Reason::Size));
         }
-        let Some(max_age_ms) = retention.max_age_ms else {
+        if retention.max_age_ms.is_none() {
             return Ok(Decision::Keep);
-        };
-        let is_old = |time_ms: i64| now_ms.saturating_sub(time_ms) > max_age_ms;
+        }
+        let is_old = |time_ms: i64| retention.is_too_old(time_ms, now_ms);
         let walked = self.segments[at].scanned_largest;
         let youngest = self.largest_timestamp(at)?.max(walked.unwrap_or(-1));
         if youngest >= 0 && !is_old(youngest) {
@@ -249,7 +260,7 @@ impl Log {
     }
 
     /// When a segment was last written to.
-    fn modified_ms(&self, at: usize) -> Result<i64, LogError> {
+    pub(super) fn modified_ms(&self, at: usize) -> Result<i64, LogError> {
         let path = self.segments[at].path(&self.dir);
         let modified = self.disk.modified_ms(&path).at_path(&path)?;
         Ok(modified.unwrap_or(self.segments[at].created_ms))

@@ -60,11 +60,20 @@ impl Log {
 
     /// Empties the log; the next batch gets `offset`. Blocks on the disk.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), LogError> {
+        self.truncate_fully_with(offset, |_| Ok(()))
+    }
+
+    /// Like [`Log::truncate_fully_and_start_at`]. `prepare` runs before the new segment is created.
+    pub(super) fn truncate_fully_with(
+        &mut self,
+        offset: Offset,
+        prepare: impl FnOnce(&mut Log) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
         self.check_usable()?;
         self.leave_journal()?;
         self.create_directory()?;
         self.timeline().truncate(Offset::ZERO)?;
-        let emptied = self.start_over(offset);
+        let emptied = self.start_over(offset).and_then(|()| prepare(self));
         self.poisoned |= emptied.is_err();
         emptied?;
         // If the segment cannot be created, the log is still empty, and the next append creates it.
@@ -74,13 +83,15 @@ impl Log {
         synced
     }
 
-    /// Advances the log start offset. Records below it can no longer be read.
+    /// Advances the log start offset. Records below it can no longer be read, not even from the
+    /// tier.
     pub fn advance_log_start_offset(&mut self, offset: Offset) -> Result<(), LogError> {
         if offset > self.log_end_offset {
             return Err(self.out_of_range(offset));
         }
-        if offset > self.log_start_offset {
-            self.log_start_offset = offset;
+        if offset > self.start_with_tier() {
+            self.log_start_offset = self.log_start_offset.max(offset);
+            self.set_tier_start(offset);
             self.epochs_version += u64::from(self.epochs.truncate_from_start(offset));
         }
         Ok(())
@@ -173,6 +184,7 @@ impl Log {
     /// Discards all in-memory state about offsets at or above `end`.
     fn forget_above(&mut self, end: Offset) {
         self.log_start_offset = self.log_start_offset.min(end);
+        self.set_tier_start(self.start_with_tier());
         self.compacted_to = self.compacted_to.min(end);
         self.epochs_version += u64::from(self.epochs.truncate_from_end(end));
         self.tail.clear();
@@ -293,6 +305,7 @@ impl Log {
         // stop expecting them.
         self.unwritten_firsts.clear();
         self.log_start_offset = offset;
+        self.tier_start = None;
         self.log_end_offset = offset;
         self.tail.clear();
         self.recovery_point = offset;

@@ -46,7 +46,7 @@ fn batches(bytes: &[u8]) {
         assert!(pieces == [piece(bytes)]);
         pieces
             .into_iter()
-            .for_each(|it| drop(it.into_batch_range()));
+            .for_each(|it| drop(ottla_archive::format::batch_range(it)));
     }
 }
 

@@ -2,6 +2,8 @@
 //! segment is deleted once it lies entirely below it. The response is sent when the new offset is
 //! durable.
 
+mod in_tier;
+
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -48,10 +50,11 @@ pub fn handle(
     }
     let replicas = &ctx.broker.replicas;
     let waiter = Waiter::new(ctx.signal);
-    Reply::Parked(Box::new(AwaitFiles {
-        writing: replicas.log_starts.write_soon(dirs, waiter),
-        response: Some(response),
-    }))
+    let writing = replicas.log_starts.write_soon(dirs, waiter);
+    in_tier::commit(ctx, response, request.timeout_ms).then(ctx.now, |response, now| {
+        let response = Some(response);
+        Reply::now_or_parked(AwaitFiles { writing, response }, now)
+    })
 }
 
 /// Waits for the new log start offsets to be written to disk. There is no timeout, because the

@@ -101,10 +101,15 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         ));
     }
     let cold = pass.read_unread(&logs);
-    let min_bytes = u64::from(limit(request.min_bytes).min(max_bytes));
+    let mut min_bytes = u64::from(limit(request.min_bytes).min(max_bytes));
     let mut max_wait_ms = request.max_wait_ms.min(MAX_WAIT_MS_MAX);
     if let Some(wait) = pass.throttle.as_ref().and_then(|throttle| throttle.wait) {
         max_wait_ms = max_wait_ms.min(wait.as_millis() as i32);
+    }
+    if pass.awaits_tier && pass.size_bytes() == 0 {
+        // As in Kafka, a client that does not wait for new records still waits for the tier.
+        max_wait_ms = max_wait_ms.max(ctx.broker.live_config().tier.fetch_max_wait_ms);
+        min_bytes = min_bytes.max(1);
     }
     if cold.is_none() && (max_wait_ms <= 0 || pass.is_complete(min_bytes)) {
         return Reply::Now(writer.write(pass));

@@ -4,6 +4,8 @@
 //! read thread, without holding any partition's lock (`ottla_replica::cold_reads`). The same
 //! applies to another broker's query for the lag of its groups ([`leaders`]).
 
+mod in_tier;
+
 use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
@@ -12,11 +14,14 @@ use ottla_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use ottla_protocol::types::LeaderEpoch;
+use ottla_protocol::private_tags::TIER_BOUNDARY_TAG;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::{Isolation, Partition, PartitionError};
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
-use ottla_storage::log::ByTime;
+use ottla_replica::tier_boundary;
+use ottla_storage::log::{ByTime, TimestampOffset};
+use ottla_tier::TierError;
 
 use crate::broker::{Broker, Logs};
 use crate::context::RequestContext;
@@ -27,6 +32,7 @@ use crate::observe::leaders;
 use crate::reply::Reply;
 use crate::result_slot::ResultSlot;
 use crate::views::View;
+use in_tier::TierResults;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -64,21 +70,31 @@ pub fn handle(
     let broker = Arc::clone(ctx.broker);
     let signal = Arc::clone(ctx.signal);
     let version = ctx.version;
-    hosted::when_views_end(ctx, named).then(ctx.now, move |(), _| {
-        reply(&broker, &signal, version, request)
+    hosted::when_views_end(ctx, named).then(ctx.now, move |(), now| {
+        let searched = in_tier::search(&broker.logs(), &signal, (version, &request), now);
+        searched.then(now, move |in_tier, _| {
+            reply(&broker, &signal, Lookup { version, in_tier }, request)
+        })
     })
+}
+
+/// What all lookups of one request share.
+struct Lookup {
+    version: i16,
+    in_tier: TierResults,
 }
 
 fn reply(
     broker: &Arc<Broker>,
     signal: &Arc<ConnectionSignal>,
-    version: i16,
+    lookup: Lookup,
     request: ListOffsetsRequest,
 ) -> Reply<ListOffsetsResponse> {
     let logs = broker.logs();
     let is_search = asks_by_time(&request);
-    if !logs.cold_reads.is_served() || !(is_search || leaders::is_question(&request)) {
-        return Reply::Now(answer(&logs, version, request));
+    let may_block = is_search || leaders::is_question(&request) || asks_for_boundary(logs, &request);
+    if !logs.cold_reads.is_served() || !may_block {
+        return Reply::Now(answer(&logs, &lookup, request));
     }
     let search = ResultSlot::new(Waiter::new(signal));
     let wanted = Arc::downgrade(&search);
@@ -87,7 +103,7 @@ fn reply(
     logs.cold_reads.push(line(&logs, &request), move || {
         // The slot is gone if the connection was closed.
         if let Some(search) = wanted.upgrade() {
-            search.fill(lost(&request), || answer(&broker.logs(), version, request));
+            search.fill(lost(&request), || answer(&broker.logs(), &lookup, request));
         }
         let waited = broker.clock.now().saturating_duration_since(began);
         if is_search {
@@ -100,7 +116,20 @@ fn reply(
 fn asks_by_time(request: &ListOffsetsRequest) -> bool {
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
     let mut timestamps = partitions.map(|asked| asked.timestamp);
-    timestamps.any(|timestamp| timestamp >= 0 || timestamp == MAX_TIMESTAMP)
+    timestamps.any(|timestamp| search_for(timestamp).is_some())
+}
+
+fn search_for(timestamp: i64) -> Option<ByTime> {
+    match timestamp {
+        MAX_TIMESTAMP => Some(ByTime::Youngest),
+        0.. => Some(ByTime::AtLeast(timestamp)),
+        _ => None,
+    }
+}
+
+/// Whether this may be a follower's request for the boundary of a tier, which reads the disk.
+fn asks_for_boundary(logs: Logs<'_>, request: &ListOffsetsRequest) -> bool {
+    request.replica_id.0 >= 0 && logs.broker.tier.is_enabled()
 }
 
 /// Chooses the disk read queue for a request: the queue of its partitions' log directory, or the
@@ -136,7 +165,7 @@ fn lost(request: &ListOffsetsRequest) -> ListOffsetsResponse {
     ListOffsetsResponse::default().with_topics(topics.collect())
 }
 
-fn answer(logs: &Logs<'_>, version: i16, request: ListOffsetsRequest) -> ListOffsetsResponse {
+fn answer(logs: &Logs<'_>, lookup: &Lookup, request: ListOffsetsRequest) -> ListOffsetsResponse {
     if let Some(lag) = leaders::answer(logs.broker, &request) {
         return lag;
     }
@@ -145,14 +174,14 @@ fn answer(logs: &Logs<'_>, version: i16, request: ListOffsetsRequest) -> ListOff
     let topics = request
         .topics
         .into_iter()
-        .map(|topic| answer_topic(logs, version, topic, isolation, is_follower))
+        .map(|topic| answer_topic(logs, lookup, topic, isolation, is_follower))
         .collect();
     ListOffsetsResponse::default().with_topics(topics)
 }
 
 fn answer_topic(
     logs: &Logs<'_>,
-    version: i16,
+    lookup: &Lookup,
     topic: ListOffsetsTopic,
     isolation: Isolation,
     is_follower: bool,
@@ -175,13 +204,15 @@ fn answer_topic(
                 return failed(asked, ErrorCode::INVALID_REQUEST);
             }
             if let Some(view) = &view {
-                return look_up_in_view(logs, view, version, asked)
+                return look_up_in_view(logs, view, lookup, asked)
                     .unwrap_or_else(|error| failed(asked, error));
             }
             let index = asked.partition_index;
             match hosted::partition(logs, &key, hosted.as_deref(), index) {
-                Ok(partition) => look_up(&partition, version, asked, isolation)
-                    .unwrap_or_else(|error| failed(asked, error.code(version))),
+                Ok(partition) => boundary(&partition, asked, is_follower)
+                    .transpose()
+                    .unwrap_or_else(|| look_up(&partition, lookup, asked, isolation))
+                    .unwrap_or_else(|error| failed(asked, error.code(lookup.version))),
                 Err((error, _)) => failed(asked, error),
             }
         })
@@ -199,6 +230,10 @@ enum LookupError {
     NotAvailableYet,
     #[error("this request version does not support the special timestamp")]
     Timestamp,
+    #[error("the search in the remote tier has failed: {0}")]
+    Tier(TierError),
+    #[error("the search in the remote tier has timed out")]
+    TierTimedOut,
 }
 
 impl LookupError {
@@ -209,37 +244,101 @@ impl LookupError {
                 ErrorCode::OFFSET_NOT_AVAILABLE
             }
             LookupError::NotAvailableYet => ErrorCode::LEADER_NOT_AVAILABLE,
+            LookupError::Tier(TierError::Damaged(_)) => ErrorCode::CORRUPT_MESSAGE,
+            LookupError::Tier(_) => ErrorCode::KAFKA_STORAGE_ERROR,
+            LookupError::TierTimedOut => ErrorCode::REQUEST_TIMED_OUT,
             LookupError::Timestamp => ErrorCode::UNSUPPORTED_VERSION,
         }
     }
 }
 
+/// Answers a follower that asks where to begin its log, if only the tier has the first records.
+fn boundary(
+    partition: &Partition,
+    asked: &ListOffsetsPartition,
+    is_follower: bool,
+) -> Result<Option<ListOffsetsPartitionResponse>, LookupError> {
+    if !(is_follower && asked.unknown_tagged_fields.contains_key(&TIER_BOUNDARY_TAG)) {
+        return Ok(None);
+    }
+    let boundary = partition.tier_boundary(LeaderEpoch(asked.current_leader_epoch))?;
+    Ok(boundary.map(|boundary| {
+        failed(asked, ErrorCode::NONE)
+            .with_offset(boundary.local_start.0)
+            .with_unknown_tagged_field(TIER_BOUNDARY_TAG, tier_boundary::encode(&boundary))
+    }))
+}
+
+/// Searches the local log, and combines the result with that of the tier.
+fn find_by_time(
+    partition: &Partition,
+    in_tier: &TierResults,
+    by: ByTime,
+    isolation: Isolation,
+) -> Result<Option<TimestampOffset>, LookupError> {
+    let searched = match in_tier.get(&partition.key()) {
+        None => None,
+        Some(None) => return Err(LookupError::TierTimedOut),
+        Some(Some(result)) => Some(result.clone().map_err(LookupError::Tier)?),
+    };
+    let older = searched.and_then(|searched| searched.found);
+    let local = match (by, older) {
+        (ByTime::AtLeast(_), Some(_)) => None,
+        _ => partition.find_by_time(by, isolation)?,
+    };
+    // Segments may have been released, or records deleted, between the two searches.
+    if let Some(view) = partition.tier_view() {
+        let start = view.marks.log_start_offset;
+        let searched_to = searched.map_or(start, |searched| searched.end.max(start));
+        if searched_to < view.local_start || older.is_some_and(|found| found.offset < start) {
+            return Err(LookupError::NotAvailableYet);
+        }
+    }
+    let is_younger = |it: &TimestampOffset| older.is_none_or(|old| it.timestamp > old.timestamp);
+    Ok(local.filter(is_younger).or(older))
+}
+
+/// Returns the first offset that the tier lacks, if the partition is tiered.
+fn tier_end(partition: &Partition) -> Option<Offset> {
+    let view = partition.tier_view()?;
+    let end = view.state.map_or(Offset::ZERO, |state| state.index.end);
+    (view.config.tiering.is_enabled || end > view.marks.log_start_offset).then_some(end)
+}
+
 fn look_up(
     partition: &Partition,
-    version: i16,
+    &Lookup {
+        version,
+        ref in_tier,
+    }: &Lookup,
     asked: &ListOffsetsPartition,
     isolation: Isolation,
 ) -> Result<ListOffsetsPartitionResponse, LookupError> {
     let marks = partition.offsets_at_epoch(LeaderEpoch(asked.current_leader_epoch))?;
     let start = marks.log_start_offset;
     let end_is_known = marks.high_watermark >= marks.epoch_start_offset;
+    let at = |offset: Offset| partition.epoch_at(offset).map(|it| (-1, offset.0, it));
     let (timestamp, offset, epoch) = match asked.timestamp {
         LATEST if !end_is_known => return Err(LookupError::NotAvailableYet),
         LATEST => (-1, marks.upper(isolation).0, marks.leader_epoch),
-        EARLIEST => (-1, start.0, partition.epoch_at(start)?),
+        EARLIEST => at(start)?,
         EARLIEST_LOCAL if version >= EARLIEST_LOCAL_FROM => {
-            (-1, start.0, partition.epoch_at(start)?)
+            at(partition.tier_view().map_or(start, |view| view.local_start))?
         }
-        // There is no tiered storage, so no offset is tiered or pending upload.
-        LATEST_TIERED if version >= LATEST_TIERED_FROM => NOTHING,
-        EARLIEST_PENDING_UPLOAD if version >= EARLIEST_PENDING_UPLOAD_FROM => NOTHING,
+        LATEST_TIERED if version >= LATEST_TIERED_FROM => match tier_end(partition) {
+            Some(end) if end > start => at(Offset(end.0 - 1))?,
+            _ => NOTHING,
+        },
+        EARLIEST_PENDING_UPLOAD if version >= EARLIEST_PENDING_UPLOAD_FROM => {
+            tier_end(partition).map_or(Ok(NOTHING), |end| at(end.max(start)))?
+        }
         timestamp if timestamp >= 0 || timestamp == MAX_TIMESTAMP => {
             let found = match timestamp {
                 MAX_TIMESTAMP if version < MAX_TIMESTAMP_FROM => {
                     return Err(LookupError::Timestamp);
                 }
-                MAX_TIMESTAMP => partition.find_by_time(ByTime::Youngest, isolation)?,
-                timestamp => partition.find_by_time(ByTime::AtLeast(timestamp), isolation)?,
+                MAX_TIMESTAMP => find_by_time(partition, in_tier, ByTime::Youngest, isolation)?,
+                timestamp => find_by_time(partition, in_tier, ByTime::AtLeast(timestamp), isolation)?,
             };
             match found {
                 Some(found) => (found.timestamp, found.offset.0, found.leader_epoch),
@@ -268,17 +367,19 @@ fn look_up(
 fn look_up_in_view(
     logs: &Logs<'_>,
     view: &View,
-    version: i16,
+    lookup: &Lookup,
     asked: &ListOffsetsPartition,
 ) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
     let index = asked.partition_index;
     let partition = hosted::behind(logs, view, index).map_err(|(error, _)| error)?;
-    let found = look_up(&partition, version, asked, Isolation::ReadUncommitted);
+    let version = lookup.version;
+    let found = look_up(&partition, lookup, asked, Isolation::ReadUncommitted);
     let found = found.map_err(|error| error.code(version))?;
     let end = view.end(index)?.0;
     let found = match asked.timestamp {
         LATEST => found.with_offset(end),
         EARLIEST | EARLIEST_LOCAL => found.with_offset(0),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => found.with_offset(-1),
         // The maximum timestamp is not supported for a view, because finding it would require
         // reading the whole view.
         MAX_TIMESTAMP => return Err(LookupError::Timestamp.code(version)),

@@ -1,7 +1,20 @@
 //! Keys of tiered storage.
 
+use std::time::Duration;
+
 use super::why;
-use crate::key::{Key, KeyType, boolean, int, long, text, unset};
+use crate::key::{Key, KeyType, Value, boolean, int, long, text, unset};
+
+/// Longer durations are cut to this, so that adding one to a time cannot overflow.
+const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+fn millis(value: &Value) -> Duration {
+    Duration::from_millis(value.integer().unsigned_abs()).min(DURATION_MAX)
+}
+
+fn rate(value: &Value) -> Option<u64> {
+    (value.integer() < i64::MAX).then(|| value.integer().unsigned_abs())
+}
 
 pub(super) const KEYS: &[Key] = &[
     boolean(
@@ -18,7 +31,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(-2)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .topic_default(),
     long(
         "log.local.retention.ms",
         "-2",
@@ -26,7 +39,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(-2)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .topic_default(),
     long(
         "log.remote.copy.lag.bytes",
         "-1",
@@ -35,7 +48,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(-1)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .topic_default(),
     long(
         "log.remote.copy.lag.ms",
         "0",
@@ -43,7 +56,37 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(-1)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .topic_default(),
+    long(
+        "ottla.tier.cache.bytes",
+        "1073741824",
+        "Disk space for records that were read from the remote tier; 0 for no cache on disk.",
+    )
+    .at_least(0)
+    .cluster_wide()
+    .sets(|c, v| c.tier.cache_bytes = v.integer().unsigned_abs()),
+    long(
+        "ottla.tier.memory.bytes",
+        "268435456",
+        "Memory for the records and indexes that are being read from or copied to the remote tier.",
+    )
+    .at_least(1 << 16)
+    .sets(|c, v| c.tier.memory_bytes = v.integer().unsigned_abs()),
+    long(
+        "ottla.tier.object.bytes",
+        "16777216",
+        "Size of the objects in the remote tier. A ranged read gets a quarter of an object.",
+    )
+    .between(1 << 10, 256 << 20)
+    .sets(|c, v| c.tier.object_bytes = v.integer().unsigned_abs()),
+    long(
+        "ottla.tier.request.timeout.ms",
+        "120000",
+        "Time after which a request of the remote tier to the store counts as failed.",
+    )
+    .at_least(1)
+    .cluster_wide()
+    .sets(|c, v| c.tier.request_timeout = millis(v)),
     int(
         "remote.fetch.max.wait.ms",
         "500",
@@ -51,7 +94,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .sets(|c, v| c.tier.fetch_max_wait_ms = v.i32()),
     long(
         "remote.list.offsets.request.timeout.ms",
         "30000",
@@ -59,7 +102,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .sets(|c, v| c.tier.list_offsets_timeout = millis(v)),
     long(
         "remote.log.index.file.cache.total.size.bytes",
         "1073741824",
@@ -75,7 +118,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .sets(|c, v| c.tier.copier_threads = v.usize()),
     long(
         "remote.log.manager.copy.max.bytes.per.second",
         "9223372036854775807",
@@ -83,7 +126,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .sets(|c, v| c.tier.copy_bytes_per_second = rate(v)),
     int(
         "remote.log.manager.copy.quota.window.num",
         "11",
@@ -113,7 +156,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .sets(|c, v| c.tier.fetch_bytes_per_second = rate(v)),
     int(
         "remote.log.manager.fetch.quota.window.num",
         "11",
@@ -142,7 +185,7 @@ pub(super) const KEYS: &[Key] = &[
         "Time between runs of the tasks that copy and expire remote segments.",
     )
     .at_least(1)
-    .without_effect(why::TIERING),
+    .sets(|c, v| c.tier.task_interval = millis(v)),
     int(
         "remote.log.manager.thread.pool.size",
         "2",
@@ -190,7 +233,7 @@ pub(super) const KEYS: &[Key] = &[
         "Maximum number of pending reads from remote storage.",
     )
     .at_least(1)
-    .without_effect(why::TIERING),
+    .sets(|c, v| c.tier.pending_reads_max = v.usize()),
     int(
         "remote.log.reader.threads",
         "10",
@@ -198,7 +241,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .sets(|c, v| c.tier.reader_threads = v.usize()),
     unset(
         "remote.log.storage.manager.class.name",
         KeyType::String,
@@ -223,5 +266,5 @@ pub(super) const KEYS: &[Key] = &[
         "false",
         "Whether tiered storage is enabled.",
     )
-    .without_effect(why::TIERING),
+    .sets(|c, v| c.tier.is_requested = v.boolean()),
 ];

@@ -164,7 +164,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .at_least(-2)
     .synonyms(&["log.local.retention.bytes"])
-    .without_effect(why::TIERING),
+    .sets_topic(|t, v| t.tiering.local_retention_bytes = v.integer()),
     long(
         "local.retention.ms",
         "-2",
@@ -172,7 +172,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .at_least(-2)
     .synonyms(&["log.local.retention.ms"])
-    .without_effect(why::TIERING),
+    .sets_topic(|t, v| t.tiering.local_retention_ms = v.integer()),
     inherited("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms")
         .sets_topic(|t, v| t.max_compaction_lag_ms = v.integer()),
     inherited(
@@ -253,7 +253,7 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .at_least(-1)
     .synonyms(&["log.remote.copy.lag.bytes"])
-    .without_effect(why::TIERING),
+    .sets_topic(|t, v| t.tiering.copy_lag_bytes = v.integer()),
     long(
         "remote.copy.lag.ms",
         "0",
@@ -261,25 +261,25 @@ pub const TOPIC_KEYS: &[Key] = &[
     )
     .at_least(-1)
     .synonyms(&["log.remote.copy.lag.ms"])
-    .without_effect(why::TIERING),
+    .sets_topic(|t, v| t.tiering.copy_lag_ms = v.integer()),
     boolean(
         "remote.log.copy.disable",
         "false",
         "Stop copying segments of a tiered topic to remote storage.",
     )
-    .without_effect(why::TIERING),
+    .sets_topic(|t, v| t.tiering.is_copy_disabled = v.boolean()),
     boolean(
         "remote.log.delete.on.disable",
         "false",
         "Delete the remote segments of a topic whose tiering is switched off.",
     )
-    .without_effect(why::TIERING),
+    .sets_topic(|t, v| t.tiering.deletes_on_disable = v.boolean()),
     boolean(
         "remote.storage.enable",
         "false",
         "Whether the topic is tiered to remote storage.",
     )
-    .without_effect(why::TIERING),
+    .sets_topic(|t, v| t.tiering.is_requested = v.boolean()),
     inherited("retention.bytes", "log.retention.bytes")
         .sets_topic(|t, v| t.retention_bytes = limit(v)),
     long(

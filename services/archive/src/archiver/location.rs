@@ -9,6 +9,7 @@ use std::time::SystemTime;
 use ottla_client::configuration::{self, Resource};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::values::epoch_ms;
+use ottla_storage::archive::mark_path;
 use serde::{Deserialize, Serialize};
 
 use super::{PartitionId, Shared, View};
@@ -64,12 +65,8 @@ impl ArchiveLocation {
     }
 }
 
-fn mark(id: &str) -> String {
-    format!("keeper/mark-{id}")
-}
-
 fn find_mark(store: &Store, id: &str) -> Outcome {
-    if store.get(&mark(id), 1)?.is_some() {
+    if store.get(&mark_path(id), 1)?.is_some() {
         return Ok(());
     }
     let what = format!(
@@ -81,7 +78,7 @@ fn find_mark(store: &Store, id: &str) -> Outcome {
             .why(format!(
                 "{} is missing: a mount is gone, the brokers do not share the directory, or \
                  ottla.archive.url was changed",
-                mark(id)
+                mark_path(id)
             ))
             .hint(
                 "make the archive available again, or start a new one here with `ottla cluster \
@@ -125,7 +122,7 @@ impl Initializer {
         let id = self.id.get_or_insert_with(new_id);
         let archive = shared.store.url();
         Catalog::open_for(shared.store.clone(), &view.cluster_id)?;
-        shared.store.put(&mark(id), vec![id.clone().into()])?;
+        shared.store.put(&mark_path(id), vec![id.clone().into()])?;
         let changed = [("ottla.archive.id".to_owned(), Some(id.clone()))].into();
         let mut cluster = shared.host.connect()?;
         configuration::change(&Resource::Cluster, &changed, false, &mut cluster)?;

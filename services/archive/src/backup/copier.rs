@@ -17,7 +17,7 @@ use ottla_protocol::types::TopicId;
 use super::partition_copier::PartitionCopier;
 use super::plan::{Plan, Tail};
 use super::{Copied, Progress, Task, diverged, incomplete, unfinished};
-use crate::buffers::BufferPool;
+use ottla_storage::archive::BufferPool;
 use crate::catalog::{Catalog, folder};
 use crate::format::Name;
 use crate::parallel::{PARALLEL, in_parallel, joined};

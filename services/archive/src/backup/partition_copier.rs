@@ -11,7 +11,7 @@ use ottla_storage::log::{AppendTimeMetadata, Edge};
 
 use super::plan::{Boundary, Gap, Plan};
 use super::{Copied, PASSES_MAX, Task, diverged, unfinished};
-use crate::buffers::BufferPool;
+use ottla_storage::archive::BufferPool;
 use crate::catalog::{Cause, Hole};
 use crate::format::{Draft, Kind, Name, Piece};
 

@@ -4,6 +4,7 @@
 use std::ops::RangeInclusive;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_protocol::types::TopicId;
 use ottla_state::time_text;
 
 use super::{Catalog, unless_damaged};
@@ -111,6 +112,12 @@ impl Catalog {
             }
         }
         Ok(Manifest::default())
+    }
+
+    /// Returns whether a kept backup has the topic.
+    pub fn has_backup_of(&self, topic_id: TopicId) -> Outcome<bool> {
+        let newest = self.last_intact(i64::MAX)?;
+        Ok(newest.topics.iter().any(|topic| topic.id == topic_id))
     }
 
     /// Writes the manifest, which completes the backup. All of its objects must already be stored.

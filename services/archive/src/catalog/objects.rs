@@ -5,12 +5,8 @@ use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::TopicId;
 
 use super::unless_damaged;
-use super::{Catalog, Object, Part, arrange};
+use super::{Catalog, Object, Part, arrange, folder};
 use crate::format::{self, Name, Piece, Topic};
-
-pub(crate) fn folder((topic_id, partition): (TopicId, i32)) -> String {
-    format!("topics/{}/{partition}", topic_id.0)
-}
 
 impl Catalog {
     /// Returns the partition's objects and holes from offset 0 to the end offset recorded in

@@ -250,7 +250,7 @@ impl Job<'_> {
         if piece.offsets.end == offsets.end {
             piece.batches = without_records_from(piece.batches, offsets.end)?;
         }
-        Ok(piece.into_batch_range())
+        Ok(crate::format::batch_range(piece))
     }
 }
 

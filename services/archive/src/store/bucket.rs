@@ -3,11 +3,12 @@
 //! The only hosts contacted are the endpoint and, if no access key is given, the credentials
 //! service.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::path::Path;
 use object_store::{ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, RetryConfig};
@@ -17,7 +18,7 @@ use tokio::sync::watch;
 
 use super::options::Options;
 use super::{roles, unusable};
-use crate::buffers::BufferPool;
+use ottla_storage::archive::BufferPool;
 
 /// The timeout of a whole call, as a multiple of the request timeout. A listing may consist of many
 /// pages.
@@ -107,10 +108,10 @@ impl Bucket {
     pub(super) fn get(
         &self,
         path: &str,
-        max_bytes: u64,
+        range: &Range<u64>,
         buffers: &BufferPool,
     ) -> Outcome<Option<Bytes>> {
-        let options = GetOptions::default().with_range(Some(0..max_bytes));
+        let options = GetOptions::default().with_range(Some(range.clone()));
         self.wait(async {
             let found = match self.s3.get_opts(&self.path(path), options).await {
                 Err(error @ object_store::Error::NotFound { .. })
@@ -118,13 +119,13 @@ impl Bucket {
                 {
                     return Ok(None);
                 }
-                // A range request for an empty object fails, because the object has no first byte.
+                // A range request fails if the object ends before the range, even at offset 0.
                 Err(error) if causes(&error).contains("416 Range") => {
                     return Ok(Some(Bytes::new()));
                 }
                 other => other?,
             };
-            let size = found.meta.size.min(max_bytes) as usize;
+            let size = found.meta.size.min(range.end).saturating_sub(range.start) as usize;
             let mut bytes = buffers.take(size);
             let mut body = found.into_stream();
             while bytes.len() <= size
@@ -157,12 +158,12 @@ impl Bucket {
         self.wait(self.s3.delete(&self.path(path)))
     }
 
-    pub(super) fn list(&self, folder: &str, after: Option<&str>) -> Outcome<Vec<String>> {
+    pub(super) fn list(&self, folder: &str, after: Option<&str>, limit: usize) -> Outcome<Vec<String>> {
         let name = |path: Path| path.filename().unwrap_or_default().to_owned();
         let prefix = self.path(folder);
         if let Some(after) = after {
             let after = self.path(&format!("{folder}/{after}"));
-            let objects = self.s3.list_with_offset(Some(&prefix), &after);
+            let objects = self.s3.list_with_offset(Some(&prefix), &after).take(limit);
             return self.wait(objects.map_ok(|object| name(object.location)).try_collect());
         }
         let found = self.wait(self.s3.list_with_delimiter(Some(&prefix)))?;

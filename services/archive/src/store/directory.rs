@@ -4,14 +4,15 @@
 //! mount is lost it would recreate the root directory on the underlying disk.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::buffers::BufferPool;
+use ottla_storage::archive::BufferPool;
 
 /// The folder that holds files until they are complete and synced.
 const PARTIAL: &str = ".partial";
@@ -43,7 +44,7 @@ impl Directory {
     pub(super) fn get(
         &self,
         path: &str,
-        max_bytes: u64,
+        range: &Range<u64>,
         buffers: &BufferPool,
     ) -> io::Result<Option<Bytes>> {
         let path = self.root.join(path);
@@ -51,8 +52,13 @@ impl Directory {
         let Some(about) = if_found(path.metadata())?.filter(|about| about.is_file()) else {
             return Ok(None);
         };
-        let mut bytes = buffers.take(about.len().min(max_bytes) as usize);
-        File::open(path)?.take(max_bytes).read_to_end(&mut bytes)?;
+        let Some(mut file) = if_found(File::open(path))? else {
+            return Ok(None);
+        };
+        let size_bytes = about.len().min(range.end).saturating_sub(range.start);
+        let mut bytes = buffers.take(size_bytes as usize);
+        file.seek(SeekFrom::Start(range.start))?;
+        file.take(range.end - range.start).read_to_end(&mut bytes)?;
         Ok(Some(buffers.freeze(bytes)))
     }
 

@@ -64,7 +64,7 @@ impl Log {
     /// Returns how far back the log reaches. `stable_end` is the highest offset at which a state
     /// can be read.
     pub fn kept(&self, stable_end: Offset, now_ms: i64) -> Kept {
-        let readable_from = self.readable_from();
+        let readable_from = self.readable_from().min(self.start_with_tier());
         let memory = self.timeline().memory.lock();
         let unnoted = self.unnoted_deletion(memory.deletion, stable_end, now_ms);
         let oldest = unnoted.or_else(|| self.earlier(&memory).first().copied());
@@ -83,13 +83,14 @@ impl Log {
     /// else the oldest known one.
     pub fn start_after(&self, has_happened: impl Fn(&Edge) -> bool) -> Offset {
         let memory = self.timeline().memory.lock();
-        if memory.deletion.below != self.log_start_offset || has_happened(&memory.deletion) {
-            return self.log_start_offset;
+        let start = self.start_with_tier();
+        if memory.deletion.below != start || has_happened(&memory.deletion) {
+            return start;
         }
         let earlier = self.earlier(&memory);
         let then = earlier.iter().rfind(|edge| has_happened(edge));
         let then = then.or_else(|| earlier.first());
-        then.map_or(self.log_start_offset, |edge| edge.below)
+        then.map_or(start, |edge| edge.below)
     }
 
     /// Keeps the records from `start` on from being deleted until `until_ms`, for a state reader,

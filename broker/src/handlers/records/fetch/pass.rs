@@ -4,6 +4,7 @@
 //! the next.
 
 pub(super) mod of_view;
+mod of_tier;
 
 use std::sync::Arc;
 
@@ -64,6 +65,8 @@ pub(super) struct FetchState {
     /// Whether a new high watermark completes this fetch of a follower, whose consumers wait for
     /// it.
     pub(super) reports_commits: bool,
+    /// Whether a target has waited for its records from the remote tier.
+    pub(super) awaits_tier: bool,
 }
 
 impl FetchState {
@@ -85,6 +88,7 @@ impl FetchState {
             allows_follower: false,
             rack_brokers: Vec::new(),
             reports_commits: false,
+            awaits_tier: false,
         }
     }
 
@@ -192,6 +196,11 @@ impl FetchState {
                         Found::Read(read)
                     }
                     Err(ReadRefused::Cold(cold)) => return Err(cold),
+                    Err(ReadRefused::Partition(PartitionError::Tiered(tiered)))
+                        if self.follower().is_none() =>
+                    {
+                        self.read_tier(&partition, &from, &tiered, logs)
+                    }
                     Err(error) => {
                         let code = error.error_code();
                         Found::Failed(code, hosted::leader_of(logs.broker, &partition, code))

@@ -4,13 +4,11 @@
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
-use ottla_client::mirror::BatchRange;
 use ottla_protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, RecordBatchView};
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_storage::log::AppendTimeMetadata;
 
-use super::{Kind, Name, Seal, VERSION, checksum};
-use crate::buffers::BufferPool;
+use super::{BufferPool, Kind, Name, Seal, VERSION, checksum};
+use crate::log::AppendTimeMetadata;
 
 const MAGIC: &[u8] = b"OTTLAARC";
 /// A draft grows in blocks of this fixed size, so that other drafts can reuse them.
@@ -31,7 +29,7 @@ pub struct Piece {
 
 impl Piece {
     /// Keeps only the batches and append times that overlap `offsets`.
-    pub(crate) fn trim(&mut self, offsets: &Range<i64>) {
+    pub fn trim(&mut self, offsets: &Range<i64>) {
         let from = Offset(self.offsets.start.max(offsets.start));
         let end = Offset(self.offsets.end.min(offsets.end));
         self.offsets = from.0..end.0;
@@ -49,19 +47,6 @@ impl Piece {
             for span in spans {
                 (span.from, span.end) = (span.from.max(from), span.end.min(end));
             }
-        }
-    }
-
-    pub fn into_batch_range(self) -> BatchRange {
-        BatchRange {
-            from: self.offsets.start,
-            end: self.offsets.end,
-            batches: self.batches,
-            append_metadata: self
-                .append_metadata
-                .as_ref()
-                .map(AppendTimeMetadata::encode),
-            ..BatchRange::default()
         }
     }
 }
@@ -88,7 +73,7 @@ pub struct Draft {
 }
 
 impl Draft {
-    pub(crate) fn new(buffers: &BufferPool) -> Draft {
+    pub fn new(buffers: &BufferPool) -> Draft {
         Draft {
             buffers: buffers.clone(),
             ..Draft::default()
@@ -96,7 +81,7 @@ impl Draft {
     }
 
     /// Takes the draft, leaving an empty one in its place.
-    pub(crate) fn take(&mut self) -> Draft {
+    pub fn take(&mut self) -> Draft {
         std::mem::replace(self, Draft::new(&self.buffers))
     }
 
@@ -145,7 +130,7 @@ impl Draft {
 
     /// Like `seal`, but produces a checksum that differs from those in the given damage notes,
     /// because the store may not allow deleting the notes.
-    pub(crate) fn seal_unlike(
+    pub fn seal_unlike(
         self,
         of: (TopicId, i32),
         generation: u32,
@@ -256,9 +241,57 @@ pub fn decode_head(of: (TopicId, i32), name: &Name, bytes: &[u8]) -> Result<Vec<
         .collect())
 }
 
+/// Where the batches of a piece lie in their object, for a ranged read.
+#[derive(Clone, Debug)]
+pub struct PieceLayout {
+    pub offsets: Range<i64>,
+    pub bytes: Range<u64>,
+    /// The encoded [`AppendTimeMetadata`], which is much smaller than the decoded one.
+    pub append_metadata: Option<Bytes>,
+    checksum: u64,
+}
+
+impl PieceLayout {
+    /// Checks the bytes that were read for this piece.
+    pub fn verify(&self, batches: &Bytes) -> Result<(), String> {
+        let piece = Piece {
+            offsets: self.offsets.clone(),
+            batches: batches.clone(),
+            ..Piece::default()
+        };
+        verify(&piece, self.checksum)
+    }
+}
+
+/// Decodes the positions of the pieces from the first [`Seal::head_bytes`] bytes of an object.
+pub fn decode_layout(
+    of: (TopicId, i32),
+    name: &Name,
+    bytes: &[u8],
+) -> Result<Vec<PieceLayout>, String> {
+    let (seal, entries) = entries(of, name, bytes)?;
+    let mut end = seal.head_bytes;
+    let layout = Vec::from_iter(entries.into_iter().map(|entry| {
+        let start = end;
+        end += entry.size_bytes as u64;
+        let append_metadata = entry.piece.append_metadata.as_ref();
+        PieceLayout {
+            append_metadata: append_metadata.map(AppendTimeMetadata::encode),
+            offsets: entry.piece.offsets,
+            bytes: start..end,
+            checksum: entry.checksum,
+        }
+    }));
+    if end == seal.size_bytes {
+        Ok(layout)
+    } else {
+        Err(format!("is not {} bytes long", seal.size_bytes))
+    }
+}
+
 /// Returns the header of the last batch from a head that has already been validated. A writer
 /// compares it with the log.
-pub(crate) fn last_batch(head: &[u8]) -> Option<BatchHeader> {
+pub fn last_batch(head: &[u8]) -> Option<BatchHeader> {
     BatchHeader::parse(head.last_chunk::<BATCH_HEADER_BYTES>()?).ok()
 }
 
@@ -274,14 +307,19 @@ pub fn decode(of: (TopicId, i32), name: &Name, bytes: &Bytes) -> Result<Vec<Piec
             batches: rest.split_to(entry.size_bytes),
             ..entry.piece
         };
-        if checksum(&piece.batches) != entry.checksum {
-            return Err("has a wrong checksum".to_owned());
-        }
-        has_valid_offsets(&piece)
-            .then_some(piece)
-            .ok_or_else(|| "has batches with invalid offsets".to_owned())
+        verify(&piece, entry.checksum).map(|()| piece)
     };
     entries.into_iter().map(fill).collect()
+}
+
+fn verify(piece: &Piece, expected_checksum: u64) -> Result<(), String> {
+    if checksum(&piece.batches) != expected_checksum {
+        Err("has a wrong checksum".to_owned())
+    } else if !has_valid_offsets(piece) {
+        Err("has batches with invalid offsets".to_owned())
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns whether the piece consists of complete batches with ascending offsets, each of which

@@ -61,7 +61,7 @@ impl Name {
     }
 
     /// Returns the object's size, or `None` for a note.
-    pub(crate) fn size_bytes(&self) -> Option<u64> {
+    pub fn size_bytes(&self) -> Option<u64> {
         match self.kind {
             Kind::Records(seal) => Some(seal.size_bytes),
             _ => None,
@@ -69,7 +69,7 @@ impl Name {
     }
 
     /// For a damage note, returns the checksum of the damaged object.
-    pub(crate) fn damaged_checksum(&self) -> Option<u64> {
+    pub fn damaged_checksum(&self) -> Option<u64> {
         match self.kind {
             Kind::Damaged(seal) => Some(seal.checksum),
             _ => None,
@@ -78,7 +78,7 @@ impl Name {
 
     /// Returns a key that sorts after all names ending at or before `end`, and before all names
     /// that extend further.
-    pub(crate) fn behind(generation: u32, end: i64) -> String {
+    pub fn behind(generation: u32, end: i64) -> String {
         format!("{generation:06}-{end:020}z")
     }
 }

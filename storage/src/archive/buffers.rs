@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 /// Retains as many buffers as were in use at the same time, until the last clone of the pool and
 /// the last pooled buffer are dropped.
 #[derive(Clone, Default)]
-pub(crate) struct BufferPool(Arc<Mutex<Vec<Vec<u8>>>>);
+pub struct BufferPool(Arc<Mutex<Vec<Vec<u8>>>>);
 
 impl BufferPool {
     /// Returns an empty buffer. Pass it to [`BufferPool::freeze`] after filling it.
-    pub(crate) fn take(&self, room_bytes: usize) -> Vec<u8> {
+    pub fn take(&self, room_bytes: usize) -> Vec<u8> {
         let mut buffer = self.0.lock().pop().unwrap_or_default();
         buffer.clear();
         buffer.reserve_exact(room_bytes);
@@ -22,7 +22,7 @@ impl BufferPool {
 
     /// Converts the buffer to `Bytes`. The buffer returns to the pool when the last slice of it is
     /// dropped.
-    pub(crate) fn freeze(&self, buffer: Vec<u8>) -> Bytes {
+    pub fn freeze(&self, buffer: Vec<u8>) -> Bytes {
         Bytes::from_owner(PooledBuffer(buffer, self.clone()))
     }
 }

@@ -1,0 +1,42 @@
+//! Changes to the remote tier of a partition; see [`crate::tier`].
+
+use super::Decision;
+use crate::command::CommandReply;
+use crate::image::MetadataImage;
+use crate::record::MetadataRecord;
+use crate::tier::{TierChange, TierChangeError, TierState};
+
+pub(super) fn alter(image: &MetadataImage, change: &TierChange) -> Decision {
+    let changed = changed(image, change);
+    let record = changed.as_ref().ok().map(|state| MetadataRecord::Tier {
+        topic_id: change.topic_id,
+        partition: change.partition,
+        state: state.clone(),
+    });
+    Decision {
+        records: Vec::from_iter(record),
+        reply: CommandReply::TierAltered(changed),
+    }
+}
+
+fn changed(image: &MetadataImage, change: &TierChange) -> Result<TierState, TierChangeError> {
+    let partition = image.topics.partition(change.topic_id, change.partition);
+    let partition = partition.ok_or(TierChangeError::UnknownPartition)?;
+    if partition.leader_epoch != change.leader_epoch {
+        return Err(TierChangeError::FencedLeaderEpoch);
+    }
+    let mut state = partition.tier.as_deref().cloned().unwrap_or_default();
+    state.start = state.start.max(change.start);
+    if let Some((known_version, index)) = &change.index {
+        if *known_version != state.index.version {
+            return Err(TierChangeError::StaleVersion);
+        }
+        // The end moves back only if tiering is turned off, which records the former end.
+        let reached = index.end.max(index.dropped_to);
+        if index.version <= state.index.version || reached < state.index.end {
+            return Err(TierChangeError::GoesBack);
+        }
+        state.index = index.clone();
+    }
+    Ok(state)
+}

@@ -1,0 +1,437 @@
+//! A partition's side of tiered storage: it follows the tier's state in the metadata, says which
+//! records are due for copying, and releases the segments that the tier has. The crate `ottla-tier`
+//! does the I/O.
+//!
+//! The tier is a prefix of every leader's log. A leader whose log disagrees with it, after an
+//! unclean election or a loss of unsynced records, serves nothing until its log has been restarted
+//! at the end of the tier.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::Wake;
+
+use bytes::Bytes;
+use ottla_config::TopicConfig;
+use ottla_controller::tier::TierState;
+use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_storage::archive::Piece;
+use ottla_storage::disk::RecordData;
+use ottla_storage::log::{
+    AbortedTransaction, AppendTimeMetadata, EpochHistory, Log, LogError, Retention, TailSize,
+    TierBoundary,
+};
+
+use super::retaining::retention_of;
+use super::{
+    Effects, Inner, Isolation, Partition, PartitionError, ReadFrom, Reading, Watermarks,
+};
+
+/// The log may change during a read that does not hold the partition's lock. After this many
+/// attempts the read takes the lock.
+const ATTEMPTS_MAX: usize = 8;
+
+/// The context of a read of offsets that only the tier has.
+#[derive(Debug)]
+pub struct TieredRead {
+    pub marks: Watermarks,
+    pub local_start: Offset,
+    /// `None` while this broker's metadata is behind that of the partition's leader.
+    pub state: Option<Arc<TierState>>,
+    /// The log's current window, without append times.
+    pub window: AppendTimeMetadata,
+}
+
+/// A replica's offsets and sizes that concern its tier.
+#[derive(Debug, Clone)]
+pub struct TierView {
+    pub state: Option<Arc<TierState>>,
+    pub config: Arc<TopicConfig>,
+    pub marks: Watermarks,
+    pub local_start: Offset,
+    pub is_leader: bool,
+    /// Whether this leader's log must be restarted at the end of the tier.
+    pub is_behind: bool,
+    /// The limits of the whole log.
+    pub retention: Retention,
+    pub local_bytes: u64,
+    /// The size of the local records that the tier lacks.
+    pub uncopied: TailSize,
+    /// Compaction has removed nothing at or above this offset.
+    pub compacted_to: Offset,
+}
+
+impl TierView {
+    /// Returns the first local offset that the tier lacks.
+    pub fn copy_from(&self) -> Offset {
+        let covered_to = self.state.as_ref().map(|state| state.covered_to());
+        covered_to.unwrap_or_default().max(self.local_start)
+    }
+}
+
+/// Wakes the partition's delayed fetches, because records have arrived from the tier.
+impl Wake for Partition {
+    fn wake(self: Arc<Self>) {
+        let mut effects = Effects::default();
+        self.announce_change(&mut effects);
+        effects.carry_out();
+    }
+}
+
+fn limits(max_age_ms: Option<u64>, max_bytes: Option<u64>) -> Retention {
+    let max_age_ms = max_age_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
+    Retention {
+        max_age_ms,
+        max_bytes,
+    }
+}
+
+/// Whether the log has reached the end of the tier, and has the same last record there.
+fn agrees(log: &Log, state: &TierState) -> bool {
+    let end = state.index.end;
+    let is_compared = state.has_records() && end > log.log_start_offset();
+    let last_epoch = || log.leader_epochs().epoch_of(Offset(end.0 - 1));
+    log.log_end_offset() >= state.covered_to()
+        && (!is_compared || last_epoch().is_none_or(|epoch| Some(epoch) == state.index.last_epoch))
+}
+
+/// Returns the first local offset whose record is not the one in the tier.
+fn divergence(log: &Log, tier: &TierBoundary) -> Option<Offset> {
+    let own = log.leader_epochs();
+    let from = log.log_start_offset().max(tier.log_start);
+    let end = log.log_end_offset().min(tier.local_start);
+    let starts = own.entries().iter().chain(tier.epochs.entries());
+    let starts = starts.map(|entry| entry.start_offset.max(from));
+    let differs = |at: &Offset| *at < end && own.epoch_of(*at) != tier.epochs.epoch_of(*at);
+    starts.filter(differs).min()
+}
+
+impl Partition {
+    /// Applies the tier's state from the metadata, unless a newer one is known. Fails if the disk
+    /// is stalled.
+    pub fn set_tier(&self, state: Arc<TierState>) -> Result<(), PartitionError> {
+        self.with_lock_timeout(|inner, effects| {
+            self.apply_tier(inner, Some(state), effects);
+            Ok(())
+        })
+    }
+
+    /// Like [`Partition::set_tier`]. It is also called after every change of the replica's role.
+    pub(super) fn apply_tier(
+        &self,
+        inner: &mut Inner,
+        state: Option<Arc<TierState>>,
+        effects: &mut Effects,
+    ) {
+        let is_newer = |new: &Arc<_>| {
+            let known = inner.tier.as_ref();
+            known.is_none_or(|known| TierState::is_newer_than(new, known))
+        };
+        if let Some(state) = state.filter(is_newer) {
+            inner.tier = Some(state);
+        }
+        let (Some(state), Ok(log)) = (inner.tier.clone(), inner.log()) else {
+            return;
+        };
+        let is_leader = inner.state.is_led_here();
+        let is_behind = is_leader && !agrees(log, &state);
+        let local_start = log.log_start_offset();
+        let mut start = match is_leader && !is_behind {
+            true => state.start,
+            false => state.start.min(inner.state.high_watermark()),
+        };
+        if local_start > state.covered_to() && local_start <= state.index.dropped_to {
+            start = start.max(local_start);
+        }
+        let rises = start > log.start_with_tier();
+        inner.is_behind_tier = is_behind;
+        if rises
+            && let Ok(log) = inner.log_mut()
+            && log.advance_log_start_offset(start).is_ok()
+        {
+            log.forget_expired(start);
+            self.note_deletion(inner);
+            self.announce_change(effects);
+        }
+    }
+
+    /// Returns `None` if the partition is not tiered and never was, or if its log is unavailable.
+    pub fn tier_view(&self) -> Option<TierView> {
+        let view = self.with_lock_timeout(|inner, effects| {
+            effects.found_nothing = true;
+            if inner.tier.is_none() && !inner.config.tiering.is_enabled {
+                return Ok(None);
+            }
+            let log = inner.log()?;
+            Ok(Some(TierView {
+                state: inner.tier.clone(),
+                config: Arc::clone(&inner.config),
+                marks: inner.marks()?,
+                local_start: log.log_start_offset(),
+                is_leader: inner.state.is_led_here(),
+                is_behind: inner.is_behind_tier,
+                retention: retention_of(&inner.config),
+                local_bytes: log.size_bytes(),
+                uncopied: log.size_from(inner.tier_covered_to().max(log.log_start_offset())),
+                compacted_to: log.compacted_to(),
+            }))
+        });
+        view.ok().flatten()
+    }
+
+    /// Whether this replica is a leader that serves nothing until its log has been restarted.
+    pub fn is_behind_tier(&self) -> bool {
+        let inner = self.inner.try_lock();
+        inner.is_some_and(|inner| inner.is_behind_tier)
+    }
+
+    /// Returns the end of the sealed segments that are due for copying. The active segment is
+    /// rolled first if local retention has passed it, or if the disk is low on space and the
+    /// segment has at least `object_bytes`. May block on the disk.
+    pub fn roll_for_tier(&self, object_bytes: u64, now_ms: i64) -> Result<Offset, PartitionError> {
+        self.with_lock_timeout(|inner, effects| {
+            effects.found_nothing = true;
+            inner.check_not_held()?;
+            let marks = inner.marks()?;
+            let config = Arc::clone(&inner.config);
+            let is_short = inner.seat.space.room().is_short();
+            let log = inner.log_mut()?;
+            let local = limits(config.local_retention_ms(), config.local_retention_bytes());
+            let active_bytes = log.size_bytes() - log.sealed_bytes();
+            let passed_to = log.exceeding(&local, marks.high_watermark, now_ms)?;
+            if active_bytes > 0 && passed_to == marks.log_end_offset
+                || is_short && active_bytes >= object_bytes
+            {
+                log.seal_active_segment(now_ms)?;
+                effects.found_nothing = false;
+            }
+            let sealed_to = log.segment_start(marks.last_stable_offset);
+            if is_short || config.copy_lag_ms() == Some(0) || config.copy_lag_bytes() == Some(0) {
+                return Ok(sealed_to);
+            }
+            let lag = limits(config.copy_lag_ms(), config.copy_lag_bytes());
+            Ok(log.exceeding(&lag, sealed_to, now_ms)?)
+        })
+    }
+
+    /// Returns the local offsets that local retention has passed and that the metadata lists as
+    /// copied. On a disk that is low on space, these are all copied segments.
+    pub fn releasable(&self, now_ms: i64) -> Result<Range<Offset>, PartitionError> {
+        self.with_lock_timeout(|inner, effects| {
+            effects.found_nothing = true;
+            let config = Arc::clone(&inner.config);
+            let is_short = inner.seat.space.room().is_short();
+            let copied_to = inner.copied_and_releasable_to()?;
+            let log = inner.log_mut()?;
+            let local = limits(config.local_retention_ms(), config.local_retention_bytes());
+            let end = match is_short {
+                true => copied_to,
+                false => log.exceeding(&local, copied_to, now_ms)?,
+            };
+            Ok(log.log_start_offset()..end)
+        })
+    }
+
+    /// Stops reading the records below `end` from this disk. The caller has proven that the store
+    /// has them. Returns false if a checkpoint would allow it to release more. Blocks on the disk,
+    /// but without the partition's lock.
+    pub fn release_to_tier(&self, end: Offset) -> Result<bool, PartitionError> {
+        // After a crash, the log must still reach its recorded local start.
+        let (timeline, offsets, is_all) = self.with_lock_timeout(|inner, _| {
+            let log = inner.log()?;
+            let durable_end = log.segment_start(end.min(log.checkpointed_offset()));
+            let offsets = log.log_start_offset()..durable_end;
+            let is_all = durable_end == log.segment_start(end);
+            Ok((Arc::clone(log.timeline()), offsets, is_all))
+        })?;
+        if offsets.is_empty() {
+            return Ok(is_all);
+        }
+        timeline.write_local_start(offsets.end)?;
+        self.with_lock_timeout(|inner, _| {
+            if offsets.end <= inner.copied_and_releasable_to()? {
+                inner.log_mut()?.advance_local_start(offsets.end);
+            }
+            Ok(is_all)
+        })
+    }
+
+    /// Whether the log has segments that are no longer read and that the metadata accounts for.
+    pub fn has_released_segments(&self) -> bool {
+        let has = self.with_lock_timeout(|inner, effects| {
+            effects.found_nothing = true;
+            let log = inner.log()?;
+            let is_covered = log.log_start_offset() <= inner.tier_covered_to();
+            Ok(is_covered && log.has_segments_below_log_start())
+        });
+        has.unwrap_or(false)
+    }
+
+    /// Reads stable batches from `offsets.start`, up to `offsets.end` or about `max_bytes`, and the
+    /// aborted transactions among them. Blocks on the disk, but without the partition's lock.
+    pub fn read_for_tier(
+        &self,
+        offsets: Range<Offset>,
+        max_bytes: u32,
+    ) -> Result<(Piece, Vec<AbortedTransaction>), PartitionError> {
+        let from = ReadFrom {
+            offset: offsets.start,
+            max_bytes,
+            at_least_one: true,
+            isolation: Isolation::StableCopy,
+            current_leader_epoch: LeaderEpoch::NONE,
+            last_fetched_epoch: LeaderEpoch::NONE,
+            allows_follower: false,
+        };
+        let (mut warmed, mut attempts) = (None, 0);
+        let read = loop {
+            match self.read_resident(&from, warmed.take())? {
+                Reading::Found(read) => break read,
+                Reading::Cold(_) if attempts == ATTEMPTS_MAX => break self.read(&from)?,
+                Reading::Cold(part) => warmed = Some(self.warm(part)),
+            }
+            attempts += 1;
+        };
+        if read.marks.last_stable_offset < offsets.end {
+            return Err(PartitionError::NotLeader);
+        }
+        let bytes = |data: RecordData| match data {
+            RecordData::Bytes(bytes) => Ok(bytes),
+            RecordData::File(range) => range.read().map_err(|source| LogError::Io {
+                path: self.name().to_string(),
+                source,
+            }),
+        };
+        let parts: Vec<Bytes> = read.data.into_iter().map(bytes).collect::<Result<_, _>>()?;
+        // A read without batches has reached offsets that compaction has emptied.
+        let end = match read.next_offset > offsets.start {
+            true => read.next_offset.min(offsets.end),
+            false => offsets.end,
+        };
+        let mut piece = Piece {
+            offsets: offsets.start.0..end.0,
+            log_start: read.marks.log_start_offset.0,
+            append_metadata: Some(self.timeline()?.append_metadata(&(offsets.start..end))),
+            batches: match &parts[..] {
+                [only] => only.clone(),
+                all => all.concat().into(),
+            },
+        };
+        piece.trim(&(offsets.start.0..end.0));
+        let mut aborted = read.aborted;
+        aborted.retain(|one| one.first_offset < end);
+        Ok((piece, aborted))
+    }
+
+    /// Returns the leader epochs of the whole log.
+    pub fn leader_epochs(&self) -> Result<EpochHistory, PartitionError> {
+        self.with_lock_timeout(|inner, _| Ok(inner.log()?.leader_epochs().clone()))
+    }
+
+    /// Returns the boundary for a follower that lacks the start of this leader's local log, or
+    /// `None` if that is the start of the whole log. Blocks on the disk.
+    pub fn tier_boundary(&self, epoch: LeaderEpoch) -> Result<Option<TierBoundary>, PartitionError> {
+        self.with_lock_timeout(|inner, _| {
+            inner.check_epoch(epoch)?;
+            Ok(inner.log_mut()?.tier_boundary()?)
+        })
+    }
+
+    /// Empties a follower's log and begins it at the boundary of the leader of `epoch`. Blocks on
+    /// the disk.
+    pub fn follow_from_boundary(
+        &self,
+        epoch: LeaderEpoch,
+        boundary: TierBoundary,
+    ) -> Result<(), PartitionError> {
+        self.with(|inner, _| {
+            inner.check_follows(epoch)?;
+            inner.check_not_held()?;
+            let offset = boundary.local_start;
+            inner.log_mut()?.restart_at_boundary(boundary)?;
+            inner.state.restarted(offset);
+            self.changed();
+            Ok(())
+        })
+    }
+
+    /// Restarts the log of a leader that disagrees with its tier at the end of the tier, whose
+    /// index has `version` and `epochs`. Records that differ from the tier's are moved to the
+    /// quarantine, whose folder is returned. Blocks on the disk.
+    pub fn lead_from_tier_end(
+        &self,
+        version: u64,
+        epochs: EpochHistory,
+        now_ms: i64,
+    ) -> Result<Option<String>, PartitionError> {
+        self.with(|inner, effects| {
+            inner.check_not_held()?;
+            let is_due = |state: &Arc<TierState>| state.index.version == version;
+            let Some(state) = inner.tier.clone().filter(is_due) else {
+                return Ok(None);
+            };
+            if !inner.is_behind_tier {
+                return Ok(None);
+            }
+            let epoch = inner.state.leader_epoch();
+            let log = inner.log_mut()?;
+            let offset = state.covered_to();
+            let boundary = TierBoundary {
+                log_start: state.start,
+                local_start: offset,
+                epochs,
+                producers: Vec::new(),
+            };
+            let differs_from = divergence(log, &boundary).filter(|_| state.has_records());
+            let kept = differs_from.map(|from| log.quarantine_from(from, now_ms));
+            let kept = kept.transpose()?;
+            log.restart_at_boundary(boundary)?;
+            log.assign_leader_epoch(epoch);
+            inner.state.restarted_as_leader(offset);
+            inner.is_behind_tier = false;
+            inner.owes_aborts = false;
+            self.note_deletion(inner);
+            self.announce_change(effects);
+            Ok(kept)
+        })
+    }
+
+    /// Whether this broker's metadata is known to be recent.
+    pub fn has_recent_metadata(&self) -> bool {
+        self.context.lease.holds(self.context.clock.now())
+    }
+}
+
+impl Inner {
+    fn tier_covered_to(&self) -> Offset {
+        let state = self.tier.as_ref();
+        state.map_or(Offset::ZERO, |state| state.covered_to())
+    }
+
+    /// Returns the end of the local segments that the tier has too, or the local start if this
+    /// replica must keep all of them.
+    fn copied_and_releasable_to(&self) -> Result<Offset, PartitionError> {
+        let log = self.log()?;
+        // A copy in another log directory would get a gap where the released segments were.
+        let may_release = self.config.tiering.copies() && self.moving.is_none();
+        let state = self.tier.as_ref().filter(|it| may_release && agrees(log, it));
+        let end = state.map_or(Offset::ZERO, |state| state.index.end);
+        Ok(log.segment_start(end.min(self.state.high_watermark())))
+    }
+
+    /// Whether the tier's task applies retention to this log. It deletes no record that the tier
+    /// lacks.
+    pub(super) fn is_retained_by_tier(&self) -> bool {
+        self.config.tiering.copies() || self.tier.as_ref().is_some_and(|it| it.has_records())
+    }
+
+    /// Returns the error for a read below the local start that the tier can serve.
+    pub(super) fn tiered_read(&self, offset: Offset) -> Result<TieredRead, PartitionError> {
+        let log = self.log()?;
+        Ok(TieredRead {
+            marks: self.marks()?,
+            local_start: log.log_start_offset(),
+            state: self.tier.clone(),
+            window: log.timeline().append_metadata(&(offset..offset)),
+        })
+    }
+}

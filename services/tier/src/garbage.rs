@@ -1,0 +1,96 @@
+//! The deletion of objects that the index no longer lists.
+//!
+//! An object becomes garbage through a commit, and is never added to an index again. It may
+//! therefore be deleted at any later time, by a broker that no longer leads, and twice. The
+//! deletion waits for the readers of the previous index. Garbage that a crash has left is found by
+//! the next leader's sweep.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+use ottla_storage::archive::{Claim, IndexName, Name, claims_folder, folder, index_folder};
+
+use crate::{PartitionId, Tier, TierError};
+
+/// The number of objects that one step deletes, and how many of them at a time.
+const STEP_OBJECTS: usize = 256;
+const PARALLEL: usize = 8;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Garbage {
+    Index(IndexName),
+    /// The index has these records in other objects, which backups can use too.
+    Duplicate(Name),
+    /// The log no longer needs these records. If the topic has backups, a prune deletes them.
+    Unused(Name),
+}
+
+/// A partition's garbage, with the time at which each object may be deleted.
+#[derive(Default)]
+pub(crate) struct Trash(VecDeque<(Instant, Garbage)>);
+
+impl Trash {
+    pub(crate) fn add(&mut self, garbage: Vec<Garbage>, at: Instant) {
+        self.0.extend(garbage.into_iter().map(|one| (at, one)));
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
+        self.0.front().is_some_and(|(at, _)| now >= *at)
+    }
+}
+
+impl Tier {
+    /// Deletes some of the garbage that is due, in the order in which it was added.
+    /// `is_archived` tells whether the brokers back the topic up.
+    pub(crate) async fn empty_trash(
+        &self,
+        of: PartitionId,
+        trash: &mut Trash,
+        is_archived: bool,
+    ) -> Result<(), TierError> {
+        let now = self.clock.now();
+        let due = trash.0.iter().take_while(|(at, _)| now >= *at);
+        let due = Vec::from_iter(due.take(STEP_OBJECTS).map(|(_, garbage)| garbage));
+        let has_unused = due.iter().any(|one| matches!(one, Garbage::Unused(_)));
+        let has_records = due.iter().any(|one| !matches!(one, Garbage::Index(_)));
+        let is_backed_up = is_archived || has_unused && self.has_backup(of.0).await?;
+        let mut claims = Vec::new();
+        if has_records {
+            // A mount that is gone would show no claims.
+            self.check_mark().await?;
+            claims = self.claims(of).await?;
+        }
+        let path = |garbage: &&Garbage| match garbage {
+            Garbage::Index(name) => Some(format!("{}/{name}", index_folder(of))),
+            Garbage::Unused(_) if is_backed_up => None,
+            Garbage::Duplicate(name) | Garbage::Unused(name) => {
+                let is_claimed = claims.iter().any(|claim| claim.covers(&name.offsets));
+                (!is_claimed).then(|| format!("{}/{name}", folder(of)))
+            }
+        };
+        let paths = Vec::from_iter(due.iter().filter_map(path));
+        self.delete_all(&paths).await?;
+        trash.0.drain(..due.len());
+        Ok(())
+    }
+
+    pub(crate) async fn claims(&self, of: PartitionId) -> Result<Vec<Claim>, TierError> {
+        let names = self.list(&claims_folder(of), None).await?;
+        Ok(names.iter().filter_map(|name| Claim::parse(name)).collect())
+    }
+
+    pub(crate) async fn delete_all(&self, paths: &[String]) -> Result<(), TierError> {
+        for paths in paths.chunks(PARALLEL) {
+            for call in Vec::from_iter(paths.iter().map(|path| self.delete(path))) {
+                call.result().await?;
+                self.status.counters.deleted_objects.fetch_add(1, Relaxed);
+            }
+        }
+        Ok(())
+    }
+}

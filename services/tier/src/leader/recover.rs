@@ -1,0 +1,67 @@
+//! Brings a new leader and its tier together again when one of them is behind the other.
+
+use ottla_protocol::types::Offset;
+use ottla_replica::partition::TierView;
+use ottla_storage::archive::{IndexName, index_folder};
+
+use super::Leader;
+use crate::TierError;
+
+impl Leader<'_> {
+    /// Restarts a log that disagrees with the tier at the end of the tier.
+    pub(crate) async fn restart_log(&mut self) -> Result<(), TierError> {
+        let mut epochs = Default::default();
+        if self.state.has_records() {
+            epochs = self.tier.root(self.of, &self.state).await?.epoch_history();
+        }
+        let (partition, now_ms) = (self.partition, self.tier.clock.wall_ms());
+        let quarantine = partition.lead_from_tier_end(self.state.index.version, epochs, now_ms)?;
+        if quarantine.is_some() {
+            partition.log_dir().incidents.refresh();
+        }
+        tracing::warn!(
+            ?partition,
+            offset = %self.state.covered_to(),
+            quarantine,
+            "the new leader's log lacked records that the tier has, and now continues after them"
+        );
+        self.refresh()
+    }
+
+    /// Whether the leader has released segments that the metadata does not list as copied.
+    pub(crate) fn is_ahead_of_metadata(view: &TierView) -> bool {
+        let covered_to = view.state.as_ref().map(|state| state.covered_to());
+        let has_released = view.marks.log_start_offset < view.local_start;
+        has_released && covered_to < Some(view.local_start)
+    }
+
+    /// Commits the newest index in the store if it is newer than the one in the metadata. That is
+    /// the case after a recovery of the metadata quorum, which loses the last commits.
+    pub(crate) async fn adopt_newest_index(&mut self) -> Result<(), TierError> {
+        self.check_mark().await?;
+        let names = self.tier.list(&index_folder(self.of), None).await?;
+        let roots = names.iter().filter_map(|name| IndexName::parse(name));
+        let newer = roots.filter(|name| name.is_root && name.version > self.state.index.version);
+        let Some(name) = newer.max_by_key(|name| name.version) else {
+            return Ok(());
+        };
+        let mut state = (*self.state).clone();
+        state.index.root = Some(name.to_string().into());
+        let root = self.tier.root(self.of, &state).await?;
+        if root.end < self.view.local_start.0 {
+            return Ok(());
+        }
+        let mut index = self.summary(name, &root).await?;
+        index.swept_to = index.swept_to.max(index.end);
+        let partition = self.partition;
+        tracing::warn!(?partition, %name, "the store has a newer index than the metadata");
+        self.commit(Some(index), Offset(root.start), Vec::new())
+            .await
+    }
+
+    /// Whether the metadata names a root that the store lacks or has damaged.
+    pub(crate) async fn lacks_root(&self) -> bool {
+        let root = self.tier.root(self.of, &self.state).await;
+        matches!(root, Err(TierError::Damaged(_)))
+    }
+}

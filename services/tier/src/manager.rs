@@ -1,0 +1,350 @@
+//! The task that maintains the tiers of this broker's replicas. Each round looks at every replica
+//! without a request to the store, and runs a job for those that have work. A job that has more
+//! work goes to the back of the queue, so one partition cannot hold the others up.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_protocol::topic_name::hidden_id;
+use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_replica::partition::{Partition, TierView};
+use ottla_replica::task::{Executor, Notifier, Task};
+
+use crate::deleted_topics::Sightings;
+use crate::garbage::Trash;
+use crate::jobs::{Jobs, TICK};
+use crate::leader::{Leader, Sweep};
+use crate::status::Activity;
+use crate::{PartitionId, Tier, TierError};
+
+/// The interval of rounds while a disk is low on space or a leader waits for its tier, and of the
+/// check for those two cases.
+const URGENT_INTERVAL: Duration = Duration::from_secs(1);
+/// The intervals of sweeps and of the search for deleted topics, in rounds.
+const SWEEP_ROUNDS: u32 = 1_000;
+const DELETED_TOPICS_ROUNDS: u32 = 10;
+/// A sweep pauses while a partition has this many objects waiting for deletion.
+const TRASH_MAX: usize = 10_000;
+
+/// What the manager remembers about a replica between jobs.
+#[derive(Default)]
+struct Upkeep {
+    trash: Trash,
+    /// The leader epoch for which the sweeps were scheduled.
+    led_in: Option<LeaderEpoch>,
+    sweep: Option<Sweep>,
+    next_sweep: Option<Instant>,
+    /// The time after which the requests of the last failed attempt should have ended.
+    last_sweep_after: Option<Instant>,
+    /// The end of the segments that were due for copying in the last round.
+    sealed_to: Offset,
+}
+
+enum Ended {
+    /// The job of a partition has ended. The flag tells whether it has more to do at once.
+    Partition(Arc<Partition>, Box<Upkeep>, bool),
+    DeletedTopics(Sightings),
+}
+
+pub struct ManagerTask {
+    tier: Arc<Tier>,
+    notifier: Arc<Notifier>,
+    jobs: Jobs<Ended>,
+    /// The value is `None` while the replica's job is queued or running.
+    replicas: BTreeMap<PartitionId, Option<Box<Upkeep>>>,
+    queued: VecDeque<(Arc<Partition>, Box<Upkeep>)>,
+    /// `None` while the job for deleted topics is running.
+    sightings: Option<Sightings>,
+    next_look: Option<Instant>,
+    next_round: Option<Instant>,
+    next_cleaning: Option<Instant>,
+}
+
+fn is_due(at: Option<Instant>, now: Instant) -> bool {
+    at.is_none_or(|at| now >= at)
+}
+
+impl ManagerTask {
+    pub fn new(tier: &Arc<Tier>) -> ManagerTask {
+        let notifier = Arc::default();
+        ManagerTask {
+            tier: Arc::clone(tier),
+            jobs: Jobs::new(&notifier),
+            notifier,
+            replicas: BTreeMap::new(),
+            queued: VecDeque::new(),
+            sightings: Some(Sightings::new()),
+            next_look: None,
+            next_round: None,
+            next_cleaning: None,
+        }
+    }
+
+    /// Queues the replicas that have work. Between rounds it takes only the urgent ones.
+    fn look(&mut self, is_round: bool, now: Instant) {
+        let tier = &self.tier;
+        for partition in tier.partitions.all() {
+            let is_urgent = || {
+                let is_short = partition.log_dir().space.room().is_short();
+                is_short || partition.is_behind_tier()
+            };
+            let Some(view) = (is_round || is_urgent()).then(|| partition.tier_view()) else {
+                continue;
+            };
+            let Some(view) = view else { continue };
+            let slot = self.replicas.entry(partition.key());
+            let slot = slot.or_insert_with(|| Some(Box::default()));
+            // This also runs while a job hangs, so that segments roll and the lag is reported.
+            let sealed_to = tier.note_due(&partition, &view, now);
+            if let Some(mut upkeep) = slot.take() {
+                upkeep.sealed_to = sealed_to;
+                self.queued.push_back((partition, upkeep));
+            }
+        }
+        let is_hosted = |(id, index): &PartitionId| {
+            let topic = tier.partitions.topic_by_id(*id);
+            topic.is_some_and(|topic| topic.partition(*index).is_some())
+        };
+        if is_round {
+            self.replicas
+                .retain(|id, upkeep| upkeep.is_none() || is_hosted(id));
+            tier.status.retain(is_hosted, now);
+        }
+    }
+
+    fn clean_deleted_topics(&mut self, now: Instant) {
+        let image = self.tier.metadata.image();
+        let is_first = image.brokers.alive().map(|it| it.id).min() == Some(self.tier.node_id);
+        let is_wanted = is_first && is_due(self.next_cleaning, now);
+        let Some(mut seen) = self.sightings.take_if(|_| is_wanted) else {
+            return;
+        };
+        let tier = Arc::clone(&self.tier);
+        self.next_cleaning = Some(now + tier.config().tier.task_interval * DELETED_TOPICS_ROUNDS);
+        self.jobs.push(Box::pin(async move {
+            if let Err(error) = tier.clean_deleted_topics(&mut seen).await {
+                tracing::debug!(%error, "could not delete the objects of deleted topics yet");
+            }
+            Ended::DeletedTopics(seen)
+        }));
+    }
+
+    fn start_jobs(&mut self) {
+        let jobs_max = self.tier.config().tier.copier_threads + usize::from(self.sightings.is_none());
+        while self.jobs.len() < jobs_max
+            && let Some((partition, mut upkeep)) = self.queued.pop_front()
+        {
+            let tier = Arc::clone(&self.tier);
+            self.jobs.push(Box::pin(async move {
+                let result = tier.maintain(&partition, &mut upkeep).await;
+                let (id, now) = (partition.key(), tier.clock.now());
+                tier.status
+                    .note(id, Activity::Maintaining, result.as_ref().err(), now);
+                Ended::Partition(partition, upkeep, result.unwrap_or(false))
+            }));
+        }
+    }
+}
+
+impl Task for ManagerTask {
+    fn run(&mut self, executor: &dyn Executor) -> Option<Instant> {
+        let now = executor.now();
+        if is_due(self.next_look, now) {
+            let interval = self.tier.config().tier.task_interval;
+            let is_round = is_due(self.next_round, now);
+            if is_round {
+                self.next_round = Some(now + interval);
+                self.clean_deleted_topics(now);
+            }
+            self.next_look = self.next_round.min(Some(now + URGENT_INTERVAL));
+            self.look(is_round, now);
+        }
+        self.start_jobs();
+        let ended = self.jobs.poll();
+        let has_ended = !ended.is_empty();
+        for one in ended {
+            match one {
+                Ended::Partition(partition, upkeep, true) => {
+                    self.queued.push_back((partition, upkeep));
+                }
+                Ended::Partition(partition, upkeep, false) => {
+                    self.replicas.insert(partition.key(), Some(upkeep));
+                }
+                Ended::DeletedTopics(seen) => self.sightings = Some(seen),
+            }
+        }
+        if has_ended && !self.queued.is_empty() {
+            Some(now)
+        } else if self.jobs.len() > 0 {
+            self.next_look.min(Some(now + TICK))
+        } else {
+            self.next_look
+        }
+    }
+
+    fn notifier(&self) -> Option<Arc<Notifier>> {
+        Some(Arc::clone(&self.notifier))
+    }
+}
+
+impl Tier {
+    /// Rolls a replica's segment if that is due, and returns the end of the segments that are due
+    /// for copying.
+    fn note_due(&self, partition: &Partition, view: &TierView, now: Instant) -> Offset {
+        let object_bytes = self.config().tier.object_bytes;
+        let is_active = view.config.tiering.copies() && hidden_id(&partition.topic).is_none();
+        let rolled = is_active.then(|| partition.roll_for_tier(object_bytes, self.clock.wall_ms()));
+        let sealed_to = rolled.and_then(Result::ok).unwrap_or_default();
+        let left = (view.copy_from(), view.uncopied.about_bytes);
+        let is_waiting = view.is_leader
+            && is_active
+            && Leader::next_copy(view, left, sealed_to, object_bytes).is_some();
+        self.status.note_waiting(partition.key(), is_waiting, now);
+        sealed_to
+    }
+
+    /// Does one step of each kind of work that a replica has. Returns true if there is more.
+    async fn maintain(
+        &self,
+        partition: &Arc<Partition>,
+        upkeep: &mut Upkeep,
+    ) -> Result<bool, TierError> {
+        // A deleted topic stays as it is until it is purged or undeleted.
+        let view = partition.tier_view();
+        let Some(view) = view.filter(|it| it.is_behind || hidden_id(&partition.topic).is_none())
+        else {
+            return Ok(false);
+        };
+        let of = partition.key();
+        // The steps are independent: a store that refuses writes must still free space.
+        let led = match view.is_leader {
+            true => self.lead(partition, view, upkeep).await,
+            false => self.follow(partition, view, upkeep).await,
+        };
+        if upkeep.trash.is_due(self.clock.now()) {
+            let is_archived = self.config().archive.includes(&partition.topic);
+            self.empty_trash(of, &mut upkeep.trash, is_archived).await?;
+        }
+        Ok(led? || upkeep.trash.is_due(self.clock.now()))
+    }
+
+    async fn follow(
+        &self,
+        partition: &Arc<Partition>,
+        view: TierView,
+        upkeep: &mut Upkeep,
+    ) -> Result<bool, TierError> {
+        upkeep.led_in = None;
+        let now = self.clock.now();
+        self.status
+            .note(partition.key(), Activity::Checking, None, now);
+        match self.release(partition, &view.state.unwrap_or_default()).await? {
+            Some(lack) => Err(lack.error),
+            None => Ok(false),
+        }
+    }
+
+    async fn lead(
+        &self,
+        partition: &Arc<Partition>,
+        view: TierView,
+        upkeep: &mut Upkeep,
+    ) -> Result<bool, TierError> {
+        let timeout = self.config().tier.request_timeout;
+        let epoch = Some(view.marks.leader_epoch);
+        let is_new = std::mem::replace(&mut upkeep.led_in, epoch) != epoch;
+        if is_new {
+            (upkeep.sweep, upkeep.next_sweep) = (None, None);
+            // The requests of the previous leader may still be under way.
+            upkeep.last_sweep_after = Some(self.clock.now() + timeout * 2);
+        }
+        let mut trash = std::mem::take(&mut upkeep.trash);
+        let mut leader = Leader::new(self, partition, view.clone(), &mut trash);
+        let result = self.lead_steps(partition, &view, &mut leader, upkeep).await;
+        if leader.has_written {
+            upkeep.last_sweep_after = Some(self.clock.now() + timeout * 2);
+        }
+        upkeep.trash = trash;
+        result
+    }
+
+    async fn lead_steps(
+        &self,
+        partition: &Arc<Partition>,
+        view: &TierView,
+        leader: &mut Leader<'_>,
+        upkeep: &mut Upkeep,
+    ) -> Result<bool, TierError> {
+        let has_index = leader.state().index.root.is_some();
+        if Leader::must_drop(view) {
+            leader.drop_tier().await?;
+            (upkeep.sweep, upkeep.next_sweep) = (None, None);
+            return Ok(true);
+        }
+        let is_first_sweep = upkeep.next_sweep.is_none() && has_index;
+        if Leader::is_ahead_of_metadata(view) || is_first_sweep && leader.lacks_root().await {
+            leader.adopt_newest_index().await?;
+        }
+        if view.is_behind {
+            return leader.restart_log().await.map(|()| false);
+        }
+        if Leader::has_new_start(view) {
+            leader.commit_start().await?;
+        }
+        if leader.state().index.root.is_none() && view.config.tiering.copies() {
+            leader.create_index().await?;
+        }
+        let expired = leader.expire().await;
+        let copied = leader.copy(upkeep.sealed_to).await;
+        let mut merged = Ok(());
+        if copied == Ok(true) {
+            let now = self.clock.now();
+            self.status.note_waiting(partition.key(), false, now);
+            merged = leader.merge().await;
+        }
+        if let Some(lack) = self.release(partition, &Arc::clone(leader.state())).await?
+            && !leader.repair(lack.offsets).await?
+        {
+            return Err(lack.error);
+        }
+        let has_more = expired? | copied?;
+        let is_sweeping = self.sweep_if_due(partition.key(), leader, upkeep).await?;
+        merged.map(|()| has_more || is_sweeping)
+    }
+
+    /// Sweeps one page if a sweep is due. Returns true if the sweep has more pages.
+    async fn sweep_if_due(
+        &self,
+        of: PartitionId,
+        leader: &mut Leader<'_>,
+        upkeep: &mut Upkeep,
+    ) -> Result<bool, TierError> {
+        let now = self.clock.now();
+        if upkeep.sweep.is_none() {
+            let has_ended = upkeep.last_sweep_after.take_if(|at| now >= *at).is_some();
+            if has_ended || is_due(upkeep.next_sweep, now) {
+                upkeep.sweep = Some(Sweep::default());
+            }
+        }
+        // A partition that was never tiered has no objects of ours.
+        let may_sweep = leader.state().index.version > 0 && leader.trash_len() < TRASH_MAX;
+        let Some(sweep) = upkeep.sweep.as_mut().filter(|_| may_sweep) else {
+            return Ok(false);
+        };
+        if !leader.sweep(sweep).await? {
+            return Ok(true);
+        }
+        let now = self.clock.now();
+        self.status
+            .note(of, Activity::Checking, sweep.loss.as_ref(), now);
+        // After a loss, sweep again soon, so that the problem clears once the object is back.
+        let rounds = match sweep.loss {
+            Some(_) => DELETED_TOPICS_ROUNDS,
+            None => SWEEP_ROUNDS,
+        };
+        upkeep.next_sweep = Some(now + self.config().tier.task_interval * rounds);
+        upkeep.sweep = None;
+        Ok(false)
+    }
+}

@@ -1,0 +1,296 @@
+//! Reads records that only the tier has. A read uses nothing but memory, so it can run on a network
+//! thread. If the records are not there, it starts their download and the caller is woken later.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::{Poll, Waker, ready};
+
+use ottla_protocol::types::Offset;
+use ottla_replica::partition::{
+    Isolation, Partition, PartitionError, PartitionRead, ReadFrom, TieredRead,
+};
+use ottla_replica::task::Notifier;
+use ottla_storage::archive::{Piece, PieceLayout, batches};
+use ottla_storage::disk::RecordData;
+use ottla_storage::log::AppendTimeMetadata;
+
+use crate::index::{Entry, Root};
+use crate::jobs::{TICK, waker_of};
+use crate::loader::Polled;
+use crate::status::Activity;
+use crate::{PartitionId, Tier, TierError};
+
+/// The number of chunks that are loaded ahead of a sequential reader. With chunks of 4 MiB and 100
+/// ms for each request, this allows 400 MiB/s.
+const AHEAD_CHUNKS: usize = 10;
+
+/// The batches that one read has collected.
+struct Collected {
+    read: PartitionRead,
+    times: AppendTimeMetadata,
+    is_full: bool,
+    is_sequential: bool,
+}
+
+impl Collected {
+    /// Adds the batches of a piece that lie in `offsets`, as far as the size limit allows.
+    fn add(&mut self, layout: &PieceLayout, piece: Piece, from: &ReadFrom) {
+        let mut size_bytes = 0;
+        let mut end = piece.offsets.end;
+        for batch in batches(&piece.batches) {
+            let total_bytes = self.read.size_bytes + (size_bytes + batch.size_bytes()) as u64;
+            let is_first = self.read.size_bytes == 0 && size_bytes == 0;
+            if total_bytes > u64::from(from.max_bytes) && !(is_first && from.at_least_one) {
+                self.is_full = true;
+                end = batch.base_offset().0.max(piece.offsets.start);
+                break;
+            }
+            size_bytes += batch.size_bytes();
+        }
+        if size_bytes > 0 {
+            let data = RecordData::Bytes(piece.batches.slice(..size_bytes));
+            self.read.data.push(data);
+            self.read.size_bytes += size_bytes as u64;
+        }
+        if from.isolation == Isolation::Verbatim
+            && let Some(bytes) = &layout.append_metadata
+        {
+            let mut timed = Piece {
+                append_metadata: AppendTimeMetadata::decode(bytes),
+                ..piece
+            };
+            timed.trim(&(timed.offsets.start..end));
+            let times = timed.append_metadata.unwrap_or_default();
+            self.times.compaction = self.times.compaction.max(times.compaction);
+            self.times.marker_skew_ms = self.times.marker_skew_ms.max(times.marker_skew_ms);
+            self.times.spans.extend(times.spans);
+        }
+        self.read.next_offset = Offset(end);
+    }
+
+    fn is_done(&self, upper: i64) -> bool {
+        self.is_full || self.read.next_offset.0 >= upper
+    }
+}
+
+impl Tier {
+    /// Serves a read for which the partition has returned [`PartitionError::Tiered`]. If the result
+    /// is pending or the store has failed, `waker` is woken when another attempt is worthwhile.
+    pub fn poll_read(
+        &self,
+        partition: &Partition,
+        from: &ReadFrom,
+        tiered: &TieredRead,
+        waker: &Waker,
+    ) -> Polled<PartitionRead> {
+        let of = partition.key();
+        let result = ready!(self.collect(of, from, tiered, waker));
+        Poll::Ready(match result {
+            Ok(read) if read.size_bytes == 0 && read.next_offset >= tiered.local_start => {
+                // Compaction has emptied the last offsets of the tier, which is rare enough to wait
+                // for the disk here.
+                let offset = read.next_offset;
+                Ok(partition.read(&ReadFrom { offset, ..*from })?)
+            }
+            Ok(read) => {
+                self.status.counters.count_served(read.size_bytes);
+                Ok(read)
+            }
+            Err(error) => {
+                let is_damage = matches!(error, TierError::Damaged(_));
+                if is_damage && partition.has_recent_metadata() {
+                    return Poll::Ready(Err(error));
+                }
+                self.wake_soon(waker);
+                // A broker with old metadata may ask for objects that have been replaced.
+                Err(match is_damage {
+                    true => TierError::superseded(error),
+                    false => error,
+                })
+            }
+        })
+    }
+
+    /// Reads from a partition, from its tier if necessary, and blocks meanwhile. `read_local` is
+    /// the caller's way of reading the local log. `should_continue` is asked while waiting.
+    pub fn read_blocking(
+        &self,
+        partition: &Partition,
+        from: &ReadFrom,
+        read_local: impl Fn() -> Result<PartitionRead, PartitionError>,
+        should_continue: impl Fn() -> bool,
+    ) -> Result<Result<PartitionRead, PartitionError>, TierError> {
+        self.block_on(should_continue, |waker| match read_local() {
+            Err(PartitionError::Tiered(tiered)) => {
+                self.poll_read(partition, from, &tiered, waker).map_ok(Ok)
+            }
+            local => Poll::Ready(Ok(local)),
+        })
+    }
+
+    /// Blocks the thread until `poll` is ready or `should_continue` returns false.
+    pub(crate) fn block_on<T>(
+        &self,
+        should_continue: impl Fn() -> bool,
+        mut poll: impl FnMut(&Waker) -> Polled<T>,
+    ) -> Result<T, TierError> {
+        let notifier = Arc::<Notifier>::default();
+        let waker = waker_of(&notifier);
+        loop {
+            if let Poll::Ready(result) = poll(&waker) {
+                return result;
+            }
+            if !should_continue() {
+                return Err(TierError::superseded("the read was cancelled"));
+            }
+            notifier.wait_until(self.clock.now() + TICK);
+        }
+    }
+
+    /// Returns the root for a read, once this broker's metadata lists the records below the local
+    /// start or is known to be recent.
+    pub(crate) fn poll_root_for(
+        &self,
+        of: PartitionId,
+        tiered: &TieredRead,
+        waker: &Waker,
+    ) -> Polled<Arc<Root>> {
+        match &tiered.state {
+            Some(state) => self.poll_root(of, state, waker),
+            None => Poll::Ready(Err(TierError::superseded(
+                "this broker does not know the partition's tier yet",
+            ))),
+        }
+    }
+
+    fn collect(
+        &self,
+        of: PartitionId,
+        from: &ReadFrom,
+        tiered: &TieredRead,
+        waker: &Waker,
+    ) -> Polled<PartitionRead> {
+        let visible_end = tiered.marks.upper(from.isolation);
+        let upper = tiered.local_start.min(visible_end).0;
+        let mut collected = Collected {
+            read: PartitionRead::nothing(tiered.marks, from.offset, None),
+            times: tiered.window.clone(),
+            is_full: from.max_bytes == 0 && !from.at_least_one,
+            is_sequential: false,
+        };
+        let root = ready!(self.poll_root_for(of, tiered, waker))?;
+        // One read returns the batches of one object, and passes over objects without any.
+        while collected.read.size_bytes == 0 && !collected.is_done(upper) {
+            let offset = collected.read.next_offset.0;
+            let add = |entry: &Entry| match entry.from > offset {
+                true => Poll::Ready(Err(self.gap(of, offset..entry.from))),
+                false => self.collect_from(of, entry, (from, upper), &mut collected, waker),
+            };
+            match ready!(self.poll_entry((of, &root), offset, waker, add))? {
+                Some(added) => ready!(added)?,
+                None => return Poll::Ready(Err(self.gap(of, offset..upper))),
+            }
+        }
+        let Collected {
+            mut read,
+            times,
+            is_sequential,
+            ..
+        } = collected;
+        if read.size_bytes > 0 {
+            let count = if is_sequential { AHEAD_CHUNKS } else { 2 };
+            let _ = self.read_ahead((of, &root), read.next_offset.0..upper, count);
+        }
+        read.is_partial = read.size_bytes > 0 && read.next_offset < visible_end;
+        read.append_metadata = (from.isolation == Isolation::Verbatim).then(|| times.encode());
+        Poll::Ready(Ok(read))
+    }
+
+    /// Reports offsets below the local start for which the index has no object.
+    pub(crate) fn gap(&self, of: PartitionId, offsets: Range<i64>) -> TierError {
+        let (first, last) = (offsets.start, offsets.end - 1);
+        let text = format!("neither this broker's disk nor the tier has offsets {first} to {last}");
+        let error = TierError::Damaged(text.into());
+        let activity = Activity::Reading(0);
+        self.status
+            .note(of, activity, Some(&error), self.clock.now());
+        error
+    }
+
+    /// Collects the batches of one object. Once there are some, it waits for no further chunk.
+    fn collect_from(
+        &self,
+        of: PartitionId,
+        entry: &Entry,
+        (from, upper): (&ReadFrom, i64),
+        collected: &mut Collected,
+        waker: &Waker,
+    ) -> Polled<()> {
+        let start = collected.read.next_offset.0;
+        let head = ready!(self.poll_head(of, entry, waker))?;
+        for chunk in self.chunks(&head).filter(|chunk| chunk.end() > start) {
+            let (bytes, is_sequential) = match self.poll_chunk(of, (entry, &chunk), waker) {
+                Poll::Ready(Ok(found)) => found,
+                _ if collected.read.size_bytes > 0 => break,
+                other => return other.map_ok(drop),
+            };
+            collected.is_sequential |= is_sequential;
+            for layout in chunk.pieces().iter().filter(|it| it.offsets.end > start) {
+                let mut piece = Piece {
+                    offsets: layout.offsets.clone(),
+                    batches: chunk.batches_of(layout, &bytes),
+                    ..Piece::default()
+                };
+                if piece.offsets.start < start || piece.offsets.end > upper {
+                    piece.trim(&(start..upper));
+                }
+                if !collected.is_done(upper) {
+                    collected.add(layout, piece, from);
+                }
+            }
+            if collected.is_done(upper) {
+                break;
+            }
+        }
+        if matches!(
+            from.isolation,
+            Isolation::ReadCommitted | Isolation::StableCopy
+        ) {
+            collected.read.aborted = entry.aborted_in(&(start..collected.read.next_offset.0));
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Starts loading up to `count` chunks of `offsets`, and the heads of their objects. It loads
+    /// one head more, so that the next call can go on at once.
+    fn read_ahead(
+        &self,
+        (of, root): (PartitionId, &Root),
+        offsets: Range<i64>,
+        mut count: usize,
+    ) -> Polled<()> {
+        let mut next = offsets.start;
+        let mut heads = count;
+        while next < offsets.end && heads > 0 {
+            let load = |entry: &Entry| {
+                let head = self.poll_head(of, entry, Waker::noop());
+                if count == 0 {
+                    return offsets.end;
+                }
+                let Poll::Ready(Ok(head)) = head else {
+                    count = count.saturating_sub(4);
+                    return entry.end();
+                };
+                for chunk in self.chunks(&head).filter(|chunk| chunk.end() > next) {
+                    let is_wanted = count > 0 && chunk.pieces()[0].offsets.start < offsets.end;
+                    let has_started = is_wanted && self.load_ahead(of, entry, chunk);
+                    count = if has_started { count - 1 } else { 0 };
+                }
+                entry.end()
+            };
+            let end = ready!(self.poll_entry((of, root), next, Waker::noop(), load))?;
+            (next, heads) = (end.unwrap_or(offsets.end), heads - 1);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
