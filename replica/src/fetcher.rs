@@ -24,7 +24,9 @@ use ottla_protocol::messages::{
     BrokerId as WireBrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
     StrBytes, TopicName,
 };
-use ottla_protocol::private_tags::{APPEND_TIMES_TAG, OBJECTIONS_TAG, REMOVALS_TAG, TIER_BOUNDARY_TAG};
+use ottla_protocol::private_tags::{
+    APPEND_TIMES_TAG, OBJECTIONS_TAG, REMOVALS_TAG, TIER_BOUNDARY_TAG,
+};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::{AppendTimeMetadata, Removals};
 

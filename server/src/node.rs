@@ -17,13 +17,13 @@ use ottla_replica::shutdown::StopError;
 use ottla_storage::image::{RocksHome, StateStoreHome};
 use ottla_storage::layout;
 
-use crate::tier_store::TierStore;
 use crate::archive;
 use crate::executor::TaskGroup;
 use crate::links::{LinkService, SourceOptions};
 use crate::signals::Signals;
 use crate::start::{EndError, Running, StartError, Starting, Storage};
 use crate::startup_job::{self, StartupJob};
+use crate::tier_store::TierStore;
 
 /// The reason why a node did not start.
 #[derive(Debug)]

@@ -21,8 +21,13 @@ struct Pool(Option<Runtime>);
 impl Pool {
     fn new(name: &str, threads: usize) -> Pool {
         let mut builder = Builder::new_current_thread();
-        let runtime = builder.thread_name(name).max_blocking_threads(threads).build();
-        Pool(Some(runtime.expect("a runtime without I/O driver needs no resources")))
+        let runtime = builder
+            .thread_name(name)
+            .max_blocking_threads(threads)
+            .build();
+        Pool(Some(
+            runtime.expect("a runtime without I/O driver needs no resources"),
+        ))
     }
 
     fn run<T: Send + 'static>(
@@ -72,7 +77,8 @@ impl Drop for TierStore {
 impl ObjectStore for TierStore {
     fn get(&self, path: &str, range: Range<u64>, done: Completion<Option<Bytes>>) {
         let (store, path) = (self.store.clone(), path.to_owned());
-        self.readers.run(done, move || store.get_range(&path, range));
+        self.readers
+            .run(done, move || store.get_range(&path, range));
     }
 
     fn put(&self, path: &str, chunks: Vec<Bytes>, done: Completion<()>) {

@@ -339,7 +339,7 @@ pub(crate) fn write_file_in_place(disk: &dyn Disk, path: &str, content: &[u8]) -
 }
 
 /// Creates a file, or opens it and discards its content.
-pub(crate) fn open_empty(disk: &dyn Disk, path: &str) -> io::Result<Arc<dyn DiskFile>> {
+pub fn open_empty(disk: &dyn Disk, path: &str) -> io::Result<Arc<dyn DiskFile>> {
     let file = open_or_create(disk, path)?;
     file.truncate(0)?;
     Ok(file)

@@ -218,6 +218,7 @@ mod tests {
 
     fn partition(leader: i32, isr: &[i32], epoch: i32) -> PartitionImage {
         PartitionImage {
+            tier: None,
             replicas: [1, 2, 3].map(BrokerId).to_vec(),
             isr: isr.iter().copied().map(BrokerId).collect(),
             elr: Vec::new(),

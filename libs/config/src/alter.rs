@@ -96,13 +96,11 @@ pub enum AlterError {
 
 /// The key, the value and the reason for each value that cannot be set dynamically, although it is
 /// accepted in existing files and topics.
-const UNSUPPORTED_VALUES: &[(&str, &str, &str)] = &[
-    (
-        "compression.gzip.level",
-        "0",
-        "the level must be from 1 to 9, or -1 for the default",
-    ),
-];
+const UNSUPPORTED_VALUES: &[(&str, &str, &str)] = &[(
+    "compression.gzip.level",
+    "0",
+    "the level must be from 1 to 9, or -1 for the default",
+)];
 
 fn hint(suggestion: Option<&'static str>) -> String {
     suggestion.map_or_else(String::new, |name| format!("; did you mean {name}?"))

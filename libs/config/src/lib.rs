@@ -17,7 +17,6 @@
 
 pub mod alter;
 pub mod archive;
-pub mod tier;
 mod blank;
 mod build;
 pub mod check;
@@ -41,6 +40,7 @@ pub mod sasl;
 pub mod share;
 mod source;
 pub mod text;
+pub mod tier;
 pub mod tls;
 pub mod tokens;
 mod topic;

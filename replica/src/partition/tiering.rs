@@ -22,9 +22,7 @@ use ottla_storage::log::{
 };
 
 use super::retaining::retention_of;
-use super::{
-    Effects, Inner, Isolation, Partition, PartitionError, ReadFrom, Reading, Watermarks,
-};
+use super::{Effects, Inner, Isolation, Partition, PartitionError, ReadFrom, Reading, Watermarks};
 
 /// The log may change during a read that does not hold the partition's lock. After this many
 /// attempts the read takes the lock.
@@ -329,7 +327,10 @@ impl Partition {
 
     /// Returns the boundary for a follower that lacks the start of this leader's local log, or
     /// `None` if that is the start of the whole log. Blocks on the disk.
-    pub fn tier_boundary(&self, epoch: LeaderEpoch) -> Result<Option<TierBoundary>, PartitionError> {
+    pub fn tier_boundary(
+        &self,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<TierBoundary>, PartitionError> {
         self.with_lock_timeout(|inner, _| {
             inner.check_epoch(epoch)?;
             Ok(inner.log_mut()?.tier_boundary()?)
@@ -363,7 +364,7 @@ impl Partition {
         epochs: EpochHistory,
         now_ms: i64,
     ) -> Result<Option<String>, PartitionError> {
-        self.with(|inner, effects| {
+        let quarantine = self.with(|inner, effects| -> Result<_, PartitionError> {
             inner.check_not_held()?;
             let is_due = |state: &Arc<TierState>| state.index.version == version;
             let Some(state) = inner.tier.clone().filter(is_due) else {
@@ -392,7 +393,11 @@ impl Partition {
             self.note_deletion(inner);
             self.announce_change(effects);
             Ok(kept)
-        })
+        })?;
+        if quarantine.is_some() {
+            self.log_dir().incidents.refresh();
+        }
+        Ok(quarantine)
     }
 
     /// Whether this broker's metadata is known to be recent.
@@ -413,7 +418,10 @@ impl Inner {
         let log = self.log()?;
         // A copy in another log directory would get a gap where the released segments were.
         let may_release = self.config.tiering.copies() && self.moving.is_none();
-        let state = self.tier.as_ref().filter(|it| may_release && agrees(log, it));
+        let state = self
+            .tier
+            .as_ref()
+            .filter(|it| may_release && agrees(log, it));
         let end = state.map_or(Offset::ZERO, |state| state.index.end);
         Ok(log.segment_start(end.min(self.state.high_watermark())))
     }

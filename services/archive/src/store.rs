@@ -13,9 +13,9 @@ mod directory;
 mod options;
 mod roles;
 
-use ottla_storage::archive::BufferPool;
 use bucket::Bucket;
 use directory::Directory;
+use ottla_storage::archive::BufferPool;
 
 #[derive(Clone)]
 pub struct Store {
@@ -121,7 +121,12 @@ impl Store {
         Ok(names)
     }
 
-    fn list_at_most(&self, folder: &str, after: Option<&str>, limit: usize) -> Outcome<Vec<String>> {
+    fn list_at_most(
+        &self,
+        folder: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Outcome<Vec<String>> {
         let mut names = self.either(
             "list",
             folder,

@@ -38,7 +38,10 @@ struct Files {
 
 fn path(key: &Key) -> String {
     let id = key.topic_id.0.simple();
-    format!("{TIER_CACHE_DIR}/{id}-{:016x}-{}", key.checksum, key.position)
+    format!(
+        "{TIER_CACHE_DIR}/{id}-{:016x}-{}",
+        key.checksum, key.position
+    )
 }
 
 impl Files {

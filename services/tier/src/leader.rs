@@ -84,7 +84,10 @@ impl<'a> Leader<'a> {
     /// Whether the topic's configuration asks for the deletion of a tier that still exists.
     pub(crate) fn must_drop(view: &TierView) -> bool {
         let tiering = &view.config.tiering;
-        let has_index = view.state.as_ref().is_some_and(|it| it.index.root.is_some());
+        let has_index = view
+            .state
+            .as_ref()
+            .is_some_and(|it| it.index.root.is_some());
         has_index && !tiering.is_requested && tiering.deletes_on_disable
     }
 
@@ -167,7 +170,10 @@ impl<'a> Leader<'a> {
         Ok(())
     }
 
-    async fn put_index(&mut self, (name, bytes): (IndexName, Bytes)) -> Result<IndexName, TierError> {
+    async fn put_index(
+        &mut self,
+        (name, bytes): (IndexName, Bytes),
+    ) -> Result<IndexName, TierError> {
         let path = format!("{}/{name}", index_folder(self.of));
         self.has_written = true;
         self.tier.put(&path, vec![bytes]).result().await?;
@@ -176,7 +182,13 @@ impl<'a> Leader<'a> {
     }
 
     /// Writes the edited index and commits it.
-    async fn save(&mut self, Edit { mut root, mut garbage }: Edit) -> Result<(), TierError> {
+    async fn save(
+        &mut self,
+        Edit {
+            mut root,
+            mut garbage,
+        }: Edit,
+    ) -> Result<(), TierError> {
         let version = self.state.index.version + 1;
         let page_bytes = self.tier.config().tier.object_bytes / 256;
         while let Some(entries) = root.take_page(page_bytes, RECENT_MIN) {
@@ -258,11 +270,19 @@ impl<'a> Leader<'a> {
         self.state = match call.result().await.map_err(TierError::superseded)? {
             CommandReply::TierAltered(state) => state.map_err(TierError::superseded)?.into(),
             CommandReply::Refused(refusal) => return Err(TierError::superseded(refusal)),
-            _ => return Err(TierError::superseded("the controller's reply is unexpected")),
+            _ => {
+                return Err(TierError::superseded(
+                    "the controller's reply is unexpected",
+                ));
+            }
         };
         self.has_written = false;
         let delay = Duration::from_millis(self.view.config.file_delete_delay_ms.unsigned_abs());
-        let at = self.tier.clock.now().checked_add(delay.max(DELETE_DELAY_MIN));
+        let at = self
+            .tier
+            .clock
+            .now()
+            .checked_add(delay.max(DELETE_DELAY_MIN));
         if let Some(at) = at {
             self.trash.add(garbage, at);
         }

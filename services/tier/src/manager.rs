@@ -131,7 +131,8 @@ impl ManagerTask {
     }
 
     fn start_jobs(&mut self) {
-        let jobs_max = self.tier.config().tier.copier_threads + usize::from(self.sightings.is_none());
+        let jobs_max =
+            self.tier.config().tier.copier_threads + usize::from(self.sightings.is_none());
         while self.jobs.len() < jobs_max
             && let Some((partition, mut upkeep)) = self.queued.pop_front()
         {
@@ -239,7 +240,10 @@ impl Tier {
         let now = self.clock.now();
         self.status
             .note(partition.key(), Activity::Checking, None, now);
-        match self.release(partition, &view.state.unwrap_or_default()).await? {
+        match self
+            .release(partition, &view.state.unwrap_or_default())
+            .await?
+        {
             Some(lack) => Err(lack.error),
             None => Ok(false),
         }

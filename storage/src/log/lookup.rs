@@ -316,43 +316,43 @@ pub fn search_batch(
     from: Offset,
     record_limits: RecordLimits,
 ) -> std::io::Result<Option<TimestampOffset>> {
-        let leader_epoch = header.leader_epoch;
-        let whole_batch = TimestampOffset {
-            offset: header.base_offset.max(from),
-            timestamp: header.max_timestamp,
-            leader_epoch,
-        };
-        if header.timestamp_type() == TimestampType::LogAppendTime {
-            return Ok(Some(whole_batch));
-        }
-        let bytes = read()?;
-        let records = RecordBatchView::parse(&bytes)
-            .ok()
-            .and_then(|view| Records::open(view, record_limits).ok());
-        let Some(mut records) = records else {
-            return Ok(Some(whole_batch));
-        };
-        let mut best = None;
-        let mut least = timestamp;
-        while let Some(record) = records.next_ref() {
-            let Ok(record) = record else {
-                return Ok(best.or(Some(whole_batch)));
-            };
-            if record.timestamp < least || record.offset < from {
-                continue;
-            }
-            best = Some(TimestampOffset {
-                offset: record.offset,
-                timestamp: record.timestamp,
-                leader_epoch,
-            });
-            if by != ByTime::Youngest {
-                break;
-            }
-            least = record.timestamp.saturating_add(1);
-        }
-        Ok(best)
+    let leader_epoch = header.leader_epoch;
+    let whole_batch = TimestampOffset {
+        offset: header.base_offset.max(from),
+        timestamp: header.max_timestamp,
+        leader_epoch,
+    };
+    if header.timestamp_type() == TimestampType::LogAppendTime {
+        return Ok(Some(whole_batch));
     }
+    let bytes = read()?;
+    let records = RecordBatchView::parse(&bytes)
+        .ok()
+        .and_then(|view| Records::open(view, record_limits).ok());
+    let Some(mut records) = records else {
+        return Ok(Some(whole_batch));
+    };
+    let mut best = None;
+    let mut least = timestamp;
+    while let Some(record) = records.next_ref() {
+        let Ok(record) = record else {
+            return Ok(best.or(Some(whole_batch)));
+        };
+        if record.timestamp < least || record.offset < from {
+            continue;
+        }
+        best = Some(TimestampOffset {
+            offset: record.offset,
+            timestamp: record.timestamp,
+            leader_epoch,
+        });
+        if by != ByTime::Youngest {
+            break;
+        }
+        least = record.timestamp.saturating_add(1);
+    }
+    Ok(best)
+}
 
 impl std::fmt::Debug for TimeSearch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

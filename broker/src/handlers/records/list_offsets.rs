@@ -92,7 +92,8 @@ fn reply(
 ) -> Reply<ListOffsetsResponse> {
     let logs = broker.logs();
     let is_search = asks_by_time(&request);
-    let may_block = is_search || leaders::is_question(&request) || asks_for_boundary(logs, &request);
+    let may_block =
+        is_search || leaders::is_question(&request) || asks_for_boundary(logs, &request);
     if !logs.cold_reads.is_served() || !may_block {
         return Reply::Now(answer(&logs, &lookup, request));
     }
@@ -338,7 +339,9 @@ fn look_up(
                     return Err(LookupError::Timestamp);
                 }
                 MAX_TIMESTAMP => find_by_time(partition, in_tier, ByTime::Youngest, isolation)?,
-                timestamp => find_by_time(partition, in_tier, ByTime::AtLeast(timestamp), isolation)?,
+                timestamp => {
+                    find_by_time(partition, in_tier, ByTime::AtLeast(timestamp), isolation)?
+                }
             };
             match found {
                 Some(found) => (found.timestamp, found.offset.0, found.leader_epoch),

@@ -17,10 +17,10 @@ use ottla_protocol::types::TopicId;
 use super::partition_copier::PartitionCopier;
 use super::plan::{Plan, Tail};
 use super::{Copied, Progress, Task, diverged, incomplete, unfinished};
-use ottla_storage::archive::BufferPool;
 use crate::catalog::{Catalog, folder};
 use crate::format::Name;
 use crate::parallel::{PARALLEL, in_parallel, joined};
+use ottla_storage::archive::BufferPool;
 
 /// Once the objects under construction (drafts) together exceed this size, records are fetched only
 /// for the largest ones. This keeps objects large even with many partitions.

@@ -11,9 +11,9 @@ use ottla_storage::log::{AppendTimeMetadata, Edge};
 
 use super::plan::{Boundary, Gap, Plan};
 use super::{Copied, PASSES_MAX, Task, diverged, unfinished};
-use ottla_storage::archive::BufferPool;
 use crate::catalog::{Cause, Hole};
 use crate::format::{Draft, Kind, Name, Piece};
+use ottla_storage::archive::BufferPool;
 
 const OBJECT_BYTES: usize = 16 << 20;
 

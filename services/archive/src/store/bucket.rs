@@ -158,7 +158,12 @@ impl Bucket {
         self.wait(self.s3.delete(&self.path(path)))
     }
 
-    pub(super) fn list(&self, folder: &str, after: Option<&str>, limit: usize) -> Outcome<Vec<String>> {
+    pub(super) fn list(
+        &self,
+        folder: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Outcome<Vec<String>> {
         let name = |path: Path| path.filename().unwrap_or_default().to_owned();
         let prefix = self.path(folder);
         if let Some(after) = after {

@@ -104,7 +104,8 @@ impl<'a> Leader<'a> {
         let end = match is_prompt && left_bytes >= object_bytes {
             // An open transaction would otherwise cause a small object in every round.
             true if view.marks.last_stable_offset - from > 0
-                && 2 * (view.marks.last_stable_offset - from) > view.marks.log_end_offset - from =>
+                && 2 * (view.marks.last_stable_offset - from)
+                    > view.marks.log_end_offset - from =>
             {
                 view.marks.last_stable_offset
             }
@@ -171,7 +172,9 @@ impl<'a> Leader<'a> {
         let mut edit = self.edit().await?;
         while let Some(page) = edit.root.pages.pop_if(|page| page.end > offsets.start) {
             let entries = &self.tier.page(self.of, &page).await?.entries;
-            let live = crate::index::after(entries, edit.root.start).iter().cloned();
+            let live = crate::index::after(entries, edit.root.start)
+                .iter()
+                .cloned();
             edit.root.recent.splice(..0, live);
             edit.garbage.push(Garbage::Index(page.name));
         }
@@ -190,10 +193,16 @@ impl<'a> Leader<'a> {
         }
         let garbage = replaced.into_iter().map(|entry| entry.name.name);
         let root = &edit.root;
-        edit.garbage.extend(garbage.map(|name| unlisted(root, name)));
+        edit.garbage
+            .extend(garbage.map(|name| unlisted(root, name)));
         self.save(edit).await?;
         let partition = self.partition;
-        tracing::warn!(?partition, from, end = offsets.end, "copied records to the tier again");
+        tracing::warn!(
+            ?partition,
+            from,
+            end = offsets.end,
+            "copied records to the tier again"
+        );
         Ok(true)
     }
 
@@ -282,14 +291,17 @@ impl<'a> Leader<'a> {
         if largest < written_ms.saturating_sub(HEADER_AGE_TRUSTED_MS) {
             for batch in batches(&piece.batches) {
                 // The header's timestamp counts for records that cannot be read.
-                let _ = inspect(batch, limits, |it| youngest_ms = it.timestamp.max(youngest_ms));
+                let _ = inspect(batch, limits, |it| {
+                    youngest_ms = it.timestamp.max(youngest_ms)
+                });
             }
         }
         let youngest_ms = Some(youngest_ms.max(largest)).filter(|ms| *ms >= 0);
         builder.youngest_ms = builder.youngest_ms.max(youngest_ms.unwrap_or(written_ms));
         builder.largest_timestamp = builder.largest_timestamp.max(largest);
         builder.appended_ms = builder.appended_ms.max(appended_ms.unwrap_or(-1));
-        let triple = |it: &AbortedTransaction| (it.producer_id.0, it.first_offset.0, it.last_offset.0);
+        let triple =
+            |it: &AbortedTransaction| (it.producer_id.0, it.first_offset.0, it.last_offset.0);
         builder.aborted.extend(aborted.iter().map(triple));
         Ok(())
     }
@@ -334,7 +346,8 @@ impl<'a> Leader<'a> {
         let after = Some((cursor.as_str(), PAGE_NAMES));
         let texts = self.tier.list(&folder(self.of), after).await?;
         let names = Vec::from_iter(texts.iter().filter_map(|text| Name::parse(text)));
-        let is_marked = |it: &ObjectName| names.iter().any(|note| note.kind == Kind::Damaged(it.seal));
+        let is_marked =
+            |it: &ObjectName| names.iter().any(|note| note.kind == Kind::Damaged(it.seal));
         let objects = names.iter().cloned().filter_map(ObjectName::new);
         let objects = objects.filter(|it| it.name.generation == root.generation && !is_marked(it));
         Ok(objects.collect())

@@ -37,7 +37,11 @@ impl Leader<'_> {
     /// Merges the newest objects if they are small. It is called after a copy.
     pub(crate) async fn merge(&mut self) -> Result<(), TierError> {
         let object_bytes = self.tier.config().tier.object_bytes;
-        let span_ms = self.view.retention.max_age_ms.map_or(i64::MAX, |ms| ms / 10);
+        let span_ms = self
+            .view
+            .retention
+            .max_age_ms
+            .map_or(i64::MAX, |ms| ms / 10);
         // With a size limit, too, retention must be able to remove a tenth of the log.
         let limit_bytes = self.view.retention.max_bytes.map(|bytes| bytes / 10);
         let object_bytes = object_bytes.min(limit_bytes.unwrap_or(u64::MAX));

@@ -16,9 +16,6 @@ impl Leader<'_> {
         }
         let (partition, now_ms) = (self.partition, self.tier.clock.wall_ms());
         let quarantine = partition.lead_from_tier_end(self.state.index.version, epochs, now_ms)?;
-        if quarantine.is_some() {
-            partition.log_dir().incidents.refresh();
-        }
         tracing::warn!(
             ?partition,
             offset = %self.state.covered_to(),

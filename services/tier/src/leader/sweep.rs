@@ -79,7 +79,8 @@ impl Leader<'_> {
             !is_listed && !lacks.iter().any(overlaps)
         };
         let spare = names.into_iter().filter(is_spare);
-        let mut garbage = Vec::from_iter(spare.filter_map(|it| self.classify(&root, it, is_backed_up)));
+        let mut garbage =
+            Vec::from_iter(spare.filter_map(|it| self.classify(&root, it, is_backed_up)));
         if last.is_none() {
             garbage.extend(self.spare_index_objects(&root).await?);
         }

@@ -70,7 +70,8 @@ pub(super) fn commit(
     let mut response = Some(response);
     Reply::when(waiter, deadline, move |is_late| {
         let results = results.lock();
-        let mut response = response.take_if(|_| is_late || results.values().all(Option::is_some))?;
+        let mut response =
+            response.take_if(|_| is_late || results.values().all(Option::is_some))?;
         for (&(topic_at, at), code) in results.iter() {
             let code = code.unwrap_or(ErrorCode::REQUEST_TIMED_OUT);
             if !code.is_ok() {

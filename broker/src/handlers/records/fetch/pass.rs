@@ -3,8 +3,8 @@
 //! on the disk and later resumes there, because the bytes returned by one partition limit those of
 //! the next.
 
-pub(super) mod of_view;
 mod of_tier;
+pub(super) mod of_view;
 
 use std::sync::Arc;
 
