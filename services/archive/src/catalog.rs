@@ -39,6 +39,10 @@ fn damaged(path: &str, flaw: &str) -> Error {
     Error::new(Reason::ArchiveDamaged, ErrorKind::Corrupt, what)
 }
 
+pub(crate) fn missing(path: &str) -> Error {
+    damaged(path, "is missing")
+}
+
 impl Catalog {
     /// Opens an existing archive without writing to it.
     pub fn open(store: Store) -> Outcome<Catalog> {
@@ -129,16 +133,15 @@ impl Catalog {
         self.store.url()
     }
 
+    /// Returns `None` if the file does not exist.
     fn decoded<T>(
         &self,
         path: &str,
         max_bytes: u64,
         decode: impl FnOnce(&bytes::Bytes) -> Result<T, String>,
-    ) -> Outcome<T> {
+    ) -> Outcome<Option<T>> {
         let bytes = self.store.get(path, max_bytes)?;
-        let decoded = bytes
-            .as_ref()
-            .map_or_else(|| Err("is missing".to_owned()), decode);
+        let decoded = bytes.as_ref().map(decode).transpose();
         decoded.map_err(|flaw| damaged(path, &flaw))
     }
 }

@@ -3,7 +3,9 @@
 //! The order of the steps makes a prune safe to interrupt and to repeat: first write the record of
 //! what is pruned, then for each partition write a note and delete its objects, then delete the
 //! manifests. Only offsets that a kept manifest has passed are deleted, so a concurrent writer
-//! loses nothing.
+//! loses nothing. The objects of a tiered log stay (`in_use.rs`).
+
+mod in_use;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,9 +17,12 @@ use crate::catalog::{Catalog, Pruned, folder};
 use crate::format::{Kind, Manifest, Name, PartitionOffsets, Topic};
 use crate::parallel::in_parallel;
 use crate::settings::Settings;
+use in_use::InUse;
 
 /// How many backups are searched for the last one that has the cluster-wide settings.
 const BACKUPS_MAX: usize = 200;
+/// The number of deletions after which a prune looks again for a tier or a claim that is new.
+const DELETIONS_PER_CHECK: usize = 100;
 
 #[derive(Debug, Default)]
 pub struct Report {
@@ -186,6 +191,10 @@ fn prune_partition(
 ) -> Outcome<Vec<u64>> {
     let mut names = catalog.names(of, None)?;
     names.retain(|name| !needs.has(name));
+    if names.iter().any(|name| name.kind != Kind::Removed) {
+        let in_use = InUse::read(catalog, of)?;
+        names.retain(|name| !in_use.has(name));
+    }
     names.sort_by_key(|name| (name.generation, name.offsets.start));
     let mut notes: Vec<Name> = Vec::new();
     for name in names.iter().filter(|name| needs.is_read(name.generation)) {
@@ -200,14 +209,21 @@ fn prune_partition(
             }),
         }
     }
-    if !dry_run {
-        let path = |name: &Name| format!("{}/{name}", folder(of));
-        for note in notes.iter().filter(|note| !names.contains(note)) {
-            catalog.store.put(&path(note), Vec::new())?;
-        }
-        for name in names.iter().filter(|name| !notes.contains(name)) {
+    if dry_run {
+        return Ok(names.iter().filter_map(Name::size_bytes).collect());
+    }
+    let path = |name: &Name| format!("{}/{name}", folder(of));
+    for note in notes.iter().filter(|note| !names.contains(note)) {
+        catalog.store.put(&path(note), Vec::new())?;
+    }
+    names.retain(|name| !notes.contains(name));
+    let mut sizes = Vec::new();
+    for names in names.chunks(DELETIONS_PER_CHECK) {
+        let in_use = InUse::read(catalog, of)?;
+        for name in names.iter().filter(|name| !in_use.has(name)) {
             catalog.store.delete(&path(name))?;
+            sizes.extend(name.size_bytes());
         }
     }
-    Ok(names.iter().filter_map(Name::size_bytes).collect())
+    Ok(sizes)
 }

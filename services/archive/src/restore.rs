@@ -11,6 +11,7 @@ mod schemas;
 pub mod source;
 mod steps;
 pub mod target;
+mod tiering;
 
 use std::collections::BTreeMap;
 
@@ -75,6 +76,7 @@ pub fn prepare(
     if cluster.metadata(Some(&[]), false)?.cluster_id.as_deref() != Some(catalog.cluster_id()) {
         plan.notes.extend(schemas::warning(catalog, &plan.topics)?);
     }
+    tiering::fit(cluster, &mut plan)?;
     plan.obstacles
         .extend(steps::create(cluster, &plan.topics, true)?);
     Ok(plan)

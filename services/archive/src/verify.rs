@@ -3,7 +3,7 @@
 //! A note is written next to each damaged object, so that readers skip the object and the next
 //! backup copies its offsets again. No object is deleted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,9 +11,18 @@ use ottla_client::error::{Error, Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use parking_lot::Mutex;
 
-use crate::catalog::{Catalog, Cause, Object, Part, Pruned, arrange};
+use crate::catalog::{Catalog, Cause, Object, Part, Pruned, arrange, missing};
 use crate::format::{Kind, Name, batches};
 use crate::parallel::in_parallel;
+
+/// How often a partition is listed again because objects have been replaced during the reads.
+const LISTINGS_MAX: usize = 8;
+
+enum Verdict {
+    Sound,
+    Gone,
+    Damaged(String),
+}
 
 pub struct Finding {
     /// Topic, partition and offsets; `None` for a manifest.
@@ -79,8 +88,10 @@ pub fn verify(
     })?;
     let total = listings.iter().flatten().filter_map(Name::size_bytes).sum();
     let done = AtomicU64::new(0);
-    report.size_bytes = total;
-    let count = |bytes| watcher(done.fetch_add(bytes, Ordering::Relaxed) + bytes, total);
+    let count = |bytes| {
+        let done = done.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        watcher(done.min(total), total);
+    };
     for (((topic, id, partition), ends), mut names) in required.into_iter().zip(listings) {
         let of = (id, partition);
         let flaws = read_objects(catalog, of, &mut names, &count, &mut report)?;
@@ -163,15 +174,18 @@ fn read_objects(
     count: &(dyn Fn(u64) + Sync),
     report: &mut Report,
 ) -> Outcome<Vec<(Name, String)>> {
+    let mut verdicts = judge_all(&catalog.reusing_memory(), of, names, count)?;
     let objects = Vec::from_iter(names.iter().filter_map(|name| Object::named(of, name)));
-    let catalog = &catalog.reusing_memory();
-    let found = in_parallel(&objects, |object| {
-        flaw_of(catalog, object).inspect(|_| count(object.size_bytes))
-    })?;
     report.objects += objects.len();
+    report.size_bytes += objects.iter().map(|it| it.size_bytes).sum::<u64>();
     let notes = Vec::from_iter(names.extract_if(.., |name| matches!(name.kind, Kind::Damaged(_))));
     let mut flaws = Vec::new();
-    for (object, flaw) in objects.into_iter().zip(found) {
+    for object in objects {
+        let flaw = match verdicts.remove(&object.path()) {
+            Some(Verdict::Damaged(flaw)) => Some(flaw),
+            Some(Verdict::Gone) => Some(missing(&object.path()).what),
+            Some(Verdict::Sound) | None => None,
+        };
         let noted = match (&flaw, notes.contains(&object.note())) {
             (Some(_), false) => catalog.store.put(&object.note_path(), Vec::new()),
             (None, true) => catalog.store.delete(&object.note_path()),
@@ -188,15 +202,51 @@ fn read_objects(
     Ok(flaws)
 }
 
-fn flaw_of(catalog: &Catalog, object: &Object) -> Outcome<Option<String>> {
-    let pieces = match catalog.read(object) {
-        Err(error) if error.reason == Reason::ArchiveDamaged => return Ok(Some(error.what)),
-        other => other?,
+/// Returns a verdict for the path of each object in `names`. If an object is gone, a tier may have
+/// replaced it, so `names` is listed again and the new objects are read too.
+fn judge_all(
+    catalog: &Catalog,
+    of: (TopicId, i32),
+    names: &mut Vec<Name>,
+    count: &(dyn Fn(u64) + Sync),
+) -> Outcome<BTreeMap<String, Verdict>> {
+    let mut verdicts = BTreeMap::new();
+    for listing in 0..=LISTINGS_MAX {
+        let mut new = Vec::from_iter(names.iter().filter_map(|name| Object::named(of, name)));
+        new.retain(|object| !verdicts.contains_key(&object.path()));
+        let found = in_parallel(&new, |object| {
+            judge(catalog, object).inspect(|_| count(object.size_bytes))
+        })?;
+        let gone = new.iter().zip(&found);
+        let gone = gone.filter(|(_, verdict)| matches!(verdict, Verdict::Gone));
+        let gone = BTreeSet::from_iter(gone.map(|(object, _)| object.name.to_string()));
+        verdicts.extend(new.iter().map(Object::path).zip(found));
+        if gone.is_empty() {
+            break;
+        } else if listing < LISTINGS_MAX {
+            *names = catalog.names(of, None)?;
+        } else {
+            names.retain(|name| !gone.contains(&name.to_string()));
+        }
+    }
+    Ok(verdicts)
+}
+
+fn judge(catalog: &Catalog, object: &Object) -> Outcome<Verdict> {
+    let pieces = match catalog.read_exactly(object) {
+        Ok(Some(pieces)) => pieces,
+        Ok(None) => return Ok(Verdict::Gone),
+        Err(error) if error.reason == Reason::ArchiveDamaged => {
+            return Ok(Verdict::Damaged(error.what));
+        }
+        Err(error) => return Err(error),
     };
     // Also check the producers' batch CRCs, which cover the path from the broker into the object.
     let mut all = pieces.iter().flat_map(|piece| batches(&piece.batches));
-    let bad = all
-        .find(|batch| !batch.crc_is_valid())
-        .map(|batch| batch.base_offset().0);
-    Ok(bad.map(|offset| format!("{} has a damaged batch at offset {offset}", object.path())))
+    let Some(bad) = all.find(|batch| !batch.crc_is_valid()) else {
+        return Ok(Verdict::Sound);
+    };
+    let (path, offset) = (object.path(), bad.base_offset().0);
+    let flaw = format!("{path} has a damaged batch at offset {offset}");
+    Ok(Verdict::Damaged(flaw))
 }

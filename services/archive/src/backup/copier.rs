@@ -81,12 +81,14 @@ impl Copier {
             task,
             plan,
             mut copied,
+            unrepaired,
             ..
         } in partition_copiers
         {
             if copied.error.is_none() {
                 (copied.end, copied.generation) = (plan.tail.end, plan.tail.generation);
-                if plan.tail.end > 0 {
+                copied.error = unrepaired;
+                if plan.tail.end > 0 && copied.error.is_none() {
                     self.tails.insert(task.of(), plan.tail);
                 }
             }
@@ -263,7 +265,9 @@ impl<'scope> Run<'_, 'scope, '_> {
             Err(error) if is_leader && error.reason == Reason::SourceEndsEarlier => {
                 return Err(diverged(task, "the log ends before the archived data does"));
             }
-            Err(error) if is_leader && !error.is_retriable() => return Err(error),
+            Err(error) if is_leader && !error.is_retriable() => {
+                return partition_copier.fail(error).map(|()| true);
+            }
             Err(error) => error,
         };
         partition_copier.switch_to_leader();

@@ -4,7 +4,7 @@
 //! leader epoch), the last archived batch is fetched again and compared.
 
 use bytes::Bytes;
-use ottla_client::error::Outcome;
+use ottla_client::error::{Error, Outcome, Reason};
 use ottla_client::mirror::BatchRange;
 use ottla_protocol::batch::BatchHeader;
 use ottla_storage::log::{AppendTimeMetadata, Edge};
@@ -33,6 +33,8 @@ pub(super) struct PartitionCopier<'a> {
     pub(super) draft: Draft,
     /// Sealed objects waiting to be uploaded, in this order.
     pub(super) sealed: Vec<(Name, Vec<Bytes>)>,
+    /// The error for the first hole of an earlier backup that the cluster cannot fill.
+    pub(super) unrepaired: Option<Error>,
     check: Check,
     /// How many times this copier has restarted from offset 0, in a new generation of objects.
     restarts: usize,
@@ -53,6 +55,7 @@ impl<'a> PartitionCopier<'a> {
             plan,
             draft: Draft::new(buffers),
             sealed: Vec::new(),
+            unrepaired: None,
             check: Check::Due,
             restarts: 0,
         }
@@ -91,6 +94,20 @@ impl<'a> PartitionCopier<'a> {
 
     pub(super) fn switch_to_leader(&mut self) {
         (self.replica, self.check) = (None, Check::Due);
+    }
+
+    /// Handles a permanent error of the leader. A lost object of a tier is lost to the log too, and
+    /// must not keep the newer records from being copied.
+    pub(super) fn fail(&mut self, error: Error) -> Outcome {
+        let is_repair = |gap: &mut Gap| gap.cause != Cause::Removed;
+        let is_corrupt = error.reason == Reason::SourceBatchCorrupt;
+        if !is_corrupt || self.plan.gaps.pop_front_if(is_repair).is_none() {
+            return Err(error);
+        }
+        self.seal();
+        self.check = Check::Due;
+        self.unrepaired.get_or_insert(error);
+        Ok(())
     }
 
     /// Processes a non-empty fetched batch range.

@@ -61,6 +61,27 @@ pub(super) struct Tail {
     pub(super) boundary: Boundary,
 }
 
+impl Tail {
+    /// Returns the tail after the objects that follow this one. Returns `None` if anything else
+    /// follows it: a hole, a note or a new generation.
+    fn advanced(mut self, catalog: &Catalog, task: &Task) -> Outcome<Option<Tail>> {
+        let names = catalog.names(task.of(), Some((self.generation, self.end)))?;
+        let continues = |it: &Name| it.generation == self.generation && it.size_bytes().is_some();
+        let parts = arrange(task.of(), &names, self.generation, self.end..self.end);
+        if !names.iter().all(continues) || parts.iter().any(Part::needs_copy) {
+            return Ok(None);
+        }
+        if let Some(Part::Object(object)) = parts.last() {
+            let Some((pieces, last)) = unless_damaged(catalog.head(object))?.flatten() else {
+                return Ok(None);
+            };
+            pieces.iter().for_each(|piece| self.boundary.pass(piece));
+            (self.end, self.boundary.batch) = (object.offsets.end, last);
+        }
+        Ok(Some(self))
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) tail: Tail,
@@ -71,24 +92,20 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Plans a copy that continues at `tail`. Returns `None` if another writer has added objects
-    /// since.
+    /// Plans a copy that continues at `tail`, or after the objects that a tier or another backup
+    /// has added to it since. Returns `None` if that needs a listing of the whole partition.
     pub(super) fn behind(tail: Tail, catalog: &Catalog, task: &Task) -> Outcome<Option<Plan>> {
-        let mut plan = Plan {
-            tail,
-            ..Plan::default()
-        };
+        let mut gaps = VecDeque::new();
+        let mut tail = tail;
         if task.end != tail.end {
-            if !catalog
-                .names(task.of(), Some((tail.generation, tail.end)))?
-                .is_empty()
-            {
+            let Some(advanced) = tail.advanced(catalog, task)? else {
                 return Ok(None);
-            }
-            plan.gaps
-                .push_back(Gap::new(tail.end..task.end.max(tail.end), tail.boundary));
+            };
+            tail = advanced;
+            gaps.push_back(Gap::new(tail.end..task.end.max(tail.end), tail.boundary));
         }
-        Ok(Some(plan))
+        let notes = Vec::new();
+        Ok(Some(Plan { tail, gaps, notes }))
     }
 
     /// Plans a copy from a listing of the partition's objects. `promised` has the offsets that the
@@ -108,18 +125,28 @@ impl Plan {
                 0
             };
             let parts = arrange(task.of(), &names, generation, 0..promised);
-            let mut damaged = Vec::new();
+            let (mut damaged, mut gone) = (Vec::new(), Vec::new());
             let mut plan = Plan::of(&parts, promised, task.end, |object| {
                 let mut boundary = Boundary::default();
                 match unless_damaged(catalog.head(object))? {
                     None => damaged.push(object.clone()),
-                    Some((pieces, last)) => {
+                    Some(None) => gone.push(object.clone()),
+                    Some(Some((pieces, last))) => {
                         pieces.iter().for_each(|piece| boundary.pass(piece));
                         boundary.batch = last;
                     }
                 }
                 Ok(boundary)
             })?;
+            if !gone.is_empty() {
+                // A tier has replaced these objects, unless the store still lists them.
+                let listed = catalog.names(task.of(), None)?;
+                if gone.iter().any(|object| !listed.contains(&object.name)) {
+                    names = listed;
+                    continue;
+                }
+                damaged.extend(gone);
+            }
             if damaged.is_empty() {
                 names.retain(|name| matches!(name.kind, Kind::Damaged(_)));
                 (plan.tail.generation, plan.notes) = (generation, names);

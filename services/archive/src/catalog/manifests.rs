@@ -7,7 +7,7 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::TopicId;
 use ottla_state::time_text;
 
-use super::{Catalog, unless_damaged};
+use super::{Catalog, missing, unless_damaged};
 use crate::format::{Manifest, SIZE_BYTES_MAX};
 
 fn day(time_ms: i64) -> String {
@@ -56,6 +56,7 @@ impl Catalog {
         let read = self.decoded(&path(time_ms), SIZE_BYTES_MAX, |bytes| {
             Manifest::decode(bytes, &self.cluster_id, time_ms)
         });
+        let read = read.and_then(|found| found.ok_or_else(|| missing(&path(time_ms))));
         read.map_err(|error| match error.reason {
             Reason::ArchiveDamaged => {
                 error.hint("remove that file: the other backups do not need it")

@@ -4,9 +4,14 @@ use ottla_client::error::Outcome;
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::TopicId;
 
-use super::unless_damaged;
-use super::{Catalog, Object, Part, arrange, folder};
+use super::{Catalog, Object, Part, arrange, folder, missing, unless_damaged};
 use crate::format::{self, Name, Piece, Topic};
+
+/// How often a reader follows an object to a replacement that has itself been replaced.
+const REPLACEMENTS_MAX: usize = 4;
+
+/// An object's pieces without their batches, and the header of its last batch.
+type Head = (Vec<Piece>, Option<BatchHeader>);
 
 impl Catalog {
     /// Returns the partition's objects and holes from offset 0 to the end offset recorded in
@@ -32,12 +37,17 @@ impl Catalog {
         Ok(names.iter().filter_map(|name| Name::parse(name)).collect())
     }
 
+    /// Returns the pieces with the object's offsets, from its replacements if it is gone.
     pub fn read(&self, object: &Object) -> Outcome<Vec<Piece>> {
+        self.or_replacements(object, REPLACEMENTS_MAX, &|it| self.read_exactly(it))
+    }
+
+    /// Reads this very object. Returns `None` if it does not exist.
+    pub(crate) fn read_exactly(&self, object: &Object) -> Outcome<Option<Vec<Piece>>> {
         // Read one extra byte to detect an object that is too long.
-        let pieces = self.decoded(&object.path(), object.size_bytes + 1, |bytes| {
+        self.decoded(&object.path(), object.size_bytes + 1, |bytes| {
             format::decode(object.of(), &object.name, bytes)
-        })?;
-        Ok(trimmed(pieces, object))
+        })
     }
 
     /// Like `read`, but returns no pieces if the object is damaged or missing.
@@ -45,17 +55,47 @@ impl Catalog {
         Ok(unless_damaged(self.read(object))?.unwrap_or_default())
     }
 
-    /// Returns the object's pieces without their batches. Only the object's head is read.
+    /// Like `read`, but returns the pieces without their batches. Only heads are read.
     pub fn outline(&self, object: &Object) -> Outcome<Vec<Piece>> {
-        Ok(trimmed(self.head(object)?.0, object))
+        let read = |it: &Object| Ok(self.head(it)?.map(|(pieces, _)| pieces));
+        self.or_replacements(object, REPLACEMENTS_MAX, &read)
     }
 
-    /// Reads the object's head. Returns its pieces and the header of its last batch.
-    pub(crate) fn head(&self, object: &Object) -> Outcome<(Vec<Piece>, Option<BatchHeader>)> {
+    /// Reads the head of this very object. Returns `None` if the object does not exist.
+    pub(crate) fn head(&self, object: &Object) -> Outcome<Option<Head>> {
         self.decoded(&object.path(), object.seal.head_bytes, |bytes| {
             let pieces = format::decode_head(object.of(), &object.name, bytes)?;
             Ok((pieces, format::last_batch(bytes)))
         })
+    }
+
+    /// A tier deletes an object once others have its records, for example after a merge. A reader
+    /// that has listed the object before then reads those instead.
+    fn or_replacements(
+        &self,
+        object: &Object,
+        depth: usize,
+        read: &impl Fn(&Object) -> Outcome<Option<Vec<Piece>>>,
+    ) -> Outcome<Vec<Piece>> {
+        if let Some(pieces) = read(object)? {
+            return Ok(trimmed(pieces, object));
+        }
+        if depth == 0 {
+            return Err(missing(&object.path()));
+        }
+        let (of, generation, wanted) = (object.of(), object.name.generation, &object.offsets);
+        let mut names = self.names(of, Some((generation, wanted.start)))?;
+        names.retain(|name| *name != object.name && name.offsets.start < wanted.end);
+        let mut pieces = Vec::new();
+        let parts = arrange(of, &names, generation, wanted.clone()).into_iter();
+        for part in parts.take_while(|part| part.offsets().start < wanted.end) {
+            let Part::Object(mut other) = part else {
+                return Err(missing(&object.path()));
+            };
+            other.offsets.end = other.offsets.end.min(wanted.end);
+            pieces.extend(self.or_replacements(&other, depth - 1, read)?);
+        }
+        Ok(pieces)
     }
 }
 

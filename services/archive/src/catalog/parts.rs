@@ -1,6 +1,7 @@
 //! Turns the names in a partition's folder, whose ranges may overlap, into one sequence of objects
 //! and holes.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
@@ -120,9 +121,11 @@ pub fn arrange(
         .iter()
         .map(|name| name.offsets.end)
         .fold(least.end, i64::max);
-    let (objects, notes): (Vec<&Name>, Vec<&Name>) = names
+    let (mut objects, notes): (Vec<&Name>, Vec<&Name>) = names
         .iter()
         .partition(|name| matches!(name.kind, Kind::Records(_)));
+    // A merged object is preferred to the small ones, which are about to be deleted.
+    objects.sort_by_key(|name| (name.offsets.start, Reverse(name.offsets.end)));
     let damaged = BTreeSet::from_iter(notes.iter().filter_map(|note| note.damaged_checksum()));
     let mut parts = Vec::new();
     let mut next = least.start;

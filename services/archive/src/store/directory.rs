@@ -17,6 +17,8 @@ use ottla_storage::archive::BufferPool;
 /// The folder that holds files until they are complete and synced.
 const PARTIAL: &str = ".partial";
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
+/// How often a write creates its folders again, which a deletion removes while they are empty.
+const FOLDER_RETRIES: usize = 8;
 
 pub(super) struct Directory {
     root: PathBuf,
@@ -65,22 +67,46 @@ impl Directory {
     pub(super) fn put(&self, path: &str, chunks: &[Bytes]) -> io::Result<()> {
         let partial = self.root.join(PARTIAL);
         make_folder(&partial)?;
-        let mut folder = self.root.clone();
-        for name in Path::new(path).parent().into_iter().flatten() {
-            folder.push(name);
-            make_folder(&folder)?;
-        }
         let mut file = tempfile::NamedTempFile::new_in(partial)?;
         for chunk in chunks {
             file.as_file_mut().write_all(chunk)?;
         }
         file.as_file().sync_all()?;
-        file.persist(self.root.join(path))?;
-        File::open(folder)?.sync_all()
+        let mut file = file.into_temp_path();
+        let mut placed = None;
+        for _ in 0..FOLDER_RETRIES {
+            placed = if_found(self.place(&file, path))?;
+            if placed.is_some() {
+                break;
+            }
+        }
+        let folder = placed.map_or_else(|| self.place(&file, path), Ok)?;
+        file.disable_cleanup(true);
+        folder.sync_all()
     }
 
+    /// Renames a file to `path`, and returns its new folder.
+    fn place(&self, file: &Path, path: &str) -> io::Result<File> {
+        let mut folder = self.root.clone();
+        for name in Path::new(path).parent().into_iter().flatten() {
+            folder.push(name);
+            make_folder(&folder)?;
+        }
+        fs::rename(file, self.root.join(path))?;
+        File::open(folder)
+    }
+
+    /// Also removes the folders that become empty, because a bucket lists no empty folder either.
     pub(super) fn delete(&self, path: &str) -> io::Result<()> {
-        if_found(fs::remove_file(self.root.join(path))).map(drop)
+        if_found(fs::remove_file(self.root.join(path)))?;
+        // A folder at the top stays: it may be a mount point or a link.
+        let folders = Path::new(path).ancestors().skip(1);
+        for folder in folders.take_while(|folder| folder.components().count() > 1) {
+            if fs::remove_dir(self.root.join(folder)).is_err() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn list(&self, folder: &str) -> io::Result<Vec<String>> {

@@ -1,0 +1,234 @@
+//! Tests an archive that is also a tier: what a prune leaves, and readers whose objects are
+//! replaced after they have listed them.
+
+use std::ops::Range;
+use std::sync::Once;
+
+use ottla_archive::catalog::{Catalog, Part};
+use ottla_archive::format::{Draft, Manifest, Name, PartitionOffsets, Piece, Topic};
+use ottla_archive::prune::prune;
+use ottla_archive::settings::Settings;
+use ottla_archive::store::Store;
+use ottla_archive::verify::verify;
+use ottla_protocol::batch::BatchBuilder;
+use ottla_protocol::types::{Offset, TopicId};
+use ottla_storage::archive::{Claim, IndexName, claims_folder, folder, index_folder};
+use tempfile::TempDir;
+use uuid::Uuid;
+
+const ID: TopicId = TopicId(Uuid::from_u128(1));
+const NOON_MS: i64 = 1_797_595_200_000;
+
+struct Archive {
+    directory: TempDir,
+    store: Store,
+    catalog: Catalog,
+}
+
+fn piece(offset: i64) -> Piece {
+    let mut batch = BatchBuilder::new().base_offset(Offset(offset));
+    batch.append(NOON_MS, None, Some(&offset.to_be_bytes()), &[]);
+    Piece {
+        offsets: offset..offset + 1,
+        batches: batch.build().unwrap().freeze(),
+        ..Piece::default()
+    }
+}
+
+fn topic(time_ms: i64, offsets: Range<i64>) -> Topic {
+    let marks = PartitionOffsets {
+        start: offsets.start,
+        end: offsets.end,
+        ..PartitionOffsets::default()
+    };
+    Topic {
+        id: ID,
+        name: "t".to_owned(),
+        since_ms: time_ms,
+        until_ms: time_ms,
+        partitions: vec![marks; 2],
+    }
+}
+
+impl Archive {
+    /// Creates an archive with one backup. Both partitions have offsets 0 to 39 in four objects.
+    fn new() -> Archive {
+        let directory = TempDir::new().unwrap();
+        let store = Store::open(directory.path().to_str().unwrap(), &[]).unwrap();
+        let archive = Archive {
+            catalog: Catalog::open_for(store.clone(), "cluster").unwrap(),
+            directory,
+            store,
+        };
+        for from in [0, 10, 20, 30] {
+            archive.put(0, from..from + 10);
+            archive.put(1, from..from + 10);
+        }
+        archive.back_up(NOON_MS, Some(0..40));
+        archive
+    }
+
+    fn put(&self, partition: i32, offsets: Range<i64>) -> String {
+        let mut draft = Draft::default();
+        offsets.for_each(|offset| draft.push(&piece(offset)));
+        let (name, chunks) = draft.seal((ID, partition), 0).unwrap();
+        let path = format!("{}/{name}", folder((ID, partition)));
+        self.store.put(&path, chunks).unwrap();
+        path
+    }
+
+    /// Writes a backup of the whole cluster. Without offsets, it no longer has the topic.
+    fn back_up(&self, time_ms: i64, offsets: Option<Range<i64>>) {
+        let manifest = Manifest {
+            time_ms,
+            topics: Vec::from_iter(offsets.map(|offsets| topic(time_ms, offsets))),
+            lacks: Vec::new(),
+            settings: Settings {
+                is_whole: true,
+                ..Settings::default()
+            },
+        };
+        self.catalog.publish(manifest).unwrap();
+    }
+
+    fn put_root(&self, version: u64, from: i64) -> String {
+        let name = IndexName {
+            version,
+            from,
+            size_bytes: 2,
+            checksum: 0,
+            is_root: true,
+        };
+        let path = format!("{}/{name}", index_folder((ID, 0)));
+        self.store.put(&path, vec!["{}".into()]).unwrap();
+        path
+    }
+
+    fn objects(&self, partition: i32) -> Vec<Name> {
+        let texts = self.store.list(&folder((ID, partition)), None).unwrap();
+        let names = texts.iter().filter_map(|text| Name::parse(text));
+        names.filter(|name| name.size_bytes().is_some()).collect()
+    }
+
+    /// Replaces all objects of a partition, as a merge does. Returns the new paths.
+    fn replace(&self, partition: i32, borders: &[i64]) -> Vec<String> {
+        let old = self.objects(partition);
+        let new = borders
+            .windows(2)
+            .map(|it| self.put(partition, it[0]..it[1]));
+        let new = Vec::from_iter(new);
+        for name in old {
+            let path = format!("{}/{name}", folder((ID, partition)));
+            self.store.delete(&path).unwrap();
+        }
+        new
+    }
+
+    /// Prunes all but the last backup. Returns the first offsets of each partition's objects.
+    fn prune(&self) -> [Vec<i64>; 2] {
+        let announced = prune(&self.catalog, i64::MAX, true).unwrap().objects;
+        let removed = prune(&self.catalog, i64::MAX, false).unwrap().objects;
+        assert_eq!(announced, removed);
+        let starts = |names: Vec<Name>| names.iter().map(|name| name.offsets.start).collect();
+        [0, 1].map(|partition| starts(self.objects(partition)))
+    }
+}
+
+#[test]
+fn a_prune_leaves_what_any_root_or_a_kept_backup_needs() {
+    let archive = Archive::new();
+    let committed = archive.put_root(1, 15);
+    archive.put_root(2, 40);
+    archive.back_up(NOON_MS + 1, Some(30..40));
+    assert_eq!(archive.prune(), [vec![10, 20, 30], vec![30]]);
+    archive.store.delete(&committed).unwrap();
+    assert_eq!(archive.prune(), [vec![30], vec![30]]);
+    let report = verify(&archive.catalog, &|_| true, &|_, _| {}).unwrap();
+    assert!(report.findings.is_empty());
+}
+
+#[test]
+fn a_topic_without_backups_keeps_its_tier_and_its_claimed_objects() {
+    let archive = Archive::new();
+    let root = archive.put_root(1, 20);
+    let claim = Claim {
+        offsets: 9..11,
+        holder: "audit".to_owned(),
+    };
+    let claim = format!("{}/{claim}", claims_folder((ID, 1)));
+    archive.store.put(&claim, Vec::new()).unwrap();
+    archive.back_up(NOON_MS + 1, None);
+    assert_eq!(archive.prune(), [vec![20, 30], vec![0, 10]]);
+    assert!(!archive.catalog.has_backup_of(ID).unwrap());
+
+    for path in [root, claim] {
+        assert!(archive.store.get(&path, 1).unwrap().is_some(), "{path}");
+        archive.store.delete(&path).unwrap();
+    }
+    assert!(archive.prune().iter().all(Vec::is_empty));
+    for top in ["topics", "tier", "claims"] {
+        let folder = archive.directory.path().join(top);
+        assert_eq!(folder.read_dir().unwrap().count(), 0, "{top}");
+    }
+}
+
+#[test]
+fn a_reader_follows_an_object_to_its_replacements() {
+    let archive = Archive::new();
+    let parts = archive.catalog.parts(&topic(NOON_MS, 0..40), 0).unwrap();
+    let Part::Object(second) = &parts[1] else {
+        panic!("{parts:?}");
+    };
+    let expected = Vec::from_iter((10..20).map(piece));
+    let mut paths = Vec::new();
+    for borders in [&[0, 40][..], &[0, 13, 17, 40]] {
+        paths = archive.replace(0, borders);
+        assert_eq!(archive.catalog.read(second).unwrap(), expected);
+        let outline = archive.catalog.outline(second).unwrap();
+        assert!(outline.iter().map(|it| it.offsets.start).eq(10..20));
+    }
+    archive.store.delete(&paths[1]).unwrap();
+    let error = archive.catalog.read(second).unwrap_err();
+    assert_eq!(error.what, format!("{} is missing", second.path()));
+}
+
+#[test]
+fn verify_reads_the_objects_that_replace_those_it_has_listed() {
+    for is_damaged in [false, true] {
+        let archive = Archive::new();
+        let once = Once::new();
+        // Both partitions are listed before the first one is read.
+        let merge = |_: u64, _: u64| {
+            once.call_once(|| {
+                let merged = archive.replace(1, &[0, 40]).remove(0);
+                if is_damaged {
+                    archive.store.put(&merged, vec!["x".into()]).unwrap();
+                }
+            });
+        };
+        let report = verify(&archive.catalog, &|_| true, &merge).unwrap();
+        let places = Vec::from_iter(report.findings.into_iter().filter_map(|it| it.place));
+        let expected = is_damaged.then(|| ("t".to_owned(), 1, 0..40));
+        assert_eq!(places, Vec::from_iter(expected));
+        assert_eq!(report.objects, 5);
+        let names = archive.store.list(&folder((ID, 1)), None).unwrap();
+        assert_eq!(names.len(), 1 + usize::from(is_damaged), "{names:?}");
+    }
+}
+
+#[test]
+fn a_write_succeeds_while_deletions_remove_its_folder() {
+    let archive = Archive::new();
+    std::thread::scope(|scope| {
+        for name in ["a", "b"] {
+            let (store, path) = (&archive.store, format!("tier/id/0/{name}"));
+            scope.spawn(move || {
+                for _ in 0..100 {
+                    store.put(&path, vec!["x".into()]).unwrap();
+                    assert!(store.get(&path, 1).unwrap().is_some());
+                    store.delete(&path).unwrap();
+                }
+            });
+        }
+    });
+}
