@@ -273,9 +273,11 @@ impl Broker {
             Arc::clone(&inter_broker),
             Arc::clone(&seams.controller),
             Arc::clone(&replicas.cold_reads),
+            Arc::clone(&tier),
         ));
         let states = States::new(
             &replicas,
+            Arc::clone(&tier),
             Arc::clone(&coordinators.transactions),
             Arc::clone(&inter_broker),
             &seams.services,

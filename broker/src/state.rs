@@ -10,11 +10,13 @@ pub(crate) mod keeper;
 mod replica;
 #[cfg(test)]
 mod tests;
+mod tiered;
 pub mod tombstones;
 pub(crate) mod workers;
 
 use ottla_protocol::types::BrokerId;
 use ottla_replica::clock::Clock;
+use ottla_replica::cold_reads::ColdReads;
 use ottla_replica::live_config::LiveConfig;
 use ottla_replica::log_dirs::LogDirs;
 use ottla_replica::manager::ReplicaManager;
@@ -31,8 +33,9 @@ use ottla_state::query::{Answer, PartitionQuery, Query, Via, Want};
 use ottla_state::topic::{decided, torn};
 use ottla_state::{Refusal, Replicas, StateError, TopicLayout};
 use ottla_state_engine::archive::Archive;
-use ottla_state_engine::partition::{Expiry, Limits, QueryContext, Snapshots};
+use ottla_state_engine::partition::{Expiry, Index, Limits, QueryContext, Snapshots};
 use ottla_storage::image::StateStoreHome;
+use ottla_tier::Tier;
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -45,6 +48,7 @@ use client::ClusterClient;
 use indexes::Indexes;
 use jobs::Jobs;
 use replica::{Hosted, Watch};
+pub(crate) use tiered::{Patience, needs_waiting};
 use tombstones::TombstoneChecks;
 
 /// The state queries of this broker, and the parts of the broker that they read.
@@ -65,6 +69,9 @@ pub struct States {
     /// Held by the single I/O thread that may block on the archive's store. The other I/O threads
     /// stay available for the logs.
     pub(crate) archive_turn: Mutex<()>,
+    tier: Arc<Tier>,
+    cold_reads: Arc<ColdReads>,
+    is_stopping: AtomicBool,
     rng: Mutex<StdRng>,
     pub(crate) jobs: Jobs,
     snapshots: Snapshots,
@@ -74,6 +81,7 @@ pub struct States {
 impl States {
     pub(crate) fn new(
         replicas: &ReplicaManager,
+        tier: Arc<Tier>,
         transactions: Arc<TransactionRuntime>,
         inter_broker: Arc<InterBroker>,
         services: &Services,
@@ -95,6 +103,9 @@ impl States {
             links: services.links.clone(),
             archive: services.archive.clone(),
             archive_turn: Mutex::default(),
+            tier,
+            cold_reads: Arc::clone(&replicas.cold_reads),
+            is_stopping: AtomicBool::new(false),
             rng: Mutex::new(rng),
             jobs: Jobs::default(),
             snapshots: Snapshots::default(),
@@ -102,9 +113,10 @@ impl States {
         }
     }
 
-    /// Interrupts the reads that wait for the archive. The server calls it before it stops the
-    /// tasks.
+    /// Interrupts the reads that wait for the archive or the remote tier. The server calls it
+    /// before it stops the tasks.
     pub fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Release);
         self.archive.as_ref().inspect(|archive| archive.stop());
     }
 
@@ -146,15 +158,23 @@ pub fn layout(states: &States, topic: Option<&str>) -> Vec<TopicLayout> {
 
 /// Answers a query on the calling thread, bypassing the queue.
 pub fn answer(states: &States, question: &PartitionQuery) -> Result<Answer, Refusal> {
-    by_index(states, question, &|_| true)
-        .unwrap_or_else(|| by_log(states, question, &|_| true, None))
+    answer_with(states, question, Patience::Waits)
+}
+
+pub(crate) fn answer_with(
+    states: &States,
+    question: &PartitionQuery,
+    patience: Patience,
+) -> Result<Answer, Refusal> {
+    by_index(states, question, (&|_| true, patience))
+        .unwrap_or_else(|| by_log(states, question, (&|_| true, patience), None))
 }
 
 /// Answers a query from a key index. Returns `None` if no index can answer it.
 fn by_index(
     states: &States,
     question: &PartitionQuery,
-    watch: Watch<'_>,
+    (watch, patience): (Watch<'_>, Patience),
 ) -> Option<Result<Answer, Refusal>> {
     // Without an authorizer or an archive, no thread serves the queues for these queries.
     if (matches!(question.ask, Query::Torn(..) | Query::Decided(_))
@@ -171,13 +191,7 @@ fn by_index(
     let partition = hosted(states, question).ok()?;
     let answer = states.indexes.with(&partition, |index| {
         let ask = Query::State(basis.clone(), Via::Index, want.clone());
-        with_context(states, &partition, watch, |context| {
-            QueryContext {
-                index: Some(index),
-                ..*context
-            }
-            .answer(&ask)
-        })
+        Hosted::new(states, &partition, watch, patience).answer(&ask, Some(index))
     })?;
     match (answer, via) {
         (Err(Refusal::NoShortcut | Refusal::BadIndex(_)), Via::Best) => None,
@@ -190,7 +204,7 @@ fn by_index(
 fn by_log(
     states: &States,
     question: &PartitionQuery,
-    watch: Watch<'_>,
+    (watch, patience): (Watch<'_>, Patience),
     executor: Option<&dyn Executor>,
 ) -> Result<Answer, Refusal> {
     let partition = hosted(states, question)?;
@@ -235,7 +249,7 @@ fn by_log(
                 answer => answer,
             }
         }
-        ask => with_context(states, &partition, watch, |context| context.answer(ask)),
+        ask => Hosted::new(states, &partition, watch, patience).answer(ask, None),
     }
 }
 
@@ -264,24 +278,29 @@ fn with_context<T>(
     watch: Watch<'_>,
     work: impl FnOnce(&QueryContext<'_>) -> T,
 ) -> T {
-    let topic = partition.config();
-    work(&QueryContext {
-        replica: &Hosted {
-            states,
-            partition,
-            watch,
-            last_view: Default::default(),
-            pinned: Default::default(),
-            yield_policy: Default::default(),
-        },
-        snapshots: &states.snapshots,
-        index: None,
-        limits: limits(states),
-        expiry: Expiry {
-            count_max: topic.state_snapshot_count as usize,
-            age_max_ms: topic.state_snapshot_retention_ms,
-        },
-    })
+    work(&Hosted::new(states, partition, watch, Patience::Waits).context())
+}
+
+impl Hosted<'_> {
+    fn context(&self) -> QueryContext<'_> {
+        let topic = self.partition.config();
+        QueryContext {
+            replica: self,
+            snapshots: &self.states.snapshots,
+            index: None,
+            limits: limits(self.states),
+            expiry: Expiry {
+                count_max: topic.state_snapshot_count as usize,
+                age_max_ms: topic.state_snapshot_retention_ms,
+            },
+        }
+    }
+
+    fn answer(&self, ask: &Query, index: Option<&Index>) -> Result<Answer, Refusal> {
+        self.wait_for(self.states.tier.complete_window(self.partition))?;
+        let context = self.context();
+        QueryContext { index, ..context }.answer(ask)
+    }
 }
 
 fn limits(states: &States) -> Limits {

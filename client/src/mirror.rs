@@ -75,6 +75,12 @@ impl BatchRange {
         self.end == self.from
     }
 
+    /// Whether the broker has records here but has sent none, as it does while they are on their
+    /// way from a remote tier. For offsets that compaction has emptied, Ottla sends append times.
+    pub fn is_withheld(&self) -> bool {
+        self.is_empty() && self.from < self.high_watermark && self.append_metadata.is_none()
+    }
+
     pub fn headers(&self) -> impl Iterator<Item = BatchHeader> {
         let mut rest = &self.batches[..];
         std::iter::from_fn(move || {

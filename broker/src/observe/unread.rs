@@ -2,6 +2,8 @@
 //! one. It reads as a fetch does: the partition is locked only for the index lookup, and data on
 //! disk is read without the lock.
 
+mod in_tier;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -12,8 +14,11 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::disk::{RecordData, read_exact_at};
 
 use ottla_replica::partition::{Isolation, Partition, PartitionRead, ReadFrom, Reading};
+use ottla_tier::Tier;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+
+use in_tier::TieredTimes;
 
 /// The maximum number of batches without records (transaction markers, or batches emptied by
 /// compaction) to skip.
@@ -37,7 +42,7 @@ impl Unread {
     pub(super) fn of(
         partition: &Partition,
         committed: i64,
-        times: &BatchTimes,
+        (times, tier): (&BatchTimes, &Tier),
         now: Instant,
     ) -> Option<Unread> {
         let marks = partition.offsets_at_epoch(LeaderEpoch::NONE).ok()?;
@@ -45,7 +50,8 @@ impl Unread {
         let end = marks.high_watermark.0;
         let mut written_ms = None;
         let has_record = |from| {
-            let first = times.first(partition, Offset(from), now);
+            let tiered = times.1.first(tier, partition, Offset(from), now);
+            let first = tiered.unwrap_or_else(|| times.first(partition, Offset(from), now));
             if let First::At(time @ 0..) = first {
                 written_ms = Some(time);
             }
@@ -112,7 +118,7 @@ enum First {
 /// stalled on 10,000 partitions would make every scrape open that many files and evict the files
 /// that producers use.
 #[derive(Default)]
-pub(crate) struct BatchTimes(Mutex<Known>);
+pub(crate) struct BatchTimes(Mutex<Known>, TieredTimes);
 
 #[derive(Default)]
 struct Known {

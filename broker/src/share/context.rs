@@ -8,6 +8,7 @@ use ottla_controller::record::ConfigResource;
 use ottla_replica::cold_reads::ColdReads;
 use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::Waiter;
+use ottla_tier::Tier;
 
 use super::persister::Persister;
 use crate::controller_handle::ControllerHandle;
@@ -28,6 +29,7 @@ pub(crate) struct ShareContext {
     pub(super) inter_broker: Arc<InterBroker>,
     pub(super) controller: Arc<dyn ControllerHandle>,
     pub(super) cold_reads: Arc<ColdReads>,
+    pub(super) tier: Arc<Tier>,
     /// The share partitions whose background work can continue.
     pub(super) woken: Arc<KeyQueue>,
 }
@@ -42,6 +44,7 @@ impl ShareContext {
         inter_broker: Arc<InterBroker>,
         controller: Arc<dyn ControllerHandle>,
         cold_reads: Arc<ColdReads>,
+        tier: Arc<Tier>,
     ) -> ShareContext {
         let persister = Persister::new(coordinator, &inter_broker, &controller);
         ShareContext {
@@ -51,6 +54,7 @@ impl ShareContext {
             inter_broker,
             controller,
             cold_reads,
+            tier,
             woken: Arc::default(),
         }
     }

@@ -25,6 +25,7 @@ use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replica::assignments::topic_config;
 use ottla_replica::partition::{CommitCondition, Partition};
 use ottla_replica::purgatory::Waiter;
+use ottla_tier::TierError;
 
 use super::context::{Background, ShareContext};
 use super::store::{Store, WriteNumber};
@@ -34,7 +35,7 @@ use crate::coordinators::runtime::schedule_disk_work;
 use crate::errors::ToErrorCode;
 use crate::inter_broker::Channel;
 use crate::result_slot::ResultSlot;
-use batch::{Built, Contents};
+use batch::{Built, Contents, Unbuilt};
 
 const ENABLE_KEY: &str = "errors.deadletterqueue.group.enable";
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -66,6 +67,8 @@ pub(crate) enum Obstacle {
     Write(ErrorCode),
     #[error("reading the records fails with {0}")]
     Read(ErrorCode),
+    #[error("reading the records from the remote tier fails: {0}")]
+    Tier(TierError),
 }
 
 #[derive(Default)]
@@ -75,7 +78,7 @@ enum Step {
     RetryAt(Instant),
     /// The records are being stored as archiving.
     Storing(WriteNumber, Vec<DeadLetters>),
-    Building(Background<Result<Built, ErrorCode>>),
+    Building(Background<Result<Built, Unbuilt>>),
     Committing(Vec<Range<Offset>>, Arc<Partition>, CommitCondition),
     Sending(Vec<Range<Offset>>, Arc<ResultSlot<ErrorCode>>),
 }
@@ -169,8 +172,10 @@ impl DeadLetterWriter {
                 let group = Arc::clone(&source.key.group);
                 let context = source.context;
                 let wall_ms = context.resources.clock.wall_ms();
-                let build =
-                    move |log: &Partition| batch::build(log, &group, &letters, contents, wall_ms);
+                let tier = Arc::clone(&context.tier);
+                let build = move |log: &Partition| {
+                    batch::build((log, &tier), &group, &letters, contents, wall_ms)
+                };
                 self.step = Step::Building(context.in_background(source.log, source.waiter, build));
                 return Ok(true);
             }
@@ -178,8 +183,16 @@ impl DeadLetterWriter {
                 let Some(built) = slot.take() else {
                     return Ok(false);
                 };
-                let built = built.unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
-                let Built { offsets, batch } = built.map_err(Obstacle::Read)?;
+                let built = built.ok_or(Obstacle::Read(ErrorCode::UNKNOWN_SERVER_ERROR))?;
+                let Built { offsets, batch } = match built {
+                    Ok(built) => built,
+                    Err(Unbuilt::Pending) => {
+                        self.step = Step::RetryAt(now);
+                        return Ok(false);
+                    }
+                    Err(Unbuilt::Tier(error)) => return Err(Obstacle::Tier(error)),
+                    Err(Unbuilt::Read(error)) => return Err(Obstacle::Read(error)),
+                };
                 if let Some(batch) = batch {
                     self.step = append(source, topic, batch, offsets, now)?;
                     return Ok(true);

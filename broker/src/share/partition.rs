@@ -6,6 +6,7 @@
 
 mod fetch;
 mod observe;
+mod start_search;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -18,12 +19,11 @@ use ottla_coordinator::share_partition::{Acknowledgement, InFlight};
 use ottla_coordinator::share_state::{SharePartitionKey, StateBatch, StateRequest};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
-use ottla_replica::partition::{Isolation, Partition, PartitionError};
+use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
-use ottla_storage::log::ByTime;
 use parking_lot::Mutex;
 
-use super::context::{Background, ShareContext};
+use super::context::ShareContext;
 use super::dead_letters::{DeadLetterWriter, Source};
 use super::fetchers::Fetchers;
 use super::persister::StateCall;
@@ -31,6 +31,7 @@ use super::reader::Reader;
 use super::store::Store;
 pub(crate) use super::store::WriteNumber;
 pub(crate) use fetch::{Demand, Fetched};
+use start_search::StartSearch;
 
 pub(crate) struct SharePartition {
     pub(crate) key: SharePartitionKey,
@@ -67,7 +68,7 @@ enum Phase {
     Loading(StateCall),
     /// The stored state has no start offset, so `share.auto.offset.reset` is being applied. The
     /// search is `None` until it has begun.
-    Resetting(Option<Background<Result<Offset, PartitionError>>>),
+    Resetting(Option<StartSearch>),
     Active(InFlight),
     Closed(ErrorCode),
 }
@@ -311,16 +312,11 @@ impl SharePartition {
                     .clock
                     .wall_ms()
                     .saturating_sub(age_ms);
-                let find = move |log: &Partition| {
-                    let by = ByTime::AtLeast(since_ms.max(0));
-                    let found = log.find_by_time(by, Isolation::ReadUncommitted)?;
-                    Ok(found.map_or(marks.high_watermark, |found| found.offset))
-                };
-                let begin = || self.context.in_background(&self.log, &self.waiter, find);
-                match search.get_or_insert_with(begin).take() {
+                let begin = || StartSearch::begin(self, since_ms, marks.high_watermark);
+                match search.get_or_insert_with(begin).poll(self, now) {
                     None => return,
-                    Some(Some(Ok(offset))) => offset,
-                    Some(_) => return self.close(state, ErrorCode::KAFKA_STORAGE_ERROR),
+                    Some(Ok(offset)) => offset,
+                    Some(Err(error)) => return self.close(state, error),
                 }
             }
         };

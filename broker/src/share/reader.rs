@@ -2,18 +2,23 @@
 //!
 //! A fetch needs the offsets of each batch before it can acquire them, so the bytes are read into
 //! memory. One chunk is kept while fetches use it. A read that would block on the disk runs in the
-//! background.
+//! background. A read from the remote tier holds no thread: its download wakes the fetches like an
+//! append.
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use ottla_protocol::batch::RecordBatchView;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_replica::partition::{Isolation, Partition, PartitionRead, ReadFrom, Reading};
+use ottla_replica::partition::{
+    Isolation, Partition, PartitionError, PartitionRead, ReadFrom, Reading, TieredRead,
+};
 use ottla_replica::purgatory::Waiter;
 use ottla_storage::disk::RecordData;
+use ottla_tier::{Tier, TierError};
 
 use super::context::{Background, ShareContext};
 use crate::errors::ToErrorCode;
@@ -51,23 +56,49 @@ fn read_from(offset: Offset, isolation: Isolation) -> ReadFrom {
     }
 }
 
+/// Why a read has no chunk.
+pub(super) enum NoChunk {
+    /// Only the remote tier has the offset.
+    Tiered(Box<TieredRead>),
+    Failed(ErrorCode),
+}
+
+impl From<PartitionError> for NoChunk {
+    fn from(error: PartitionError) -> NoChunk {
+        match error {
+            PartitionError::Tiered(tiered) => NoChunk::Tiered(tiered),
+            error => NoChunk::Failed(error.error_code()),
+        }
+    }
+}
+
 impl Chunk {
-    /// Reads a chunk. It may block on the disk, but without the partition's lock.
+    /// Reads a chunk of the local log. It may block on the disk, but without the partition's lock.
     pub(super) fn read(
         log: &Partition,
         offset: Offset,
         isolation: Isolation,
-    ) -> Result<Chunk, ErrorCode> {
+    ) -> Result<Chunk, NoChunk> {
         let from = read_from(offset, isolation);
         let mut warmed = None;
         for _ in 0..ATTEMPTS_MAX {
-            let reading = log.read_resident(&from, warmed.take());
-            match reading.map_err(|error| error.error_code())? {
-                Reading::Found(read) => return Chunk::of(offset, read),
+            match log.read_resident(&from, warmed.take())? {
+                Reading::Found(read) => return Chunk::of(offset, read).map_err(NoChunk::Failed),
                 Reading::Cold(part) => warmed = Some(log.warm(part)),
             }
         }
-        Chunk::of(offset, log.read(&from).map_err(|error| error.error_code())?)
+        Chunk::of(offset, log.read(&from)?).map_err(NoChunk::Failed)
+    }
+
+    /// Reads a chunk from the tier's cache, or starts its download.
+    pub(super) fn poll_tier(
+        (tier, tiered): (&Tier, &TieredRead),
+        log: &Partition,
+        (offset, isolation): (Offset, Isolation),
+        waker: &Waker,
+    ) -> Poll<Result<Result<Chunk, ErrorCode>, TierError>> {
+        let read = tier.poll_read(log, &read_from(offset, isolation), tiered, waker);
+        read.map_ok(|read| Chunk::of(offset, ottla_tier::detached(read)))
     }
 
     fn of(offset: Offset, read: PartitionRead) -> Result<Chunk, ErrorCode> {
@@ -132,12 +163,13 @@ impl Chunk {
 pub(super) struct Reader {
     chunk: Option<Chunk>,
     was_used: bool,
-    reading: Option<Background<Result<Chunk, ErrorCode>>>,
+    reading: Option<Background<Result<Chunk, NoChunk>>>,
 }
 
 impl Reader {
     /// Returns the chunk that contains `offset`. Returns `None` if it is being read from the disk,
-    /// in which case `waiter` fires later, or if the log ends there.
+    /// in which case `waiter` fires later, if the tier has not delivered it yet, or if the log ends
+    /// there.
     pub(super) fn chunk_at(
         &mut self,
         context: &ShareContext,
@@ -148,17 +180,34 @@ impl Reader {
         self.was_used = true;
         if let Some(result) = self.reading.as_ref().and_then(|slot| slot.take()) {
             self.reading = None;
-            self.chunk = Some(result.unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR))?);
+            match result.ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)? {
+                Ok(chunk) => self.chunk = Some(chunk),
+                // The segment has just been released, so the read below goes to the tier.
+                Err(NoChunk::Tiered(_)) => {}
+                Err(NoChunk::Failed(error)) => return Err(error),
+            }
         }
         let contains = |chunk: &&Chunk| chunk.offsets.contains(&offset);
         if self.chunk.as_ref().filter(contains).is_none() && self.reading.is_none() {
-            let reading = log.read_resident(&read_from(offset, isolation), None);
-            match reading.map_err(|error| error.error_code())? {
-                Reading::Found(read) => self.chunk = Some(Chunk::of(offset, read)?),
-                Reading::Cold(_) => {
+            match log.read_resident(&read_from(offset, isolation), None) {
+                Ok(Reading::Found(read)) => self.chunk = Some(Chunk::of(offset, read)?),
+                Ok(Reading::Cold(_)) => {
                     let read = move |log: &Partition| Chunk::read(log, offset, isolation);
                     self.reading = Some(context.in_background(log, waiter, read));
                 }
+                Err(PartitionError::Tiered(tiered)) => {
+                    let waker = Waker::from(Arc::clone(log));
+                    let at = (offset, isolation);
+                    match Chunk::poll_tier((&context.tier, &tiered), log, at, &waker) {
+                        Poll::Ready(Ok(chunk)) => self.chunk = Some(chunk?),
+                        Poll::Ready(Err(TierError::Damaged(_))) => {
+                            return Err(ErrorCode::CORRUPT_MESSAGE);
+                        }
+                        // An error for a store that is down would make members retry at once.
+                        Poll::Ready(Err(_)) | Poll::Pending => {}
+                    }
+                }
+                Err(error) => return Err(error.error_code()),
             }
         }
         Ok(self.chunk.as_ref().filter(contains))

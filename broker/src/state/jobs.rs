@@ -16,7 +16,7 @@ use ottla_state::query::{self, Answer, Edge, PartitionQuery, Query, Want, Work};
 use parking_lot::Mutex;
 use rand::Rng;
 
-use super::{States, by_index, by_log, not_now};
+use super::{Patience, States, by_index, by_log, needs_waiting, not_now};
 
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 const JOBS_MAX: usize = 256;
@@ -28,7 +28,7 @@ const HELD_BYTES_MAX: usize = 250 << 20;
 pub(crate) enum Lane {
     /// The lane in which every query starts.
     Quick,
-    /// Queries that scan a log and need little memory.
+    /// Queries that scan a log or wait for the remote tier, and need little memory.
     Search,
     /// Queries that read a log into a table of keys.
     Pass,
@@ -247,13 +247,21 @@ impl Jobs {
             job.progress[at] = job.progress[at].max(question.ask.thousandths(offset));
             job.is_wanted(states.clock.now()) && !executor.is_stopping()
         };
-        let slower = Lane::of(&question.ask);
+        let own_lane = Lane::of(&question.ask);
         let work = || {
-            if lane == slower {
-                Some(by_log(states, &question, &watch, Some(executor)))
-            } else {
-                by_index(states, &question, &watch)
+            let from_index = |patience| by_index(states, &question, (&watch, patience));
+            let from_log = |patience| by_log(states, &question, (&watch, patience), Some(executor));
+            if lane != Lane::Quick {
+                // The first attempt with the index may have ended at the remote tier.
+                let is_tiered = states.tier.is_enabled();
+                let answer = is_tiered.then(|| from_index(Patience::Waits)).flatten();
+                return answer.or_else(|| Some(from_log(Patience::Waits)));
             }
+            let answer = match own_lane {
+                Lane::Quick => Some(from_log(Patience::GivesUp)),
+                _ => from_index(Patience::GivesUp),
+            };
+            answer.filter(|answer| !needs_waiting(answer))
         };
         let defect = || {
             Some(Err(Refusal::Failed(
@@ -263,6 +271,10 @@ impl Jobs {
         match crate::panics::catch(work).unwrap_or_else(defect) {
             Some(answer) => self.inner.lock().finish(ticket, at, answer),
             None => {
+                let slower = match own_lane {
+                    Lane::Quick => Lane::Search,
+                    other => other,
+                };
                 self.inner.lock().push(ticket, slower, (at, question));
                 self.notify(slower);
             }

@@ -18,7 +18,7 @@ use ottla_storage::disk::{Disk, RecordData};
 use ottla_storage::layout::partition_dir;
 use ottla_storage::log::ReadError;
 
-use super::{States, not_now};
+use super::{Patience, States, not_now};
 
 /// A progress callback that receives the offset reached so far. Returning false cancels the work.
 pub(crate) type Watch<'a> = &'a dyn Fn(i64) -> bool;
@@ -28,11 +28,31 @@ pub(super) struct Hosted<'a> {
     pub(super) partition: &'a Partition,
     pub(super) watch: Watch<'a>,
     /// Keeps the last memory mapping alive for the next read.
-    pub(super) last_view: Cell<Bytes>,
+    last_view: Cell<Bytes>,
     /// The log start offset that the query has pinned so that retention keeps its records, and the
     /// time at which the pin was last renewed.
-    pub(super) pinned: Cell<Option<(Offset, i64)>>,
-    pub(super) yield_policy: YieldPolicy,
+    pinned: Cell<Option<(Offset, i64)>>,
+    yield_policy: YieldPolicy,
+    pub(super) patience: Patience,
+}
+
+impl<'a> Hosted<'a> {
+    pub(super) fn new(
+        states: &'a States,
+        partition: &'a Partition,
+        watch: Watch<'a>,
+        patience: Patience,
+    ) -> Hosted<'a> {
+        Hosted {
+            states,
+            partition,
+            watch,
+            last_view: Cell::default(),
+            pinned: Cell::default(),
+            yield_policy: YieldPolicy::default(),
+            patience,
+        }
+    }
 }
 
 impl Source for Hosted<'_> {
@@ -54,13 +74,11 @@ impl Source for Hosted<'_> {
         let mut warmed = None;
         let read = loop {
             self.reached(offset)?;
-            match self
-                .partition
-                .read_resident(&from, warmed.take())
-                .map_err(refusal)?
-            {
-                Reading::Found(read) => break read,
-                Reading::Cold(cold) => warmed = Some(self.partition.warm(cold)),
+            match self.partition.read_resident(&from, warmed.take()) {
+                Ok(Reading::Found(read)) => break read,
+                Ok(Reading::Cold(cold)) => warmed = Some(self.partition.warm(cold)),
+                Err(PartitionError::Tiered(_)) => break self.read_tier(&from)?,
+                Err(error) => return Err(refusal(error)),
             }
         };
         let bytes = |data| match data {
@@ -163,7 +181,8 @@ impl Replica for Hosted<'_> {
     }
 
     fn offset_at(&self, time_ms: i64) -> Result<(i64, bool), Refusal> {
-        let (offset, by_timestamps) = self.partition.offset_at(time_ms).map_err(refusal)?;
+        let (offset, by_timestamps) =
+            self.wait_for(self.states.tier.offset_at(self.partition, time_ms))?;
         Ok((offset.0, by_timestamps))
     }
 
@@ -185,7 +204,7 @@ impl Replica for Hosted<'_> {
 
     fn append_times(&self, offsets: &[i64]) -> Result<Vec<Option<i64>>, Refusal> {
         let offsets: Vec<Offset> = offsets.iter().copied().map(Offset).collect();
-        self.partition.append_times(&offsets).map_err(refusal)
+        self.wait_for(self.states.tier.append_times(self.partition, &offsets))
     }
 
     fn directory(&self) -> (Arc<dyn Disk>, String) {
@@ -211,7 +230,7 @@ impl Replica for Hosted<'_> {
     }
 }
 
-fn refusal(error: PartitionError) -> Refusal {
+pub(super) fn refusal(error: PartitionError) -> Refusal {
     match error {
         PartitionError::Read(ReadError::OffsetOutOfRange {
             offset,

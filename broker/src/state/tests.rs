@@ -125,7 +125,12 @@ fn the_queue_has_an_end_and_work_that_nobody_asks_after_is_not_done() {
         Reply::Refused(Refusal::NotNow(_))
     ));
     assert!(matches!(
-        by_log(&test.broker.states, &one()[0], &|_| false, None),
+        by_log(
+            &test.broker.states,
+            &one()[0],
+            (&|_| false, Patience::Waits),
+            None
+        ),
         Err(Refusal::NotNow(_))
     ));
 }

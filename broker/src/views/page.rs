@@ -20,7 +20,7 @@ use ottla_state::{Refusal, StateError};
 use ottla_storage::disk::RecordData;
 
 use super::View;
-use crate::state::States;
+use crate::state::{Patience, States, answer_with, needs_waiting};
 
 pub(crate) struct Page {
     pub(crate) view: Arc<View>,
@@ -67,7 +67,14 @@ impl Page {
         if let Some(None) = turn {
             return Ok(Page::nothing(self.marks, from.offset));
         }
-        let found = self.batches(states, from);
+        let mut found = self.batches(states, from, Patience::GivesUp);
+        if needs_waiting(&found) {
+            // The remote tier may be slow, so only one of the I/O threads waits for it.
+            let Some(_turn) = states.archive_turn.try_lock() else {
+                return Ok(Page::nothing(self.marks, from.offset));
+            };
+            found = self.batches(states, from, Patience::Waits);
+        }
         // The cut is no longer within the local state window, but the archive has the same state
         // for that time, so rebuild it from there. This works only for a cut by time: after
         // retention, the same offsets describe a different state.
@@ -105,7 +112,12 @@ impl Page {
     }
 
     /// Returns the batches and the offset from which the consumer continues.
-    fn batches(&self, states: &States, from: &ReadFrom) -> Result<(Vec<Bytes>, Offset), Refusal> {
+    fn batches(
+        &self,
+        states: &States,
+        from: &ReadFrom,
+        patience: Patience,
+    ) -> Result<(Vec<Bytes>, Offset), Refusal> {
         let last = self.last_offset();
         let mut batches = Vec::new();
         if last >= 0 {
@@ -113,7 +125,7 @@ impl Page {
             let question = self
                 .state
                 .question(self.partition, from.offset.0.min(last), max_bytes);
-            let Answer::Batches(found) = crate::state::answer(states, &question)? else {
+            let Answer::Batches(found) = answer_with(states, &question, patience)? else {
                 unreachable!("a query for records is always answered with batches");
             };
             batches.push(Bytes::from(found.bytes));

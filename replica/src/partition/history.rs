@@ -6,15 +6,16 @@
 //! whose own retention was ahead moves the window when it becomes leader, because that is when its
 //! readers lose the records.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_storage::log::{Edge, History, Kept, Reached, Timeline};
+use ottla_storage::log::{AppendTimeMetadata, Edge, History, Kept, Reached, Timeline};
 
-use super::{Inner, Partition, PartitionContext, PartitionError};
+use super::{Inner, Isolation, Partition, PartitionContext, PartitionError};
 
 /// The minimum time for which retention keeps the records that a state reader has pinned. A reader
 /// that is idle for longer may lose expired records.
@@ -29,7 +30,16 @@ impl Partition {
     /// watermark, and whether record timestamps had to be used instead of append times. A time
     /// after the last committed record is rejected until the followers have fetched again.
     pub fn offset_at(&self, time_ms: i64) -> Result<(Offset, bool), PartitionError> {
-        let found = self.find_offset_at(time_ms)?;
+        self.offset_from(self.reached(time_ms)?, time_ms)
+    }
+
+    /// Like [`Partition::offset_at`], given what the append times say about `time_ms`.
+    pub fn offset_from(
+        &self,
+        reached: Reached,
+        time_ms: i64,
+    ) -> Result<(Offset, bool), PartitionError> {
+        let found = self.resolve(reached, time_ms)?;
         self.with_lock_timeout(|inner, _| {
             let is_last = inner.state.is_led_here() && found.0 >= inner.state.high_watermark();
             if is_last && self.may_have_been_replaced(inner, time_ms) {
@@ -50,7 +60,11 @@ impl Partition {
     }
 
     pub(super) fn find_offset_at(&self, time_ms: i64) -> Result<(Offset, bool), PartitionError> {
-        let unknown = match self.reached(time_ms)? {
+        self.resolve(self.reached(time_ms)?, time_ms)
+    }
+
+    fn resolve(&self, reached: Reached, time_ms: i64) -> Result<(Offset, bool), PartitionError> {
+        let unknown = match reached {
             Reached::Exactly(offset) => return Ok((offset, false)),
             Reached::Within(unknown) => unknown,
         };
@@ -67,6 +81,38 @@ impl Partition {
             Ok(log.readable_from()..log.log_end_offset())
         })?;
         Ok(self.timeline()?.reached(time_ms, log)?)
+    }
+
+    /// Returns what this replica's append times say about the log end offset at `time_ms`, for a
+    /// log that begins at `start`, below the local start.
+    pub fn reached_from(&self, start: Offset, time_ms: i64) -> Result<Reached, PartitionError> {
+        let end = self.marks()?.log_end_offset;
+        Ok(self.timeline()?.reached(time_ms, start.min(end)..end)?)
+    }
+
+    /// Returns the offsets that such a reader can get only from the remote tier, if there are any.
+    pub fn tiered_offsets(
+        &self,
+        isolation: Isolation,
+    ) -> Result<Option<Range<Offset>>, PartitionError> {
+        self.with_lock_timeout(|inner, _| {
+            let log = inner.log()?;
+            let end = match isolation {
+                Isolation::State => log.readable_from(),
+                _ => log.log_start_offset(),
+            };
+            Ok(Some(log.start_with_tier()..end).filter(|offsets| !offsets.is_empty()))
+        })
+    }
+
+    /// Adds the compaction point and the marker skew of records that only the remote tier has.
+    /// Blocks on disk I/O.
+    pub fn inherit_window(&self, window: &AppendTimeMetadata) -> Result<(), PartitionError> {
+        self.inherit_compaction(window.compaction, Offset::ZERO)?;
+        self.with_lock_timeout(|inner, _| {
+            inner.log_mut()?.inherit_times(window);
+            Ok(())
+        })
     }
 
     /// Returns the append times of `offsets`, which must be ascending. Unknown times are `None`.

@@ -14,6 +14,7 @@ mod deleted_topics;
 mod disk_cache;
 mod error;
 mod garbage;
+mod history;
 mod index;
 mod jobs;
 mod leader;
@@ -46,6 +47,7 @@ use rand::{Rng, SeedableRng};
 pub use error::TierError;
 pub use loader::ReadTask;
 pub use manager::ManagerTask;
+pub use read::detached;
 pub use search::Searched;
 pub use status::{Counters, Problem, Status};
 

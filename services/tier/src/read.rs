@@ -17,12 +17,23 @@ use ottla_storage::log::AppendTimeMetadata;
 use crate::index::{Entry, Root};
 use crate::jobs::{TICK, waker_of};
 use crate::loader::Polled;
-use crate::status::Activity;
+use crate::status::Suspect;
 use crate::{PartitionId, Tier, TierError};
 
 /// The number of chunks that are loaded ahead of a sequential reader. With chunks of 4 MiB and 100
 /// ms for each request, this allows 400 MiB/s.
 const AHEAD_CHUNKS: usize = 10;
+
+/// Copies the batches of a read out of the cache. A reader that keeps them needs this, because they
+/// hold their whole chunk, which counts against the memory budget.
+pub fn detached(mut read: PartitionRead) -> PartitionRead {
+    for data in &mut read.data {
+        if let RecordData::Bytes(bytes) = data {
+            *bytes = bytes.to_vec().into();
+        }
+    }
+    read
+}
 
 /// The batches that one read has collected.
 struct Collected {
@@ -93,7 +104,7 @@ impl Tier {
                 Ok(partition.read(&ReadFrom { offset, ..*from })?)
             }
             Ok(read) => {
-                self.status.counters.count_served(read.size_bytes);
+                self.status.count_served(of, read.size_bytes);
                 Ok(read)
             }
             Err(error) => {
@@ -211,9 +222,8 @@ impl Tier {
         let (first, last) = (offsets.start, offsets.end - 1);
         let text = format!("neither this broker's disk nor the tier has offsets {first} to {last}");
         let error = TierError::Damaged(text.into());
-        let activity = Activity::Reading(0);
-        self.status
-            .note(of, activity, Some(&error), self.clock.now());
+        let (gap, now) = (Suspect::Gap(offsets), self.clock.now());
+        self.status.note_read(of, gap, Some(&error), now);
         error
     }
 

@@ -36,6 +36,7 @@ impl Tier {
         let offsets = offsets.start.0..offsets.end.min(state.index.end).0;
         let mut lack = None;
         if !offsets.is_empty() {
+            self.complete_window_unless_damaged(partition).await?;
             lack = self.first_lack(partition.key(), state, &offsets).await?;
             let end = lack.as_ref().map_or(offsets.end, |it| it.offsets.start);
             if end > offsets.start && !partition.release_to_tier(Offset(end))? {

@@ -58,7 +58,8 @@ impl Tier {
         });
     }
 
-    async fn find(
+    /// Searches the tier from the log start offset of `view` on.
+    pub async fn find(
         &self,
         of: PartitionId,
         view: &TierView,

@@ -1,6 +1,7 @@
 //! Builds a batch of dead letters from the records of the log. It blocks on the disk.
 
 use std::ops::Range;
+use std::task::{Poll, Waker};
 
 use ottla_coordinator::share_partition::{DeadLetterCause, DeadLetters};
 use ottla_protocol::batch::{BatchBuilder, RecordBatch, RecordBatchView};
@@ -8,9 +9,10 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::{RecordLimits, RecordRef, Records};
 use ottla_protocol::types::Offset;
 use ottla_replica::partition::{Isolation, Partition};
+use ottla_tier::{Tier, TierError};
 
 use crate::errors::ToErrorCode;
-use crate::share::reader::Chunk;
+use crate::share::reader::{Chunk, NoChunk};
 
 /// A batch takes no further dead letter once it has this size.
 const BATCH_BYTES: usize = 256 << 10;
@@ -26,6 +28,21 @@ pub(super) enum Contents {
     TooLarge,
 }
 
+/// Why the dead letter of a record cannot be built at the moment.
+pub(super) enum Unbuilt {
+    /// The record is being downloaded from the remote tier.
+    Pending,
+    /// Even a damaged object may be restored, so the record waits and keeps its copy.
+    Tier(TierError),
+    Read(ErrorCode),
+}
+
+impl From<ErrorCode> for Unbuilt {
+    fn from(error: ErrorCode) -> Unbuilt {
+        Unbuilt::Read(error)
+    }
+}
+
 pub(super) struct Built {
     /// The offsets that are dealt with once the batch is stored.
     pub(super) offsets: Vec<Range<Offset>>,
@@ -35,6 +52,7 @@ pub(super) struct Built {
 
 struct Builder<'a> {
     log: &'a Partition,
+    tier: &'a Tier,
     group: &'a str,
     contents: Contents,
     wall_ms: i64,
@@ -44,14 +62,15 @@ struct Builder<'a> {
 
 /// Builds the dead letters for as many of `all` as fit into one batch.
 pub(super) fn build(
-    log: &Partition,
+    (log, tier): (&Partition, &Tier),
     group: &str,
     all: &[DeadLetters],
     contents: Contents,
     wall_ms: i64,
-) -> Result<Built, ErrorCode> {
+) -> Result<Built, Unbuilt> {
     let mut builder = Builder {
         log,
+        tier,
         group,
         contents,
         wall_ms,
@@ -59,10 +78,14 @@ pub(super) fn build(
         chunk: None,
     };
     let mut offsets = Vec::new();
+    let mut is_pending = false;
     for letters in all {
         let mut next = letters.offsets.start;
-        while next < letters.offsets.end && !builder.is_full() {
-            next = builder.add_from(next, letters)?;
+        while next < letters.offsets.end && !builder.is_full() && !is_pending {
+            match builder.add_from(next, letters) {
+                Err(Unbuilt::Pending) if !builder.batch.is_empty() => is_pending = true,
+                added => next = added?,
+            }
         }
         offsets.push(letters.offsets.start..next);
     }
@@ -76,8 +99,21 @@ impl Builder<'_> {
         self.batch.size_bytes() >= BATCH_BYTES
     }
 
+    fn read(&self, offset: Offset) -> Result<Chunk, Unbuilt> {
+        let at = (offset, Isolation::ReadUncommitted);
+        let tiered = match Chunk::read(self.log, at.0, at.1) {
+            Ok(chunk) => return Ok(chunk),
+            Err(NoChunk::Failed(error)) => return Err(error.into()),
+            Err(NoChunk::Tiered(tiered)) => tiered,
+        };
+        match Chunk::poll_tier((self.tier, &tiered), self.log, at, Waker::noop()) {
+            Poll::Ready(chunk) => Ok(chunk.map_err(Unbuilt::Tier)??),
+            Poll::Pending => Err(Unbuilt::Pending),
+        }
+    }
+
     /// Adds at least the dead letter of `offset`, and returns the first offset that has none yet.
-    fn add_from(&mut self, offset: Offset, letters: &DeadLetters) -> Result<Offset, ErrorCode> {
+    fn add_from(&mut self, offset: Offset, letters: &DeadLetters) -> Result<Offset, Unbuilt> {
         const GONE: &str = "the log no longer has the record";
         const UNREADABLE: &str = "the record cannot be read";
         if !self
@@ -85,17 +121,17 @@ impl Builder<'_> {
             .as_ref()
             .is_some_and(|it| it.offsets.contains(&offset))
         {
-            self.chunk = match Chunk::read(self.log, offset, Isolation::ReadUncommitted) {
+            self.chunk = match self.read(offset) {
                 Ok(chunk) => Some(chunk),
-                Err(ErrorCode::OFFSET_OUT_OF_RANGE) => None,
-                Err(ErrorCode::CORRUPT_MESSAGE) => {
+                Err(Unbuilt::Read(ErrorCode::OFFSET_OUT_OF_RANGE)) => None,
+                Err(Unbuilt::Read(ErrorCode::CORRUPT_MESSAGE)) => {
                     return Ok(self.add(offset, letters, Err(UNREADABLE)));
                 }
                 Err(error) => return Err(error),
             };
             // A new leader may not have committed the offset yet.
             if self.chunk.as_ref().is_some_and(|it| it.offsets.is_empty()) {
-                return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
+                return Err(ErrorCode::OFFSET_NOT_AVAILABLE.into());
             }
         }
         let batch = self.chunk.as_ref().and_then(|it| it.from(offset).first());

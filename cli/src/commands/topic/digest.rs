@@ -9,7 +9,10 @@ use bytes::Bytes;
 use clap::Args;
 use ottla_client::cluster::offsets::{At, EARLIEST, fetch_request};
 use ottla_client::cluster::{Cluster, name_of};
+use ottla_client::mirror::Limits;
+use ottla_client::retry::Backoff;
 use ottla_protocol::batch::RecordBatchView;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use twox_hash::XxHash3_128;
@@ -154,6 +157,31 @@ fn fetch(
     }
 }
 
+/// Waits while the replica's remote tier has not delivered the records at `offset`. Returns whether
+/// there are any.
+fn wait_for_records(cluster: &mut Cluster, replica: &Replica<'_>, offset: i64) -> Outcome<bool> {
+    let brokers = [(replica.at.clone(), replica.broker)].into();
+    let from = [(replica.at.clone(), offset)].into();
+    let mut backoff = Backoff::within(cluster.timeout());
+    loop {
+        let mut fetched = cluster.fetch_ranges(&brokers, &from, Limits::default());
+        let range = fetched.remove(replica.at).transpose()?.unwrap_or_default();
+        if !range.is_withheld() {
+            return Ok(!range.is_empty());
+        }
+        if !backoff.wait() {
+            let ((topic, partition), broker) = (replica.at, replica.broker);
+            let doing = format!("reading {topic}-{partition} on broker {broker}");
+            let why = format!("the remote tier has not delivered offset {offset}");
+            return Err(Fault::broker(
+                &doing,
+                ErrorCode::REQUEST_TIMED_OUT.0,
+                Some(&why),
+            ));
+        }
+    }
+}
+
 fn digest(cluster: &mut Cluster, replica: &Replica<'_>, (from, to): Range) -> Outcome<Digest> {
     let mut hash = XxHash3_128::new();
     let mut bytes = 0;
@@ -178,7 +206,7 @@ fn digest(cluster: &mut Cluster, replica: &Replica<'_>, (from, to): Range) -> Ou
             }
         }
         // No progress: the remaining records below the end offset were removed by compaction.
-        if next == before {
+        if next == before && !wait_for_records(cluster, replica, next)? {
             break;
         }
     }

@@ -191,7 +191,11 @@ fn fetch(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<BatchRange> {
 /// Fetches at an offset below the log end. An empty response is an error, so that it is not
 /// mistaken for the end of the log.
 fn fetch_some(cluster: &mut Cluster, at: &At, from: i64) -> Outcome<BatchRange> {
-    let range = fetch(cluster, at, from)?;
+    let mut backoff = Backoff::within(cluster.timeout());
+    let mut range = fetch(cluster, at, from)?;
+    while range.is_withheld() && backoff.wait() {
+        range = fetch(cluster, at, from)?;
+    }
     if range.is_empty() {
         let what = format!(
             "{}-{} currently returns no records at offset {from}",

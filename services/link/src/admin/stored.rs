@@ -172,6 +172,6 @@ pub(super) fn copies(here: &mut Cluster, link: &str) -> Outcome<Keys> {
     Ok(copies.collect())
 }
 
-pub(super) fn timed_out(what: impl Into<String>) -> Error {
+pub(crate) fn timed_out(what: impl Into<String>) -> Error {
     Error::new(Reason::LinkTimedOut, ErrorKind::Unavailable, what)
 }

@@ -22,6 +22,7 @@ impl Leader<'_> {
             quarantine,
             "the new leader's log lacked records that the tier has, and now continues after them"
         );
+        self.tier.complete_window_unless_damaged(partition).await?;
         self.refresh()
     }
 

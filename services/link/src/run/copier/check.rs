@@ -82,6 +82,13 @@ impl Copier<'_> {
         }
         let ours = last_before(&mut self.here, self.run.node.id(), at, end)?;
         let theirs = last_before(&mut self.source, self.broker, at, end)?;
+        if ours.is_withheld() || theirs.is_withheld() {
+            let (topic, index) = at;
+            let last = end - 1;
+            return Err(stored::timed_out(format!(
+                "{topic}-{index} currently returns no records at offset {last}"
+            )));
+        }
         let both = batches(ours.batches).zip(batches(theirs.batches)).next();
         Ok(both.and_then(|(ours, theirs)| ours.is_same(&theirs)) != Some(false))
     }
