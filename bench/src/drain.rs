@@ -18,6 +18,7 @@ use crate::replay::{self, connect};
 const FETCH: i16 = 1;
 const FETCH_VERSION: i16 = 11;
 const MAX_WAIT_MS: i32 = 500;
+const EMPTY_RESPONSES_MAX: u32 = 40;
 
 /// The parameters of the load.
 #[derive(Clone, Debug)]
@@ -73,14 +74,20 @@ pub fn run_with(load: &Load, access: &Access) -> Result<Outcome> {
         records: 0,
         elapsed: Duration::ZERO,
     };
-    let mut offset = 0;
+    let (mut offset, mut empty_responses) = (0, 0);
     while outcome.bytes < load.total_bytes {
         stream.write_all(&frame(load, offset)?)?;
         let records_bytes = receive(&mut stream, &load.topic)?;
         // Kafka may cut the last batch short; only whole ones count and move the offset.
         let batches = records_bytes / load.batch_bytes as u64;
+        // A response is empty while its records are being downloaded from the tier.
+        empty_responses = if records_bytes == 0 {
+            empty_responses + 1
+        } else {
+            0
+        };
         ensure!(
-            batches > 0,
+            batches > 0 || (1..=EMPTY_RESPONSES_MAX).contains(&empty_responses),
             "no batch at offset {offset}, {records_bytes} bytes"
         );
         outcome.bytes += batches * load.batch_bytes as u64;

@@ -51,6 +51,7 @@ pub mod state;
 pub mod stored;
 pub mod sync;
 pub mod target;
+pub mod tier;
 pub mod tls;
 #[cfg(feature = "librdkafka")]
 pub mod traffic;

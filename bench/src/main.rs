@@ -5,7 +5,7 @@ use clap::{Args, Parser, Subcommand};
 use ottla_bench::options::Common;
 use ottla_bench::{
     backup, compaction, fleet, fsync, groups, http, queue, replicas, schemas, side_by_side, single,
-    sync, tls, views,
+    sync, tier, tls, views,
 };
 use std::path::PathBuf;
 
@@ -79,6 +79,8 @@ enum Command {
     Groups(groups::Plan),
     /// Compare a share group of 1 and of 100 workers on one partition with Apache Kafka's
     Queue(queue::Plan),
+    /// Measure tiered storage with a slow S3 server; needs SeaweedFS and curl
+    Tier(tier::Plan),
     /// Send pre-encoded batches to a running broker
     Produce(single::Produce),
 }
@@ -141,6 +143,7 @@ fn main() -> Result<()> {
         Command::Compaction(plan) => compaction::run(&plan),
         Command::Groups(plan) => groups::run(&plan),
         Command::Queue(plan) => queue::run(&plan),
+        Command::Tier(plan) => tier::run(&plan),
         Command::Produce(arguments) => single::produce(&arguments),
     }
 }

@@ -9,3 +9,4 @@ mod defaults;
 mod instructions;
 mod queue;
 mod scenarios;
+mod tier;

@@ -7,6 +7,7 @@ pub mod groups;
 pub mod leaders;
 pub mod problems;
 mod shares;
+pub(crate) mod tier;
 pub(crate) mod unread;
 
 use std::sync::Arc;
@@ -73,6 +74,7 @@ pub fn observe(broker: &Broker) -> Observation {
             .replicas
             .hold
             .sample(&broker.replicas.partitions, &broker.metadata.image()),
+        tier: tier::sample(broker),
         problems: problems::problems(broker),
     }
 }

@@ -27,6 +27,9 @@ tests:
       - { series: 'ottla_health_problems{problem="records_quarantined"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="moves_starved"}', values: 0x10 1x60 }
       - { series: 'ottla_health_problems{problem="dead_letters_blocked"}', values: 0x10 1x60 }
+      - { series: 'ottla_health_problems{problem="tier_store_failing"}', values: 0x10 1x60 }
+      - { series: 'ottla_health_problems{problem="tier_objects_damaged"}', values: 0x10 1x60 }
+      - { series: 'ottla_tier_upload_lag_max_seconds', values: 0+60x70 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -51,6 +54,9 @@ tests:
           - { labels: '{alertname="OttlaRecordsAtRisk"}', value: 1 }
           - { labels: '{alertname="OttlaMovesStalled"}', value: 1 }
           - { labels: '{alertname="OttlaDeadLettersBlocked"}', value: 1 }
+          - { labels: '{alertname="OttlaTierStoreFailing"}', value: 1 }
+          - { labels: '{alertname="OttlaTierUploadBehind"}', value: 1 }
+          - { labels: '{alertname="OttlaTierObjectsDamaged"}', value: 1 }
   - interval: 1m
     input_series:
       - { series: 'ottla_health_problems{problem="reassignment_waiting"}', values: 1x400 }
@@ -70,3 +76,13 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="OttlaScrapeIncomplete"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'ottla_tier_upload_lag_max_seconds', values: 0+60x20 }
+      - { series: 'ottla_health_problems{problem="tier_upload_stalled"}', values: 0x6 1x20 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 6m, exp_samples: [] }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="OttlaTierUploadBehind"}', value: 1 }

@@ -155,3 +155,26 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write the dead letters of {{ $value }} share partitions"
           runbook: "`ottla cluster health` names the group, its dead-letter topic and the cause. Create or repair that topic, and the waiting records are written."
+      - alert: OttlaTierStoreFailing
+        expr: ottla_health_problems{problem="tier_store_failing"} > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The object store fails for {{ $value }} tiered partitions on {{ $labels.instance }}"
+          runbook: "`ottla cluster health` shows the store's error. Repair the store or the broker's access to it. Until then local disks fill, and readers of old records wait."
+      - alert: OttlaTierUploadBehind
+        expr: >-
+          ottla_tier_upload_lag_max_seconds > 1800
+          or ignoring (problem) ottla_health_problems{problem="tier_upload_stalled"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is behind in copying records to the object store"
+          runbook: "`ottla topic describe NAME` shows the upload lag. Check the store and `remote.log.manager.copy.max.bytes.per.second`, and add disk space if it runs low. A large topic that has just become tiered is behind until its history is copied."
+      - alert: OttlaTierObjectsDamaged
+        expr: ottla_health_problems{problem="tier_objects_damaged"} > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has found {{ $value }} damaged or missing objects of tiered partitions"
+          runbook: "`ottla cluster health` names the objects. Put them back into the store, or give up their records and all older ones with `ottla topic trim`."

@@ -152,6 +152,21 @@ kinds! {
            there"
         "create or repair the named dead-letter topic, with errors.deadletterqueue.group.enable=\
          true; or remove the group's errors.deadletterqueue.topic.name, which drops these records";
+    TIER_STORE_FAILING "tier_store_failing" Degraded
+        "The object store fails for 1 tiered partition"
+        | "The object store fails for {count} tiered partitions"
+        "repair the store or this broker's access to it; until then local disks fill, and readers \
+         of old records wait";
+    TIER_UPLOAD_STALLED "tier_upload_stalled" Degraded
+        "1 tiered partition makes no progress in copying its records to the store"
+        | "{count} tiered partitions make no progress in copying their records to the store"
+        "check the store and remote.log.manager.copy.max.bytes.per.second; until the records are \
+         copied, they stay on the local disks";
+    TIER_OBJECTS_DAMAGED "tier_objects_damaged" Degraded
+        "An object of a tiered partition is damaged or missing"
+        | "{count} objects of tiered partitions are damaged or missing"
+        "put the named objects back into the store, or give up their records and all older ones \
+         with `ottla topic trim`";
     STRAY_FOLDERS "stray_folders" Remark
         "A folder takes up space but belongs to no replica of this broker"
         | "{count} folders take up space but belong to no replica of this broker"

@@ -36,6 +36,7 @@ pub mod produce_writer;
 pub mod record;
 pub mod request_topics;
 pub mod schema_id;
+pub mod tiering;
 pub mod topic_name;
 pub mod types;
 pub mod wire;

@@ -87,6 +87,9 @@ private_tags! {
     SAMPLES_TAG: i32 = 10_004 in DescribeCluster, level 0;
     /// Empty in the request. In the response, as JSON: the progress of this broker's archiving.
     ARCHIVING_TAG: i32 = 10_005 in DescribeCluster, level 0;
+    /// In the request, as JSON: names of topics. In the response, as JSON: a
+    /// [`TieredReplica`](crate::tiering::TieredReplica) for each of this broker's tiered replicas.
+    TIERS_TAG: i32 = 10_006 in DescribeCluster, level 0;
 
     /// In the only topic of the request: undelete it. The value is its id, or zeros.
     UNDELETE_TAG: i32 = 10_000 in CreateTopics, level 0;

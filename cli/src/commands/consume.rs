@@ -10,17 +10,20 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use clap::{Args, ValueEnum};
+use ottla_admin::tiers;
 use ottla_client::consumer::place::ReadPosition;
 use ottla_protocol::error::ErrorCode;
 
 use crate::arguments::ClientArgs;
-use crate::fault::Outcome;
+use crate::fault::{Fault, Outcome};
 use crate::interrupt::stop_signal;
 use crate::output::log_parsed_position;
 use crate::registry::decoding::DecodeArgs;
 use feed::{Feed, Step};
 use filter::Filter;
 use printer::Printer;
+
+const DAMAGE_NAMED_MAX: usize = 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct ConsumeArgs {
@@ -95,6 +98,9 @@ pub(crate) fn run(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
     let Err(fault) = consumed else {
         return Ok(());
     };
+    if fault.code == Some(ErrorCode::CORRUPT_MESSAGE) {
+        return Err(name_damage(fault, args, client));
+    }
     let is_named = |topic: &&String| fault.what.contains(&format!("\"{topic}\""));
     let name = match (fault.code, &args.topics[..]) {
         (Some(ErrorCode::GROUP_AUTHORIZATION_FAILED), _) => {
@@ -113,6 +119,25 @@ pub(crate) fn run(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {
             None => fault,
         },
     )
+}
+
+/// Adds the damaged objects of tiered topics to an error, because a fetch has no error message.
+fn name_damage(fault: Fault, args: &ConsumeArgs, client: &ClientArgs) -> Fault {
+    let fault = fault.hint("`ottla cluster health` names the damaged segments and objects");
+    let tiers = client.connect().ok().and_then(|mut cluster| {
+        let leaders = cluster.leaders(&args.topics.iter().cloned().collect());
+        Some(tiers::of_leaders(&mut cluster, &leaders.ok()?))
+    });
+    let mut damage = Vec::new();
+    for ((topic, index), replica) in tiers.unwrap_or_default() {
+        let texts = replica.damage.iter();
+        damage.extend(texts.map(|text| format!("{topic}-{index}: {text}")));
+    }
+    damage.truncate(DAMAGE_NAMED_MAX);
+    match damage.is_empty() {
+        true => fault,
+        false => fault.why(damage.join("; ")),
+    }
 }
 
 fn consume(args: &ConsumeArgs, client: &ClientArgs) -> Outcome {

@@ -10,6 +10,7 @@ pub mod groups;
 pub mod placement;
 pub mod revert;
 pub mod stalls;
+pub mod tiers;
 pub mod transactions;
 pub mod trim;
 pub mod users;

@@ -33,7 +33,7 @@ pub use exposition::{Detail, TextFormat, plain, render};
 pub use observation::{
     ArchiveSample, BrokerSample, CertificateSample, CleanerSample, GroupBounds, GroupSample,
     GroupsSample, LinkSample, LogDirSample, LogSample, Observation, OffsetSample, PartitionSample,
-    ProcessSample, QuorumSample, ScrubSample,
+    ProcessSample, QuorumSample, ScrubSample, TierSample,
 };
 pub use table::{METRICS, Metric, MetricKind};
 

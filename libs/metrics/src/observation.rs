@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_protocol::health::Problem;
+use ottla_protocol::tiering::TieredReplica;
 use serde::{Deserialize, Serialize};
 
 use super::PartitionCounts;
@@ -48,6 +49,7 @@ pub struct LogSample {
     pub log_start_offset: i64,
     pub high_watermark: i64,
     pub log_end_offset: i64,
+    /// The size on this broker's disk.
     pub size_bytes: u64,
 }
 
@@ -211,6 +213,7 @@ pub struct Observation {
     pub cleaner: CleanerSample,
     pub scrub: ScrubSample,
     pub archive: ArchiveSample,
+    pub tier: TierSample,
     /// The problems that `/health` reports.
     pub problems: Vec<Problem>,
 }
@@ -238,4 +241,17 @@ pub struct ArchiveSample {
     /// The time of the newest backup that this broker knows of.
     pub newest_backup_ms: Option<i64>,
     pub interval: std::time::Duration,
+}
+
+/// The statistics of tiered storage. All zero without it.
+#[derive(Clone, Debug, Default)]
+pub struct TierSample {
+    /// The replicas of one topic are adjacent.
+    pub replicas: Vec<TieredReplica>,
+    pub copied_bytes: u64,
+    pub downloaded_bytes: u64,
+    pub deleted_objects: u64,
+    pub failures: u64,
+    pub memory_bytes: u64,
+    pub cache_bytes: u64,
 }

@@ -6,10 +6,12 @@
 //! sidecar), and Ottla's own (`ottla_`).
 
 use std::collections::BTreeMap;
+use std::ops::Add;
 
 use ottla_coordinator::context::{RebalanceCause, RemovalCause};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::health::NODE_KINDS;
+use ottla_protocol::tiering::TieredReplica;
 use ottla_storage::log::Reason;
 
 use super::exposition::{Gathered, Samples};
@@ -239,6 +241,30 @@ fn log_size(sample: &PartitionSample) -> Option<f64> {
     sample.log.as_ref().map(|log| log.size_bytes as f64)
 }
 
+fn tiered_topics<'a>(gathered: &Gathered<'a>) -> impl Iterator<Item = &'a [TieredReplica]> {
+    let replicas = &gathered.observation.tier.replicas;
+    replicas.chunk_by(|one, next| one.topic == next.topic)
+}
+
+/// Adds one sample per tiered topic, which combines the partitions that this broker leads.
+fn per_tiered_topic(
+    gathered: &Gathered<'_>,
+    samples: &mut Samples,
+    value: fn(&TieredReplica) -> f64,
+    combine: fn(f64, f64) -> f64,
+) {
+    for replicas in tiered_topics(gathered) {
+        let led = replicas.iter().filter(|one| one.is_leader);
+        if let Some(combined) = led.map(value).reduce(combine) {
+            samples.add(&[&replicas[0].topic], combined);
+        }
+    }
+}
+
+fn upload_lag_seconds(replica: &TieredReplica) -> f64 {
+    replica.upload_lag_ms as f64 / 1e3
+}
+
 /// Sums one counter over `partitions`.
 fn sum(partitions: &[PartitionSample], value: fn(&PartitionCounts) -> u64) -> u64 {
     partitions.iter().map(|one| value(&one.counts)).sum()
@@ -295,8 +321,8 @@ pub const METRICS: &[Metric] = &[
     gauge(
         "commitlog_partition_size_bytes",
         "bytes",
-        "Bytes of a partition's log. With many partitions, summed per topic under partition \
-        \"all\".",
+        "Bytes of a partition's log on this broker's disk. With many partitions, summed per topic \
+         under partition \"all\".",
         Labeled(PARTITION, |gathered, samples| {
             per_partition(gathered, samples, log_size);
             for (topic, partitions) in gathered.partitions_without_detail() {
@@ -969,6 +995,113 @@ pub const METRICS: &[Metric] = &[
         "seconds",
         "Configured interval between backups; 0 without an archive.",
         Number(|gathered| gathered.observation.archive.interval.as_secs_f64()),
+    ),
+    gauge(
+        "ottla_tier_local_bytes",
+        "bytes",
+        "Bytes on this broker's disk of the tiered partitions that it leads.",
+        Labeled(TOPIC, |gathered, samples| {
+            per_tiered_topic(gathered, samples, |one| one.local_bytes as f64, f64::add)
+        }),
+    ),
+    gauge(
+        "ottla_tier_remote_bytes",
+        "bytes",
+        "Bytes of records in the object store, for the partitions that this broker leads. The \
+         newest of them may also be local.",
+        Labeled(TOPIC, |gathered, samples| {
+            per_tiered_topic(gathered, samples, |one| one.remote_bytes as f64, f64::add)
+        }),
+    ),
+    gauge(
+        "ottla_tier_remote_objects",
+        "objects",
+        "Objects with records in the store, for the partitions that this broker leads.",
+        Labeled(TOPIC, |gathered, samples| {
+            per_tiered_topic(gathered, samples, |one| one.remote_objects as f64, f64::add)
+        }),
+    ),
+    gauge(
+        "ottla_tier_upload_lag_bytes",
+        "bytes",
+        "Bytes of the partitions led by this broker that the tier lacks, including those that are \
+         not due for copying yet.",
+        Labeled(TOPIC, |gathered, samples| {
+            per_tiered_topic(
+                gathered,
+                samples,
+                |one| one.upload_lag_bytes as f64,
+                f64::add,
+            )
+        }),
+    ),
+    gauge(
+        "ottla_tier_upload_lag_seconds",
+        "seconds",
+        "Longest time for which a record has been due for copying to the tier. It also grows while \
+         the store does not respond.",
+        Labeled(TOPIC, |gathered, samples| {
+            per_tiered_topic(gathered, samples, upload_lag_seconds, f64::max)
+        }),
+    ),
+    gauge(
+        "ottla_tier_upload_lag_max_seconds",
+        "seconds",
+        "The maximum of ottla_tier_upload_lag_seconds over all topics; 0 without tiered topics.",
+        Number(|gathered| {
+            let replicas = gathered.observation.tier.replicas.iter();
+            replicas.map(upload_lag_seconds).fold(0.0, f64::max)
+        }),
+    ),
+    counter(
+        "ottla_tier_read_bytes_total",
+        "bytes",
+        "Bytes of tiered records that readers got, by source: the cache in `memory`, the cache on \
+         `disk`, or a download from the `store`. Read-ahead counts as a download.",
+        Labeled(&["topic", "source"], |gathered, samples| {
+            for replicas in tiered_topics(gathered) {
+                let (topic, reads) = (&replicas[0].topic, || replicas.iter().map(|it| it.reads));
+                samples.add_count(&[topic, "memory"], reads().map(|it| it.memory_bytes).sum());
+                samples.add_count(&[topic, "disk"], reads().map(|it| it.disk_bytes).sum());
+                samples.add_count(&[topic, "store"], reads().map(|it| it.store_bytes).sum());
+            }
+        }),
+    ),
+    counter(
+        "ottla_tier_copied_bytes_total",
+        "bytes",
+        "Bytes of records and indexes that this broker has written to the tier.",
+        Count(|gathered| gathered.observation.tier.copied_bytes),
+    ),
+    counter(
+        "ottla_tier_downloaded_bytes_total",
+        "bytes",
+        "Bytes that this broker has downloaded from the tier, for readers, merges and checks.",
+        Count(|gathered| gathered.observation.tier.downloaded_bytes),
+    ),
+    counter(
+        "ottla_tier_deleted_objects_total",
+        "objects",
+        "Objects that this broker has deleted from the tier.",
+        Count(|gathered| gathered.observation.tier.deleted_objects),
+    ),
+    counter(
+        "ottla_tier_failures_total",
+        "attempts",
+        "Failed attempts to read from the tier or to maintain it.",
+        Count(|gathered| gathered.observation.tier.failures),
+    ),
+    gauge(
+        "ottla_tier_memory_bytes",
+        "bytes",
+        "The part of ottla.tier.memory.bytes that is in use.",
+        Number(|gathered| gathered.observation.tier.memory_bytes as f64),
+    ),
+    gauge(
+        "ottla_tier_cache_bytes",
+        "bytes",
+        "The part of ottla.tier.cache.bytes that is in use on disk.",
+        Number(|gathered| gathered.observation.tier.cache_bytes as f64),
     ),
     counter(
         "ottla_compaction_rounds_total",

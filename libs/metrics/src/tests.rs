@@ -231,6 +231,38 @@ fn every_kind_of_problem_has_a_series_also_while_it_is_absent() {
 }
 
 #[test]
+fn a_tiered_topic_has_the_sizes_of_its_leaders_and_the_reads_of_all_replicas() {
+    use ottla_protocol::tiering::{TierReads, TieredReplica};
+    let replica = |topic: &str, is_leader, upload_lag_ms| TieredReplica {
+        topic: topic.to_owned(),
+        is_leader,
+        remote_bytes: 100,
+        upload_lag_ms,
+        reads: TierReads {
+            disk_bytes: 7,
+            ..TierReads::default()
+        },
+        ..TieredReplica::default()
+    };
+    let mut observation = Observation::default();
+    observation.tier.replicas = vec![
+        replica("a", true, 1_500),
+        replica("a", false, 0),
+        replica("a", true, 500),
+        replica("b", false, 0),
+    ];
+    let counters = MetricsSnapshot::default();
+    let text = render(&counters, &observation, None, Detail::Partition);
+    let of = |series| value(&text, series).parse();
+    assert_eq!(of("ottla_tier_remote_bytes{topic=\"a\"}"), Ok(200.0));
+    assert_eq!(of("ottla_tier_upload_lag_seconds{topic=\"a\"}"), Ok(1.5));
+    assert_eq!(of("ottla_tier_upload_lag_max_seconds"), Ok(1.5));
+    let from_disk = "ottla_tier_read_bytes_total{topic=\"a\",source=\"disk\"}";
+    assert_eq!(of(from_disk), Ok(21.0));
+    assert!(!text.contains("ottla_tier_remote_bytes{topic=\"b\"}"));
+}
+
+#[test]
 fn rows_have_unique_names_in_the_format_of_prometheus() {
     let names: BTreeSet<&str> = METRICS.iter().map(|metric| metric.name).collect();
     assert_eq!(names.len(), METRICS.len());

@@ -22,7 +22,7 @@ import {
   title,
   update,
 } from "./dom.js";
-import { count, size, time } from "./format.js";
+import { count, duration, size, time } from "./format.js";
 import { groupList } from "./groups.js";
 import { historyTab } from "./history.js";
 import { messages } from "./messages.js";
@@ -32,9 +32,13 @@ import { addPartitions, empty, remove } from "./topic_changes.js";
 
 /**
  * @typedef {{name: string, partitions: number, replication_factor: number, internal: boolean,
- *   records: number | null, size_bytes: number | null, troubled: number}} Topic
+ *   records: number | null, size_bytes: number | null, remote_bytes?: number,
+ *   troubled: number}} Topic
+ * @typedef {{local_start_offset: number, remote_bytes: number, upload_lag_bytes: number,
+ *   upload_lag_ms: number, cache_hit_percent: number | null, damage: string[]}} Tier
  * @typedef {{partition: number, leader: number | null, replicas: number[], isr: number[],
- *   start_offset: number | null, end_offset: number | null, size_bytes: number | null}} Partition
+ *   start_offset: number | null, end_offset: number | null, size_bytes: number | null,
+ *   tier?: Tier}} Partition
  */
 
 /** @param {string} name */
@@ -52,12 +56,15 @@ export function topicsPage(left) {
     /** @param {Topic} one */
     const state = ({ troubled }) =>
       troubled ? h("span", "warning", `${troubled} not in sync`) : h("span", "good", "in sync");
+    /** @type {import("./dom.js").Column<Topic>[]} */
+    const remote = [["Remote size", (one) => size(one.remote_bytes ?? null), "number"]];
     const rows = table(shown.slice(0, ROWS_MAX), [
       ["Topic", (one) => topicLink(one.name), "text"],
       ["Partitions", (one) => count(one.partitions), "number"],
       ["Replicas", (one) => one.replication_factor, "number"],
       ["Records", (one) => count(one.records), "number"],
       ["Size", (one) => size(one.size_bytes), "number"],
+      ...(shown.some((one) => "remote_bytes" in one) ? remote : []),
       ["State", state],
     ]);
     update(list, rows, leftOut(shown.length - ROWS_MAX));
@@ -183,8 +190,32 @@ function partitions(left, topic) {
     ["Size", (one) => size(one.size_bytes), "number"],
   ];
   const problem = keepFresh(left, async () => {
-    const described = await ask("GET", path`admin/topics/${topic}`);
-    update(list, table(described.partitions, columns));
+    /** @type {Partition[]} */
+    const all = (await ask("GET", path`admin/topics/${topic}`)).partitions;
+    update(list, table(all, columns), ...tiers(all));
   });
   return [problem, list];
+}
+
+/** @param {Partition[]} all */
+function tiers(all) {
+  const tiered = all.flatMap((one) => (one.tier ? [{ ...one, ...one.tier }] : []));
+  if (tiered.length === 0) return [];
+  /** @param {Tier} one */
+  const hits = ({ cache_hit_percent: percent }) => (percent === null ? "–" : `${percent} %`);
+  return [
+    h("h2", {}, "Tiered storage"),
+    table(tiered, [
+      ["Partition", (one) => one.partition],
+      ["Local start", (one) => count(one.local_start_offset), "number"],
+      ["Local size", (one) => size(one.size_bytes), "number"],
+      ["Remote size", (one) => size(one.remote_bytes), "number"],
+      ["Not uploaded", (one) => size(one.upload_lag_bytes), "number"],
+      ["Upload lag", (one) => duration(one.upload_lag_ms / 1000), "number"],
+      ["Cache hits", hits, "number"],
+    ]),
+    ...tiered.flatMap(({ partition, damage }) =>
+      damage.map((text) => h("p", "bad", `Partition ${partition}: ${text}.`)),
+    ),
+  ];
 }

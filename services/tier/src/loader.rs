@@ -17,7 +17,6 @@ use crate::cache::{Key, Value};
 use crate::index::{Entry, ObjectName, Page, PageRef, Root, after};
 use crate::jobs::{Job, Jobs, TICK};
 use crate::memory::Reservation;
-use crate::status::Activity;
 use crate::store::TURNED_OFF;
 use crate::{PartitionId, Tier, TierError};
 
@@ -315,8 +314,8 @@ impl Tier {
             || cache.loads() >= loads_max
             || cache.unread_bytes() + size_bytes > unread_bytes_max
             || rate.is_some_and(|rate| self.fetch_quota.wait(rate, 0, now).is_some())
-            // Copies need the index, so it never waits for the memory that readers hold.
-            || !cache.make_room(&self.memory, size_bytes, now) && is_chunk
+            || !(cache.make_room(&self.memory, size_bytes, now)
+                || matches!(wanted, Wanted::Index(_)) && self.memory.has_room_for_index(size_bytes))
         {
             return false;
         }
@@ -333,7 +332,6 @@ impl Tier {
 
     async fn load(&self, of: PartitionId, wanted: Wanted, reservation: Reservation) {
         let key = wanted.key(of);
-        let counters = &self.status.counters;
         let cached = match &wanted {
             Wanted::Chunk(_, chunk) => self.disk_cache.read(&key).filter(|bytes| {
                 let size_bytes = chunk.bytes().end - chunk.bytes().start;
@@ -350,7 +348,7 @@ impl Tier {
         let result = result.map(|value| match value {
             Value::Chunk(bytes) => {
                 let bytes = reservation.attach(bytes);
-                counters.count_chunk(is_download);
+                self.status.count_chunk(of, bytes.len() as u64, is_download);
                 downloaded = is_download.then(|| bytes.clone());
                 (Value::Chunk(bytes), None)
             }
@@ -358,8 +356,8 @@ impl Tier {
         });
         let now = self.clock.now();
         if is_download {
-            let activity = Activity::Reading(key.checksum);
-            self.status.note(of, activity, result.as_ref().err(), now);
+            let error = result.as_ref().err();
+            self.status.note_read(of, (&wanted).into(), error, now);
         }
         let wakers = self.cache.lock().finish(key, result, now);
         wakers.into_iter().for_each(Waker::wake);
@@ -369,7 +367,11 @@ impl Tier {
         }
     }
 
-    async fn download(&self, of: PartitionId, wanted: &Wanted) -> Result<Value, TierError> {
+    pub(crate) async fn download(
+        &self,
+        of: PartitionId,
+        wanted: &Wanted,
+    ) -> Result<Value, TierError> {
         let path = wanted.path(of);
         let bytes = match wanted.bytes() {
             // Compaction has emptied these pieces.

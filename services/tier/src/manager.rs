@@ -109,7 +109,7 @@ impl ManagerTask {
         if is_round {
             self.replicas
                 .retain(|id, upkeep| upkeep.is_none() || is_hosted(id));
-            tier.status.retain(is_hosted, now);
+            tier.prune_status(now);
         }
     }
 
@@ -198,10 +198,9 @@ impl Tier {
         let rolled = is_active.then(|| partition.roll_for_tier(object_bytes, self.clock.wall_ms()));
         let sealed_to = rolled.and_then(Result::ok).unwrap_or_default();
         let left = (view.copy_from(), view.uncopied.about_bytes);
-        let is_waiting = view.is_leader
-            && is_active
-            && Leader::next_copy(view, left, sealed_to, object_bytes).is_some();
-        self.status.note_waiting(partition.key(), is_waiting, now);
+        let due_to = Leader::next_copy(view, left, sealed_to, object_bytes);
+        let due_to = due_to.filter(|_| view.is_leader && is_active);
+        self.status.note_due(partition.key(), (left.0, due_to), now);
         sealed_to
     }
 
@@ -223,6 +222,7 @@ impl Tier {
             true => self.lead(partition, view, upkeep).await,
             false => self.follow(partition, view, upkeep).await,
         };
+        self.review_damage(partition).await;
         if upkeep.trash.is_due(self.clock.now()) {
             let is_archived = self.config().archive.includes(&partition.topic);
             self.empty_trash(of, &mut upkeep.trash, is_archived).await?;
@@ -303,8 +303,6 @@ impl Tier {
         let copied = leader.copy(upkeep.sealed_to).await;
         let mut merged = Ok(());
         if copied == Ok(true) {
-            let now = self.clock.now();
-            self.status.note_waiting(partition.key(), false, now);
             merged = leader.merge().await;
         }
         if let Some(lack) = self.release(partition, &Arc::clone(leader.state())).await?

@@ -8,5 +8,6 @@ pub mod instructions;
 pub mod needs;
 pub mod ports;
 pub mod process;
+pub mod s3;
 pub mod tier;
 pub mod wait;

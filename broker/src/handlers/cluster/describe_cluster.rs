@@ -1,10 +1,10 @@
 //! DescribeCluster: returns the cluster id, the brokers' addresses for the client's listener, and
 //! the node to send admin requests to. Private tagged fields add this broker's health report, its
 //! stray log folders, the states of the nodes, the topics that can be undeleted, its samples for
-//! charts, and the progress of its archiving.
+//! charts, the progress of its archiving, and the figures of its tiered replicas.
 
 use ottla_metrics::last_hour::Subject;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
@@ -12,7 +12,7 @@ use ottla_protocol::health::Report;
 use ottla_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_protocol::private_tags::{
-    ARCHIVING_TAG, HIDDEN_TOPICS_TAG, NODES_TAG, REPORT_TAG, SAMPLES_TAG, STRAYS_TAG,
+    ARCHIVING_TAG, HIDDEN_TOPICS_TAG, NODES_TAG, REPORT_TAG, SAMPLES_TAG, STRAYS_TAG, TIERS_TAG,
 };
 use ottla_security::acl::{Operation, ResourceType};
 
@@ -23,6 +23,7 @@ use crate::handlers::wire::{
     ALL_CLUSTER_OPERATIONS, address, authorized_operations, broker_id, text,
 };
 use crate::observe::problems::problems;
+use crate::observe::tier;
 use crate::reply::Reply;
 
 /// The endpoint type for brokers. The other type, 2, requests the list of controllers from a
@@ -116,6 +117,13 @@ fn private_fields(
             .hold
             .sample(&replicas.partitions, &ctx.broker.metadata.image());
         fields.insert(ARCHIVING_TAG, json(&sample));
+    }
+    if let Some(topics) = request.unknown_tagged_fields.get(&TIERS_TAG)
+        && let Ok(topics) = serde_json::from_slice::<BTreeSet<String>>(topics)
+    {
+        let is_wanted =
+            |name: &str| topics.contains(name) && may_see(ctx, &Subject::Topic(name.into()));
+        fields.insert(TIERS_TAG, json(&tier::replicas(ctx.broker, is_wanted)));
     }
     fields
 }

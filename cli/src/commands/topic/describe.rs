@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
+use ottla_admin::tiers;
 use ottla_client::cluster::offsets::{At, EARLIEST, LATEST};
 use ottla_client::cluster::{Cluster, name_of, topic_name};
 use ottla_client::retry::Backoff;
@@ -11,16 +12,38 @@ use ottla_protocol::messages as api;
 use ottla_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
+use ottla_protocol::tiering::TieredReplica;
 use serde_json::{Value, json};
 
 use super::resolve;
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
-use crate::output::{Table, cells};
+use crate::output::{Table, cells, notice};
 
 /// How long to retry. For a short time after a broker fails, the metadata still lists it as a
 /// leader.
 const FAILOVER_MAX: Duration = Duration::from_secs(3);
+
+const COLUMNS: &[&str] = &[
+    "topic",
+    "partition",
+    "leader",
+    "epoch",
+    "replicas",
+    "isr",
+    "start_offset",
+    "end_offset",
+    "lag",
+];
+/// These follow if one of the described partitions is tiered.
+const TIER_COLUMNS: &[&str] = &[
+    "local_start_offset",
+    "local_bytes",
+    "remote_bytes",
+    "upload_lag_bytes",
+    "upload_lag_ms",
+    "cache_hit_percent",
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
@@ -99,22 +122,14 @@ pub(crate) fn describe(args: &DescribeArgs, client: &ClientArgs) -> Outcome {
 
 fn partitions(cluster: &mut Cluster, names: &[String]) -> Outcome<Table> {
     let mut topics = cluster.existing_topics(names)?;
-    let mut table = Table::new(&[
-        "topic",
-        "partition",
-        "leader",
-        "epoch",
-        "replicas",
-        "isr",
-        "start_offset",
-        "end_offset",
-        "lag",
-    ]);
     let leaders = cluster.leaders(&names.iter().cloned().collect())?;
     let partitions: BTreeSet<At> = leaders.keys().cloned().collect();
     let start = cluster.list_offsets_at(&leaders, &partitions, EARLIEST)?;
     let end = cluster.list_offsets_at(&leaders, &partitions, LATEST)?;
     let lags = lags(cluster, &topics);
+    let tiers = tiers::of_leaders(cluster, &leaders);
+    let more = if tiers.is_empty() { &[] } else { TIER_COLUMNS };
+    let mut table = Table::new(&[COLUMNS, more].concat());
     for topic in &mut topics {
         topic
             .partitions
@@ -125,7 +140,7 @@ fn partitions(cluster: &mut Cluster, names: &[String]) -> Outcome<Table> {
             let ids =
                 |nodes: &[api::BrokerId]| json!(nodes.iter().map(|n| n.0).collect::<Vec<_>>());
             let leader = partition.leader_id.0;
-            table.row(cells![
+            let mut row = cells![
                 name_of(topic),
                 index,
                 (leader >= 0).then_some(leader),
@@ -135,10 +150,29 @@ fn partitions(cluster: &mut Cluster, names: &[String]) -> Outcome<Table> {
                 start.get(&at),
                 end.get(&at),
                 lag_of(&lags, &at, partition)
-            ]);
+            ];
+            row.extend(tiers.get(&at).map(tier_cells).unwrap_or_default());
+            row.resize(COLUMNS.len() + more.len(), Value::Null);
+            table.row(row);
+        }
+    }
+    for ((topic, index), replica) in &tiers {
+        for damage in &replica.damage {
+            notice!("warning: {topic}-{index}: {damage}");
         }
     }
     Ok(table)
+}
+
+fn tier_cells(replica: &TieredReplica) -> Vec<Value> {
+    cells![
+        replica.local_start_offset,
+        replica.local_bytes,
+        replica.remote_bytes,
+        replica.upload_lag_bytes,
+        replica.upload_lag_ms,
+        replica.reads.hit_percent()
+    ]
 }
 
 /// The offset lag of each replica, by partition and broker.

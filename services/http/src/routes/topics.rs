@@ -8,12 +8,14 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::http::StatusCode;
+use ottla_admin::tiers;
 use ottla_client::cluster::offsets::{At, EARLIEST, LATEST, Leaders};
 use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::error::Outcome;
 use ottla_client::topics::{create_all, created, delete_all, new_topic};
 use ottla_protocol::messages as api;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
+use ottla_protocol::tiering::TieredReplica;
 use ottla_replica::cleaner::CompactRefused;
 use ottla_security::acl::{Operation, ResourceType};
 use schemars::JsonSchema;
@@ -123,8 +125,11 @@ struct TopicRow {
     /// The number of offsets between start and end. After compaction or transactions this exceeds
     /// the number of records. `null` while a leader is unavailable.
     records: Option<i64>,
-    /// The size of one replica.
+    /// The size of one replica on a broker's disk.
     size_bytes: Option<i64>,
+    /// The size of the records in the object store. It is absent unless the topic is tiered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remote_bytes: Option<u64>,
     /// The number of partitions that are under-replicated or have no leader.
     troubled: usize,
 }
@@ -153,7 +158,41 @@ struct PartitionRow {
     isr: Vec<i32>,
     start_offset: Option<i64>,
     end_offset: Option<i64>,
+    /// The size on the leader's disk.
     size_bytes: Option<i64>,
+    /// It is absent unless the partition is tiered and the user may describe the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tier: Option<Tier>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Tier {
+    /// The first offset on the leader's disk.
+    local_start_offset: i64,
+    /// The size of the records in the object store. The newest of them may also be local.
+    remote_bytes: u64,
+    /// The size of the records that are not in the store yet.
+    upload_lag_bytes: u64,
+    /// How long the oldest record that is due for copying has been due.
+    upload_lag_ms: u64,
+    /// The share of the tiered bytes read from the leader that needed no download. `null` if none
+    /// were read since that broker started.
+    cache_hit_percent: Option<u64>,
+    /// Names up to ten objects that are damaged or missing.
+    damage: Vec<String>,
+}
+
+impl From<&TieredReplica> for Tier {
+    fn from(replica: &TieredReplica) -> Tier {
+        Tier {
+            local_start_offset: replica.local_start_offset,
+            remote_bytes: replica.remote_bytes,
+            upload_lag_bytes: replica.upload_lag_bytes,
+            upload_lag_ms: replica.upload_lag_ms,
+            cache_hit_percent: replica.reads.hit_percent(),
+            damage: replica.damage.clone(),
+        }
+    }
 }
 
 pub(crate) async fn list(node: UserSession) -> Answer<Json<Topics>> {
@@ -169,6 +208,9 @@ pub(crate) async fn list(node: UserSession) -> Answer<Json<Topics>> {
                     .map(|one| Some(one.end_offset? - one.start_offset?))
                     .sum(),
                 size_bytes: all().map(|one| one.size_bytes).sum(),
+                remote_bytes: all()
+                    .filter_map(|one| Some(one.tier.as_ref()?.remote_bytes))
+                    .reduce(|sum, bytes| sum + bytes),
                 troubled: all()
                     .filter(|one| one.leader.is_none() || one.isr.len() < one.replicas.len())
                     .count(),
@@ -235,6 +277,7 @@ fn described(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Vec<Top
                 start_offset: stats.starts.get(&at).copied(),
                 end_offset: stats.ends.get(&at).copied(),
                 size_bytes: stats.sizes.get(&at).copied(),
+                tier: stats.tiers.get(&at).map(Tier::from),
             }
         });
         Topic {
@@ -255,6 +298,7 @@ struct PartitionStats {
     starts: BTreeMap<At, i64>,
     ends: BTreeMap<At, i64>,
     sizes: BTreeMap<At, i64>,
+    tiers: BTreeMap<At, TieredReplica>,
 }
 
 impl PartitionStats {
@@ -274,6 +318,7 @@ impl PartitionStats {
                 }
             }
         }
+        self.tiers.extend(tiers::of_leaders(cluster, led));
         Ok(())
     }
 }

@@ -7,6 +7,7 @@ use super::Leader;
 use super::copy::{Builder, unlisted};
 use crate::TierError;
 use crate::index::Entry;
+use crate::status::Suspect;
 
 /// The number of objects from which a merge is worth its requests.
 const MERGED_MIN: usize = 8;
@@ -59,6 +60,11 @@ impl Leader<'_> {
                 Ok(pieces) => builder.add_object(entry, pieces, nonce),
                 Err(error @ TierError::Damaged(_)) => {
                     drop(memory);
+                    let (object, now) =
+                        (Suspect::Records(entry.name.clone()), self.tier.clock.now());
+                    self.tier
+                        .status
+                        .note_read(self.of, object, Some(&error), now);
                     let is_repaired = self.repair(entry.offsets()).await?;
                     return if is_repaired { Ok(()) } else { Err(error) };
                 }

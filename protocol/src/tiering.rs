@@ -1,0 +1,45 @@
+//! The figures of a tiered partition, which a broker reports as JSON in a tagged field and in its
+//! metrics.
+
+use serde::{Deserialize, Serialize};
+
+/// The state of one replica of a tiered partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TieredReplica {
+    pub topic: String,
+    pub partition: i32,
+    pub is_leader: bool,
+    /// The first offset on the replica's disk.
+    pub local_start_offset: i64,
+    pub local_bytes: u64,
+    /// The size of the tier's objects. Their newest records may also be local.
+    pub remote_bytes: u64,
+    pub remote_objects: u64,
+    /// The size of the local records that the tier lacks, whether or not they are due for copying.
+    pub upload_lag_bytes: u64,
+    /// How long the oldest record that is due for copying has been due.
+    pub upload_lag_ms: u64,
+    pub reads: TierReads,
+    /// One sentence for each object that is known to be damaged or missing, up to a limit.
+    pub damage: Vec<String>,
+}
+
+/// The bytes of tiered records that readers have got from a replica since its broker started, by
+/// their source. Each byte counts once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TierReads {
+    pub memory_bytes: u64,
+    pub disk_bytes: u64,
+    pub store_bytes: u64,
+}
+
+impl TierReads {
+    /// Returns the percentage that needed no download, or `None` if nothing has been read.
+    pub fn hit_percent(&self) -> Option<u64> {
+        let hits = self.memory_bytes as f64 + self.disk_bytes as f64;
+        let all = hits + self.store_bytes as f64;
+        (all > 0.0).then(|| (100.0 * hits / all).round() as u64)
+    }
+}
