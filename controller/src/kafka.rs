@@ -385,7 +385,10 @@ impl KafkaMetadata {
             let topic = *kind == record::TOPIC;
             let tiered = topic && name == "remote.storage.enable" && value == "true";
             if tiered {
-                let refusal = format!("topic {resource} has segments in remote storage");
+                let refusal = format!(
+                    "topic {resource} has segments in the remote storage of a Kafka plug-in, \
+                     whose format Ottla cannot read; copy the topic with a link instead"
+                );
                 adopted.refusals.push(refusal);
             }
             let exists = !topic || self.topics.values().any(|(name, _)| name == resource);

@@ -15,8 +15,9 @@ use ottla_controller::record::{
     MetadataRecord, PartitionChangeRecord, PartitionEpoch, PartitionRecord, RemovedReplica,
     SecurityRecord, decode_batch, encode_batch,
 };
+use ottla_controller::tier::{TierIndex, TierState};
 use ottla_controller::{Command, Controller, ControllerOptions};
-use ottla_protocol::types::{BrokerId, LeaderEpoch, ProducerId, TopicId};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use ottla_security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use ottla_security::credential::{DelegationToken, ScramCredential, ScramMechanism};
 use ottla_security::quota::{Entity, Kind};
@@ -107,6 +108,28 @@ fn records() -> Vec<(&'static str, MetadataRecord)> {
                     deleted_ms: 1,
                     purge_ms: 2,
                 }),
+            },
+        ),
+        (
+            "tier.1",
+            MetadataRecord::Tier {
+                topic_id,
+                partition: 5,
+                state: TierState {
+                    start: Offset(1),
+                    index: TierIndex {
+                        version: 2,
+                        root: Some("r".into()),
+                        end: Offset(3),
+                        last_epoch: Some(LeaderEpoch(4)),
+                        size_bytes: 5,
+                        objects: 6,
+                        oldest_ms: 7,
+                        oldest_bytes: 8,
+                        dropped_to: Offset(9),
+                        swept_to: Offset(10),
+                    },
+                },
             },
         ),
         (

@@ -290,7 +290,7 @@ impl Move<'_> {
         while self.step(to, copy)? > 0 {}
         let now_ms = self.task.clock.wall_ms();
         self.partition.hand_over(copy, now_ms)?;
-        log_starts::put(to, &self.name, copy.log_start_offset())?;
+        log_starts::put(to, &self.name, copy.start_with_tier())?;
         copy.complete_copy()?;
         let renamed = self.rename(to, folder);
         // If the rollback failed too, the copy is the only log left. It keeps its marker file, so

@@ -17,6 +17,7 @@ mod descriptors;
 mod directories;
 mod ending;
 mod memory;
+mod tiers;
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -125,6 +126,18 @@ pub enum StartError {
     },
     #[error("no log directory can be used; {}: {why}", path.display())]
     NoUsableLogDir { path: PathBuf, why: String },
+    #[error(
+        "topic '{0}' has records in the remote tier, so this broker needs \
+         remote.log.storage.system.enable=true and ottla.archive.url; before you remove them, \
+         delete the tiered topics or turn their tiering off"
+    )]
+    TierTurnedOff(Arc<str>),
+    #[error(
+        "topic '{0}' has records in the remote tier and cannot be compacted, but it would inherit \
+         compaction from log.cleanup.policy; start without that key, and first set \
+         cleanup.policy=delete on the topic"
+    )]
+    TierCompacted(Arc<str>),
     #[error(transparent)]
     LogDir(#[from] OpenError),
     #[error("the log directory cannot be used: {0}")]
@@ -251,6 +264,7 @@ impl Starting {
             |listener: &Listener| port_of(listener, &bound),
             cluster_peers.as_ref().map(QuorumDiscovery::joining),
         )?;
+        tiers::check(&config, &broker.metadata.image())?;
         authenticator.on_broker_registered(&broker);
         let audit = AuditWriter::open(&broker);
         let audit = audit.map_err(|(path, error)| StartError::AuditFile(path, error))?;

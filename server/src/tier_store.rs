@@ -1,5 +1,5 @@
-//! The archive's store as the remote tier sees it. The store's calls block, so they run on two pools
-//! of threads: a copy that hangs cannot take the threads of the readers.
+//! The archive's store as the remote tier sees it. The store's calls block, so they run on two
+//! pools of threads: a copy that hangs cannot take the threads of the readers.
 //!
 //! The threads are never joined, because a mount may hang forever.
 

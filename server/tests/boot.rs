@@ -7,10 +7,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use ottla_config::Config;
+use ottla_controller::command::{ConfigAlteration, ConfigChange};
+use ottla_controller::record::ConfigResource;
+use ottla_controller::tier::{TierChange, TierIndex};
+use ottla_controller::{Command, CommandReply};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::{
     ApiVersionsRequest, BrokerId, FetchRequest, MetadataRequest, encode_request,
 };
+use ottla_protocol::types::Offset;
 use ottla_server::net::BindError;
 use ottla_server::start::{Running, StartError, Storage};
 use ottla_storage::disk::LockError;
@@ -244,4 +249,60 @@ fn a_client_that_gives_up_is_noticed_while_all_its_requests_wait() {
         Ok(read) => assert_eq!(read, 0, "it was answered"),
         Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset),
     }
+}
+
+#[test]
+fn a_broker_with_tiered_records_needs_the_tier_and_must_not_compact_them() {
+    let (dir, archive) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let url = format!("file://{}", archive.path().display());
+    let with = |pairs: &[(&str, &str)]| {
+        let listener = [("node.id", "1"), ("listeners", "PLAINTEXT://127.0.0.1:0")];
+        config_of(dir.path(), &[&listener, pairs].concat())
+    };
+    let system = ("remote.log.storage.system.enable", "true");
+    let url = ("ottla.archive.url", url.as_str());
+    let running = client::start(with(&[system, url]), Storage::Disk).unwrap();
+    let mut client = Client::connect(&running);
+    client.create_topic("t", 1);
+    client.produce("t", 0, &values(0, 5));
+    let submit = |command| {
+        let (done, replies) = std::sync::mpsc::channel();
+        let done = Box::new(move |reply| done.send(reply).unwrap());
+        running.broker().controller.submit(command, done);
+        replies.recv().unwrap()
+    };
+    submit(Command::AlterConfigs {
+        resources: vec![ConfigAlteration {
+            resource: ConfigResource::Topic("t".into()),
+            change: ConfigChange::Replace(vec![("remote.storage.enable".into(), "true".into())]),
+        }],
+        validate_only: false,
+    });
+    let image = running.broker().metadata.image();
+    let topic = image.topics.by_name("t").unwrap();
+    let leader_epoch = topic.partitions[0].leader_epoch;
+    let index = TierIndex {
+        version: 1,
+        end: Offset(5),
+        last_epoch: Some(leader_epoch),
+        ..TierIndex::default()
+    };
+    let reply = submit(Command::AlterTier(TierChange {
+        topic_id: topic.id,
+        partition: 0,
+        leader_epoch,
+        start: Offset::ZERO,
+        index: Some((0, index)),
+    }));
+    assert!(matches!(reply, CommandReply::TierAltered(Ok(_))));
+    running.stop().unwrap();
+
+    for pairs in [[system], [url]] {
+        let error = refused(with(&pairs));
+        assert!(matches!(error, StartError::TierTurnedOff(_)), "{error}");
+    }
+    let error = refused(with(&[system, url, ("log.cleanup.policy", "compact")]));
+    assert!(matches!(error, StartError::TierCompacted(_)), "{error}");
+    let running = client::start(with(&[system, url]), Storage::Disk).unwrap();
+    assert_eq!(Client::connect(&running).read_all("t", 0), values(0, 5));
 }

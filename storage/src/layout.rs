@@ -13,6 +13,7 @@
 //! ottla.directories                  next to it: the broker's directories at its last startup
 //! ottla-images/                      RocksDB: state of internal topics; may be deleted
 //! ottla-keys/                        RocksDB: indexes of keys; may be deleted
+//! ottla-tier-cache/                  records read from the remote tier; may be deleted
 //! kafka-cluster-metadata/            Kafka's metadata log, in an adopted directory
 //! TOPIC-PARTITION/                   one partition: segments, partition.metadata, ...
 //! TOPIC-PARTITION.UUID-delete/       a deleted partition whose files are still to be removed

@@ -12,7 +12,7 @@ use ottla_config::cordon::CordonError;
 use ottla_config::group::GroupConfigError;
 use ottla_protocol::batch::{BatchError, Compression};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
-use ottla_replica::partition::PartitionError;
+use ottla_replica::partition::{PartitionError, TieredRead, Watermarks};
 use ottla_storage::log::{
     AppendError, BadRecords, Fault, InvalidRecord, LogError, ProducerError, ReadError,
 };
@@ -24,6 +24,23 @@ fn bad_records(timestamps: bool) -> Box<BadRecords> {
         total: 1,
         listed: Vec::new(),
         timestamps,
+    })
+}
+
+fn tiered_read() -> Box<TieredRead> {
+    let end = Offset(9);
+    Box::new(TieredRead {
+        marks: Watermarks {
+            log_start_offset: Offset::ZERO,
+            high_watermark: end,
+            last_stable_offset: end,
+            log_end_offset: end,
+            leader_epoch: LeaderEpoch(0),
+            epoch_start_offset: Offset::ZERO,
+        },
+        local_start: Offset(5),
+        state: None,
+        window: Default::default(),
     })
 }
 
@@ -188,6 +205,7 @@ fn record_rows(rows: &mut Vec<(Box<dyn ToErrorCode>, ErrorCode)>) {
     rows! {
         PartitionError::Offline => KAFKA_STORAGE_ERROR;
         PartitionError::Moving => NOT_LEADER_OR_FOLLOWER;
+        PartitionError::Tiered(tiered_read()) => OFFSET_MOVED_TO_TIERED_STORAGE;
         PartitionError::NotHosted => NOT_LEADER_OR_FOLLOWER;
         PartitionError::NotLeader => NOT_LEADER_OR_FOLLOWER;
         PartitionError::TooFewInSync { in_sync: 1 } => NOT_ENOUGH_REPLICAS;

@@ -6,3 +6,4 @@ mod links;
 pub mod list_config_resources;
 pub(crate) mod loggers;
 pub(crate) mod resource;
+pub(super) mod tiering;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ottla_controller::record::MetadataRecord;
+use ottla_controller::tier::{TierIndex, TierState};
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
@@ -12,8 +14,10 @@ use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsPartiti
 use ottla_protocol::messages::{
     AlterReplicaLogDirsRequest, DeleteTopicsRequest, DescribeLogDirsRequest, StrBytes, TopicName,
 };
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::disk::Disk;
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, MemoryDisk, Operation};
+use ottla_storage::log::compact::LogAccess;
 
 use ottla_replica::partition::Partition;
 use ottla_replica::testing::run_with;
@@ -356,4 +360,58 @@ fn a_copy_without_its_original_is_no_log_unless_it_is_complete() {
     let left = disks[1].list("").unwrap();
     let kept = left.iter().any(|entry| entry.name.ends_with("-stray"));
     assert!(kept, "somebody may want it: {left:?}");
+}
+
+/// Creates a partition of nine records, of which only the tier has the first six.
+fn with_tier() -> TestBroker {
+    let test = with_records(6);
+    let sealed = partition(&test).with_log(|log| log.seal_active_segment(0));
+    sealed.unwrap().unwrap();
+    for n in 6..9 {
+        test.append("t", 0, &[&value(n)]);
+    }
+    test.sync("t", 0);
+    let index = TierIndex {
+        version: 1,
+        end: Offset(6),
+        last_epoch: Some(LeaderEpoch(0)),
+        ..TierIndex::default()
+    };
+    test.apply_records(&[MetadataRecord::Tier {
+        topic_id: TopicId(test.topic_id("t")),
+        partition: 0,
+        state: TierState {
+            index,
+            ..TierState::default()
+        },
+    }]);
+    let released = partition(&test).with_log(|log| {
+        log.sync_everything().unwrap();
+        log.timeline().write_local_start(Offset(6)).unwrap();
+        log.advance_local_start(Offset(6));
+    });
+    released.unwrap();
+    test
+}
+
+#[test]
+fn a_crash_during_the_move_of_a_tiered_replica_keeps_its_log_start_and_its_records() {
+    for count in 0.. {
+        let test = with_tier();
+        assert_eq!(ask(&test, "/data1"), 0);
+        test.disks[1].halt_after(count);
+        test.run_mover();
+        let is_done = !test.disks[1].halted();
+        for disk in &test.disks {
+            disk.crash(Crash::PowerLossOfAllUnsynced);
+        }
+        let again = TestBroker::recovered(&test.disks, test.image());
+        let start = partition(&again).with_log(|log| log.start_with_tier());
+        assert_eq!(start.unwrap(), Offset::ZERO, "after {count}");
+        assert_eq!(values(&again), [6, 7, 8].map(value), "after {count}");
+        if is_done {
+            assert_eq!(told(&again)[1].len(), 1);
+            break;
+        }
+    }
 }

@@ -258,6 +258,8 @@ fn not_started(error: &StartError, hints: &Hints) -> Fault {
         | StartError::NoListener
         | StartError::SigningKeys(..)
         | StartError::NoLogDir
+        | StartError::TierTurnedOff(_)
+        | StartError::TierCompacted(_)
         | StartError::MetadataElsewhere { .. }
         | StartError::SameDirectory { .. } => (Exit::Usage, CHECK_HINT.to_owned()),
         _ => return start_failure(Exit::Failed, error),

@@ -1,11 +1,13 @@
 //! Tests of the record encoding: round trips of arbitrary records, and hostile input.
 
+use ottla_protocol::types::Offset;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
 use super::codec::RecordError;
 use super::*;
+use crate::tier::TierIndex;
 
 pub(crate) fn any_record() -> impl Strategy<Value = MetadataRecord> {
     prop_oneof![
@@ -23,6 +25,13 @@ pub(crate) fn any_record() -> impl Strategy<Value = MetadataRecord> {
         (topic_id(), 0i32..).prop_map(|(topic_id, partition)| MetadataRecord::LimitedMove {
             topic_id,
             partition
+        }),
+        (topic_id(), 0i32.., any_tier()).prop_map(|(topic_id, partition, state)| {
+            MetadataRecord::Tier {
+                topic_id,
+                partition,
+                state,
+            }
         }),
         (broker(), any_node_state())
             .prop_map(|(node_id, state)| MetadataRecord::Node { node_id, state }),
@@ -48,6 +57,25 @@ pub(crate) fn any_record() -> impl Strategy<Value = MetadataRecord> {
             next_producer_id: ProducerId(id)
         }),
     ]
+}
+
+fn any_tier() -> impl Strategy<Value = TierState> {
+    let numbers = any::<([u64; 4], [i64; 5], Option<i32>)>();
+    (numbers, option::of(name())).prop_map(|((unsigned, signed, epoch), root)| TierState {
+        start: Offset(signed[0]),
+        index: TierIndex {
+            version: unsigned[0],
+            root,
+            end: Offset(signed[1]),
+            last_epoch: epoch.map(LeaderEpoch),
+            size_bytes: unsigned[1],
+            objects: unsigned[2],
+            oldest_ms: signed[2],
+            oldest_bytes: unsigned[3],
+            dropped_to: Offset(signed[3]),
+            swept_to: Offset(signed[4]),
+        },
+    })
 }
 
 fn any_deletion() -> impl Strategy<Value = Deletion> {

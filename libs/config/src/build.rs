@@ -291,6 +291,10 @@ impl Builder<'_> {
                 "only Kafka's RackAwareReplicaSelector is built in, so consumers read from leaders";
             self.warn("replica.selector.class", why);
         }
+        if config.tier.is_requested && !config.has_tier() {
+            let why = "tiered storage stays off until ottla.archive.url is set";
+            self.warn("remote.log.storage.system.enable", why);
+        }
         self.kafka_listeners(&mut config);
         if let Err(error) = crate::sasl::resolve(&self.values, &mut config) {
             self.refuse(&error.key, Problem::Security(error.why));

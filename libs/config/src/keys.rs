@@ -89,7 +89,14 @@ mod why {
     pub(super) const ASSERTIONS: &str = "a broker obtains its token with a client id and secret";
     pub(super) const SCOPES: &str = "authorization uses a token's subject, not its scope";
     pub(super) const PROVIDER: &str = "requests to the identity provider use built-in timing";
-    pub(super) const TIERING: &str = "tiered storage is not supported yet";
+    pub(super) const TIER_FOLLOWERS: &str =
+        "a new follower always starts at the leader's local log start offset";
+    pub(super) const TIER_INDEXES: &str =
+        "the indexes of the remote tier are cached in memory, within ottla.tier.memory.bytes";
+    pub(super) const TIER_QUOTAS: &str =
+        "the quotas of the remote tier are not measured in windows";
+    pub(super) const TIER_THREADS: &str = "one task schedules the work of the remote tier, and its requests use the threads of \
+         remote.log.manager.copier.thread.pool.size";
     pub(super) const THREADS: &str =
         "threads are sized by ottla.worker.threads and ottla.io.threads";
     pub(super) const PURGATORY: &str = "delayed requests are removed as soon as they complete";

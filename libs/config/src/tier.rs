@@ -1,5 +1,7 @@
 //! The configuration of tiered storage, for a broker and for a topic.
 
+pub mod rules;
+
 use std::time::Duration;
 
 use crate::{Config, TopicConfig};

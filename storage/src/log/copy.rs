@@ -115,7 +115,8 @@ impl Log {
         // Discard a snapshot built from the batches alone, which has less information.
         self.snapshots.remove(&end);
         self.pending_snapshots.retain(|(offset, _)| *offset != end);
-        self.adopt_starts_of(original)
+        self.adopt_starts_of(original)?;
+        self.record_local_start()
     }
 
     /// Makes the copy durable and writes its completion marker. Blocks on disk I/O.

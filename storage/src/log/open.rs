@@ -60,7 +60,8 @@ impl Log {
         let names = log.read_directory(now_ms)?;
         let is_sound = log.open_window(&names)?;
         if log.config.has_tier {
-            log.log_start_offset = start.max(log.timeline().read_local_start(&names)?);
+            let local_start = super::history::read_local_start(&*log.disk, dir).at_path(dir)?;
+            log.log_start_offset = start.max(local_start);
         }
         let report = log.recover(&open)?;
         if log.config.has_tier {

@@ -105,7 +105,13 @@ impl Log {
             let promised = snapshot
                 .as_ref()
                 .map_or_else(|| self.segments_start(), |(at, _)| *at);
-            open.recovery_point.min(promised)
+            // A tiered log can begin above the checkpointed recovery point. The snapshot at its
+            // first segment is then the only source of the earlier producers.
+            let first = self.segments_start();
+            match self.config.has_tier && self.snapshots.contains(&first) {
+                true => open.recovery_point.max(first).min(promised),
+                false => open.recovery_point.min(promised),
+            }
         };
         let epochs_known = self.load_epochs(match self.config.has_tier {
             // The epochs of the records in the tier cannot be rebuilt from the segments.

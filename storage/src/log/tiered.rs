@@ -14,7 +14,7 @@ use super::producers::snapshot;
 use super::segment::path;
 use super::{EpochHistory, Log, Retention};
 use crate::checkpoint::{LEADER_EPOCHS, format_leader_epochs};
-use crate::disk::write_file_atomically;
+use crate::disk::{parent, write_file_atomically};
 use crate::layout::SegmentFile;
 
 /// What a replica needs in order to begin its log above the records that only the tier has.
@@ -175,6 +175,23 @@ impl Log {
             }
             log.snapshots.insert(offset);
             Ok(())
-        })
+        })?;
+        // The log's folder may be new.
+        let above = parent(&self.dir);
+        let synced = self.disk.sync_dir(above).at_path(above);
+        let recorded = synced.and_then(|()| self.record_local_start());
+        self.poisoned |= recorded.is_err();
+        recorded
+    }
+
+    /// Records the local start durably, if only the tier has the records below it.
+    pub(super) fn record_local_start(&self) -> Result<(), LogError> {
+        match self.tier_start {
+            Some(_) => self.timeline().write_local_start(self.log_start_offset),
+            None => Ok(()),
+        }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -20,6 +20,7 @@ use super::index::Persisted;
 use super::producers::Producers;
 use super::scan::{LOOKUP_BYTES, ScanError};
 use super::segment::{INDEX_FILES, InSegment, path};
+use super::tiered::TierBoundary;
 use crate::disk::{DiskFile, remove_if_exists};
 use crate::layout::SegmentFile;
 
@@ -43,6 +44,16 @@ impl Log {
         if offset >= self.log_end_offset {
             return Ok(());
         }
+        if let Some(log_start) = self.tier_start.filter(|start| *start < offset)
+            && offset < self.log_start_offset
+        {
+            return self.restart_at_boundary(TierBoundary {
+                log_start,
+                local_start: offset,
+                epochs: self.epochs.clone(),
+                producers: Vec::new(),
+            });
+        }
         if self
             .segments
             .first()
@@ -53,6 +64,9 @@ impl Log {
         self.leave_journal()?;
         let cut = self.prepare_truncation(offset)?;
         self.timeline().truncate(cut.end)?;
+        if cut.end < self.log_start_offset {
+            self.timeline().forget_local_start_above(cut.end)?;
+        }
         let result = self.truncate_files(cut);
         self.poisoned |= result.is_err();
         result
@@ -73,7 +87,10 @@ impl Log {
         self.leave_journal()?;
         self.create_directory()?;
         self.timeline().truncate(Offset::ZERO)?;
-        let emptied = self.start_over(offset).and_then(|()| prepare(self));
+        let emptied = self
+            .start_over(offset)
+            .and_then(|()| self.timeline().forget_local_start_above(offset))
+            .and_then(|()| prepare(self));
         self.poisoned |= emptied.is_err();
         emptied?;
         // If the segment cannot be created, the log is still empty, and the next append creates it.

@@ -23,6 +23,7 @@ use crate::context::RequestContext;
 use crate::coordinators::internal_topics::defaults;
 use crate::errors::Failure;
 use crate::handlers::configs::describe_configs::topic_entries;
+use crate::handlers::configs::tiering;
 use crate::handlers::wire::{
     CLUSTER_METADATA_TOPIC, ItemResults, distinct_names, failure_of, our_broker_ids, owned,
     result_for, text, wire_name,
@@ -116,12 +117,14 @@ fn new_topic(topics: &Topics<'_>, topic: &CreatableTopic) -> Result<NewTopic, Fa
             our_broker_ids(&assigned.broker_ids),
         )
     });
+    let configs = configs(topics, &topic.configs)?;
+    tiering::check_new_topic(topics.config, &topics.metadata.image(), &configs)?;
     Ok(NewTopic {
         name,
         partitions: topic.num_partitions,
         replication_factor: topic.replication_factor,
         assignments: assignments.collect(),
-        configs: configs(topics, &topic.configs)?,
+        configs,
     })
 }
 

@@ -33,7 +33,8 @@ pub(super) const KEYS: &[Key] = &[
         "ottla.archive.id",
         "",
         "Set by the brokers when archiving starts: the name of a marker that every broker must \
-         find in the archive. Delete this key to start archiving to a different location.",
+         find in the archive. Delete this key to start archiving to a different location; that is \
+         refused while a topic has a remote tier.",
     )
     .grammar(check_id)
     .cluster_wide()

@@ -23,7 +23,7 @@ pub(super) const KEYS: &[Key] = &[
         "Whether a new follower starts at the last tiered offset instead of copying the whole log.",
     )
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .without_effect(why::TIER_FOLLOWERS),
     long(
         "log.local.retention.bytes",
         "-2",
@@ -110,7 +110,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .without_effect(why::TIER_INDEXES),
     int(
         "remote.log.manager.copier.thread.pool.size",
         "10",
@@ -133,14 +133,14 @@ pub(super) const KEYS: &[Key] = &[
         "Number of sample windows for the quota on copying to remote storage.",
     )
     .at_least(1)
-    .without_effect(why::TIERING),
+    .without_effect(why::TIER_QUOTAS),
     int(
         "remote.log.manager.copy.quota.window.size.seconds",
         "1",
         "Length of a window over which copying to remote storage is measured.",
     )
     .at_least(1)
-    .without_effect(why::TIERING),
+    .without_effect(why::TIER_QUOTAS),
     int(
         "remote.log.manager.expiration.thread.pool.size",
         "10",
@@ -148,7 +148,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .without_effect(why::TIER_THREADS),
     long(
         "remote.log.manager.fetch.max.bytes.per.second",
         "9223372036854775807",
@@ -163,14 +163,14 @@ pub(super) const KEYS: &[Key] = &[
         "Number of sample windows for the quota on reading from remote storage.",
     )
     .at_least(1)
-    .without_effect(why::TIERING),
+    .without_effect(why::TIER_QUOTAS),
     int(
         "remote.log.manager.fetch.quota.window.size.seconds",
         "1",
         "Length of a window over which reading from remote storage is measured.",
     )
     .at_least(1)
-    .without_effect(why::TIERING),
+    .without_effect(why::TIER_QUOTAS),
     int(
         "remote.log.manager.follower.thread.pool.size",
         "2",
@@ -178,7 +178,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide()
-    .without_effect(why::TIERING),
+    .without_effect(why::TIER_THREADS),
     long(
         "remote.log.manager.task.interval.ms",
         "30000",
@@ -192,14 +192,14 @@ pub(super) const KEYS: &[Key] = &[
         "Threads that schedule the tasks that copy and expire remote segments.",
     )
     .at_least(1)
-    .without_effect(why::TIERING),
+    .without_effect(why::TIER_THREADS),
     int(
         "remote.log.metadata.custom.metadata.max.bytes",
         "128",
         "Maximum bytes of custom metadata that a storage plug-in may keep with a segment.",
     )
     .at_least(0)
-    .without_effect(why::TIERING),
+    .without_effect(why::JAVA),
     text(
         "remote.log.metadata.manager.class.name",
         "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager",

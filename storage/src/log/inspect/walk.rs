@@ -16,7 +16,7 @@ use crate::disk::{Disk, read_file};
 use crate::layout::{self, SegmentFile};
 use crate::log::epochs::EpochHistory;
 use crate::log::error::{AtPath, Fault, LogError};
-use crate::log::history::compacted_below;
+use crate::log::history::{compacted_below, read_local_start};
 use crate::log::index::{self, AbortedTransaction, SegmentIndex};
 use crate::log::producers::{Producers, UNKNOWN_TIME, snapshot};
 use crate::log::recover::{EPOCH_FILE_BYTES_MAX, SNAPSHOT_BYTES_MAX};
@@ -48,6 +48,8 @@ pub(crate) struct Walk<'a> {
     snapshots: BTreeSet<Offset>,
     /// The base offset of the first segment.
     start: Offset,
+    /// The recorded local start of a tiered log, or 0. Segments below it may be missing.
+    local_start: Offset,
     /// The offset after the last batch.
     end: Offset,
     epochs: Vec<EpochRun>,
@@ -109,6 +111,7 @@ impl<'a> Walk<'a> {
             segments,
             snapshots,
             start,
+            local_start: read_local_start(disk, dir).at_path(dir)?,
             end: start,
             epochs: Vec::new(),
             producers: Producers::default(),
@@ -184,14 +187,27 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Returns the leader epoch history according to the batches.
+    /// Returns the leader epoch history according to the batches, after that of the remote tier.
     fn history(&self) -> EpochHistory {
-        let mut history = EpochHistory::default();
-        for run in &self.epochs {
-            history.assign(run.epoch, run.first);
+        let mut history = self.epochs_in_tier().unwrap_or_default();
+        let from = history.latest().map_or(Offset::ZERO, |_| self.local_start);
+        for run in self.epochs.iter().filter(|run| run.last >= from) {
+            history.assign(run.epoch, run.first.max(from));
         }
         history.truncate_from_start(self.expected.log_start_offset);
         history
+    }
+
+    /// Returns the epochs below the local start, which only the checkpoint file has.
+    fn epochs_in_tier(&self) -> Option<EpochHistory> {
+        if self.local_start <= self.expected.log_start_offset {
+            return None;
+        }
+        let path = format!("{}/{LEADER_EPOCHS}", self.dir);
+        let bytes = read_file(self.disk, &path, EPOCH_FILE_BYTES_MAX).ok()?;
+        let mut history = EpochHistory::from_entries(parse_leader_epochs(&bytes).ok()?)?;
+        history.truncate_from_end(self.local_start);
+        Some(history)
     }
 
     fn emit_epochs(&mut self) -> Result<(), LogError> {
@@ -221,7 +237,9 @@ impl<'a> Walk<'a> {
             let finding = self.report(self.dir, Severity::Damage, Subject::Records, &what);
             finding.offsets = Some(lost);
         }
-        self.check.start_offset = start.max(self.expected.log_start_offset);
+        self.check.start_offset = start
+            .max(self.expected.log_start_offset)
+            .max(self.local_start);
         self.check.end_offset = self.end.max(self.check.start_offset);
         self.check.epochs = self.history().entries().to_vec();
         self.check.latest_epoch = self.epochs.last().map(|run| run.epoch);
@@ -423,7 +441,8 @@ impl<'a> Walk<'a> {
         }
         let first = !std::mem::replace(&mut self.gaps, true);
         let compacted = base <= self.expected.compacted_to;
-        if compacted || self.end < self.expected.log_start_offset {
+        let is_released = base <= self.local_start;
+        if compacted || is_released || self.end < self.expected.log_start_offset {
             return;
         }
         // After a crash during compaction, there can be gaps that the checkpoint does not cover

@@ -1,6 +1,8 @@
 //! Tests of configuration changes, covering every operation, resource type and error.
 #![allow(clippy::unwrap_used)]
 
+mod tiering;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
