@@ -211,7 +211,13 @@ impl<'a> Leader<'a> {
         root.nonce = self.tier.nonce();
         let encoded = index::encode(&root, version, root.start, true);
         let name = self.put_index(encoded).await?;
-        let index = self.summary(name, &root).await?;
+        let mut index = self.summary(name, &root).await?;
+        // A prune that has not seen the first root may be deleting a topic that has no backup left.
+        let log_end = self.view.marks.log_end_offset;
+        let is_first = self.state.index.root.is_none() && log_end > Offset::ZERO;
+        if is_first && !self.tier.has_backup(self.of.0).await? {
+            index.swept_to = index.swept_to.max(log_end);
+        }
         let replaced = self.state.index.root.as_deref().and_then(IndexName::parse);
         garbage.extend(replaced.map(Garbage::Index));
         let start = Offset(root.start);
