@@ -187,7 +187,7 @@ impl Cache {
         self.order.values().rev().filter(may_go).copied().collect()
     }
 
-    fn evict(&mut self, key: &Key) {
+    pub(crate) fn evict(&mut self, key: &Key) {
         if let Some(cached) = self.values.remove(key) {
             self.order.remove(&cached.used_at);
             self.unread_bytes -= cached.unread_bytes;

@@ -222,7 +222,11 @@ impl<'a> Leader<'a> {
         garbage.extend(replaced.map(Garbage::Index));
         let start = Offset(root.start);
         self.tier.remember(self.of, name, Value::Root(root.into()));
-        self.commit(Some(index), start, garbage).await
+        self.commit(Some(index), start, garbage).await?;
+        if let Some(replaced) = replaced {
+            self.tier.forget(self.of, replaced);
+        }
+        Ok(())
     }
 
     /// Returns the part of an index that the metadata has.

@@ -266,6 +266,11 @@ impl Tier {
         }
     }
 
+    /// Frees the memory of a root that has been replaced.
+    pub(crate) fn forget(&self, of: PartitionId, name: IndexName) {
+        self.cache.lock().evict(&Wanted::Index(name).key(of));
+    }
+
     fn poll(&self, of: PartitionId, wanted: Wanted, waker: &Waker) -> Polled<(Value, bool)> {
         if !self.is_enabled() {
             return Poll::Ready(Err(TierError::Store(TURNED_OFF.into())));

@@ -1,5 +1,9 @@
 //! The one memory budget of tiered storage. Memory is reserved before it is filled, and counts
 //! until its last user has dropped it, which may be a response that a slow client is still reading.
+//!
+//! Records for readers leave a quarter of the budget free, and indexes an eighth. A copy therefore
+//! never waits for slow readers, which would let the disk fill. Only a single value that is larger
+//! than an eighth of the budget can exceed it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -36,10 +40,23 @@ impl Memory {
         self.used_bytes.load(Relaxed)
     }
 
-    /// Whether this much more fits. A batch that is larger than half of the budget needs only that
-    /// half, so that it can be read at all.
+    /// Whether this much more fits, if everything but the copies may take `eighths` of the budget.
+    fn fits(&self, size_bytes: u64, eighths: u64) -> bool {
+        let total_bytes = self.used_bytes() + size_bytes;
+        let reading_bytes = total_bytes.saturating_sub(self.copying_bytes.load(Relaxed));
+        total_bytes <= self.limit_bytes && reading_bytes <= self.limit_bytes / 8 * eighths
+    }
+
+    /// Whether this much more fits for a reader. A batch that is larger than half of the budget
+    /// needs only that half, so that it can be read at all.
     pub(crate) fn has_room(&self, size_bytes: u64) -> bool {
-        self.used_bytes() + size_bytes.min(self.limit_bytes / 2) <= self.limit_bytes
+        self.fits(size_bytes.min(self.limit_bytes / 2), 6)
+    }
+
+    /// Whether a root or a page fits. Copies need them too, so they get more room than records.
+    pub(crate) fn has_room_for_index(&self, size_bytes: u64) -> bool {
+        self.fits(size_bytes.min(self.limit_bytes / 8), 7)
+            && self.fits(size_bytes.min(self.limit_bytes / 2), 8)
     }
 
     /// Reserves without checking for room.
@@ -52,11 +69,14 @@ impl Memory {
         }
     }
 
-    /// Reserves for a copy. Copies may take half of the budget whatever the readers hold, because a
-    /// copy that waited for slow readers would let the disk fill.
+    /// Reserves for a copy. Together, copies may take half of the budget.
     pub(crate) fn reserve_for_copying(self: &Arc<Self>, size_bytes: u64) -> Option<Reservation> {
         let copying_bytes = self.copying_bytes.load(Relaxed);
-        if copying_bytes > 0 && copying_bytes + size_bytes > self.limit_bytes / 2 {
+        let needed_bytes = match copying_bytes {
+            0 => size_bytes.min(self.limit_bytes / 8),
+            _ => size_bytes,
+        };
+        if copying_bytes + needed_bytes > self.limit_bytes / 2 || !self.fits(needed_bytes, 8) {
             return None;
         }
         self.copying_bytes.fetch_add(size_bytes, Relaxed);

@@ -26,6 +26,7 @@ mod requests;
 mod scenarios;
 pub mod single;
 pub mod states;
+pub mod tier;
 mod txn_sender;
 mod upgrades;
 
@@ -286,6 +287,7 @@ impl World {
 
     fn note(&mut self, what: impl fmt::Display) {
         let ms = self.clock.elapsed().as_millis();
+        tracing::debug!("{ms} ms: {what}");
         self.history.push(format!("{ms} ms: {what}"));
     }
 
@@ -305,7 +307,9 @@ impl World {
         }
         self.noted = image.applied;
         for topic in image.topics.iter() {
-            let now = topic.partitions.clone();
+            let mut now = topic.partitions.clone();
+            // A tier changes without a new partition epoch.
+            now.iter_mut().for_each(|partition| partition.tier = None);
             let before = self.known.insert(topic.name.to_string(), now.clone());
             if before.as_ref() == Some(&now) {
                 continue;
@@ -452,6 +456,7 @@ impl World {
                     self.start(at);
                 }
             } else if self.machines[at].probe_disks() {
+                let _span = tracing::error_span!("broker", id = at + 1).entered();
                 self.work(at);
                 self.follow(at)?;
                 self.send_to_other_brokers(at)?;

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_sim::cluster::states::{self, Counts};
-use ottla_sim::cluster::{self, Defect, Summary, bank, queue};
+use ottla_sim::cluster::{self, Defect, Summary, bank, queue, tier};
 
 /// The number of seeds in the long tier. The coverage thresholds are stated for this number.
 const SEEDS: u64 = 145;
@@ -302,5 +302,70 @@ fn each_check_of_a_share_group_fails_when_its_rule_is_broken_on_purpose() {
 #[test]
 fn a_seed_of_a_share_group_repeats_exactly() {
     let run = || queue::run(1, None).unwrap();
+    assert_eq!(run(), run());
+}
+
+#[test]
+fn tiered_topics_keep_every_record_and_leak_no_object_under_faults() {
+    let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(8, 100));
+    in_parallel(seeds, |seed| {
+        let ran = tier::run(seed, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
+        for (what, count) in ran {
+            *met.lock().unwrap().entry(what).or_default() += count;
+        }
+    });
+    let met = met.into_inner().unwrap();
+    // The least counts for every eight seeds.
+    let wanted = [
+        ("records read from the tier", 20_000),
+        ("aborted batches in the tier", 200),
+        ("searches in the tier", 50),
+        ("ends of epochs in the tier", 5),
+        ("lookups of borders", 200),
+        ("deletions of records", 20),
+        ("tails lost", 1),
+        ("leaders behind the tier", 1),
+        ("topics deleted", 4),
+        ("tiers turned off", 2),
+        ("broker crashes", 8),
+        ("disks lost", 1),
+        ("reassignments", 2),
+        ("requests that fail", 20),
+        ("requests that hang", 20),
+        ("requests that are answered late", 20),
+        ("requests that apply late", 20),
+        ("requests that apply twice", 20),
+    ];
+    let is_rare = |(what, least): &&(&str, u64)| met.get(what) < Some(&(least * seeds / 8));
+    let rare = Vec::from_iter(wanted.iter().filter(is_rare));
+    assert!(rare.is_empty(), "too seldom: {rare:?} in {met:#?}");
+}
+
+#[test]
+fn each_check_of_a_tier_fails_when_its_rule_is_broken_on_purpose() {
+    in_parallel(Defect::FOR_TIER.len() as u64, |number| {
+        let defect = Defect::FOR_TIER[number as usize];
+        let expected = match defect {
+            Defect::ObjectsAreNotDeleted => "leaks",
+            Defect::DeletionsTakeTheNextObject => "the store lacks",
+            Defect::TheTierListsNoAborts => "Aborted is served",
+            Defect::DeletedRecordsStay => "a deleted record is served",
+            Defect::SearchesRunLate => "the search has missed",
+            Defect::RetentionEndsEarly => "has deleted too much",
+            Defect::SegmentsAreNotReleased => "does not release",
+            _ => "exceeds its memory budget",
+        };
+        let found = (0..20).find(|seed| {
+            let ran = tier::run(*seed, Some(defect));
+            ran.is_err_and(|failure| failure.violation.to_string().contains(expected))
+        });
+        println!("{defect:?}: world {found:?}");
+        assert!(found.is_some(), "not noticed: {defect:?}");
+    });
+}
+
+#[test]
+fn a_seed_with_a_tier_repeats_exactly() {
+    let run = || tier::run(1, None).unwrap();
     assert_eq!(run(), run());
 }

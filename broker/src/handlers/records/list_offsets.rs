@@ -295,6 +295,13 @@ fn find_by_time(
             return Err(LookupError::NotAvailableYet);
         }
     }
+    // As without a tier, there is no result while the youngest record is not visible yet.
+    if let (ByTime::Youngest, None, Some(older)) = (by, local, older) {
+        let younger = ByTime::AtLeast(older.timestamp.saturating_add(1));
+        if partition.find_by_time(younger, isolation)?.is_some() {
+            return Ok(None);
+        }
+    }
     let is_younger = |it: &TimestampOffset| older.is_none_or(|old| it.timestamp > old.timestamp);
     Ok(local.filter(is_younger).or(older))
 }

@@ -1,7 +1,7 @@
 //! `sim SEED [COUNT]` runs COUNT seeds starting at SEED, and prints a line for each failing seed
 //! and a summary. `sim cluster SEED [COUNT] [DEFECT]` simulates several brokers, optionally with an
-//! injected defect. `sim state` and `sim bank` also run state queries against the cluster, and
-//! `sim queue` runs a share group on it.
+//! injected defect. `sim state` and `sim bank` also run state queries against the cluster,
+//! `sim queue` runs a share group on it, and `sim tier` gives it tiered topics and an object store.
 
 use std::panic::catch_unwind;
 use std::process::ExitCode;
@@ -11,7 +11,7 @@ use ottla_sim::cluster::states::{self, Counts};
 use ottla_sim::cluster::{self, Defect};
 
 const USAGE: &str = "usage: sim [SEED] [COUNT]
-       sim cluster|state|bank|queue|operations [SEED] [COUNT] [DEFECT]";
+       sim cluster|state|bank|queue|tier|operations [SEED] [COUNT] [DEFECT]";
 
 #[allow(clippy::disallowed_methods)] // measures the real duration of the run
 fn main() -> ExitCode {
@@ -21,6 +21,7 @@ fn main() -> ExitCode {
         Some("state") => (of_states, &Defect::FOR_STATES),
         Some("bank") => (of_banks, &Defect::FOR_BANK),
         Some("queue") => (of_queues, &Defect::FOR_QUEUE),
+        Some("tier") => (of_tiers, &Defect::FOR_TIER),
         Some("operations") => (of_operations, &[]),
         _ => (of_one, &[]),
     };
@@ -102,6 +103,11 @@ fn of_banks(seed: u64, defect: Option<Defect>) -> Ran {
 
 fn of_queues(seed: u64, defect: Option<Defect>) -> Ran {
     let ran = cluster::queue::run(seed, defect).map_err(|failure| failure.to_string())?;
+    Ok((ran.clone(), format!("{ran:#?}")))
+}
+
+fn of_tiers(seed: u64, defect: Option<Defect>) -> Ran {
+    let ran = cluster::tier::run(seed, defect).map_err(|failure| failure.to_string())?;
     Ok((ran.clone(), format!("{ran:#?}")))
 }
 

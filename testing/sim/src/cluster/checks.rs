@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::ListenerName;
+use ottla_controller::record::ConfigResource;
 use ottla_coordinator::command::FetchOffsets;
 use ottla_coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_protocol::batch::RecordBatchView;
@@ -142,6 +143,12 @@ impl World {
             return Ok(());
         };
         for topic in image.topics.all() {
+            // A topic that allows unclean elections has neither guarantee.
+            let resource = ConfigResource::Topic(Arc::clone(&topic.name));
+            let configs = image.configs.of(&resource);
+            if configs.contains_key("unclean.leader.election.enable") {
+                continue;
+            }
             let partition = &topic.partitions[0];
             let replica = |id: BrokerId| {
                 let broker = machine_of(&self.machines, id)?.broker()?;

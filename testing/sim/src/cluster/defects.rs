@@ -110,6 +110,22 @@ pub enum Defect {
     PausesAreSkipped,
     /// Acquisition locks last half as long as the group's setting says.
     LocksEndEarly,
+    /// The object store acknowledges deletions without deleting.
+    ObjectsAreNotDeleted,
+    /// The deletion of an object also deletes the one after it.
+    DeletionsTakeTheNextObject,
+    /// A fetch from the tier lists no aborted transactions.
+    TheTierListsNoAborts,
+    /// DeleteRecords deletes less than it was asked to.
+    DeletedRecordsStay,
+    /// A search by time begins at a later time than the one asked for.
+    SearchesRunLate,
+    /// Retention keeps half of what the topic's setting says.
+    RetentionEndsEarly,
+    /// Replicas keep the segments that the tier has.
+    SegmentsAreNotReleased,
+    /// The tier may use a hundred times its memory budget.
+    TheBudgetIsIgnored,
 }
 
 impl Defect {
@@ -159,6 +175,17 @@ impl Defect {
         Defect::DeadLettersAreRefused,
         Defect::PausesAreSkipped,
         Defect::LocksEndEarly,
+    ];
+    /// The defects that the [`super::tier`] simulation detects.
+    pub const FOR_TIER: [Defect; 8] = [
+        Defect::ObjectsAreNotDeleted,
+        Defect::DeletionsTakeTheNextObject,
+        Defect::TheTierListsNoAborts,
+        Defect::DeletedRecordsStay,
+        Defect::SearchesRunLate,
+        Defect::RetentionEndsEarly,
+        Defect::SegmentsAreNotReleased,
+        Defect::TheBudgetIsIgnored,
     ];
 
     pub(super) fn settings(self) -> &'static [(&'static str, &'static str)] {

@@ -11,6 +11,7 @@ use ottla_broker::controller_driver::{ClusterPeers, ControllerEvent, ControllerQ
 use ottla_broker::controller_handle::ControllerHandle as _;
 use ottla_broker::peers::formation::{self, Formation};
 use ottla_broker::peers::{Greeting, MembershipState};
+use ottla_broker::services::Services;
 use ottla_config::Config;
 use ottla_controller::{Command, Controller};
 use ottla_metrics::Metrics;
@@ -93,6 +94,7 @@ pub(super) struct Machine {
     pub(super) ended_by: String,
     /// The rows of the task table whose duties the world runs itself.
     pub(super) taken_over: &'static [&'static str],
+    pub(super) services: Services,
     config: Arc<Config>,
     cluster_id: Option<String>,
     /// Shared by all successive processes of this machine.
@@ -120,6 +122,7 @@ impl Machine {
             slow_until: Duration::ZERO,
             ended_by: String::new(),
             taken_over: &[],
+            services: Services::default(),
             config: Arc::new(config),
             cluster_id: None,
             metrics: Arc::default(),
@@ -363,7 +366,7 @@ impl Machine {
             clock,
             metrics: Arc::clone(&self.metrics),
             certificates: Arc::default(),
-            services: Default::default(),
+            services: self.services.clone(),
         };
         let (broker, driver) = registering.assemble(&self.config, dirs, seams, rng);
         Ok(Up {
