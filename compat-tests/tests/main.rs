@@ -44,6 +44,7 @@ mod start;
 mod streams_groups;
 mod three_brokers;
 mod tier;
+mod tier_backup;
 mod tier_observe;
 mod tier_readers;
 mod tls;

@@ -77,7 +77,7 @@ fn released(commit: &str) -> PathBuf {
     here.join("tests/data/released").join(commit)
 }
 
-fn unpack(commit: &str, sample: &str, folder: &Path) -> Result<()> {
+pub(crate) fn unpack(commit: &str, sample: &str, folder: &Path) -> Result<()> {
     let archive = released(commit).join(format!("{sample}.tar.xz"));
     let mut tar = Command::new("tar");
     run_ok(tar.arg("-xJf").arg(archive).arg("-C").arg(folder), b"").map(drop)

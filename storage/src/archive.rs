@@ -17,7 +17,7 @@ pub use name::{Kind, Name, Seal};
 pub use object::{
     Draft, Piece, PieceLayout, batches, decode, decode_head, decode_layout, last_batch,
 };
-pub use tier_names::{Claim, IndexName, TIER_FOLDER, claims_folder, index_folder};
+pub use tier_names::{IndexName, TIER_FOLDER, index_folder};
 
 /// The format version. Increment it when an older program would misread an archive. New JSON fields
 /// do not require that.

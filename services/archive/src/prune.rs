@@ -21,7 +21,7 @@ use in_use::InUse;
 
 /// How many backups are searched for the last one that has the cluster-wide settings.
 const BACKUPS_MAX: usize = 200;
-/// The number of deletions after which a prune looks again for a tier or a claim that is new.
+/// The number of deletions after which a prune looks again for a tier that is new.
 const DELETIONS_PER_CHECK: usize = 100;
 
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use ottla_archive::store::Store;
 use ottla_archive::verify::verify;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_storage::archive::{Claim, IndexName, claims_folder, folder, index_folder};
+use ottla_storage::archive::{IndexName, folder, index_folder};
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -148,25 +148,17 @@ fn a_prune_leaves_what_any_root_or_a_kept_backup_needs() {
 }
 
 #[test]
-fn a_topic_without_backups_keeps_its_tier_and_its_claimed_objects() {
+fn a_topic_without_backups_keeps_its_tier() {
     let archive = Archive::new();
     let root = archive.put_root(1, 20);
-    let claim = Claim {
-        offsets: 9..11,
-        holder: "audit".to_owned(),
-    };
-    let claim = format!("{}/{claim}", claims_folder((ID, 1)));
-    archive.store.put(&claim, Vec::new()).unwrap();
     archive.back_up(NOON_MS + 1, None);
-    assert_eq!(archive.prune(), [vec![20, 30], vec![0, 10]]);
+    assert_eq!(archive.prune(), [vec![20, 30], vec![]]);
     assert!(!archive.catalog.has_backup_of(ID).unwrap());
 
-    for path in [root, claim] {
-        assert!(archive.store.get(&path, 1).unwrap().is_some(), "{path}");
-        archive.store.delete(&path).unwrap();
-    }
+    assert!(archive.store.get(&root, 1).unwrap().is_some());
+    archive.store.delete(&root).unwrap();
     assert!(archive.prune().iter().all(Vec::is_empty));
-    for top in ["topics", "tier", "claims"] {
+    for top in ["topics", "tier"] {
         let folder = archive.directory.path().join(top);
         assert_eq!(folder.read_dir().unwrap().count(), 0, "{top}");
     }

@@ -36,7 +36,7 @@ impl Tier {
         Ok(())
     }
 
-    /// Deletes a topic's records that nobody has claimed or, if it has none left, its index.
+    /// Deletes a topic's records or, if it has none left, its index.
     /// Returns true in the latter case.
     async fn clean_topic(&self, id: TopicId) -> Result<bool, TierError> {
         let mut had_records = false;
@@ -73,10 +73,7 @@ impl Tier {
                 return Ok(had_records);
             };
             had_records |= !names.is_empty();
-            let claims = self.claims(of).await?;
-            let is_free = |name: &&Name| !claims.iter().any(|claim| claim.covers(&name.offsets));
-            let free = names.iter().filter(is_free);
-            let paths = Vec::from_iter(free.map(|name| format!("{folder}/{name}")));
+            let paths = Vec::from_iter(names.iter().map(|name| format!("{folder}/{name}")));
             self.delete_all(&paths).await?;
             cursor = last;
         }

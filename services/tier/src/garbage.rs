@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use ottla_storage::archive::{Claim, IndexName, Name, claims_folder, folder, index_folder};
+use ottla_storage::archive::{IndexName, Name, folder, index_folder};
 
 use crate::{PartitionId, Tier, TierError};
 
@@ -57,31 +57,22 @@ impl Tier {
         let due = trash.0.iter().take_while(|(at, _)| now >= *at);
         let due = Vec::from_iter(due.take(STEP_OBJECTS).map(|(_, garbage)| garbage));
         let has_unused = due.iter().any(|one| matches!(one, Garbage::Unused(_)));
-        let has_records = due.iter().any(|one| !matches!(one, Garbage::Index(_)));
         let is_backed_up = is_archived || has_unused && self.has_backup(of.0).await?;
-        let mut claims = Vec::new();
-        if has_records {
-            // A mount that is gone would show no claims.
+        if due.iter().any(|one| !matches!(one, Garbage::Index(_))) {
+            // A mount that is gone would show no backups, and would acknowledge every deletion.
             self.check_mark().await?;
-            claims = self.claims(of).await?;
         }
         let path = |garbage: &&Garbage| match garbage {
             Garbage::Index(name) => Some(format!("{}/{name}", index_folder(of))),
             Garbage::Unused(_) if is_backed_up => None,
             Garbage::Duplicate(name) | Garbage::Unused(name) => {
-                let is_claimed = claims.iter().any(|claim| claim.covers(&name.offsets));
-                (!is_claimed).then(|| format!("{}/{name}", folder(of)))
+                Some(format!("{}/{name}", folder(of)))
             }
         };
         let paths = Vec::from_iter(due.iter().filter_map(path));
         self.delete_all(&paths).await?;
         trash.0.drain(..due.len());
         Ok(())
-    }
-
-    pub(crate) async fn claims(&self, of: PartitionId) -> Result<Vec<Claim>, TierError> {
-        let names = self.list(&claims_folder(of), None).await?;
-        Ok(names.iter().filter_map(|name| Claim::parse(name)).collect())
     }
 
     pub(crate) async fn delete_all(&self, paths: &[String]) -> Result<(), TierError> {

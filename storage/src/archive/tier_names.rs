@@ -1,9 +1,7 @@
-//! The names of the objects that keep records objects from being deleted: the index of a tiered
-//! partition, and the claims of the topics that are attached to it. A listing alone shows which
-//! offsets each of them needs.
+//! The names of the objects in the index of a tiered partition. A listing alone shows which offsets
+//! the log needs.
 
 use std::fmt;
-use std::ops::Range;
 
 use ottla_protocol::types::TopicId;
 
@@ -14,10 +12,6 @@ pub const TIER_FOLDER: &str = "tier";
 
 pub fn index_folder((topic_id, partition): (TopicId, i32)) -> String {
     format!("{TIER_FOLDER}/{}/{partition}", topic_id.0)
-}
-
-pub fn claims_folder((topic_id, partition): (TopicId, i32)) -> String {
-    format!("claims/{}/{partition}", topic_id.0)
 }
 
 /// The name of a root or a page of a tier's index.
@@ -57,35 +51,5 @@ impl fmt::Display for IndexName {
             "{:020}-{:020}-{}-{:016x}.{ending}",
             self.version, self.from, self.size_bytes, self.checksum
         )
-    }
-}
-
-/// The name of a claim. While it exists, no records object with one of these offsets is deleted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claim {
-    pub offsets: Range<i64>,
-    /// Identifies who needs the objects. It consists of ASCII letters, digits, `-` and `_`.
-    pub holder: String,
-}
-
-impl Claim {
-    pub fn parse(text: &str) -> Option<Claim> {
-        let mut fields = text.strip_suffix(".claim")?.splitn(3, '-');
-        let offsets = fields.next()?.parse().ok()?..fields.next()?.parse().ok()?;
-        let holder = fields.next()?.to_owned();
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
-        let claim = Claim { offsets, holder };
-        (claim.holder.chars().all(is_plain) && claim.to_string() == text).then_some(claim)
-    }
-
-    pub fn covers(&self, offsets: &Range<i64>) -> bool {
-        offsets.start.max(self.offsets.start) < offsets.end.min(self.offsets.end)
-    }
-}
-
-impl fmt::Display for Claim {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Range { start, end } = self.offsets;
-        write!(out, "{start:020}-{end:020}-{}.claim", self.holder)
     }
 }

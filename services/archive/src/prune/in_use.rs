@@ -1,9 +1,8 @@
-//! The objects that a prune must leave although no backup needs them: those of a tiered log, and
-//! those that are claimed.
+//! The objects that a prune must leave although no backup needs them: those of a tiered log.
 
 use ottla_client::error::Outcome;
 use ottla_protocol::types::TopicId;
-use ottla_storage::archive::{Claim, IndexName, claims_folder, index_folder};
+use ottla_storage::archive::{IndexName, index_folder};
 
 use crate::catalog::Catalog;
 use crate::format::{Kind, Name};
@@ -12,14 +11,12 @@ pub(super) struct InUse {
     /// The lowest start of any root in the store. Only the cluster knows which root is committed.
     /// An upload that no root lists yet also ends above this offset.
     log_from: Option<i64>,
-    claims: Vec<Claim>,
 }
 
 impl InUse {
     /// Call it after listing the objects: a tier writes its first root before its first object.
     pub(super) fn read(catalog: &Catalog, of: (TopicId, i32)) -> Outcome<InUse> {
         let index = catalog.store.list(&index_folder(of), None)?;
-        let claims = catalog.store.list(&claims_folder(of), None)?;
         let start = |text: &String| match IndexName::parse(text) {
             Some(name) => name.is_root.then_some(name.from),
             // A later version may name its roots differently.
@@ -27,14 +24,12 @@ impl InUse {
         };
         Ok(InUse {
             log_from: index.iter().filter_map(start).min(),
-            claims: claims.iter().filter_map(|it| Claim::parse(it)).collect(),
         })
     }
 
     /// The generation does not count, because a tier keeps its own when backups begin a new one.
     pub(super) fn has(&self, name: &Name) -> bool {
         let is_in_log = self.log_from.is_some_and(|from| name.offsets.end > from);
-        let is_claimed = self.claims.iter().any(|it| it.covers(&name.offsets));
-        name.kind != Kind::Removed && (is_in_log || is_claimed)
+        name.kind != Kind::Removed && is_in_log
     }
 }

@@ -58,6 +58,8 @@ impl Log {
         let start = self.window_start();
         let memory = self.timeline().memory.lock();
         let pinned = memory.pins.range(self.segments_start()..).next();
+        // The tier has all records from its start on, so such a reader needs no local segment.
+        let pinned = pinned.filter(|(at, _)| self.tier_start.is_none_or(|tier| **at < tier));
         pinned.map_or(start, |(at, _)| start.min(*at))
     }
 

@@ -335,3 +335,12 @@ fn a_repair_keeps_the_epochs_of_the_records_in_the_tier() {
     replica.crash(Crash::Process);
     replica.assert_whole("repaired");
 }
+
+#[test]
+fn a_state_reader_keeps_no_segment_that_the_tier_has() {
+    let mut replica = Replica::filled(50);
+    replica.log.pin(Offset::ZERO, i64::MAX);
+    replica.release(30).unwrap();
+    assert_eq!(replica.log.readable_from(), Offset(30));
+    assert_eq!(replica.log.kept(Offset(50), 0).readable_from, Offset::ZERO);
+}

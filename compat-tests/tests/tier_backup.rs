@@ -1,0 +1,287 @@
+//! Tests backups of tiered topics. The tier and the backups share one archive and the same objects.
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_compat_tests::cluster::Cluster;
+use ottla_compat_tests::rust_client::{self as client, Record, value_record};
+use ottla_compat_tests::upgrade::{expect_status, ottla, ottla_ok};
+use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::require;
+use ottla_testkit::wait::{eventually, until_true};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use tempfile::TempDir;
+
+use crate::released::unpack;
+
+const TIERED: &[(&str, &str)] = &[
+    ("remote.storage.enable", "true"),
+    ("local.retention.ms", "100"),
+    ("file.delete.delay.ms", "0"),
+];
+
+fn tiered(settings: Settings, archive: &Path) -> Settings {
+    settings
+        .with("ottla.archive.url", archive.display())
+        .with("ottla.archive.interval.ms", 300)
+        .with("remote.log.storage.system.enable", true)
+        .with("remote.log.manager.task.interval.ms", 100)
+        .with("log.retention.check.interval.ms", 100)
+        .with("ottla.tier.object.bytes", 64 << 10)
+        .with("ottla.tier.cache.bytes", 0)
+}
+
+/// Returns the sorted files below a folder whose names have the extension.
+fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        let path = entry.path();
+        found.extend(files(&path, extension));
+        found.extend(Some(path).filter(|it| it.extension().is_some_and(|it| it == extension)));
+    }
+    found.sort();
+    found
+}
+
+/// Waits until a broker's disk has no record of a partition below `offset`.
+fn releases(broker: &Settings, partition: &str, offset: i64) -> Result<()> {
+    let first_segment = || -> Option<i64> {
+        let segments = files(&broker.data().join(partition), "log");
+        segments.first()?.file_stem()?.to_str()?.parse().ok()
+    };
+    let has_released = || Ok(first_segment() >= Some(offset));
+    until_true("the local segments are gone", has_released).with_context(|| broker.log_tail())
+}
+
+fn value(number: i64) -> Vec<u8> {
+    format!("{number:0500}").into_bytes()
+}
+
+fn reads(broker: &Broker, topic: &str, numbers: Range<i64>) -> Result<()> {
+    let records = client::read_to_end(broker.bootstrap(), topic, 0, &[])?;
+    let count = records.len();
+    let found = records.into_iter().map(|it| (it.offset, it.value));
+    let expected = numbers.clone().map(|it| (it, Some(value(it))));
+    ensure!(found.eq(expected), "{count} records, not {numbers:?}");
+    Ok(())
+}
+
+/// A broker with the tiered topic `t`, whose archive is a directory.
+struct Source {
+    broker: Broker,
+    archive: TempDir,
+    _data: TempDir,
+}
+
+impl Source {
+    fn start(is_backed_up: bool) -> Result<Source> {
+        let archive = tempfile::tempdir()?;
+        let data = tempfile::tempdir()?;
+        let source = Source {
+            broker: Broker::start(tiered(Settings::new(data.path())?, archive.path()))?,
+            archive,
+            _data: data,
+        };
+        if !is_backed_up {
+            source.exclude("t")?;
+        }
+        client::create_topic(source.broker.bootstrap(), "t", 1, TIERED)?;
+        Ok(source)
+    }
+
+    /// A restart empties the caches, and makes the archiver list all objects.
+    fn restart(self) -> Result<Source> {
+        let broker = Broker::start(self.broker.stop()?)?;
+        Ok(Source { broker, ..self })
+    }
+
+    fn run(&self, arguments: &str) -> Result<String> {
+        ottla_ok(self.broker.bootstrap(), arguments)
+    }
+
+    fn exclude(&self, topics: &str) -> Result<()> {
+        let change = format!("cluster config --set ottla.archive.topics.exclude={topics}");
+        self.run(&change).map(drop)
+    }
+
+    fn produce(&self, numbers: Range<i64>) -> Result<()> {
+        let records = Vec::from_iter(numbers.map(|number| Record {
+            key: Some(number.to_string().into_bytes()),
+            ..value_record(&value(number))
+        }));
+        let settings = [("batch.num.messages", "20")];
+        client::produce(self.broker.bootstrap(), "t", 0, &records, &settings).map(drop)
+    }
+
+    fn produce_cold(&self, numbers: Range<i64>) -> Result<()> {
+        self.produce(numbers.clone())?;
+        releases(self.broker.settings(), "t-0", numbers.end)
+    }
+
+    /// Waits until a backup covers the present, and returns that time.
+    fn backed_up(&self) -> Result<String> {
+        let time = client::time_between();
+        let plan = format!("backup restore --rename t=x --at {time} --allow-missing --dry-run");
+        eventually(|| self.run(&plan)).with_context(|| self.broker.settings().log_tail())?;
+        Ok(time)
+    }
+
+    fn objects(&self) -> Vec<PathBuf> {
+        files(self.archive.path(), "records")
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        let objects = self.objects().into_iter();
+        objects
+            .flat_map(|it| it.metadata())
+            .map(|it| it.len())
+            .sum()
+    }
+}
+
+#[test]
+fn a_prune_frees_only_what_neither_the_log_nor_a_backup_needs() -> Result<()> {
+    let source = Source::start(true)?;
+    // The brokers write no backup of a cluster without archived topics.
+    client::create_topic(source.broker.bootstrap(), "other", 1, &[])?;
+    source.produce_cold(0..2000)?;
+    let before_trim = source.backed_up()?;
+    source.run("topic trim t --before 1000 --yes")?;
+    source.backed_up()?;
+    // The tier deletes its garbage in order, so the trimmed objects have had their turn after this.
+    let has_one_root = || Ok(files(source.archive.path(), "root").len() == 1);
+    until_true("the old roots go", has_one_root)?;
+    source.run(&format!("backup prune --keep {before_trim}"))?;
+    source.run(&format!("backup restore --rename t=r --at {before_trim}"))?;
+    reads(&source.broker, "r", 0..2000)?;
+    source.run("topic delete r --purge --yes")?;
+
+    eventually(|| {
+        source.run("backup prune --keep 0s")?;
+        let stored_bytes = source.stored_bytes();
+        ensure!(stored_bytes < 700_000, "{stored_bytes} bytes are stored");
+        Ok(())
+    })?;
+    source.run("backup verify")?;
+
+    // No backup needs the objects of an excluded topic, but its log does.
+    source.exclude("t")?;
+    until_true("the topic's backups go", || {
+        source.run("backup prune --keep 0s")?;
+        Ok(source.run("backup list --topics t -o ndjson")?.is_empty())
+    })?;
+    let source = source.restart()?;
+    reads(&source.broker, "t", 1000..2000)?;
+
+    source.run("topic delete t --purge --yes")?;
+    let is_empty = |top| std::fs::read_dir(source.archive.path().join(top)).map(|it| it.count());
+    until_true("the topic's folders go", || {
+        Ok(is_empty("topics")? + is_empty("tier")? == 0)
+    })
+}
+
+#[test]
+fn a_topic_with_merged_objects_is_restored_with_and_without_a_tier() -> Result<()> {
+    let source = Source::start(true)?;
+    let mut halfway = String::new();
+    for round in 0..20 {
+        source.produce_cold(round * 4..round * 4 + 4)?;
+        if round == 4 {
+            halfway = source.backed_up()?;
+        }
+    }
+    source.backed_up()?;
+    until_true("the small objects go", || Ok(source.objects().len() < 10))?;
+    source.run("backup verify")?;
+    let archive = source.archive.path().display();
+    let digest = |options: &str| source.run(&format!("state dump t {options} -o ndjson"));
+    let archived = digest(&format!("--at {halfway} --archive {archive}"))?;
+    ensure!(archived.lines().count() == 20, "{archived}");
+
+    source.run(&format!("backup restore --rename t=r --at {halfway}"))?;
+    releases(source.broker.settings(), "r-0", 20)?;
+    reads(&source.broker, "r", 0..20)?;
+
+    let plain = Broker::start_ours(|it| it.with("log.retention.check.interval.ms", 100))?;
+    let restore = format!("backup restore {archive} --topics t");
+    let output = ottla(plain.bootstrap(), &restore)?;
+    let has_notice = output.all().contains("restored without tiered storage");
+    ensure!(output.status.success() && has_notice, "{}", output.all());
+    let keys = ottla_ok(plain.bootstrap(), "topic config t")?;
+    ensure!(keys.contains("file.delete.delay.ms"), "{keys}");
+    ensure!(
+        !keys.contains("local.retention") && !keys.contains("remote."),
+        "{keys}"
+    );
+    reads(&plain, "t", 0..80)
+}
+
+#[test]
+fn the_first_backup_of_a_tier_copies_nothing_and_a_lost_object_stops_no_later_one() -> Result<()> {
+    let source = Source::start(false)?;
+    source.produce_cold(0..2000)?;
+    let has_one_root = || Ok(files(source.archive.path(), "root").len() == 1);
+    until_true("the garbage goes", has_one_root)?;
+    let of_tier = source.objects();
+    source.exclude("none")?;
+    source.backed_up()?;
+    ensure!(source.objects() == of_tier, "{:?}", source.objects());
+    source.run("backup verify")?;
+
+    let keeps_local = [
+        ("remote.log.copy.disable", "true"),
+        ("local.retention.ms", "-2"),
+    ];
+    client::alter_topic(source.broker.bootstrap(), "t", &keeps_local)?;
+    let lost = std::fs::read(&of_tier[1])?;
+    std::fs::remove_file(&of_tier[1])?;
+    let source = source.restart()?;
+    source.produce(2000..2100)?;
+    source.backed_up()?;
+    for command in ["backup verify", "backup create"] {
+        let output = ottla(source.broker.bootstrap(), command)?;
+        ensure!(!output.status.success(), "{command}: {}", output.all());
+    }
+    std::fs::write(&of_tier[1], lost)?;
+    source.run("backup restore --rename t=r")?;
+    reads(&source.broker, "r", 0..2100)
+}
+
+#[test]
+fn an_archive_of_46b5426_stays_readable_and_becomes_a_tier() -> Result<()> {
+    require!(XZ);
+    let folder = tempfile::tempdir()?;
+    let archive = folder.path().join("archive");
+    let mut cluster = Cluster::planned_on(folder.path(), 3, |settings| {
+        Ok(tiered(settings, &archive)
+            .with("ottla.tier.object.bytes", 32 << 10)
+            .with("log.retention.ms", -1))
+    })?;
+    unpack("46b5426", "cluster", folder.path())?;
+    let released = files(&archive, "records");
+    (1..=3).try_for_each(|number| cluster.begin(number))?;
+    cluster.wait_until_ready()?;
+    cluster.wait_until_whole("orders")?;
+    let bootstrap = &cluster.bootstrap;
+    let read = |topic| client::read_to_end(bootstrap, topic, 0, &[]);
+    let committed = read("orders")?;
+    ensure!(committed.len() == 151);
+    expect_status(bootstrap, 0, &["ready"; 3])?;
+    ottla_ok(bootstrap, "cluster upgrade --finalize")?;
+
+    eventually(|| client::alter_topic(bootstrap, "orders", TIERED))?;
+    (1..=3).try_for_each(|number| releases(cluster.settings(number), "orders-0", 239))?;
+    ensure!(read("orders")? == committed);
+    let roots = files(&archive, "root").into_iter();
+    let roots: String = roots.flat_map(std::fs::read_to_string).collect();
+    let names = released.iter().filter_map(|it| it.file_name()?.to_str());
+    ensure!(
+        names.filter(|name| roots.contains(name)).count() > 0,
+        "{roots}"
+    );
+
+    ottla_ok(bootstrap, "backup verify")?;
+    let restore = "backup restore --rename orders=then --no-groups --at 1798251204460";
+    ottla_ok(bootstrap, restore)?;
+    ensure!(read("then")? == committed);
+    Ok(())
+}
