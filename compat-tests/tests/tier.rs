@@ -129,6 +129,10 @@ fn kafkas_tools_see_one_log_in_both_tiers() -> Result<()> {
             answer.starts_with(&format!("t:0:{offset}\n")),
             "{time}: {answer}"
         );
+        let ours = format!("kafka-get-offsets --bootstrap-server {bootstrap} --topic t --time");
+        let mut command = Command::new(ottla_binary()?);
+        let ours = run_ok(command.args(ours.split(' ')).arg(time), b"")?.all();
+        ensure!(ours == format!("t:0:{offset}\n"), "{time}: {ours}");
     }
     let across = "--topic t --partition 0 --offset 1990 --max-messages 20";
     let printed = tools.call("console", across)?;

@@ -4,15 +4,20 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, Record, value_record};
 use ottla_compat_tests::upgrade::{expect_status, ottla, ottla_ok};
-use ottla_testkit::broker::{Broker, Settings};
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::process::run;
 use ottla_testkit::require;
 use ottla_testkit::wait::{eventually, until_true};
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::released::unpack;
 
+const TIMEOUT: Duration = Duration::from_secs(90);
 const TIERED: &[(&str, &str)] = &[
     ("remote.storage.enable", "true"),
     ("local.retention.ms", "100"),
@@ -28,6 +33,8 @@ fn tiered(settings: Settings, archive: &Path) -> Settings {
         .with("log.retention.check.interval.ms", 100)
         .with("ottla.tier.object.bytes", 64 << 10)
         .with("ottla.tier.cache.bytes", 0)
+        .with("ottla.tier.request.timeout.ms", 5000)
+        .with("transaction.state.log.num.partitions", 1)
 }
 
 /// Returns the sorted files below a folder whose names have the extension.
@@ -74,6 +81,10 @@ struct Source {
 
 impl Source {
     fn start(is_backed_up: bool) -> Result<Source> {
+        Source::with_configs(is_backed_up, TIERED)
+    }
+
+    fn with_configs(is_backed_up: bool, configs: &[(&str, &str)]) -> Result<Source> {
         let archive = tempfile::tempdir()?;
         let data = tempfile::tempdir()?;
         let source = Source {
@@ -84,7 +95,7 @@ impl Source {
         if !is_backed_up {
             source.exclude("t")?;
         }
-        client::create_topic(source.broker.bootstrap(), "t", 1, TIERED)?;
+        client::create_topic(source.broker.bootstrap(), "t", 1, configs)?;
         Ok(source)
     }
 
@@ -92,6 +103,31 @@ impl Source {
     fn restart(self) -> Result<Source> {
         let broker = Broker::start(self.broker.stop()?)?;
         Ok(Source { broker, ..self })
+    }
+
+    /// Damages the first local segment at this position, and truncates the log there.
+    fn lose_tail(self, position: usize) -> Result<Source> {
+        let settings = self.broker.stop()?;
+        let segment = &files(&settings.data().join("t-0"), "log")[0];
+        let mut bytes = std::fs::read(segment)?;
+        bytes[position] ^= 1;
+        std::fs::write(segment, bytes)?;
+        let mut repair = Command::new(ottla_binary()?);
+        repair.args(["storage", "repair", "--truncate"]);
+        let repaired = run(repair.arg(settings.data()), b"")?;
+        let broker = Broker::start(settings).with_context(|| repaired.all())?;
+        Ok(Source { broker, ..self })
+    }
+
+    fn configure(&self, configs: &[(&str, &str)]) -> Result<()> {
+        client::alter_topic(self.broker.bootstrap(), "t", configs)
+    }
+
+    fn remote_bytes(&self) -> Result<i64> {
+        let text = self.run("topic describe t -o json")?;
+        let (_, rest) = text.split_once("\"remote_bytes\":").context(text.clone())?;
+        let number = rest.split([',', '}']).next().unwrap_or_default();
+        Ok(number.trim().parse()?)
     }
 
     fn run(&self, arguments: &str) -> Result<String> {
@@ -244,6 +280,133 @@ fn the_first_backup_of_a_tier_copies_nothing_and_a_lost_object_stops_no_later_on
     std::fs::write(&of_tier[1], lost)?;
     source.run("backup restore --rename t=r")?;
     reads(&source.broker, "r", 0..2100)
+}
+
+#[test]
+fn a_truncated_log_leaves_its_earlier_backups_whole_and_gets_new_ones() -> Result<()> {
+    let source = Source::with_configs(true, &[("remote.storage.enable", "true")])?;
+    source.produce(0..100)?;
+    let before = source.backed_up()?;
+    let source = source.lose_tail(25_000)?;
+    let end = client::watermarks(source.broker.bootstrap(), "t", 0)?.1;
+    ensure!((1..100).contains(&end), "{end}");
+    source.configure(TIERED)?;
+    source.produce_cold(end..300)?;
+    source.backed_up()?;
+    let has_one_root = || Ok(files(source.archive.path(), "root").len() == 1);
+    until_true("the garbage goes", has_one_root)?;
+
+    source.run(&format!("backup restore --rename t=then --at {before}"))?;
+    reads(&source.broker, "then", 0..100)?;
+    source.run("backup restore --rename t=now")?;
+    reads(&source.broker, "now", 0..300)?;
+    source.run("backup verify").map(drop)
+}
+
+#[test]
+fn the_tier_of_a_compacted_log_hides_no_record_from_its_earlier_backups() -> Result<()> {
+    let compacted = [("cleanup.policy", "compact"), ("segment.ms", "100")];
+    let source = Source::with_configs(true, &compacted)?;
+    source.produce(0..100)?;
+    let before = source.backed_up()?;
+    source.produce(0..100)?;
+    source.backed_up()?;
+    eventually(|| {
+        source.run("topic compact t")?;
+        let left = client::read_to_end(source.broker.bootstrap(), "t", 0, &[])?.len();
+        ensure!(left == 100, "{left} records");
+        Ok(())
+    })?;
+    source.configure(&[("cleanup.policy", "delete")])?;
+    source.configure(TIERED)?;
+    source.produce_cold(200..250)?;
+    source.backed_up()?;
+
+    source.run(&format!("backup restore --rename t=then --at {before}"))?;
+    reads(&source.broker, "then", 0..100)?;
+    source.run("backup restore --rename t=now")?;
+    let read = |topic| client::read_to_end(source.broker.bootstrap(), topic, 0, &[]);
+    ensure!(read("now")? == read("t")? && read("t")?.len() == 150);
+    Ok(())
+}
+
+#[test]
+fn tiered_transactions_keep_their_outcomes_when_the_log_loses_their_markers() -> Result<()> {
+    let source = Source::start(false)?;
+    let bootstrap = source.broker.bootstrap().to_owned();
+    let write = |id: &str, numbers: Range<i64>| -> Result<_> {
+        let producer: ThreadedProducer<DefaultProducerContext> =
+            client::config(&bootstrap, &[("transactional.id", id)]).create()?;
+        producer.init_transactions(TIMEOUT)?;
+        producer.begin_transaction()?;
+        for value in numbers.map(value) {
+            let record = BaseRecord::<(), _>::to("t").partition(0).payload(&value);
+            producer.send(record).map_err(|(error, _)| error)?;
+        }
+        producer.flush(TIMEOUT)?;
+        Ok(producer)
+    };
+    let (committed, aborted) = (write("a", 0..20)?, write("b", 20..40)?);
+    // The markers go to a segment that is not copied.
+    let folder = source.broker.settings().data().join("t-0");
+    let has_rolled = || Ok(folder.join(format!("{:020}.log", 40)).exists());
+    until_true("the segment rolls", has_rolled)?;
+    source.configure(&[("local.retention.ms", "3600000")])?;
+    committed.commit_transaction(TIMEOUT)?;
+    aborted.abort_transaction(TIMEOUT)?;
+    drop((committed, aborted));
+    until_true("the tier has both", || Ok(source.remote_bytes()? > 20_000))?;
+
+    let source = source.lose_tail(100)?;
+    source.produce(42..50)?;
+    source.exclude("none")?;
+    source.backed_up()?;
+    source.run("backup restore --rename t=r")?;
+    for topic in ["t", "r"] {
+        let records = client::read_to_end(source.broker.bootstrap(), topic, 0, &[])?;
+        let found = Vec::from_iter(records.into_iter().filter_map(|it| it.value));
+        let expected = Vec::from_iter((0..20).chain(42..50).map(value));
+        ensure!(found == expected, "{topic} has {} records", found.len());
+    }
+    Ok(())
+}
+
+#[test]
+fn only_the_used_part_of_a_backups_object_counts_as_remote_bytes() -> Result<()> {
+    let source = Source::with_configs(true, &[])?;
+    source.exclude("t")?;
+    source.produce(0..200)?;
+    source.exclude("none")?;
+    source.backed_up()?;
+    let of_backup = source.objects();
+    source.run("topic trim t --before 100 --yes")?;
+    source.configure(TIERED)?;
+    releases(source.broker.settings(), "t-0", 200)?;
+    ensure!(source.objects() == of_backup, "{:?}", source.objects());
+    let remote_bytes = source.remote_bytes()?;
+    ensure!((50_000..65_000).contains(&remote_bytes), "{remote_bytes}");
+    Ok(())
+}
+
+#[test]
+fn a_log_whose_index_is_lost_is_restored_from_its_backup_and_goes_on_after_a_trim() -> Result<()> {
+    let source = Source::start(true)?;
+    source.produce_cold(0..300)?;
+    let before = source.backed_up()?;
+    let settings = source.broker.stop()?;
+    std::fs::remove_dir_all(source.archive.path().join("tier"))?;
+    let broker = Broker::start(settings)?;
+    let source = Source { broker, ..source };
+    source.run(&format!("backup restore --rename t=r --at {before}"))?;
+    reads(&source.broker, "r", 0..300)?;
+
+    source.run("topic trim t --before 300 --yes")?;
+    source.produce_cold(300..400)?;
+    reads(&source.broker, "t", 300..400)?;
+    until_true("health recovers", || {
+        let health = ottla(source.broker.bootstrap(), "cluster health")?;
+        Ok(!health.all().contains("tier_"))
+    })
 }
 
 #[test]

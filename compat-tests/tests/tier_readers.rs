@@ -286,7 +286,7 @@ fn records_without_append_times_are_cut_by_their_timestamps() -> Result<()> {
     let broker = start_broker(folder.path())?;
     client::create_topic(broker.bootstrap(), "t", 1, &[])?;
     // These timestamps are after the creation of the topic, and pass while the test runs.
-    let first_ms = client::an_hour_ago_ms() + 3_600_000;
+    let first_ms = client::an_hour_ago_ms() + 3_601_000;
     let stamped = (0..1500).map(|number| Record {
         key: Some(key(number).into()),
         timestamp_ms: Some(first_ms + number),

@@ -15,11 +15,17 @@ use crate::error::Outcome;
 
 pub const EARLIEST: i64 = -2;
 pub const LATEST: i64 = -1;
+/// The timestamps that ask for the borders of a remote tier.
+pub const EARLIEST_LOCAL: i64 = -4;
+pub const LATEST_TIERED: i64 = -5;
+pub const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// The highest versions used: up to these, ListOffsets returns one offset per partition, and Fetch
 /// identifies topics by name.
 const LIST_OFFSETS_VERSION_MAX: i16 = 7;
 const FETCH_VERSION_MAX: i16 = 12;
+/// The first version of ListOffsets that knows all borders of a remote tier.
+const LIST_OFFSETS_VERSION_OF_TIERS: i16 = 11;
 /// The per-partition size of the first fetch. Most batches fit.
 const PEEK_BYTES: i32 = 16 * 1024;
 const PEEK_PARTITIONS_MAX: usize = 500;
@@ -67,6 +73,10 @@ impl Cluster {
         asked: &BTreeMap<At, i64>,
     ) -> Outcome<BTreeMap<At, i64>> {
         let mut found = BTreeMap::new();
+        let version_max = match asked.values().any(|time| *time <= EARLIEST_LOCAL) {
+            true => LIST_OFFSETS_VERSION_OF_TIERS,
+            false => LIST_OFFSETS_VERSION_MAX,
+        };
         for (leader, asked) in with_leader(leaders, asked) {
             let topics = by_topic(asked, |index, timestamp| {
                 ListOffsetsPartition::default()
@@ -82,7 +92,7 @@ impl Cluster {
                 .with_isolation_level(self.isolation_level)
                 .with_replica_id(api::BrokerId(-1))
                 .with_topics(topics.collect());
-            let response = self.on_broker(leader, LIST_OFFSETS_VERSION_MAX, |_version| request)?;
+            let response = self.on_broker(leader, version_max, |_version| request)?;
             for topic in &response.topics {
                 for partition in topic.partitions.iter().filter(|p| p.error_code == 0) {
                     let at = (topic.name.0.to_string(), partition.partition_index);

@@ -101,6 +101,7 @@ pub struct Space {
     free_bytes: AtomicU64,
     total_bytes: AtomicU64,
     reject_bytes: AtomicU64,
+    warning_bytes: AtomicU64,
     /// The bytes appended since the last check.
     taken_bytes: AtomicU64,
 }
@@ -113,6 +114,7 @@ impl Default for Space {
             free_bytes: AtomicU64::new(u64::MAX),
             total_bytes: AtomicU64::new(u64::MAX),
             reject_bytes: AtomicU64::new(0),
+            warning_bytes: AtomicU64::new(0),
             taken_bytes: AtomicU64::new(0),
         }
     }
@@ -126,6 +128,15 @@ impl Space {
     /// Returns the free space as of the last check.
     pub fn free_bytes(&self) -> u64 {
         self.free_bytes.load(Relaxed)
+    }
+
+    /// Returns the free space above both thresholds, as of the last check.
+    pub fn spare_bytes(&self) -> u64 {
+        let mark = self.warning_bytes.load(Relaxed).max(self.reject_bytes());
+        match self.room() {
+            Room::Ample => self.free_bytes().saturating_sub(mark),
+            Room::Low | Room::Full | Room::ReadOnly => 0,
+        }
     }
 
     pub fn total_bytes(&self) -> u64 {
@@ -165,6 +176,7 @@ impl Space {
         self.free_bytes.store(free, Relaxed);
         self.total_bytes.store(total, Relaxed);
         self.reject_bytes.store(reject, Relaxed);
+        self.warning_bytes.store(warning, Relaxed);
         let now = match before {
             Room::ReadOnly if is_read_only(disk) => Room::ReadOnly,
             before => before.next(free, warning, reject),
@@ -234,6 +246,7 @@ mod tests {
             (Room::Ample, Room::Ample)
         );
         assert!(space.admits(9_000) && !space.admits(9_001));
+        assert_eq!(space.spare_bytes(), 8_000);
         space.took(8_500);
         assert!(space.admits(500) && !space.admits(501));
         space.look(&disk, &marks).unwrap();

@@ -86,7 +86,7 @@ impl Partition {
     }
 
     /// Appends, as leader, batches that already carry their offsets and the current leader epoch.
-    fn append_copies_as_leader(
+    pub(super) fn append_copies_as_leader(
         &self,
         inner: &mut Inner,
         effects: &mut Effects,

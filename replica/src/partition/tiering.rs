@@ -9,20 +9,24 @@
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::Wake;
+use std::time::Instant;
 
 use bytes::Bytes;
 use ottla_config::TopicConfig;
 use ottla_controller::tier::TierState;
+use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::archive::Piece;
 use ottla_storage::disk::RecordData;
 use ottla_storage::log::{
-    AbortedTransaction, AppendTimeMetadata, EpochHistory, Log, LogError, Retention, TailSize,
-    TierBoundary,
+    AbortedTransaction, AppendTimeMetadata, BadBatchRange, EpochHistory, Log, LogError, Marker,
+    Retention, TailSize, TierBoundary,
 };
 
 use super::retaining::retention_of;
-use super::{Effects, Inner, Isolation, Partition, PartitionError, ReadFrom, Reading, Watermarks};
+use super::{
+    Effects, Inner, Isolation, Partition, PartitionError, ReadFrom, Reading, Replicated, Watermarks,
+};
 
 /// The log may change during a read that does not hold the partition's lock. After this many
 /// attempts the read takes the lock.
@@ -292,13 +296,7 @@ impl Partition {
         if read.marks.last_stable_offset < offsets.end {
             return Err(PartitionError::NotLeader);
         }
-        let bytes = |data: RecordData| match data {
-            RecordData::Bytes(bytes) => Ok(bytes),
-            RecordData::File(range) => range.read().map_err(|source| LogError::Io {
-                path: self.name().to_string(),
-                source,
-            }),
-        };
+        let bytes = |data| self.bytes_of(data);
         let parts: Vec<Bytes> = read.data.into_iter().map(bytes).collect::<Result<_, _>>()?;
         // A read without batches has reached offsets that compaction has emptied.
         let end = match read.next_offset > offsets.start {
@@ -318,6 +316,33 @@ impl Partition {
         let mut aborted = read.aborted;
         aborted.retain(|one| one.first_offset < end);
         Ok((piece, aborted))
+    }
+
+    /// Returns the header of the first local batch that ends at or after `offset`, even if it is
+    /// not stable yet. Blocks on the disk.
+    pub fn batch_at(&self, offset: Offset) -> Result<Option<BatchHeader>, PartitionError> {
+        let read = self.read(&ReadFrom {
+            offset,
+            max_bytes: 1,
+            at_least_one: true,
+            isolation: Isolation::All,
+            current_leader_epoch: LeaderEpoch::NONE,
+            last_fetched_epoch: LeaderEpoch::NONE,
+            allows_follower: false,
+        })?;
+        let first = read.data.into_iter().next().map(|it| self.bytes_of(it));
+        let first = first.transpose()?;
+        Ok(first.and_then(|bytes| BatchHeader::parse(&bytes).ok()))
+    }
+
+    fn bytes_of(&self, data: RecordData) -> Result<Bytes, LogError> {
+        match data {
+            RecordData::Bytes(bytes) => Ok(bytes),
+            RecordData::File(range) => range.read().map_err(|source| LogError::Io {
+                path: self.name().to_string(),
+                source,
+            }),
+        }
     }
 
     /// Returns the leader epochs of the whole log.
@@ -357,13 +382,15 @@ impl Partition {
 
     /// Restarts the log of a leader that disagrees with its tier at the end of the tier, whose
     /// index has `version` and `epochs`. Records that differ from the tier's are moved to the
-    /// quarantine, whose folder is returned. Blocks on the disk.
+    /// quarantine, whose folder is returned. `markers` end the transactions whose markers the log
+    /// has lost and the tier lacks. Blocks on the disk.
     pub fn lead_from_tier_end(
         &self,
         version: u64,
-        epochs: EpochHistory,
-        now_ms: i64,
-    ) -> Result<Option<String>, PartitionError> {
+        (epochs, markers): (EpochHistory, &[Marker]),
+        times @ (_, now_ms): (Instant, i64),
+    ) -> Result<(Option<String>, Replicated), PartitionError> {
+        let mut done = Replicated::default();
         let quarantine = self.with(|inner, effects| -> Result<_, PartitionError> {
             inner.check_not_held()?;
             let is_due = |state: &Arc<TierState>| state.index.version == version;
@@ -392,12 +419,22 @@ impl Partition {
             inner.owes_aborts = false;
             self.note_deletion(inner);
             self.announce_change(effects);
+            let mut batches = Vec::new();
+            for (marker, at) in markers.iter().zip(offset.0..) {
+                let mut batch = marker.batch(now_ms).map_err(BadBatchRange::from)?;
+                batch.stamp(Offset(at), epoch);
+                batches.push(batch);
+            }
+            if !batches.is_empty() {
+                self.append_copies_as_leader(inner, effects, batches, times, &mut done)?;
+                inner.log_mut()?.note_appended(offset, now_ms);
+            }
             Ok(kept)
         })?;
         if quarantine.is_some() {
             self.log_dir().incidents.refresh();
         }
-        Ok(quarantine)
+        Ok((quarantine, done))
     }
 
     /// Whether this broker's metadata is known to be recent.

@@ -14,7 +14,7 @@ use ottla_storage::archive::PieceLayout;
 
 use crate::TierError;
 use crate::index::{Page, Root};
-use crate::memory::{Memory, Reservation};
+use crate::memory::{Memory, Purpose, Reservation};
 
 /// How long a value that nobody has read is protected from eviction.
 const UNREAD_KEPT: Duration = Duration::from_secs(5);
@@ -164,16 +164,23 @@ impl Cache {
         loading.wakers
     }
 
-    /// Evicts values until `size_bytes` more fit. Returns false if they still do not.
-    pub(crate) fn make_room(&mut self, memory: &Memory, size_bytes: u64, now: Instant) -> bool {
+    /// Evicts values until `size_bytes` more fit, and reserves them.
+    pub(crate) fn reserve(
+        &mut self,
+        memory: &Arc<Memory>,
+        purpose: Purpose,
+        size_bytes: u64,
+        now: Instant,
+    ) -> Option<Reservation> {
         let mut evictable = None;
-        while !memory.has_room(size_bytes) {
-            let Some(key) = evictable.get_or_insert_with(|| self.evictable(now)).pop() else {
-                return false;
-            };
-            self.evict(&key);
+        while !memory.has_room(purpose, size_bytes) {
+            let key = evictable.get_or_insert_with(|| self.evictable(now)).pop()?;
+            // The eviction of a chunk makes no room in the share of the index.
+            if key.position == 0 || memory.has_index_room(purpose, size_bytes) {
+                self.evict(&key);
+            }
         }
-        true
+        Some(memory.reserve(purpose, size_bytes))
     }
 
     /// Returns the keys that may be evicted, the first one last. A chunk may go once it has been

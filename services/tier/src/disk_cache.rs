@@ -1,8 +1,8 @@
 //! The cache of chunks on disk: one file for each chunk, in the first log directory that is online.
 //!
 //! The files are never synced. They are verified like a download whenever they are read, so a
-//! damaged one only costs that download. A start empties the cache, and so does a disk that is low
-//! on space.
+//! damaged one only costs that download. A start empties the cache, and it shrinks as the disk
+//! fills.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
-use ottla_replica::log_dirs::{LogDir, LogDirs, Room};
+use ottla_replica::log_dirs::{LogDir, LogDirs};
 use ottla_storage::disk::{open_empty, read_exact_at};
 use ottla_storage::layout::TIER_CACHE_DIR;
 use parking_lot::Mutex;
@@ -89,11 +89,8 @@ impl DiskCache {
     pub(crate) fn write(&self, key: Key, bytes: &[u8], limit_bytes: u64) {
         let size_bytes = bytes.len() as u64;
         let counted_bytes = size_bytes.max(FILE_BYTES_MIN);
-        let has_room = |dir: &&LogDir| dir.space.room() == Room::Ample;
-        let (Some(dir), Some(rest_bytes)) = (
-            self.dir().filter(has_room),
-            limit_bytes.checked_sub(counted_bytes),
-        ) else {
+        let rest_bytes = self.affordable(limit_bytes).checked_sub(counted_bytes);
+        let (Some(dir), Some(rest_bytes)) = (self.dir(), rest_bytes) else {
             return;
         };
         self.remove(&key);
@@ -110,10 +107,16 @@ impl DiskCache {
         }
     }
 
-    /// Applies a lowered limit, and gives the space back if the disk is low on it.
+    /// Lowers the limit to half of the disk's spare space. The cache must not make a disk short of
+    /// space, because such a disk gives up deleted topics and held records.
+    fn affordable(&self, limit_bytes: u64) -> u64 {
+        let spare_bytes = self.dir().map_or(0, |dir| dir.space.spare_bytes());
+        limit_bytes.min(spare_bytes / 2)
+    }
+
+    /// Applies a lowered limit, and gives space back as the disk fills.
     pub(crate) fn apply_limit(&self, limit_bytes: u64) {
-        let is_short = self.dir().is_some_and(|dir| dir.space.room().is_short());
-        self.shrink_to(if is_short { 0 } else { limit_bytes });
+        self.shrink_to(self.affordable(limit_bytes));
     }
 
     fn shrink_to(&self, limit_bytes: u64) {

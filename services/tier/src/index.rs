@@ -4,6 +4,7 @@
 //! JSON objects whose names contain their checksum. A reader needs the root and one page, so its
 //! memory does not depend on the length of the log.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -20,6 +21,9 @@ pub(crate) struct Entry {
     pub(crate) name: ObjectName,
     /// The first offset that is read from this object. The object itself may start earlier.
     pub(crate) from: i64,
+    /// The size of the object's batches below `from`.
+    #[serde(default)]
+    pub(crate) skipped_bytes: u64,
     /// The largest timestamp in the batch headers, or -1.
     pub(crate) largest_timestamp: i64,
     /// The time from which retention counts the object's age.
@@ -74,9 +78,9 @@ impl Entry {
         self.from..self.end()
     }
 
-    /// Returns the size of the object's batches.
+    /// Returns the size of the batches that are read from the object.
     pub(crate) fn size_bytes(&self) -> u64 {
-        self.name.seal.size_bytes - self.name.seal.head_bytes
+        (self.name.seal.size_bytes - self.name.seal.head_bytes).saturating_sub(self.skipped_bytes)
     }
 
     /// Returns the aborted transactions that have records in `offsets`.
@@ -131,7 +135,7 @@ pub(crate) struct Page {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Root {
     pub(crate) nonce: u64,
-    /// The archive's generation of objects for this partition.
+    /// The archive's generation in which new objects are written.
     pub(crate) generation: u32,
     /// Entries that end at or below this offset have expired, although the first page may still
     /// list them.
@@ -144,6 +148,10 @@ pub(crate) struct Root {
     pub(crate) objects: u64,
     /// Each leader epoch with its first offset.
     pub(crate) epochs: Vec<(i32, i64)>,
+    /// The transactions whose markers lie beyond `end`, by producer id: the producer's epoch, and
+    /// whether the transaction is committed.
+    #[serde(default)]
+    pub(crate) open: BTreeMap<i64, (i16, bool)>,
     pub(crate) pages: Vec<PageRef>,
     /// The entries after those of the pages.
     pub(crate) recent: Vec<Entry>,

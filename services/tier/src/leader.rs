@@ -7,6 +7,7 @@
 
 mod copy;
 mod expire;
+mod generation;
 mod merge;
 mod recover;
 mod sweep;
@@ -37,7 +38,7 @@ const RECENT_MIN: usize = 32;
 /// The work of one leader epoch on a tier.
 pub(crate) struct Leader<'a> {
     tier: &'a Tier,
-    partition: &'a Partition,
+    partition: &'a Arc<Partition>,
     of: PartitionId,
     /// The replica as of the last commit, or of the start of the work.
     view: TierView,
@@ -57,7 +58,7 @@ struct Edit {
 impl<'a> Leader<'a> {
     pub(crate) fn new(
         tier: &'a Tier,
-        partition: &'a Partition,
+        partition: &'a Arc<Partition>,
         view: TierView,
         trash: &'a mut Trash,
     ) -> Leader<'a> {
@@ -91,8 +92,8 @@ impl<'a> Leader<'a> {
         has_index && !tiering.is_requested && tiering.deletes_on_disable
     }
 
-    /// Deletes the tier after tiering has been turned off. Each replica's log then starts at its
-    /// first local record. It needs no request to the store.
+    /// Deletes the tier, for example after tiering has been turned off. Each replica's log then
+    /// starts at its first local record. It needs no request to the store.
     pub(crate) async fn drop_tier(&mut self) -> Result<(), TierError> {
         let old = &self.state.index;
         let index = TierIndex {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use crate::cache::{Key, Value};
 use crate::index::{Entry, ObjectName, Page, PageRef, Root, after};
 use crate::jobs::{Job, Jobs, TICK};
-use crate::memory::Reservation;
+use crate::memory::{Purpose, Reservation};
 use crate::store::TURNED_OFF;
 use crate::{PartitionId, Tier, TierError};
 
@@ -105,6 +105,15 @@ impl Wanted {
             Wanted::Index(name) => 0..name.size_bytes,
             Wanted::Head(name) => 0..name.seal.head_bytes,
             Wanted::Chunk(_, chunk) => chunk.bytes(),
+        }
+    }
+
+    fn purpose(&self) -> Purpose {
+        match self {
+            Wanted::Index(name) if name.is_root => Purpose::Root,
+            Wanted::Index(_) => Purpose::Page,
+            Wanted::Head(_) => Purpose::Head,
+            Wanted::Chunk(..) => Purpose::Chunk,
         }
     }
 
@@ -255,11 +264,13 @@ impl Tier {
 
     /// Puts an index object that this broker has written into the cache.
     pub(crate) fn remember(&self, of: PartitionId, name: IndexName, value: Value) {
-        let key = Wanted::Index(name).key(of);
-        let now = self.clock.now();
+        let wanted = Wanted::Index(name);
+        let (key, now) = (wanted.key(of), self.clock.now());
         let mut cache = self.cache.lock();
-        if !cache.knows(&key) && cache.make_room(&self.memory, name.size_bytes, now) {
-            let reservation = self.memory.reserve(name.size_bytes);
+        if !cache.knows(&key)
+            && let Some(reservation) =
+                cache.reserve(&self.memory, wanted.purpose(), name.size_bytes, now)
+        {
             cache.begin(key, 0, None);
             cache.finish(key, Ok((value, Some(reservation))), now);
             self.queue.notifier.notify();
@@ -319,15 +330,16 @@ impl Tier {
             || cache.loads() >= loads_max
             || cache.unread_bytes() + size_bytes > unread_bytes_max
             || rate.is_some_and(|rate| self.fetch_quota.wait(rate, 0, now).is_some())
-            || !(cache.make_room(&self.memory, size_bytes, now)
-                || matches!(wanted, Wanted::Index(_)) && self.memory.has_room_for_index(size_bytes))
         {
             return false;
         }
+        let Some(reservation) = cache.reserve(&self.memory, wanted.purpose(), size_bytes, now)
+        else {
+            return false;
+        };
         if let Some(rate) = rate {
             self.fetch_quota.spend(rate, size_bytes, now);
         }
-        let reservation = self.memory.reserve(size_bytes);
         cache.begin(key, if is_chunk { size_bytes } else { 0 }, waker);
         drop(cache);
         let load = move |tier: Arc<Tier>| async move { tier.load(of, wanted, reservation).await };

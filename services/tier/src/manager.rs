@@ -301,6 +301,16 @@ impl Tier {
         }
         let expired = leader.expire().await;
         let copied = leader.copy(upkeep.sealed_to).await;
+        // A damaged index is replaced once its records have been deleted.
+        let is_damaged = |it: &Result<bool, TierError>| matches!(it, Err(TierError::Damaged(_)));
+        if (is_damaged(&expired) || is_damaged(&copied))
+            && !leader.state().has_records()
+            && !Leader::is_ahead_of_metadata(view)
+        {
+            leader.drop_tier().await?;
+            (upkeep.sweep, upkeep.next_sweep) = (None, None);
+            return Ok(true);
+        }
         let mut merged = Ok(());
         if copied == Ok(true) {
             merged = leader.merge().await;

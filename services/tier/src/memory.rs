@@ -1,34 +1,47 @@
 //! The one memory budget of tiered storage. Memory is reserved before it is filled, and counts
 //! until its last user has dropped it, which may be a response that a slow client is still reading.
 //!
-//! Records for readers leave a quarter of the budget free, and indexes an eighth. A copy therefore
-//! never waits for slow readers, which would let the disk fill. Only a single value that is larger
-//! than an eighth of the budget can exceed it.
+//! A reader holds a root, a page and a head while it waits for its chunk. Each of these leaves an
+//! eighth of the budget to the next, because many readers would otherwise fill the budget and all
+//! wait. Readers together leave an eighth to the copies, which would otherwise let the disk fill.
+//! Only a single value that is larger than an eighth of the budget can exceed it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 
+/// What memory is used for, in the order in which a reader needs it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Purpose {
+    Root,
+    Page,
+    Head,
+    Chunk,
+    Copy,
+}
+
+/// The eighths of the budget that each part of the index may take, together with the earlier parts.
+const INDEX_SHARES: [(Purpose, u64); 3] =
+    [(Purpose::Root, 3), (Purpose::Page, 4), (Purpose::Head, 5)];
+
 pub(crate) struct Memory {
     limit_bytes: u64,
-    used_bytes: AtomicU64,
-    /// The part of `used_bytes` that the leader's copies take.
-    copying_bytes: AtomicU64,
+    /// The reserved bytes for each [`Purpose`].
+    used_bytes: [AtomicU64; 5],
 }
 
 pub(crate) struct Reservation {
     memory: Arc<Memory>,
+    purpose: Purpose,
     size_bytes: u64,
-    is_for_copying: bool,
 }
 
 impl Memory {
     pub(crate) fn new(limit_bytes: u64) -> Arc<Memory> {
         Arc::new(Memory {
             limit_bytes,
-            used_bytes: AtomicU64::new(0),
-            copying_bytes: AtomicU64::new(0),
+            used_bytes: Default::default(),
         })
     }
 
@@ -37,52 +50,59 @@ impl Memory {
     }
 
     pub(crate) fn used_bytes(&self) -> u64 {
-        self.used_bytes.load(Relaxed)
+        self.used_up_to(Purpose::Copy)
     }
 
-    /// Whether this much more fits, if everything but the copies may take `eighths` of the budget.
-    fn fits(&self, size_bytes: u64, eighths: u64) -> bool {
-        let total_bytes = self.used_bytes() + size_bytes;
-        let reading_bytes = total_bytes.saturating_sub(self.copying_bytes.load(Relaxed));
-        total_bytes <= self.limit_bytes && reading_bytes <= self.limit_bytes / 8 * eighths
+    fn used_up_to(&self, last: Purpose) -> u64 {
+        let used = self.used_bytes[..=last as usize].iter();
+        used.map(|bytes| bytes.load(Relaxed)).sum()
     }
 
-    /// Whether this much more fits for a reader. A batch that is larger than half of the budget
-    /// needs only that half, so that it can be read at all.
-    pub(crate) fn has_room(&self, size_bytes: u64) -> bool {
-        self.fits(size_bytes.min(self.limit_bytes / 2), 6)
+    /// Whether a value fits, if the purposes up to `last` may take `eighths` of the budget. A large
+    /// value needs only one eighth, so that it can be loaded at all.
+    fn fits(&self, size_bytes: u64, last: Purpose, eighths: u64) -> bool {
+        let eighth_bytes = self.limit_bytes / 8;
+        self.used_up_to(last) + size_bytes.min(eighth_bytes) <= eighth_bytes * eighths
     }
 
-    /// Whether a root or a page fits. Copies need them too, so they get more room than records.
-    pub(crate) fn has_room_for_index(&self, size_bytes: u64) -> bool {
-        self.fits(size_bytes.min(self.limit_bytes / 8), 7)
-            && self.fits(size_bytes.min(self.limit_bytes / 2), 8)
+    /// Whether a part of the index fits into the index's share. Anything else does.
+    pub(crate) fn has_index_room(&self, purpose: Purpose, size_bytes: u64) -> bool {
+        let mut shares = INDEX_SHARES.into_iter();
+        shares.all(|(last, eighths)| last < purpose || self.fits(size_bytes, last, eighths))
     }
 
-    /// Reserves without checking for room.
-    pub(crate) fn reserve(self: &Arc<Self>, size_bytes: u64) -> Reservation {
-        self.used_bytes.fetch_add(size_bytes, Relaxed);
+    pub(crate) fn has_room(&self, purpose: Purpose, size_bytes: u64) -> bool {
+        let fits_purpose = match purpose {
+            // Copies need these too, so they get more room than the records of slow readers.
+            Purpose::Root | Purpose::Page => self.fits(size_bytes, Purpose::Chunk, 7),
+            Purpose::Head | Purpose::Chunk => self.fits(size_bytes, Purpose::Chunk, 6),
+            // Together, copies may take half of the budget.
+            Purpose::Copy => match self.used_bytes[Purpose::Copy as usize].load(Relaxed) {
+                0 => true,
+                bytes => {
+                    bytes + size_bytes <= self.limit_bytes / 2
+                        && self.used_bytes() + size_bytes <= self.limit_bytes
+                }
+            },
+        };
+        fits_purpose
+            && self.has_index_room(purpose, size_bytes)
+            && self.fits(size_bytes, Purpose::Copy, 8)
+    }
+
+    /// Reserves without checking for room. A large part of the index counts as an eighth of the
+    /// budget, so that it leaves room for its records.
+    pub(crate) fn reserve(self: &Arc<Self>, purpose: Purpose, size_bytes: u64) -> Reservation {
+        let size_bytes = match purpose < Purpose::Chunk {
+            true => size_bytes.min(self.limit_bytes / 8),
+            false => size_bytes,
+        };
+        self.used_bytes[purpose as usize].fetch_add(size_bytes, Relaxed);
         Reservation {
             memory: Arc::clone(self),
+            purpose,
             size_bytes,
-            is_for_copying: false,
         }
-    }
-
-    /// Reserves for a copy. Together, copies may take half of the budget.
-    pub(crate) fn reserve_for_copying(self: &Arc<Self>, size_bytes: u64) -> Option<Reservation> {
-        let copying_bytes = self.copying_bytes.load(Relaxed);
-        let needed_bytes = match copying_bytes {
-            0 => size_bytes.min(self.limit_bytes / 8),
-            _ => size_bytes,
-        };
-        if copying_bytes + needed_bytes > self.limit_bytes / 2 || !self.fits(needed_bytes, 8) {
-            return None;
-        }
-        self.copying_bytes.fetch_add(size_bytes, Relaxed);
-        let mut reservation = self.reserve(size_bytes);
-        reservation.is_for_copying = true;
-        Some(reservation)
     }
 }
 
@@ -98,11 +118,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.memory.used_bytes.fetch_sub(self.size_bytes, Relaxed);
-        if self.is_for_copying {
-            let copying_bytes = &self.memory.copying_bytes;
-            copying_bytes.fetch_sub(self.size_bytes, Relaxed);
-        }
+        self.memory.used_bytes[self.purpose as usize].fetch_sub(self.size_bytes, Relaxed);
     }
 }
 

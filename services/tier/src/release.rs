@@ -60,7 +60,10 @@ impl Tier {
         let root = self.root(of, state).await?;
         let entries = self.entries((of, &root), offsets.clone(), usize::MAX);
         let entries = entries.await?;
-        let stored = self.stored_names(of, &entries).await?;
+        let mut stored = BTreeSet::new();
+        for run in entries.chunk_by(|a, b| a.name.name.generation == b.name.name.generation) {
+            stored.extend(self.stored_names(of, run).await?);
+        }
         let gap = |offsets: Range<i64>| {
             let (first, last) = (offsets.start, offsets.end - 1);
             let text = format!("the tier has no object for offsets {first} to {last}");
@@ -82,7 +85,7 @@ impl Tier {
         Ok(gap(next..offsets.end).filter(|_| next < offsets.end))
     }
 
-    /// Lists the names that end within the entries' offsets.
+    /// Lists the names that end within the offsets of these entries of one generation.
     async fn stored_names(
         &self,
         of: PartitionId,

@@ -159,7 +159,7 @@ impl Tier {
     /// Fails unless the store is the archive that the cluster has initialized.
     pub(crate) async fn check_mark(&self) -> Result<(), TierError> {
         let id = self.config().archive.id.clone();
-        let unset = || TierError::superseded("the brokers have not initialized the archive yet");
+        let unset = || TierError::Store(NOT_INITIALIZED.into());
         let path = mark_path(&id.ok_or_else(unset)?);
         let call = self.request(format!("read {path}"), |store, done| {
             store.get(&path, 0..1, done)
@@ -177,5 +177,7 @@ impl Tier {
     }
 }
 
+const NOT_INITIALIZED: &str = "the brokers have not initialized the archive: the store is down, or \
+    the location belongs to another cluster; the log of the first broker has the cause";
 pub(crate) const TURNED_OFF: &str =
     "this broker lacks remote.log.storage.system.enable=true or ottla.archive.url";

@@ -34,8 +34,8 @@ mod window;
 mod tests;
 
 pub use expired::Kept;
-pub use ottla_protocol::append_times::{AppendTimeMetadata, Edge, Removals, Span};
 pub(super) use local_start::read_local_start;
+pub use ottla_protocol::append_times::{AppendTimeMetadata, Edge, Removals, Span};
 pub use shrink::Shrinking;
 pub use timeline::{Reached, Timeline};
 pub(super) use window::{close_window, compacted_below};

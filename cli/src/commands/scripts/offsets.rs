@@ -5,7 +5,9 @@ use std::ops::Range;
 
 use clap::Args;
 use ottla_client::cluster::name_of;
-use ottla_client::cluster::offsets::{EARLIEST, LATEST};
+use ottla_client::cluster::offsets::{
+    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED,
+};
 
 use super::{Connect, unsupported};
 use crate::commands::{first_of, whole_names};
@@ -27,8 +29,9 @@ pub(super) struct OffsetsArgs {
     /// Topics, each with an optional partition or range (end exclusive): a:0,b.*:2-5,c
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["topic", "partitions"])]
     topic_partitions: Vec<String>,
-    /// The offset to print: latest or -1, earliest or -2, max-timestamp or -3, or a timestamp in
-    /// milliseconds since 1970
+    /// The offset to print: latest or -1, earliest or -2, max-timestamp or -3, earliest-local or
+    /// -4, latest-tiered or -5, earliest-pending-upload or -6, or a timestamp in milliseconds since
+    /// 1970
     #[arg(long, default_value = "latest", allow_hyphen_values = true)]
     time: String,
     /// Omit the internal topics of groups and transactions
@@ -98,7 +101,10 @@ fn time(text: &str) -> Outcome<i64> {
         ("latest", _) => LATEST,
         ("earliest", _) => EARLIEST,
         ("max-timestamp", _) => MAX_TIMESTAMP,
-        (_, Ok(time @ MAX_TIMESTAMP..)) => time,
+        ("earliest-local", _) => EARLIEST_LOCAL,
+        ("latest-tiered", _) => LATEST_TIERED,
+        ("earliest-pending-upload", _) => EARLIEST_PENDING_UPLOAD,
+        (_, Ok(time @ EARLIEST_PENDING_UPLOAD..)) => time,
         (other, _) => return Err(unsupported(&format!("--time {other}"))),
     })
 }

@@ -1,14 +1,15 @@
 //! Copies stable records from the leader's log to objects. If a backup has already written an
 //! object with the next records, that object is compared with the log and used instead.
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
 use ottla_protocol::record::inspect;
 use ottla_protocol::types::Offset;
 use ottla_replica::partition::TierView;
-use ottla_storage::archive::{Draft, Kind, Name, Piece, batches, decode, folder};
+use ottla_storage::archive::{Draft, Name, Piece, batches, decode, folder};
 use ottla_storage::log::AbortedTransaction;
 
 use super::{Edit, Leader};
@@ -16,13 +17,12 @@ use crate::TierError;
 use crate::garbage::Garbage;
 use crate::index::{Entry, ObjectName, Root};
 use crate::jobs::until;
-use crate::memory::Reservation;
+use crate::memory::{Purpose, Reservation};
 use crate::store::Call;
 
 /// The number of objects for each commit, and how many of them are uploaded at a time.
 const STEP_OBJECTS: usize = 16;
 const PARALLEL: usize = 4;
-const PAGE_NAMES: usize = 1_000;
 /// A batch whose header is this much older than its append is opened to find its true age. Some
 /// clients write a wrong timestamp into the header.
 const HEADER_AGE_TRUSTED_MS: i64 = 60_000;
@@ -34,6 +34,8 @@ pub(super) struct Builder {
     youngest_ms: i64,
     appended_ms: i64,
     aborted: Vec<(i64, i64, i64)>,
+    /// The last transaction of each producer, as in [`Root::open`]. It is `None` after its marker.
+    transactions: BTreeMap<i64, Option<(i16, bool)>>,
 }
 
 impl Builder {
@@ -44,6 +46,7 @@ impl Builder {
             youngest_ms: -1,
             appended_ms: -1,
             aborted: Vec::new(),
+            transactions: BTreeMap::new(),
         }
     }
 
@@ -52,7 +55,9 @@ impl Builder {
         self.largest_timestamp = self.largest_timestamp.max(entry.largest_timestamp);
         self.youngest_ms = self.youngest_ms.max(entry.youngest_ms);
         self.appended_ms = self.appended_ms.max(entry.appended_ms);
-        self.aborted.extend(&entry.aborted);
+        // After an unclean election, a marker beyond the object may be at another offset.
+        let within = |&(id, first, last): &(i64, i64, i64)| (id, first, last.min(entry.end() - 1));
+        self.aborted.extend(entry.aborted.iter().map(within));
         for mut piece in pieces {
             piece.trim(&entry.offsets());
             if !piece.offsets.is_empty() {
@@ -69,12 +74,24 @@ impl Builder {
         self.draft.push(&piece);
     }
 
+    /// Updates the open transactions of a root whose next object this is.
+    fn note_transactions(&self, root: &mut Root) {
+        for (&producer_id, &transaction) in &self.transactions {
+            match transaction {
+                Some(open) => root.open.insert(producer_id, open),
+                None => root.open.remove(&producer_id),
+            };
+        }
+    }
+
     fn entry(&mut self, name: ObjectName, from: i64) -> Entry {
-        self.aborted.sort_unstable_by_key(|&(_, first, _)| first);
+        self.aborted
+            .sort_unstable_by_key(|&(_, first, last)| (first, Reverse(last)));
         self.aborted.dedup_by_key(|&mut (_, first, _)| first);
         Entry {
             name,
             from,
+            skipped_bytes: 0,
             largest_timestamp: self.largest_timestamp,
             youngest_ms: self.youngest_ms,
             appended_ms: self.appended_ms,
@@ -126,21 +143,29 @@ impl<'a> Leader<'a> {
         if from.0 > edit.root.end.max(edit.root.start) {
             edit.root.complete_from = from.0;
         }
+        if from.0 > edit.root.end {
+            edit.root.open.clear();
+        }
+        let others = self.choose_generation(&mut edit.root, from.0).await?;
         edit.root.complete_from = edit.root.complete_from.max(self.view.compacted_to.0);
-        let others = self.objects_beyond(&edit.root, from.0).await?;
         let mut uploads = VecDeque::new();
         for _ in 0..STEP_OBJECTS {
             let next = Leader::next_copy(&self.view, (from, left_bytes), sealed_to, object_bytes);
-            let Some(end) = next else { break };
+            let next = next.map(|end| end.min(others.listed_to));
+            let Some(end) = next.filter(|end| from < *end) else {
+                break;
+            };
             let size_bytes = left_bytes.clamp(object_bytes / 16, object_bytes);
             let memory = self.reserve(size_bytes, &mut uploads, &mut edit).await?;
-            let entry = match self.adopt(&others, from.0).await? {
-                Some(entry) => {
+            let entry = match self.adopt(&others.objects, from.0).await? {
+                Some((entry, builder)) => {
+                    builder.note_transactions(&mut edit.root);
                     edit.root.insert(entry.clone());
                     entry
                 }
                 None => {
                     let (builder, _) = self.read(from.0..end.0, object_bytes, None)?;
+                    builder.note_transactions(&mut edit.root);
                     let upload = self.upload(builder, &edit.root, memory)?;
                     let entry = upload.entry.clone();
                     uploads.push_back(upload);
@@ -156,7 +181,7 @@ impl<'a> Leader<'a> {
         self.note_epochs(&mut edit.root)?;
         let root = &edit.root;
         let is_listed = |name: &Name| root.recent.iter().any(|entry| entry.name.name == *name);
-        let passed = others.into_iter().map(|other| other.name);
+        let passed = others.objects.into_iter().map(|other| other.name);
         let passed = passed.filter(|name| name.offsets.end <= root.end && !is_listed(name));
         edit.garbage.extend(passed.map(|name| unlisted(root, name)));
         self.save(edit).await?;
@@ -220,8 +245,8 @@ impl<'a> Leader<'a> {
             if rate.is_some_and(|rate| tier.copy_quota.wait(rate, 0, now).is_some()) {
                 return None;
             }
-            tier.cache.lock().make_room(&tier.memory, size_bytes, now);
-            tier.memory.reserve_for_copying(size_bytes)
+            let mut cache = tier.cache.lock();
+            cache.reserve(&tier.memory, Purpose::Copy, size_bytes, now)
         };
         loop {
             if let Some(memory) = (uploads.len() < PARALLEL).then(attempt).flatten() {
@@ -287,6 +312,16 @@ impl<'a> Leader<'a> {
             if batch.header().record_count > 0 {
                 largest = largest.max(batch.header().max_timestamp);
             }
+            let header = batch.header();
+            if header.is_transactional() {
+                let covers = |it: &AbortedTransaction| {
+                    it.producer_id == header.producer_id
+                        && (it.first_offset..=it.last_offset).contains(&header.base_offset)
+                };
+                let open = || (header.producer_epoch, !aborted.iter().any(covers));
+                let transaction = (!header.is_control()).then(open);
+                (builder.transactions).insert(header.producer_id.0, transaction);
+            }
         }
         if largest < written_ms.saturating_sub(HEADER_AGE_TRUSTED_MS) {
             for batch in batches(&piece.batches) {
@@ -339,23 +374,13 @@ impl<'a> Leader<'a> {
         Ok(upload.entry)
     }
 
-    /// Lists the objects that backups, or failed attempts, have written beyond the tier's end.
-    /// Objects that are marked as damaged are left out.
-    async fn objects_beyond(&self, root: &Root, from: i64) -> Result<Vec<ObjectName>, TierError> {
-        let cursor = Name::behind(root.generation, from);
-        let after = Some((cursor.as_str(), PAGE_NAMES));
-        let texts = self.tier.list(&folder(self.of), after).await?;
-        let names = Vec::from_iter(texts.iter().filter_map(|text| Name::parse(text)));
-        let is_marked =
-            |it: &ObjectName| names.iter().any(|note| note.kind == Kind::Damaged(it.seal));
-        let objects = names.iter().cloned().filter_map(ObjectName::new);
-        let objects = objects.filter(|it| it.name.generation == root.generation && !is_marked(it));
-        Ok(objects.collect())
-    }
-
     /// Returns an entry for an existing object that has the log's records from `from` on. A small
     /// object is not used: it is cheaper to copy many of them again as one.
-    async fn adopt(&self, others: &[ObjectName], from: i64) -> Result<Option<Entry>, TierError> {
+    async fn adopt(
+        &self,
+        others: &[ObjectName],
+        from: i64,
+    ) -> Result<Option<(Entry, Builder)>, TierError> {
         let config = self.tier.config();
         let object_bytes = config.tier.object_bytes;
         let ends = self.state.index.swept_to.0 + 1..=self.view.marks.last_stable_offset.0;
@@ -377,7 +402,10 @@ impl<'a> Leader<'a> {
         pieces.retain(|piece| piece.offsets.end > from);
         pieces.iter_mut().for_each(|piece| piece.trim(&offsets));
         let (mut builder, is_equal) = self.read(offsets, u64::MAX, Some(&pieces))?;
-        Ok(is_equal.then(|| builder.entry(best.clone(), from)))
+        let mut entry = builder.entry(best.clone(), from);
+        let used_bytes: u64 = pieces.iter().map(|it| it.batches.len() as u64).sum();
+        entry.skipped_bytes = entry.size_bytes() - used_bytes;
+        Ok(is_equal.then_some((entry, builder)))
     }
 
     /// Reads and verifies a whole object.

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use super::Leader;
 use super::copy::{Builder, unlisted};
 use crate::TierError;
+use crate::garbage::Garbage;
 use crate::index::Entry;
 use crate::status::Suspect;
 
@@ -74,7 +75,13 @@ impl Leader<'_> {
         let upload = self.upload(builder, &edit.root, memory)?;
         let merged = self.finish(upload).await?;
         for entry in edit.root.remove(&merged.offsets()) {
-            edit.garbage.push(unlisted(&edit.root, entry.name.name));
+            let name = entry.name.name;
+            let is_contained =
+                name.offsets.start == entry.from && name.generation == edit.root.generation;
+            edit.garbage.push(match is_contained {
+                true => Garbage::Duplicate(name),
+                false => unlisted(&edit.root, name),
+            });
         }
         edit.root.insert(merged);
         self.save(edit).await

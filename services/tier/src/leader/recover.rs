@@ -1,8 +1,11 @@
 //! Brings a new leader and its tier together again when one of them is behind the other.
 
-use ottla_protocol::types::Offset;
+use std::sync::Arc;
+
+use ottla_protocol::types::{Offset, ProducerId};
 use ottla_replica::partition::TierView;
 use ottla_storage::archive::{IndexName, index_folder};
+use ottla_storage::log::Marker;
 
 use super::Leader;
 use crate::TierError;
@@ -10,12 +13,25 @@ use crate::TierError;
 impl Leader<'_> {
     /// Restarts a log that disagrees with the tier at the end of the tier.
     pub(crate) async fn restart_log(&mut self) -> Result<(), TierError> {
-        let mut epochs = Default::default();
+        let mut root = Arc::default();
         if self.state.has_records() {
-            epochs = self.tier.root(self.of, &self.state).await?.epoch_history();
+            root = self.tier.root(self.of, &self.state).await?;
         }
-        let (partition, now_ms) = (self.partition, self.tier.clock.wall_ms());
-        let quarantine = partition.lead_from_tier_end(self.state.index.version, epochs, now_ms)?;
+        let marker = |(&id, &(producer_epoch, committed)): (&i64, &(i16, bool))| Marker {
+            producer_id: ProducerId(id),
+            producer_epoch,
+            committed,
+            coordinator_epoch: 0,
+            stamp_ms: None,
+        };
+        let markers = Vec::from_iter(root.open.iter().map(marker));
+        let (partition, clock) = (self.partition, &self.tier.clock);
+        let (quarantine, appended) = partition.lead_from_tier_end(
+            self.state.index.version,
+            (root.epoch_history(), &markers),
+            (clock.now(), clock.wall_ms()),
+        )?;
+        self.tier.flush.arrange_replicated(partition, appended);
         tracing::warn!(
             ?partition,
             offset = %self.state.covered_to(),

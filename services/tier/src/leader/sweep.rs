@@ -6,6 +6,7 @@
 //! that this one does not.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use ottla_controller::tier::TierIndex;
 use ottla_protocol::types::Offset;
@@ -37,10 +38,15 @@ impl Leader<'_> {
         let root = tier.root(of, &self.state).await?;
         let is_archived = tier.config().archive.includes(&self.partition.topic);
         let is_backed_up = is_archived || tier.has_backup(of.0).await?;
-        let cursor = sweep.cursor.clone().unwrap_or_else(|| match is_backed_up {
-            true => Name::behind(root.generation, root.start),
-            false => String::new(),
-        });
+        let cursor = match &sweep.cursor {
+            Some(cursor) => cursor.clone(),
+            None if is_backed_up => {
+                let first = tier.entries((of, &root), 0..i64::MAX, 1).await?;
+                let first = first.first().map(|entry| entry.name.name.generation);
+                Name::behind(first.unwrap_or(root.generation), root.start)
+            }
+            None => String::new(),
+        };
         let mut texts = Vec::new();
         if !is_backed_up || self.state.index.root.is_some() {
             texts = tier.list(&folder(of), Some((&cursor, PAGE_NAMES))).await?;
@@ -49,13 +55,8 @@ impl Leader<'_> {
         let last = texts.get(PAGE_NAMES - 1).cloned();
         let names = Vec::from_iter(texts.iter().filter_map(|text| Name::parse(text)));
         let stored = BTreeSet::from_iter(texts);
-        let end_of = |text: &str| {
-            let name = Name::parse(text).filter(|name| name.generation == root.generation);
-            name.map(|name| name.offsets.end)
-        };
-        let from = end_of(&cursor).map_or(0, |end| end - 1);
-        let end = last.as_deref().map(|last| end_of(last).unwrap_or(0));
-        let entries = tier.entries((of, &root), from..end.unwrap_or(i64::MAX), usize::MAX);
+        let offsets = offsets_of_page(&cursor, &names, last.as_deref());
+        let entries = tier.entries((of, &root), offsets, usize::MAX);
         let mut lacks = Vec::new();
         let mut listed = BTreeSet::new();
         for entry in entries.await? {
@@ -79,8 +80,7 @@ impl Leader<'_> {
             !is_listed && !lacks.iter().any(overlaps)
         };
         let spare = names.into_iter().filter(is_spare);
-        let mut garbage =
-            Vec::from_iter(spare.filter_map(|it| self.classify(&root, it, is_backed_up)));
+        let mut garbage = Vec::from_iter(spare.filter_map(|it| classify(&root, it, is_backed_up)));
         if last.is_none() {
             garbage.extend(self.spare_index_objects(&root).await?);
         }
@@ -100,22 +100,6 @@ impl Leader<'_> {
         Ok(sweep.cursor.is_none())
     }
 
-    /// Decides about an object that the index does not list.
-    fn classify(&self, root: &Root, name: Name, is_backed_up: bool) -> Option<Garbage> {
-        if !is_backed_up {
-            return Some(Garbage::Unused(name));
-        }
-        if name.kind == Kind::Removed {
-            return None;
-        }
-        // The log lost these records in an unclean election, and will reuse their offsets.
-        if name.offsets.end > self.view.marks.log_end_offset.0 && name.offsets.end > root.end {
-            return Some(Garbage::Duplicate(name));
-        }
-        let garbage = (name.offsets.end <= root.end).then(|| unlisted(root, name));
-        garbage.filter(|garbage| matches!(garbage, Garbage::Duplicate(_)))
-    }
-
     async fn spare_index_objects(&self, root: &Root) -> Result<Vec<Garbage>, TierError> {
         let index = &self.state.index;
         let texts = self.tier.list(&index_folder(self.of), None).await?;
@@ -129,5 +113,49 @@ impl Leader<'_> {
         };
         let names = texts.iter().filter_map(|text| IndexName::parse(text));
         Ok(names.filter(is_spare).map(Garbage::Index).collect())
+    }
+}
+
+/// Returns offsets that touch every object whose name is after `cursor` and at most `last`. Names
+/// sort by generation first, so a page with several generations may have any offsets.
+fn offsets_of_page(cursor: &str, names: &[Name], last: Option<&str>) -> Range<i64> {
+    let cursor = Name::parse(cursor);
+    let generations = BTreeSet::from_iter(cursor.iter().chain(names).map(|it| it.generation));
+    if generations.len() > 1 {
+        return 0..i64::MAX;
+    }
+    let end = last.and_then(Name::parse).map(|it| it.offsets.end);
+    cursor.map_or(0, |it| it.offsets.end - 1)..end.unwrap_or(i64::MAX)
+}
+
+/// Decides about an object that the index does not list.
+fn classify(root: &Root, name: Name, is_backed_up: bool) -> Option<Garbage> {
+    if !is_backed_up {
+        return Some(Garbage::Unused(name));
+    }
+    let is_passed = name.kind != Kind::Removed && name.offsets.end <= root.end;
+    let garbage = is_passed.then(|| unlisted(root, name));
+    garbage.filter(|garbage| matches!(garbage, Garbage::Duplicate(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_covers_the_entries_of_all_its_generations() {
+        let name = |generation, offsets| Name {
+            generation,
+            offsets,
+            kind: Kind::Removed,
+        };
+        let offsets = |cursor: &str, names: &[Name]| {
+            offsets_of_page(cursor, names, names.last().map(Name::to_string).as_deref())
+        };
+        let cursor = name(0, 10..20).to_string();
+        assert_eq!(offsets("", &[name(0, 20..30)]), 0..30);
+        assert_eq!(offsets(&cursor, &[name(0, 20..30)]), 19..30);
+        assert_eq!(offsets(&cursor, &[name(1, 0..5)]), 0..i64::MAX);
+        assert_eq!(offsets("", &[name(0, 20..30), name(1, 0..5)]), 0..i64::MAX);
     }
 }

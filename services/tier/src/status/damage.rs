@@ -12,6 +12,7 @@ use ottla_storage::archive::{IndexName, decode, folder};
 use super::{Activity, Status, log};
 use crate::index::ObjectName;
 use crate::loader::Wanted;
+use crate::memory::Purpose;
 use crate::{PartitionId, Tier, TierError};
 
 /// The limits for one broker and for one partition.
@@ -169,10 +170,10 @@ impl Tier {
             Suspect::Gap(_) => return Ok(false),
         };
         let (size_bytes, now) = (name.seal.size_bytes, self.clock.now());
-        if !self.cache.lock().make_room(&self.memory, size_bytes, now) {
+        let reserved = (self.cache.lock()).reserve(&self.memory, Purpose::Chunk, size_bytes, now);
+        let Some(_reservation) = reserved else {
             return Ok(false);
-        }
-        let _reservation = self.memory.reserve(size_bytes);
+        };
         let path = format!("{}/{}", folder(of), name.name);
         let bytes = self.get(&path, 0..size_bytes).await?;
         self.status.counters.count_download(size_bytes);

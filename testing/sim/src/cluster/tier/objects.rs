@@ -104,7 +104,9 @@ impl Run {
         // If a topic is backed up, a prune deletes the records that the log no longer needs.
         let is_for_prune = |name: &Name| {
             let unused_to = start.max(state.index.dropped_to.0);
-            self.is_archived && (name.offsets.start < unused_to || !is_on || !is_stable)
+            // A backup may need the records that an unclean election has removed from the log.
+            let may_differ = log.bounds.losses > 0;
+            self.is_archived && (name.offsets.start < unused_to || !is_on || may_differ)
         };
         let is_needed = |name: &Name| name.offsets.end > start && index.contains(&name.to_string());
         let mut records = records_objects(&store.objects, log).into_iter();

@@ -19,7 +19,7 @@ use super::objects::{records_objects, segments};
 use super::query::{Answer, EARLIEST, FETCH_VERSION, Fetch, Query};
 use super::store::{Fault, TIMEOUT_MS};
 use super::writer::{Transactions, Writer};
-use super::{MEMORY_BYTES, Run, replica};
+use super::{MEMORY_BYTES, Run, WAIT_MAX, replica};
 use crate::cluster::requests::{Progress, Sent};
 use crate::producer::{decode, encode};
 
@@ -176,6 +176,7 @@ fn a_download_outlives_its_fetch_and_serves_a_later_one() {
 /// KAFKA-19763 and KAFKA-19462: parallel reads ran out of memory, and exceeded `fetch.max.bytes`.
 #[test]
 fn many_cold_readers_stay_within_the_memory_budget_and_their_size_limits() {
+    const READERS: i64 = 150;
     let mut run = with_topic(Rules::default(), &[]);
     run.writers
         .extend((0..12).map(|_| Writer::new(vec![0], None)));
@@ -185,23 +186,39 @@ fn many_cold_readers_stay_within_the_memory_budget_and_their_size_limits() {
     run.store.lock().delay_ms = 50..=100;
     let (leader, end) = (run.logs[0].leader, run.logs[0].bounds.end);
     let mut peak_bytes = 0;
-    for round in 0..10 {
-        for reader in 0..100 {
-            let mut fetch = from((reader * 10 + round) * end / 1_000);
+    // Each reader repeats its fetch until it gets records. Their indexes alone exceed the budget.
+    let mut waiting = BTreeSet::from_iter((0..READERS).map(|reader| reader * end / READERS));
+    let give_up_at = run.world.clock.elapsed() + WAIT_MAX;
+    while !waiting.is_empty() {
+        let left = waiting.len();
+        assert!(
+            run.world.clock.elapsed() < give_up_at,
+            "{left} readers wait"
+        );
+        let mut fetches = Vec::from_iter(waiting.iter().map(|&offset| {
+            let mut fetch = from(offset);
             fetch.max_bytes = 600;
-            run.send(0, leader, Query::Fetch(fetch));
-        }
-        while !run.pending.is_empty() {
+            let sent = Query::Fetch(fetch).send(&run.world, &mut run.logs[0], leader);
+            (offset, sent.unwrap())
+        }));
+        while !fetches.is_empty() {
             run.step().unwrap();
             peak_bytes = peak_bytes.max(run.tier().memory_bytes());
+            fetches.retain_mut(|(offset, fetch)| {
+                let Some(answer) = fetch.poll(&run.world).unwrap() else {
+                    return true;
+                };
+                if run.check(0, &fetch.asked, &answer).unwrap().is_some() {
+                    waiting.remove(offset);
+                }
+                false
+            });
         }
     }
     assert!(
         (MEMORY_BYTES / 2..=MEMORY_BYTES).contains(&peak_bytes),
         "{peak_bytes}"
     );
-    let read = run.counts["records read from the tier"];
-    assert!(read > 300, "{read}");
     run.read_all().unwrap();
 }
 

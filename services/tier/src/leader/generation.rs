@@ -1,0 +1,119 @@
+//! Chooses the generation in which the leader writes its objects.
+//!
+//! A backup reads any object of its generation that has the right offsets, and the tier deletes the
+//! objects whose offsets it has itself. Both are right only if all objects of a generation have the
+//! same records. If the log differs from the objects of a backup, because it was truncated or
+//! compacted since, the tier therefore begins a new generation and leaves the old one as it is.
+
+use bytes::Bytes;
+use ottla_protocol::batch::BatchHeader;
+use ottla_protocol::types::Offset;
+use ottla_storage::archive::{Kind, Name, decode_layout, folder, last_batch};
+use ottla_storage::log::AppendTimeMetadata;
+
+use super::Leader;
+use crate::TierError;
+use crate::index::{ObjectName, Root};
+
+const PAGE_NAMES: usize = 1_000;
+
+/// The objects that backups, or failed attempts, have written beyond the tier's end.
+pub(super) struct Others {
+    /// They agree with the log. Objects that are marked as damaged are left out.
+    pub(super) objects: Vec<ObjectName>,
+    /// There may be further objects from this offset on, which have not been compared.
+    pub(super) listed_to: Offset,
+}
+
+impl Leader<'_> {
+    /// Sets the root's generation for the records from `from` on, and lists its other objects.
+    pub(super) async fn choose_generation(
+        &mut self,
+        root: &mut Root,
+        from: i64,
+    ) -> Result<Others, TierError> {
+        loop {
+            let cursor = Name::behind(root.generation, from);
+            let after = Some((cursor.as_str(), PAGE_NAMES));
+            let texts = self.tier.list(&folder(self.of), after).await?;
+            // The listing may have objects with records that were appended meanwhile.
+            self.refresh()?;
+            let names = Vec::from_iter(texts.iter().filter_map(|text| Name::parse(text)));
+            let is_marked =
+                |it: &ObjectName| names.iter().any(|note| note.kind == Kind::Damaged(it.seal));
+            let objects = names.iter().cloned().filter_map(ObjectName::new);
+            let objects = Vec::from_iter(objects.filter(|it| !is_marked(it)));
+            let newest = names.last().map_or(0, |name| name.generation);
+            if newest > root.generation {
+                root.generation = newest;
+            } else if self.was_truncated(&objects, from).await?
+                || self.was_compacted(&objects, root, from).await?
+            {
+                root.generation += 1;
+                tracing::warn!(
+                    partition = ?self.partition,
+                    from,
+                    "the log differs from its backups, so the archive gets a new copy of it"
+                );
+            } else {
+                let last = names.last().filter(|_| texts.len() == PAGE_NAMES);
+                let listed_to = Offset(last.map_or(i64::MAX, |name| name.offsets.end));
+                return Ok(Others { objects, listed_to });
+            }
+            root.complete_from = root.complete_from.max(from);
+        }
+    }
+
+    /// Compares the last batch of the objects with the log. Their writers have done the same with
+    /// the batches before it.
+    async fn was_truncated(&self, objects: &[ObjectName], from: i64) -> Result<bool, TierError> {
+        for object in objects.iter().rev() {
+            if object.name.offsets.end > self.view.marks.log_end_offset.0 {
+                return Ok(true);
+            }
+            let head = self.head_bytes(object).await?;
+            let Some(archived) = head.and_then(|head| last_batch(&head)) else {
+                continue;
+            };
+            let offset = archived.last_offset();
+            if offset.0 < from || offset < self.view.compacted_to {
+                break;
+            }
+            let identity = |it: BatchHeader| (it.base_offset, it.leader_epoch, it.crc);
+            let own = self.partition.batch_at(offset)?;
+            return Ok(own.map(identity) != Some(identity(archived)));
+        }
+        Ok(false)
+    }
+
+    /// Whether the first object has records that compaction has removed from the log since.
+    async fn was_compacted(
+        &self,
+        objects: &[ObjectName],
+        root: &Root,
+        from: i64,
+    ) -> Result<bool, TierError> {
+        let compacted_to = self.view.compacted_to;
+        let is_new = compacted_to.0 > from.max(root.complete_from);
+        let Some(first) = objects.first().filter(|_| is_new) else {
+            return Ok(false);
+        };
+        let head = self.head_bytes(first).await?;
+        let layout = head.and_then(|head| decode_layout(self.of, &first.name, &head).ok());
+        let metadata = layout.and_then(|pieces| pieces.into_iter().next()?.append_metadata);
+        let metadata = metadata.and_then(|bytes| AppendTimeMetadata::decode(&bytes));
+        Ok(metadata.is_none_or(|it| it.compaction.below < compacted_to))
+    }
+
+    /// Returns an object's verified head, or `None` if the object is damaged or gone.
+    async fn head_bytes(&self, object: &ObjectName) -> Result<Option<Bytes>, TierError> {
+        let path = format!("{}/{}", folder(self.of), object.name);
+        match self.tier.get(&path, 0..object.seal.head_bytes).await {
+            Ok(head) => Ok(decode_layout(self.of, &object.name, &head)
+                .is_ok()
+                .then_some(head)),
+            Err(TierError::Damaged(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
