@@ -203,7 +203,7 @@ fn a_prune_frees_only_what_neither_the_log_nor_a_backup_needs() -> Result<()> {
     source.exclude("t")?;
     until_true("the topic's backups go", || {
         source.run("backup prune --keep 0s")?;
-        Ok(source.run("backup list --topics t -o ndjson")?.is_empty())
+        Ok(source.run("backup list --topics t").is_err())
     })?;
     let source = source.restart()?;
     reads(&source.broker, "t", 1000..2000)?;
