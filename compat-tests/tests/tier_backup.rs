@@ -284,22 +284,29 @@ fn the_first_backup_of_a_tier_copies_nothing_and_a_lost_object_stops_no_later_on
 
 #[test]
 fn a_truncated_log_leaves_its_earlier_backups_whole_and_gets_new_ones() -> Result<()> {
+    // The log then ends before, at and after the end of the earlier backup.
+    [80, 100, 300].into_iter().try_for_each(regrows_to)
+}
+
+fn regrows_to(new_end: i64) -> Result<()> {
     let source = Source::with_configs(true, &[("remote.storage.enable", "true")])?;
     source.produce(0..100)?;
     let before = source.backed_up()?;
     let source = source.lose_tail(25_000)?;
     let end = client::watermarks(source.broker.bootstrap(), "t", 0)?.1;
-    ensure!((1..100).contains(&end), "{end}");
+    ensure!((1..80).contains(&end), "{end}");
     source.configure(TIERED)?;
-    source.produce_cold(end..300)?;
+    source.produce(end + 1000..new_end + 1000)?;
+    releases(source.broker.settings(), "t-0", new_end)?;
     source.backed_up()?;
-    let has_one_root = || Ok(files(source.archive.path(), "root").len() == 1);
-    until_true("the garbage goes", has_one_root)?;
 
     source.run(&format!("backup restore --rename t=then --at {before}"))?;
     reads(&source.broker, "then", 0..100)?;
     source.run("backup restore --rename t=now")?;
-    reads(&source.broker, "now", 0..300)?;
+    let records = client::read_to_end(source.broker.bootstrap(), "now", 0, &[])?;
+    let expected = (0..end).chain(end + 1000..new_end + 1000).map(value);
+    let found = records.into_iter().filter_map(|it| it.value);
+    ensure!(found.eq(expected), "the log up to {new_end} differs");
     source.run("backup verify").map(drop)
 }
 

@@ -12,6 +12,7 @@ mod failure_log;
 mod location;
 mod manifest_writer;
 mod pruner;
+mod quiet_tiers;
 mod share;
 
 use std::sync::atomic::{AtomicBool, Ordering};

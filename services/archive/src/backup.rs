@@ -66,7 +66,7 @@ pub struct Copied {
     pub error: Option<Error>,
     /// States before this time are inexact, because compaction had removed records that they need.
     exact_from_ms: Option<i64>,
-    generation: u32,
+    pub(crate) generation: u32,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -71,6 +71,11 @@ pub struct Position {
 }
 
 impl TopicSettings {
+    pub(crate) fn is_tiered(&self) -> bool {
+        let value = self.configs.get("remote.storage.enable");
+        value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+    }
+
     pub(crate) fn get(&self, key: &str) -> Option<&String> {
         self.configs.get(key).or_else(|| self.inherited.get(key))
     }

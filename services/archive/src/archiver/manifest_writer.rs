@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
 use super::location::{ArchiveLocation, BackupMarker};
+use super::quiet_tiers::QuietTiers;
 use super::{Host, View};
 use crate::backup::{Goal, Task};
 use crate::format::Manifest;
@@ -23,6 +24,7 @@ const NAMED_IN_LOG: usize = 3;
 pub(super) struct ManifestWriter {
     pending: Option<Pending>,
     taken: Option<Instant>,
+    quiet_tiers: QuietTiers,
 }
 
 struct Pending {
@@ -46,7 +48,8 @@ impl ManifestWriter {
         let Some(pending) = &mut self.pending else {
             if self.taken.is_none_or(|at| at.elapsed() >= view.interval) {
                 let now = Instant::now();
-                self.pending = Some(Pending::ask(host, view, location, last)?);
+                let quiet_tiers = &mut self.quiet_tiers;
+                self.pending = Some(Pending::ask(host, view, location, last, quiet_tiers)?);
                 self.taken = Some(now);
             }
             return Ok(None);
@@ -78,9 +81,12 @@ impl Pending {
         view: &View,
         location: &ArchiveLocation,
         last: &Manifest,
+        quiet_tiers: &mut QuietTiers,
     ) -> Outcome<Pending> {
         let topics = BTreeSet::from_iter(view.partitions.iter().map(|one| &*one.topic));
-        let mut goal = Goal::now(&mut host.connect()?, &|topic| topics.contains(topic), true)?;
+        let mut cluster = host.connect()?;
+        let mut goal = Goal::now(&mut cluster, &|topic| topics.contains(topic), true)?;
+        quiet_tiers.check(&mut goal, last, &location.catalog, &mut cluster)?;
         let Manifest {
             settings, lacks, ..
         } = &mut goal.manifest;

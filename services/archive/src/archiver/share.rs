@@ -66,7 +66,13 @@ impl Share {
             let log = shared.host.log(one);
             let archived_end = log.as_ref().and_then(|log| log.archived_end);
             let (stored, since) = before.get(&one.id()).copied().unwrap_or((0, now));
-            let stored = stored.max(archived_end.unwrap_or(0));
+            // A log that was truncated may end below the archive. An end of 0 copies nothing.
+            let within_log = |end: i64| match &log {
+                Some(log) if log.high_watermark < end => 0,
+                _ => end,
+            };
+            let stored = within_log(stored).max(archived_end.unwrap_or(0));
+            let idle_end = within_log(stored);
             let has_new_records = log.as_ref().is_some_and(|log| log.high_watermark > stored);
             let since = if has_new_records { since } else { now };
             self.stored.insert(one.id(), (stored, since));
@@ -93,7 +99,7 @@ impl Share {
                 topic_id: one.topic_id,
                 partition: one.partition,
                 replica: log.filter(is_whole).map(|_| view.node_id),
-                end: end.unwrap_or(stored),
+                end: end.unwrap_or(idle_end),
             });
         }
         is_due.then_some(tasks)

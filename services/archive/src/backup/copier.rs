@@ -248,7 +248,11 @@ impl<'scope> Run<'_, 'scope, '_> {
         let error = match answer {
             Ok(range) if !range.is_empty() => {
                 self.progress.size_bytes += range.batches.len() as u64;
-                return partition_copier.take(range).map(|()| true);
+                // A comparison alone is no progress, or its repetitions would never time out.
+                let work = |it: &PartitionCopier<'_>| (it.left(), it.plan.gaps.len());
+                let before = work(partition_copier);
+                partition_copier.take(range)?;
+                return Ok(work(partition_copier) != before);
             }
             // The response had no room for this partition, because other partitions filled it.
             Ok(it) if it.is_empty() && it.high_watermark > it.from && may_retry => {

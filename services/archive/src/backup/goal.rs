@@ -28,7 +28,7 @@ pub struct Goal {
     /// The errors for which topics were left out of the backup.
     pub(super) errors: Vec<Error>,
     /// The generation and end offset of each partition in the archive, as last listed.
-    pub(super) stored: BTreeMap<(TopicId, i32), (u32, i64)>,
+    pub(crate) stored: BTreeMap<(TopicId, i32), (u32, i64)>,
 }
 
 impl Goal {
