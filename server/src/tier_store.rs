@@ -1,5 +1,6 @@
-//! The archive's store as the remote tier sees it. The store's calls block, so they run on two
-//! pools of threads: a copy that hangs cannot take the threads of the readers.
+//! The archive's store as the remote tier sees it. The store's calls block, so they run on
+//! pools of threads. A copy that hangs cannot take the threads of the readers, and the read of an
+//! index does not wait behind downloads of records.
 //!
 //! The threads are never joined, because a mount may hang forever.
 
@@ -14,6 +15,9 @@ use ottla_config::tier::TierConfig;
 use ottla_protocol::types::TopicId;
 use ottla_tier::store::{Completion, ObjectStore};
 use tokio::runtime::{Builder, Runtime};
+
+/// Reads up to this size, such as those of indexes and heads, have their own threads.
+const SMALL_READ_BYTES: u64 = 256 << 10;
 
 /// A pool of threads that start on demand.
 struct Pool(Option<Runtime>);
@@ -55,6 +59,7 @@ impl Drop for Pool {
 pub(crate) struct TierStore {
     store: Store,
     readers: Pool,
+    small_readers: Pool,
     copiers: Pool,
 }
 
@@ -63,6 +68,7 @@ impl TierStore {
         Arc::new(TierStore {
             store,
             readers: Pool::new("tier-get", config.reader_threads),
+            small_readers: Pool::new("tier-get", config.reader_threads),
             copiers: Pool::new("tier-put", config.copier_threads),
         })
     }
@@ -77,8 +83,11 @@ impl Drop for TierStore {
 impl ObjectStore for TierStore {
     fn get(&self, path: &str, range: Range<u64>, done: Completion<Option<Bytes>>) {
         let (store, path) = (self.store.clone(), path.to_owned());
-        self.readers
-            .run(done, move || store.get_range(&path, range));
+        let pool = match range.end - range.start {
+            ..=SMALL_READ_BYTES => &self.small_readers,
+            _ => &self.readers,
+        };
+        pool.run(done, move || store.get_range(&path, range));
     }
 
     fn put(&self, path: &str, chunks: Vec<Bytes>, done: Completion<()>) {

@@ -4,10 +4,13 @@
 //! damaged one only costs that download. A start empties the cache, and it shrinks as the disk
 //! fills.
 
+mod admission;
+
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
 
 use bytes::Bytes;
 use ottla_replica::log_dirs::{LogDir, LogDirs};
@@ -16,6 +19,7 @@ use ottla_storage::layout::TIER_CACHE_DIR;
 use parking_lot::Mutex;
 
 use crate::cache::Key;
+use admission::Admission;
 
 /// A small file counts as this much, which also bounds the number of files.
 const FILE_BYTES_MIN: u64 = 16 << 10;
@@ -24,6 +28,7 @@ const FILE_BYTES_MIN: u64 = 16 << 10;
 pub(crate) struct DiskCache {
     dir: Option<Arc<LogDir>>,
     files: Mutex<Files>,
+    admission: Mutex<Admission>,
     size_bytes: AtomicU64,
 }
 
@@ -59,6 +64,7 @@ impl DiskCache {
         DiskCache {
             dir: log_dirs.online().next().cloned(),
             files: Mutex::default(),
+            admission: Mutex::default(),
             size_bytes: AtomicU64::new(0),
         }
     }
@@ -86,13 +92,16 @@ impl DiskCache {
         read_exact_at(&*file, 0..size_bytes).ok()
     }
 
-    pub(crate) fn write(&self, key: Key, bytes: &[u8], limit_bytes: u64) {
+    pub(crate) fn write(&self, key: Key, bytes: &[u8], limit_bytes: u64, now: Instant) {
         let size_bytes = bytes.len() as u64;
         let counted_bytes = size_bytes.max(FILE_BYTES_MIN);
         let rest_bytes = self.affordable(limit_bytes).checked_sub(counted_bytes);
         let (Some(dir), Some(rest_bytes)) = (self.dir(), rest_bytes) else {
             return;
         };
+        if !(self.admission.lock()).admits(key, counted_bytes, rest_bytes, now) {
+            return;
+        }
         self.remove(&key);
         self.shrink_to(rest_bytes);
         self.files.lock().touch(key, size_bytes);

@@ -380,7 +380,7 @@ impl Tier {
         wakers.into_iter().for_each(Waker::wake);
         if let Some(bytes) = downloaded {
             let limit_bytes = self.config().tier.cache_bytes;
-            self.disk_cache.write(key, &bytes, limit_bytes);
+            self.disk_cache.write(key, &bytes, limit_bytes, now);
         }
     }
 

@@ -20,9 +20,9 @@ use crate::loader::Polled;
 use crate::status::Suspect;
 use crate::{PartitionId, Tier, TierError};
 
-/// The number of chunks that are loaded ahead of a sequential reader. With chunks of 4 MiB and 100
-/// ms for each request, this allows 400 MiB/s.
-const AHEAD_CHUNKS: usize = 10;
+/// The number of chunks that are loaded ahead of a sequential reader. It exceeds the default number
+/// of reader threads, so that they stay busy while the reader waits for one slow download.
+const AHEAD_CHUNKS: usize = 20;
 
 /// Copies the batches of a read out of the cache. A reader that keeps them needs this, because they
 /// hold their whole chunk, which counts against the memory budget.
