@@ -26,6 +26,7 @@ mod quotas;
 mod reference;
 mod registry;
 mod restore;
+mod rewind;
 mod rights;
 mod schema;
 mod server;

@@ -211,7 +211,7 @@ fn load(site: &Site, id: &str, stop: &AtomicBool) {
         for (topic, partition) in PARTITIONS {
             writer.put(topic, partition, n, &format!("{id}:{n}"));
         }
-        let next = [(("a".to_owned(), 0), i64::from(n) + 1)].into();
+        let next = [(("a".to_owned(), 0), (i64::from(n) + 1, String::new()))].into();
         writer.1.commit_offsets(&mut writer.0, id, &next).unwrap();
         writer.end(n % 5 != 4);
     }

@@ -140,7 +140,7 @@ impl Producer {
     pub fn send_offsets_to_transaction(
         &mut self,
         group: &str,
-        offsets: &BTreeMap<At, i64>,
+        offsets: &BTreeMap<At, (i64, String)>,
     ) -> Outcome {
         match &mut self.transaction {
             Some(open) => open.commit_offsets(&mut self.cluster, group, offsets),

@@ -2,8 +2,11 @@
 // `WordCounter BOOTSTRAP STATE_FOLDER [KEY=VALUE ...]`.
 //
 // Reads the topic `words` and writes every new count to the topic `counts`. The store is in memory:
-// after a kill it is built again from its changelog topic.
+// after a kill it is built again from its changelog topic. With `faulty=true` it counts every
+// word twice.
 
+import java.util.Collections;
+import java.util.List;
 import java.util.Properties;
 import org.apache.kafka.common.serialization.Serde;
 import org.apache.kafka.common.serialization.Serdes;
@@ -37,9 +40,11 @@ public final class WordCounter {
     public static void main(String[] arguments) {
         Serde<String> strings = Serdes.String();
         Serde<Long> longs = Serdes.Long();
+        int times = List.of(arguments).contains("faulty=true") ? 2 : 1;
         StreamsBuilder builder = new StreamsBuilder();
         // Counting by value sends every word through a repartition topic first.
         builder.stream("words", Consumed.with(strings, strings))
+            .flatMapValues(word -> Collections.nCopies(times, word))
             .groupBy((key, word) -> word, Grouped.with(strings, strings))
             .count(Materialized.<String, Long>as(Stores.inMemoryKeyValueStore("counts"))
                 .withKeySerde(strings).withValueSerde(longs))

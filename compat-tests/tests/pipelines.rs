@@ -5,10 +5,12 @@
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, Record, value_record};
 use ottla_compat_tests::tools::Tools;
+use ottla_compat_tests::upgrade::{ottla, ottla_ok};
 use ottla_testkit::broker::Broker;
 use ottla_testkit::ports::free_port;
 use ottla_testkit::process::cache;
 use ottla_testkit::require;
+use ottla_testkit::wait::eventually;
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use serde_json::Value;
@@ -254,6 +256,65 @@ fn kafka_streams_counts_every_word_once_though_it_is_killed() -> Result<()> {
     let arguments = [bootstrap, &state];
     let mut program = Program::start(folder.path(), "kafka/cp", "WordCounter", &arguments)?;
     ensure_counts(&program.run_to_end(&output, COUNT)?, &expected)
+}
+
+#[test]
+fn a_revert_undoes_a_faulty_version_of_a_streams_application() -> Result<()> {
+    const PART: usize = 20_000;
+    require!(JAVA);
+    let broker = Broker::start_ours(|it| it.with("group.initial.rebalance.delay.ms", 0))?;
+    let bootstrap = broker.bootstrap();
+    client::create_topic(bootstrap, "words", 2, &[])?;
+    let output = Output::create(bootstrap, "counts", 2)?;
+    // Each version starts with an empty folder for its local state.
+    let start = |version: &str| -> Result<_> {
+        let folder = tempfile::tempdir()?;
+        let state = folder.path().join("state").display().to_string();
+        let keeps_records = "repartition.purge.interval.ms=3600000";
+        let arguments = [bootstrap, &state, keeps_records, version];
+        let program = Program::start(folder.path(), "kafka/cp", "WordCounter", &arguments)?;
+        Ok((program, folder))
+    };
+    let counts = || -> Result<BTreeMap<String, String>> {
+        let mut last = BTreeMap::new();
+        for record in output.committed()? {
+            match (text(record.key.as_ref())?, &record.value) {
+                (word, None) => last.remove(&word),
+                (word, count) => last.insert(word, text(count.as_ref())?),
+            };
+        }
+        Ok(last)
+    };
+    let mut expected = Counts::new();
+    produce_words(bootstrap, PART, &mut expected)?;
+    let mut good = start("faulty=false")?;
+    // At this time the application is at work, so records are waiting in its repartition topic.
+    good.0.wait_until(|| Ok(!counts()?.is_empty()))?;
+    let time = client::time_between();
+    good.0.wait_for(&output, PART)?;
+    drop(good);
+    produce_words(bootstrap, PART, &mut expected)?;
+    let last = |(word, all): (&String, &Vec<String>)| (word.clone(), all.len().to_string());
+    let expected = BTreeMap::from_iter(expected.iter().map(last));
+    let mut faulty = start("faulty=true")?;
+    faulty.0.wait_for(&output, 3 * PART)?;
+    ensure!(counts()? != expected);
+
+    let topics = "word-counter-counts-changelog counts";
+    let revert = format!("state revert {topics} --group word-counter --at {time} --yes");
+    let refused = ottla(bootstrap, &revert)?.all();
+    ensure!(refused.contains("E1210"), "{refused}");
+    drop(faulty);
+    println!("{}", eventually(|| ottla_ok(bootstrap, &revert))?);
+    let mut done = 0;
+    for count in counts()?.values() {
+        done += count.parse::<usize>()?;
+    }
+    let all = output.committed()?.len() + 2 * PART - done;
+    let mut repaired = start("faulty=false")?;
+    repaired.0.wait_for(&output, all)?;
+    ensure!(counts()? == expected, "{:?}", counts()?);
+    Ok(())
 }
 
 /// Returns the numbers of active and standby tasks of each member of the word counter's streams

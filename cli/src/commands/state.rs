@@ -12,6 +12,7 @@ mod file;
 mod printer;
 mod read;
 mod revert;
+mod rewind;
 mod session;
 mod sqlite;
 mod upkeep;
@@ -38,7 +39,8 @@ pub(crate) enum StateCommand {
     /// Show which keys were added, changed and removed between two points in time; JSON values are
     /// compared field by field
     Diff(diff::DiffArgs),
-    /// Restore an earlier state: show the difference, and with --yes append it to the topic
+    /// Restore an earlier state of topics, and the offsets of groups: show the difference, and with
+    /// --yes write it in one transaction
     Revert(revert::RevertArgs),
     /// Create a new topic that starts with the last record of every key of another topic
     Copy(copy::CopyArgs),

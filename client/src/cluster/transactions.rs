@@ -119,12 +119,12 @@ impl Transactions {
         Ok(())
     }
 
-    /// Commits the offsets of a group as part of the transaction.
+    /// Commits the offsets of a group, each with its metadata, as part of the transaction.
     pub fn commit_offsets(
         &mut self,
         cluster: &mut Cluster,
         group: &str,
-        offsets: &BTreeMap<At, i64>,
+        offsets: &BTreeMap<At, (i64, String)>,
     ) -> Outcome {
         let request = api::AddOffsetsToTxnRequest::default()
             .with_transactional_id(self.wire_id())
@@ -134,12 +134,12 @@ impl Transactions {
         let error = |response: &api::AddOffsetsToTxnResponse| response.error_code;
         self.ask(cluster, ADD_PARTITIONS_VERSION_MAX, &request, error)?;
         self.has_offsets = true;
-        let topics = offsets.iter().map(|((topic, index), offset)| {
+        let topics = offsets.iter().map(|((topic, index), (offset, metadata))| {
             let partition =
                 api::txn_offset_commit_request::TxnOffsetCommitRequestPartition::default()
                     .with_partition_index(*index)
                     .with_committed_offset(*offset)
-                    .with_committed_metadata(Some(str_bytes("")));
+                    .with_committed_metadata(Some(str_bytes(metadata)));
             api::txn_offset_commit_request::TxnOffsetCommitRequestTopic::default()
                 .with_name(topic_name(topic))
                 .with_partitions(vec![partition])

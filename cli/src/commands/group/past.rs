@@ -1,6 +1,6 @@
-//! Reads the offsets that a group had committed at an earlier time, for `describe --at` and
-//! `seek --to-state`. It queries the state of `__consumer_offsets` at that time, restricted to the
-//! group's key prefix.
+//! Reads the offsets that a group had committed at an earlier time, for `describe --at`,
+//! `seek --to-state` and `state revert`. It queries the state of `__consumer_offsets` at that time,
+//! restricted to the group's key prefix.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +14,13 @@ use ottla_coordinator::OFFSETS_TOPIC;
 use ottla_coordinator::records::{Decoded, GroupRecord, OffsetValue};
 use ottla_protocol::types::TopicId;
 use ottla_state::topic::ResolvedCut;
-use ottla_state::{StateError, time_text};
+use ottla_state::{At, StateError, time_text};
 
 use crate::commands::first_of;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, Table, cells, log_notice, notice};
 
-type Committed = BTreeMap<PartitionKey, OffsetValue>;
+pub(crate) type Committed = BTreeMap<PartitionKey, OffsetValue>;
 
 pub(super) fn describe(
     cluster: &mut Cluster,
@@ -31,7 +31,7 @@ pub(super) fn describe(
     for group in groups {
         refuse_share_group(cluster, group)?;
     }
-    let moment = moment(cluster, at)?;
+    let moment = moment(cluster, &cut::parse(at)?)?;
     let mut table = Table::new(&[
         "group",
         "topic",
@@ -73,7 +73,7 @@ pub(super) fn offsets(
     at: &str,
 ) -> Outcome<BTreeMap<PartitionKey, i64>> {
     refuse_share_group(cluster, group)?;
-    let moment = moment(cluster, at)?;
+    let moment = moment(cluster, &cut::parse(at)?)?;
     let mut then = committed(cluster, &moment, group)?;
     if then.is_empty() {
         return Err(nothing(group, &moment));
@@ -103,7 +103,7 @@ pub(super) fn offsets(
         .collect())
 }
 
-fn refuse_share_group(cluster: &mut Cluster, group: &str) -> Outcome {
+pub(crate) fn refuse_share_group(cluster: &mut Cluster, group: &str) -> Outcome {
     if !GroupView::of(cluster, group).is_ok_and(|view| view.is_share()) {
         return Ok(());
     }
@@ -112,9 +112,8 @@ fn refuse_share_group(cluster: &mut Cluster, group: &str) -> Outcome {
         .hint("`ottla group seek --to TIME` moves a group to the records of that time"))
 }
 
-fn moment(cluster: &mut Cluster, at: &str) -> Outcome<ResolvedCut> {
-    let at = cut::parse(at)?;
-    let moment = ResolvedCut::at(&mut Remote::new(cluster), OFFSETS_TOPIC, &at).map_err(fault)?;
+pub(crate) fn moment(cluster: &mut Cluster, at: &At) -> Outcome<ResolvedCut> {
+    let moment = ResolvedCut::at(&mut Remote::new(cluster), OFFSETS_TOPIC, at).map_err(fault)?;
     if moment.is_archived {
         log_notice("reading the committed offsets of that time from the archive");
     }
@@ -126,7 +125,11 @@ fn moment(cluster: &mut Cluster, at: &str) -> Outcome<ResolvedCut> {
     Ok(moment)
 }
 
-fn committed(cluster: &mut Cluster, moment: &ResolvedCut, group: &str) -> Outcome<Committed> {
+pub(crate) fn committed(
+    cluster: &mut Cluster,
+    moment: &ResolvedCut,
+    group: &str,
+) -> Outcome<Committed> {
     let brokers = &mut Remote::new(cluster);
     let state = moment.state(brokers, &GroupRecord::offsets_prefix(group));
     let mut entries = state.map_err(fault)?.records().entries();
@@ -148,7 +151,7 @@ fn committed(cluster: &mut Cluster, moment: &ResolvedCut, group: &str) -> Outcom
     Ok(committed)
 }
 
-fn nothing(group: &str, moment: &ResolvedCut) -> Fault {
+pub(crate) fn nothing(group: &str, moment: &ResolvedCut) -> Fault {
     let when = moment
         .time_ms
         .map_or_else(|| "that cut".to_owned(), time_text);

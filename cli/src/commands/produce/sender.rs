@@ -150,7 +150,9 @@ impl Sender {
         offsets: Option<(&str, &BTreeMap<At, i64>)>,
     ) -> Outcome {
         if let Some((group, offsets)) = offsets {
-            self.producer.send_offsets_to_transaction(group, offsets)?;
+            let plain = |(at, offset): (&At, &i64)| (at.clone(), (*offset, String::new()));
+            let offsets = offsets.iter().map(plain).collect();
+            self.producer.send_offsets_to_transaction(group, &offsets)?;
         }
         Ok(self.producer.end_transaction(commit)?)
     }

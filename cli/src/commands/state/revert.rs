@@ -16,7 +16,7 @@ use ottla_state::topic::{Diff, RecordPosition, ResolvedCut, State};
 use super::diff::Decoders;
 use super::printer::Printer;
 use super::session::{Session, shown};
-use super::{ArchiveArgs, PrefixArgs, WriteArgs, diff};
+use super::{ArchiveArgs, PrefixArgs, WriteArgs, diff, rewind};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
@@ -25,8 +25,16 @@ use crate::registry::decoding::DecodeArgs;
 
 #[derive(Debug, Args)]
 pub(crate) struct RevertArgs {
-    /// Name of the topic
-    topic: String,
+    /// Names of the topics
+    #[arg(required = true, value_name = "TOPIC")]
+    pub(super) topics: Vec<String>,
+    /// Also put the committed offsets of this group back; may be repeated
+    #[arg(short, long)]
+    pub(super) group: Vec<String>,
+    /// A topic that the application both writes and reads; may be repeated. The repartition topics
+    /// of Kafka Streams need not be named
+    #[arg(long, value_name = "TOPIC", requires = "group")]
+    pub(super) intermediate: Vec<String>,
     /// The state to restore: a time (2026-12-18T03:00:00Z; UTC if no zone is given), an age (15m),
     /// or an offset for each partition (0:120,1:98)
     #[arg(
@@ -40,9 +48,9 @@ pub(crate) struct RevertArgs {
     prefix: PrefixArgs,
     /// Append the records; without this flag, the changes are only shown
     #[arg(short, long)]
-    yes: bool,
+    pub(super) yes: bool,
     #[command(flatten)]
-    write: WriteArgs,
+    pub(super) write: WriteArgs,
     #[command(flatten)]
     archive: ArchiveArgs,
 }
@@ -50,11 +58,17 @@ pub(crate) struct RevertArgs {
 pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
     let at = cut::parse(&args.at)?;
     let prefix = args.prefix.bytes()?;
-    let topic = &args.topic;
     if args.archive.partial {
         return Err(Fault::usage("a revert needs an exact state")
             .why("a revert to a partial state would delete the keys that are missing from it"));
     }
+    let ([topic], []) = (&args.topics[..], &args.group[..]) else {
+        if args.prefix.prefix.is_some() || args.archive.archive.is_some() {
+            let what = "--prefix and --archive need a single topic and no group";
+            return Err(Fault::usage(what));
+        }
+        return rewind::run(args, &at, client);
+    };
     let mut session = Session::reading(&args.archive, client)?;
     let then = session.moment(topic, &at)?;
     let wanted = session.state(&then, &prefix)?;
@@ -106,7 +120,7 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
     report_concurrent_writes(client, &latest, &prefix, writer.stored)
 }
 
-fn report_concurrent_writes(
+pub(super) fn report_concurrent_writes(
     client: &ClientArgs,
     before: &State,
     prefix: &[u8],
@@ -132,7 +146,7 @@ fn report_concurrent_writes(
     Err(Fault::new("E1726", Exit::Partial, what))
 }
 
-fn warn(session: &mut Session, topic: &str, client: &ClientArgs) -> Outcome {
+pub(super) fn warn(session: &mut Session, topic: &str, client: &ClientArgs) -> Outcome {
     let policy = session
         .cluster(client)?
         .topic_config(topic, "cleanup.policy");

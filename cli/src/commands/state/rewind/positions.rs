@@ -1,0 +1,324 @@
+//! The offsets to which a revert moves its groups.
+//!
+//! In an input topic, a group goes back to the offset that it had committed. An intermediate topic
+//! is one that the application itself writes, and it will write the later records again. The group
+//! therefore goes to the end of that topic, and the revert appends the records again that the group
+//! had not read yet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use ottla_admin::writer::Writer;
+use ottla_client::cluster::Cluster;
+use ottla_client::cluster::offsets::{At as PartitionKey, EARLIEST, LATEST};
+use ottla_client::consumer::reader::{Reader, ReaderOptions, Span};
+use ottla_client::error::Reason;
+use ottla_client::group::refused;
+use ottla_client::group::view::GroupView;
+use ottla_client::producer::Producer;
+use ottla_client::record::Record;
+use ottla_protocol::types::TopicId;
+use ottla_state::topic::State;
+use ottla_state::{At, time_text};
+
+use super::{Session, exactly_at, is_of, settled_state};
+use crate::arguments::ClientArgs;
+use crate::commands::group::past::{self, Committed};
+use crate::fault::{Exit, Fault, Outcome};
+use crate::output::notice;
+
+const NON_EMPTY_GROUP: i16 = 68;
+const UNKNOWN_TOPIC: i16 = 3;
+
+pub(super) struct Move {
+    pub(super) from: Option<i64>,
+    pub(super) to: i64,
+    /// The metadata of the commit. Kafka Streams keeps its stream time in it.
+    metadata: String,
+    /// In an intermediate topic, the number of records that are appended again.
+    pub(super) repeated: Option<u64>,
+}
+
+/// The records of an intermediate topic that were committed, and that its group had not read.
+pub(super) struct Pending {
+    then: State,
+    /// The offsets, by partition.
+    offsets: Vec<Range<i64>>,
+}
+
+#[derive(Default)]
+pub(super) struct Positions {
+    pub(super) groups: BTreeMap<String, BTreeMap<PartitionKey, Move>>,
+    pending: Vec<Pending>,
+    intermediate: BTreeSet<String>,
+}
+
+/// The offsets of one group, at the time of the revert and now.
+struct Offsets<'a> {
+    group: &'a str,
+    time_ms: i64,
+    then: Committed,
+    now: BTreeMap<PartitionKey, i64>,
+}
+
+/// A topic as it is now.
+struct Topic<'a> {
+    name: &'a str,
+    id: TopicId,
+    /// The log start offset and the high watermark of each partition.
+    logs: Vec<Range<i64>>,
+}
+
+/// Fails if the group has members or is a share group. A group that was deleted has no members.
+pub(super) fn require_empty(cluster: &mut Cluster, group: &str) -> Outcome {
+    past::refuse_share_group(cluster, group)?;
+    match GroupView::of(cluster, group) {
+        Ok(view) if view.members.is_empty() => Ok(()),
+        Ok(_) => Err(refused(cluster, group, "a revert", NON_EMPTY_GROUP).into()),
+        Err(error) if error.reason == Reason::UnknownGroup => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+impl Positions {
+    pub(super) fn find(
+        session: &mut Session,
+        groups: &BTreeSet<&String>,
+        intermediate: &[String],
+        time_ms: i64,
+        client: &ClientArgs,
+    ) -> Outcome<Positions> {
+        let mut positions = Positions::default();
+        for &group in groups {
+            let cluster = session.cluster(client)?;
+            let cut = past::moment(cluster, &At::Time(time_ms))?;
+            let offsets = Offsets {
+                group,
+                time_ms,
+                then: past::committed(cluster, &cut, group)?,
+                now: cluster.committed(group)?,
+            };
+            let places = offsets.then.keys().chain(offsets.now.keys());
+            let names = BTreeSet::from_iter(places.map(|(topic, _)| topic));
+            if names.is_empty() {
+                return Err(past::nothing(group, &cut));
+            }
+            for name in names {
+                let Some(topic) = Topic::read(session.cluster(client)?, name)? else {
+                    notice!("\"{group}\" is not moved in \"{name}\", which has been deleted");
+                    continue;
+                };
+                let is_intermediate =
+                    intermediate.contains(name) || is_of(name, group, "-repartition");
+                positions.add(session, &offsets, &topic, is_intermediate, client)?;
+            }
+        }
+        match intermediate
+            .iter()
+            .find(|it| !positions.is_intermediate(it))
+        {
+            Some(topic) => Err(Fault::usage(format!(
+                "none of the groups reads \"{topic}\""
+            ))),
+            None => Ok(positions),
+        }
+    }
+
+    fn add(
+        &mut self,
+        session: &mut Session,
+        offsets: &Offsets<'_>,
+        topic: &Topic<'_>,
+        is_intermediate: bool,
+        client: &ClientArgs,
+    ) -> Outcome {
+        let mut moves = offsets.moves_in(session, topic, is_intermediate)?;
+        if is_intermediate {
+            if !self.intermediate.insert(topic.name.to_owned()) {
+                let what = format!("two groups read the intermediate topic \"{}\"", topic.name);
+                return Err(Fault::usage(what).why("each would get the records of the other again"));
+            }
+            let ends = settled_state(session, topic.name)?.moment.cut().0;
+            let pending = Pending::find(session, topic, &moves, offsets.time_ms)?;
+            for (partition, it) in &mut moves {
+                (it.to, it.repeated) = (ends[*partition as usize], Some(0));
+            }
+            if let Some(pending) = pending {
+                pending.each(client, |record| {
+                    let it = moves.get_mut(&record.partition);
+                    it.into_iter()
+                        .for_each(|it| *it.repeated.get_or_insert(0) += 1);
+                    Ok(())
+                })?;
+                self.pending.push(pending);
+            }
+        }
+        let placed = |(partition, it)| ((topic.name.to_owned(), partition), it);
+        let of_group = self.groups.entry(offsets.group.to_owned()).or_default();
+        of_group.extend(moves.into_iter().map(placed));
+        Ok(())
+    }
+
+    pub(super) fn is_intermediate(&self, topic: &str) -> bool {
+        self.intermediate.contains(topic)
+    }
+
+    pub(super) fn pending(&self) -> &[Pending] {
+        &self.pending
+    }
+
+    /// Adds the offsets to the producer's transaction.
+    pub(super) fn commit(&self, producer: &mut Producer, cluster: &mut Cluster) -> Outcome {
+        for (group, moves) in &self.groups {
+            let offset =
+                |(at, it): (&PartitionKey, &Move)| (at.clone(), (it.to, it.metadata.clone()));
+            producer.send_offsets_to_transaction(group, &moves.iter().map(offset).collect())?;
+        }
+        // A coordinator accepts these offsets even if the group has got members. A member that
+        // joins from now on waits for the end of the transaction.
+        let mut groups = self.groups.keys();
+        groups.try_for_each(|group| require_empty(cluster, group))
+    }
+}
+
+impl<'a> Topic<'a> {
+    /// Returns `None` if the topic does not exist.
+    fn read(cluster: &mut Cluster, name: &'a str) -> Outcome<Option<Topic<'a>>> {
+        let found = cluster
+            .metadata(Some(&[name.to_owned()]), false)?
+            .topics
+            .pop();
+        let Some(found) = found.filter(|it| it.error_code != UNKNOWN_TOPIC) else {
+            return Ok(None);
+        };
+        let leaders = cluster.leaders(&[name.to_owned()].into())?;
+        let indexes = 0..found.partitions.len() as i32;
+        let places = BTreeSet::from_iter(indexes.map(|index| (name.to_owned(), index)));
+        let starts = cluster.list_offsets_at(&leaders, &places, EARLIEST)?;
+        let ends = cluster.list_offsets_at(&leaders, &places, LATEST)?;
+        let log = |at: &PartitionKey| Some(*starts.get(at)?..*ends.get(at)?);
+        let logs: Option<Vec<_>> = places.iter().map(log).collect();
+        let logs = logs.filter(|logs| !logs.is_empty()).ok_or_else(|| {
+            let what = format!("the offsets of \"{name}\" cannot be read");
+            Fault::new("E1703", Exit::Unreachable, what)
+        })?;
+        let id = TopicId(found.topic_id);
+        Ok(Some(Topic { name, id, logs }))
+    }
+
+    fn existed_at(&self, time_ms: i64) -> bool {
+        self.id.created_ms().is_none_or(|ms| ms <= time_ms)
+    }
+}
+
+impl Offsets<'_> {
+    /// Returns the moves to the group's earlier positions in a topic, by partition.
+    fn moves_in(
+        &self,
+        session: &mut Session,
+        topic: &Topic<'_>,
+        is_intermediate: bool,
+    ) -> Outcome<BTreeMap<i32, Move>> {
+        let mut moves = BTreeMap::new();
+        let mut ends_then = None;
+        for (partition, log) in (0..).zip(&topic.logs) {
+            let at = (topic.name.to_owned(), partition);
+            let from = self.now.get(&at).copied();
+            let (to, metadata) = match self.then.get(&at) {
+                Some(value) if value.is_of(topic.id) => (value.offset.0, value.metadata.clone()),
+                Some(_) => return Err(self.lost(&at, "the topic has been created again since")),
+                // An application reads its own records from the beginning.
+                None if is_intermediate || !topic.existed_at(self.time_ms) => (0, String::new()),
+                None if from.is_none() => continue,
+                None => {
+                    if ends_then.is_none() {
+                        ends_then = Some(exactly_at(session, topic.name, self.time_ms)?.cut().0);
+                    }
+                    let end = ends_then.iter().flatten().nth(partition as usize);
+                    if end.is_some_and(|end| *end > 0) {
+                        return Err(self.lost(&at, "the group had committed no offset there"));
+                    }
+                    (0, String::new())
+                }
+            };
+            if !(log.start..=log.end).contains(&to) {
+                let Range { start, end } = log;
+                let why = format!("the position was {to}, and the log now has {start} to {end}");
+                return Err(self.lost(&at, &why));
+            }
+            let it = Move {
+                from,
+                to,
+                metadata,
+                repeated: None,
+            };
+            moves.insert(partition, it);
+        }
+        Ok(moves)
+    }
+
+    fn lost(&self, (topic, partition): &PartitionKey, why: &str) -> Fault {
+        let (group, time) = (self.group, time_text(self.time_ms));
+        let what =
+            format!("\"{group}\" cannot go back to {time} in \"{topic}\" partition {partition}");
+        Fault::new("E1728", Exit::NotFound, what).why(why)
+    }
+}
+
+impl Pending {
+    /// Returns `None` if the topic is newer than the time.
+    fn find(
+        session: &mut Session,
+        topic: &Topic<'_>,
+        moves: &BTreeMap<i32, Move>,
+        time_ms: i64,
+    ) -> Outcome<Option<Pending>> {
+        if !topic.existed_at(time_ms) {
+            return Ok(None);
+        }
+        let cut = exactly_at(session, topic.name, time_ms)?;
+        let unread = |(it, end): (&Move, i64)| it.to..end.max(it.to);
+        Ok(Some(Pending {
+            offsets: moves.values().zip(cut.cut().0).map(unread).collect(),
+            then: session.state(&cut, b"")?,
+        }))
+    }
+
+    pub(super) fn topic(&self) -> &str {
+        &self.then.moment.topic
+    }
+
+    /// Appends the records again, with their partitions and timestamps.
+    pub(super) fn repeat(&self, writer: &mut Writer<'_>, client: &ClientArgs) -> Outcome {
+        self.each(client, |record| Ok(writer.add(record)?))?;
+        Ok(writer.flush()?)
+    }
+
+    fn each(&self, client: &ClientArgs, mut take: impl FnMut(Record) -> Outcome) -> Outcome {
+        let reading = ReaderOptions {
+            read_committed: true,
+            has_end: true,
+            endless: false,
+            lost: None,
+        };
+        let mut reader = Reader::new(client.connect()?, reading);
+        let spans = self.offsets.iter().map(|offsets| Span {
+            next_offset: offsets.start,
+            stop_offset: offsets.end,
+        });
+        reader.assign_topic(self.topic(), spans)?;
+        while !reader.reached_end() {
+            for record in reader.poll()? {
+                // The application writes the records of a later commit again.
+                if !self
+                    .then
+                    .undecided(record.partition)
+                    .contains(record.offset)
+                {
+                    take(record)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
