@@ -25,6 +25,7 @@ const EXAMPLES: &str = include_str!("../../docs/command-line.md");
 /// `compat-tests/tests/operations.rs` runs this page on a cluster.
 const OPERATIONS: &str = include_str!("../../docs/operations.md");
 const STATE: &str = include_str!("../../docs/state.md");
+const REWIND: &str = include_str!("../../docs/rewind.md");
 const BACKUP: &str = include_str!("../../docs/backup.md");
 const RESTORE: &str = include_str!("../../docs/backup/restore.md");
 const QUEUES: &str = include_str!("../../docs/queues.md");
@@ -109,6 +110,11 @@ fn every_command_of_the_page_on_states_prints_what_it_shows() {
 #[test]
 fn every_command_of_the_pages_on_users_and_quotas_prints_what_they_show() {
     execute(&steps(SECURITY));
+}
+
+#[test]
+fn every_command_of_the_page_on_rewinding_prints_what_it_shows() {
+    execute(&steps(REWIND));
 }
 
 #[test]

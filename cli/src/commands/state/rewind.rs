@@ -212,7 +212,8 @@ fn report_others(
 ) -> Outcome {
     let mut result = Ok(());
     for (TopicChanges { latest, .. }, ours) in changes.iter().zip(written) {
-        result = result.and(report_concurrent_writes(client, latest, b"", ours));
+        let reported = report_concurrent_writes(client, latest, b"", ours);
+        result = result.and(reported);
     }
     result
 }
