@@ -27,7 +27,7 @@ fn states_and_offsets_go_back_together_after_a_plan() {
     sh.tells(0, revert, "exact only for an exactly-once application");
     sh.prints(
         &format!("{revert} -o csv | tail -n +2"),
-        "out,1,,,,,\nstore,2,,,,,\nin,,app,0,3,2,",
+        "out,1,-,-,-,-,-\nstore,2,-,-,-,-,-\nin,-,app,0,3,2,-",
     );
     sh.prints(OFFSETS, "in:0=3");
     sh.tells(0, &format!("{revert} -y"), "2 topics and 1 group put back");

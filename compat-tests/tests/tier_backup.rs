@@ -208,11 +208,16 @@ fn a_prune_frees_only_what_neither_the_log_nor_a_backup_needs() -> Result<()> {
     let source = source.restart()?;
     reads(&source.broker, "t", 1000..2000)?;
 
+    let archive = source.archive.path();
+    let mut folders = Vec::new();
+    for entry in std::fs::read_dir(archive.join("tier"))? {
+        let id = entry?.file_name();
+        folders.extend(["tier", "topics"].map(|top| archive.join(top).join(&id)));
+    }
+    ensure!(!folders.is_empty());
     source.run("topic delete t --purge --yes")?;
-    let is_empty = |top| std::fs::read_dir(source.archive.path().join(top)).map(|it| it.count());
-    until_true("the topic's folders go", || {
-        Ok(is_empty("topics")? + is_empty("tier")? == 0)
-    })
+    let are_gone = || Ok(!folders.iter().any(|it| it.exists()));
+    until_true("the topic's folders go", are_gone)
 }
 
 #[test]

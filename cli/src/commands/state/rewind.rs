@@ -158,7 +158,7 @@ fn settled_state(session: &mut Session, topic: &str) -> Outcome<State> {
     Err(Fault::new("E1729", Exit::Conflict, what))
 }
 
-/// Names the changelogs of Kafka Streams that seem to belong to one of the groups, and are left out.
+/// Names the changelogs of Kafka Streams that are left out and seem to belong to one of the groups.
 fn warn_of_changelogs(
     cluster: &mut Cluster,
     topics: &BTreeSet<&String>,

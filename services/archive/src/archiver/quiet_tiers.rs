@@ -1,6 +1,6 @@
 //! Checks the tiered partitions that have not grown beyond their last backup.
 //!
-//! No broker copies such a partition, so its backup would simply be carried forward. But its log may
+//! No broker copies such a partition, so its backup would be carried forward. But its log may
 //! have been truncated and written again, and its tier has then begun a new generation of objects.
 //! A truncation comes with a new leader epoch or a restart, so one check for each epoch is enough.
 
