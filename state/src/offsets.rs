@@ -1,7 +1,7 @@
 //! A set of offsets of one partition. It takes at most one bit per offset between the first and the
 //! last.
 
-use std::ops::{BitOrAssign, Range, Sub};
+use std::ops::{BitAnd, BitOrAssign, Range, Sub};
 
 use roaring::RoaringTreemap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -42,6 +42,15 @@ impl Offsets {
         offsets.map(|offset| offset as i64)
     }
 
+    /// Returns the number of members below `offset`.
+    pub fn rank(&self, offset: i64) -> u64 {
+        if offset > 0 {
+            self.0.rank(offset as u64 - 1)
+        } else {
+            0
+        }
+    }
+
     pub(crate) fn count_in(&self, range: Range<i64>) -> u64 {
         self.0
             .range_cardinality(range.start as u64..range.end as u64)
@@ -59,6 +68,12 @@ impl Offsets {
 
     pub fn insert_range(&mut self, range: Range<i64>) {
         self.0.insert_range(range.start as u64..range.end as u64);
+    }
+
+    /// Stores consecutive offsets as ranges wherever that is smaller.
+    pub fn compressed(mut self) -> Offsets {
+        self.0.optimize();
+        self
     }
 
     /// Keeps only the offsets from `first` on.
@@ -79,6 +94,14 @@ impl Sub for &Offsets {
 
     fn sub(self, other: &Offsets) -> Offsets {
         Offsets(&self.0 - &other.0)
+    }
+}
+
+impl BitAnd for &Offsets {
+    type Output = Offsets;
+
+    fn bitand(self, other: &Offsets) -> Offsets {
+        Offsets(&self.0 & &other.0)
     }
 }
 

@@ -189,6 +189,10 @@ pub enum Want {
     Keys(Offsets),
     /// From feature level 1: the time from which each of these records is part of the state.
     Times(Offsets),
+    /// From feature level 1: all committed records from this offset on.
+    Committed {
+        from: i64,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -206,6 +210,7 @@ pub enum Answer {
     Decided(i64),
     Endings(Vec<Ending>),
     Times(Vec<Option<i64>>),
+    Committed(Committed),
 }
 
 /// The leader's answer for one cut: the offset, leader epoch, log bounds and the append times
@@ -343,6 +348,18 @@ impl Survey {
     }
 }
 
+/// The records of one partition from some offset up to the cut.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Committed {
+    /// The records that are committed at the cut, including tombstones and records without a key.
+    pub records: Offsets,
+    /// As in [`Survey`].
+    pub undecided: Offsets,
+    /// The number of offsets that have no record or marker, because retention, compaction or a
+    /// repair removed it, or because a mirror never received it.
+    pub removed: u64,
+}
+
 /// Uncompressed batches without a producer id or leader epoch.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Batches {
@@ -378,6 +395,7 @@ impl Answer {
                 ];
                 sets.map(Offsets::size_bytes).iter().sum()
             }
+            Answer::Committed(one) => one.records.size_bytes() + one.undecided.size_bytes(),
             Answer::Endings(endings) => size_of_val(&endings[..]),
             Answer::Times(times) => size_of_val(&times[..]),
             Answer::Offsets(offsets) => offsets.size_bytes(),
@@ -412,7 +430,7 @@ expected!(
     Stand: Stand, Commits: Vec<(Commit, i64)>, Committing: Vec<Commit>, Survey: Survey,
     Digest: (Digest, Placements), Offsets: Offsets, Batches: Batches, Snapshots: Vec<SnapshotInfo>,
     Torn: Vec<Basis>, ArchivedCut: Result<ArchivedCut, MissingCut>, Decided: i64,
-    Endings: Vec<Ending>, Times: Vec<Option<i64>>
+    Endings: Vec<Ending>, Times: Vec<Option<i64>>, Committed: Committed
 );
 
 impl Request {

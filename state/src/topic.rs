@@ -2,6 +2,7 @@
 //! side: in the command line, in an HTTP route, or in a broker that serves a view.
 
 mod activity;
+mod committed;
 mod cutter;
 pub mod decided;
 mod diff;
@@ -20,6 +21,7 @@ mod window;
 
 use ottla_protocol::record::Record;
 
+pub use crate::query::Committed;
 pub use activity::activity;
 pub use diff::{Change, Diff};
 pub use horizon::Horizon;

@@ -55,6 +55,7 @@ impl Lane {
                 Lane::Pass
             }
             Query::State(.., Want::Key(_) | Want::History(_) | Want::Times(_))
+            | Query::State(.., Want::Committed { .. })
             | Query::Commits(_)
             | Query::Endings(_)
             | Query::Stand(Edge::Stamp(_)) => Lane::Search,

@@ -11,6 +11,7 @@ mod newest;
 mod page;
 mod rebuild;
 mod replay;
+mod runs;
 mod snapshot;
 mod source;
 mod stand;

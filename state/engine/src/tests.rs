@@ -197,6 +197,25 @@ fn a_snapshot_or_the_index_spares_the_log() {
 }
 
 #[test]
+fn a_list_of_committed_records_needs_only_the_log_after_its_first_offset() {
+    let world = &mut with_keys(100);
+    let moment = world.latest();
+    // Retention advances the log start offset, and keeps the window.
+    world.logs[0].bounds.log_start = 50;
+    world.logs[0].read.set(0);
+    let committed = moment.committed(world, &[97]).unwrap().remove(0);
+    assert_eq!(committed.records, (97..100).collect());
+    assert_eq!((committed.removed, world.logs[0].read.get()), (0, 3));
+    let refused = moment.committed(world, &[49]);
+    assert!(matches!(refused, Err(StateError::OutsideWindow { .. })));
+    let committed = world.latest().committed(world, &[49]).unwrap().remove(0);
+    assert_eq!((committed.records.len(), committed.removed), (50, 1));
+    world.logs[0].bounds.cuts_by_stamps = false;
+    let refused = world.latest().committed(world, &[]).unwrap_err();
+    assert!(refused.to_string().contains("feature level 1"), "{refused}");
+}
+
+#[test]
 fn snapshots_expire_by_number_and_by_age() {
     let world = &mut with_keys(0);
     for _ in 0..4 {
@@ -350,6 +369,7 @@ fn garbled_questions_are_answered_or_refused() {
     ];
     for want in [
         Want::Digest,
+        Want::Committed { from: 3 },
         Want::Key(Vec::new()),
         Want::Keys((0..8).collect()),
     ] {

@@ -26,6 +26,11 @@ pub struct History {
 }
 
 impl History {
+    /// Returns the records without their times, which saves queries.
+    pub fn into_entries(self) -> Entries {
+        self.entries
+    }
+
     /// Returns the next record, with the time from which it is part of the state if the brokers
     /// support that.
     pub fn next(

@@ -76,12 +76,12 @@ impl Pages {
     }
 
     /// Reads `offsets`, which is indexed by partition.
-    pub(super) fn of(moment: &ResolvedCut, offsets: &[Offsets]) -> Pages {
+    pub fn of(moment: &ResolvedCut, offsets: &[Offsets]) -> Pages {
         Pages::new(moment, (0..).zip(offsets.iter().cloned()))
     }
 
     /// See [`Want::Keys`].
-    pub(super) fn keys_only(self) -> Pages {
+    pub fn keys_only(self) -> Pages {
         Pages {
             keys_only: true,
             ..self
@@ -144,7 +144,7 @@ impl Pages {
         (self.replica, question)
     }
 
-    pub(super) fn visit(
+    pub fn visit(
         mut self,
         brokers: &mut dyn Brokers,
         mut visit: impl FnMut(RecordPosition, &RecordRef<'_>),

@@ -49,7 +49,7 @@ pub struct ResolvedCut {
     /// Some records may have expired before the cut: the archive does not know exactly when,
     /// between two backups, retention removed its oldest records.
     pub may_have_expired: bool,
-    /// The brokers support [`Want::Times`].
+    /// The brokers support [`Want::Times`] and [`Want::Committed`].
     pub(super) has_times: bool,
     pub(super) bases: Arc<[Basis]>,
     pub(super) leaders: Arc<Leaders>,

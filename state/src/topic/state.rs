@@ -207,6 +207,16 @@ impl State {
         (page, places.next().and(last))
     }
 
+    /// Returns the state with only these of its records, which are given by partition.
+    pub fn only(&self, offsets: &[Offsets]) -> State {
+        let values = self.values.iter().enumerate();
+        let kept = |(at, all): (usize, &Offsets)| offsets.get(at).map(|some| all & some);
+        State {
+            values: values.map(kept).map(Option::unwrap_or_default).collect(),
+            ..self.clone()
+        }
+    }
+
     /// Reads the state's records, ordered by partition and offset.
     pub fn records(&self) -> Pages {
         Pages::of(&self.moment, &self.values)

@@ -72,6 +72,10 @@ fn check(replica: &dyn Replica, basis: &Basis, want: &Want) -> Result<(), Refusa
         Want::Records { offsets, .. } => offsets
             .first()
             .is_none_or(|first| first >= kept.readable_from),
+        // Retention may have removed records below `from` since the cut was resolved.
+        Want::Committed { from } if *from > basis.start => {
+            kept.readable_from <= *from && (basis.is_partial || kept.exact_from <= basis.whole_to())
+        }
         _ if basis.start >= basis.end && (basis.end == 0 || basis.is_partial) => true,
         _ => {
             kept.readable_from <= basis.start
@@ -97,6 +101,9 @@ impl Rebuild<'_> {
             Want::Key(key) => self.if_still_present(self.last_of(key)?)?,
             Want::History(key) => {
                 Answer::Offsets(Replay::to_cut(self.replica, 0, self.basis).of_key(key)?)
+            }
+            Want::Committed { from } => {
+                Answer::Committed(Replay::committed(self.replica, (*from).max(0), self.basis)?)
             }
             Want::Records { offsets, max_bytes } => {
                 Answer::Batches(self.page(offsets, (*max_bytes).min(PAGE_BYTES_MAX))?)

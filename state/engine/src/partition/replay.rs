@@ -9,10 +9,11 @@ use std::ops::Range;
 use memchr::memmem::Finder;
 use ottla_protocol::batch::{Compression, RecordBatchView};
 use ottla_protocol::record::RecordRef;
-use ottla_state::query::Basis;
+use ottla_state::query::{Basis, Committed};
 use ottla_state::{Offsets, Refusal};
 use ottla_storage::log::ended_transaction;
 
+use super::runs::Runs;
 use super::source::{self, Source};
 
 /// With more candidate matches for a key than this, parsing the batch's records is cheaper than
@@ -94,6 +95,51 @@ impl<'a> Replay<'a> {
             }
         })?;
         Ok(found)
+    }
+
+    /// Returns the offsets of all visible records from `from` on. Only a batch from which records
+    /// were removed is decompressed.
+    pub(super) fn committed(
+        source: &'a dyn Source,
+        from: i64,
+        basis: &Basis,
+    ) -> Result<Committed, Refusal> {
+        let mut replay = Replay::to_cut(source, from, basis);
+        let range = replay.range.clone();
+        let (mut visible, mut too_late) = (Runs::default(), Runs::default());
+        let mut removed = basis.end.saturating_sub(from).max(0) as u64;
+        source::batches(source, &range, |batch| {
+            source::check_crc(source, batch)?;
+            let counts = !batch.is_control() && replay.counts(batch)?;
+            let late_from = if batch.is_transactional() {
+                i64::MAX
+            } else {
+                replay.plain_end
+            };
+            let mut note = |run: Range<i64>| {
+                let (first, end) = (run.start.max(range.start), run.end.min(range.end));
+                removed = removed.saturating_sub(end.saturating_sub(first).max(0) as u64);
+                if counts {
+                    visible.push(first..end.min(late_from));
+                    too_late.push(first.max(late_from)..end);
+                }
+            };
+            let span = batch.base_offset().0..batch.last_offset().next().0;
+            if i64::from(batch.header().record_count) == span.end - span.start {
+                note(span);
+                return Ok(());
+            }
+            source::records(source, batch, range.start, |record| {
+                note(record.offset.0..record.offset.0 + 1);
+                Ok(record.offset.0)
+            })
+        })?;
+        replay.too_late = too_late.finish();
+        Ok(Committed {
+            records: visible.finish(),
+            undecided: replay.undecided().compressed(),
+            removed,
+        })
     }
 
     /// Returns the offset of a key's last visible record. The search runs backwards and stops

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ottla_state::placement::partition_of_key;
 use ottla_state::topic::{
-    Change, CheckResult, Diff, Entry, ResolvedCut, State, take_snapshots, window,
+    Change, CheckResult, Diff, Entry, Pages, ResolvedCut, State, take_snapshots, window,
 };
 use ottla_state::{At, Cut, StateError};
 use rand::rngs::StdRng;
@@ -103,6 +103,26 @@ fn assert_keys(world: &mut World, moment: &ResolvedCut, key: &[u8]) {
     assert!(some.len() == map.len() && map.values().all(|entry| some.contains(entry)));
 }
 
+fn assert_committed(world: &mut World, state: &State, chance: &mut StdRng) {
+    let (moment, ends) = (&state.moment, state.moment.cut().0);
+    let mut from = Vec::from_iter(ends.iter().map(|end| chance.random_range(0..end + 2)));
+    from.truncate(chance.random_range(0..=ends.len() + 1));
+    let first = |partition: usize| from.get(partition).copied().unwrap_or(0);
+    let committed = moment.committed(world, &from).unwrap();
+    for (at, one) in committed.iter().enumerate() {
+        let undecided = state.undecided(at as i32).clone();
+        assert_eq!(one.undecided, undecided.from(first(at)));
+        let present = BTreeSet::from_iter(world.present(at));
+        let removed = (first(at)..ends[at]).filter(|offset| !present.contains(offset));
+        assert_eq!(one.removed, removed.count() as u64);
+    }
+    let mut expected = world.replay(moment);
+    expected.retain(|entry| entry.record.offset.0 >= first(entry.partition as usize));
+    expected.sort_by_key(|entry| (entry.partition, entry.record.offset));
+    let offsets = Vec::from_iter(committed.into_iter().map(|one| one.records));
+    assert_eq!(all(Pages::of(moment, &offsets).entries(), world), expected);
+}
+
 fn assert_diff(world: &mut World, from: &State, to: &State) {
     let [old, new] = [from, to].map(|state| world.map(&state.moment));
     let value = |entry: &Option<Entry>| entry.as_ref().map(|entry| entry.record.value.clone());
@@ -144,6 +164,7 @@ fn every_answer_equals_a_plain_replay() {
             };
             assert_state(world, &one.moment);
             assert_keys(world, &one.moment, key(chance).as_bytes());
+            assert_committed(world, &one, &mut chance.clone());
             assert_diff(world, &one, &other);
             for check in one.moment.verify(world).unwrap() {
                 assert!(matches!(check.verdict, CheckResult::Equal(_)), "{check:?}");

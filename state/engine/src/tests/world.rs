@@ -281,6 +281,16 @@ impl World {
         records.filter(move |one| (log.bounds.log_start..end).contains(&one.1.offset.0))
     }
 
+    /// Returns the offsets that still have a record or a marker.
+    pub(super) fn present(&self, partition: usize) -> impl Iterator<Item = i64> {
+        let log = &self.logs[partition];
+        let records = log.batches.iter().flat_map(|one| {
+            let records = Records::open(one.batch.view(), RecordLimits::default()).unwrap();
+            records.map(|record| record.unwrap().offset.0)
+        });
+        records.filter(|offset| *offset >= log.bounds.log_start)
+    }
+
     pub(super) fn since_ms(&self, entry: &Entry) -> i64 {
         let stored = &self.logs[entry.partition as usize].from(entry.record.offset.0)[0];
         let stamp_ms = stored

@@ -1,0 +1,32 @@
+//! The committed records of a part of the log, for readers that need every record and not only the
+//! last one of each key.
+
+use super::ResolvedCut;
+use crate::query::{Committed, Via, Want};
+use crate::{Brokers, Refusal, StateError};
+
+impl ResolvedCut {
+    /// Returns, for each partition, the records from `from` on that are committed at the cut. A
+    /// partition beyond `from` starts at 0. The brokers read only that part of their logs.
+    pub fn committed(
+        &self,
+        brokers: &mut dyn Brokers,
+        from: &[i64],
+    ) -> Result<Vec<Committed>, StateError> {
+        if !self.has_times {
+            let why = "this query needs feature level 1; finalise the cluster's upgrade";
+            return Err(StateError::Refused {
+                topic: self.topic.clone(),
+                partition: 0,
+                refusal: Refusal::Failed(why.to_owned()),
+            });
+        }
+        let question = |partition: usize| {
+            let from = from.get(partition).copied().unwrap_or(0);
+            let want = Want::Committed { from };
+            (None, self.question(partition as i32, Via::Log, want))
+        };
+        let questions = Vec::from_iter((0..self.bases.len()).map(question));
+        self.ask(brokers, &questions)
+    }
+}
