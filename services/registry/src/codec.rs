@@ -251,19 +251,22 @@ impl Decoder {
         let subjects = known
             .subjects
             .get_or_insert_with(|| source.subjects(number, &subject_of(topic, Part::Key)));
-        Some(
-            subjects
-                .iter()
-                .any(|subject| match subject.strip_suffix("-key") {
-                    Some(of) => of.rsplit(':').next() == Some(topic),
-                    None => !subject.ends_with("-value"),
-                }),
-        )
+        Some(may_be_for_keys_of(topic, subjects))
     }
+}
+
+/// Returns whether a schema with these subjects may be a key schema of the topic.
+pub fn may_be_for_keys_of(topic: &str, subjects: &[String]) -> bool {
+    subjects
+        .iter()
+        .any(|subject| match subject.strip_suffix("-key") {
+            Some(of) => of.rsplit(':').next() == Some(topic),
+            None => !subject.ends_with("-value"),
+        })
 }
 
 /// Returns the subject for a topic's keys or values. A view uses the subjects of its underlying
 /// topic.
-fn subject_of(topic: &str, part: Part) -> String {
+pub fn subject_of(topic: &str, part: Part) -> String {
     part.subject(topic.split('@').next().unwrap_or(topic))
 }

@@ -8,13 +8,14 @@
 //! whatever a length field claims, up to one process-wide limit.
 
 mod compare;
-mod decimal;
+pub(crate) mod decimal;
 mod decode;
 mod encode;
 mod parse;
 mod print;
 mod same;
 mod tags;
+pub(crate) mod typed;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -234,7 +235,7 @@ impl fmt::Display for Name {
 }
 
 /// An error whose path is built while it propagates, so that the success path has no overhead.
-struct PathError {
+pub(crate) struct PathError {
     reason: String,
     /// The path elements, innermost first.
     steps: Vec<String>,
@@ -250,7 +251,7 @@ impl<T: Into<String>> From<T> for PathError {
 }
 
 impl PathError {
-    fn within(mut self, step: &str) -> PathError {
+    pub(crate) fn within(mut self, step: &str) -> PathError {
         self.steps.push(brief(step));
         self
     }
@@ -275,7 +276,7 @@ fn path<'a>(mut innermost_first: impl Iterator<Item = &'a str>) -> String {
 }
 
 /// Truncates user input for an error message.
-fn brief(text: &str) -> String {
+pub(crate) fn brief(text: &str) -> String {
     crate::truncated(text, 100)
 }
 

@@ -8,6 +8,7 @@ mod graph;
 mod load;
 mod pattern;
 mod tags;
+mod typed;
 mod validate;
 mod values;
 

@@ -7,6 +7,7 @@ mod json;
 mod protobuf;
 mod tags;
 mod tree;
+pub mod typed;
 
 use std::fmt;
 

@@ -13,6 +13,7 @@ mod record;
 mod repair;
 mod tags;
 mod to_json;
+pub(crate) mod typed;
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};

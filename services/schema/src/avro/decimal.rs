@@ -9,10 +9,10 @@ use crate::tree::Tree;
 
 /// The maximum number of digits and of bytes, because base conversion takes quadratic time. It
 /// equals PostgreSQL's maximum declared precision.
-const MAX_LENGTH: usize = 1000;
+pub(crate) const MAX_LENGTH: usize = 1000;
 
 #[derive(Clone, Copy)]
-pub(super) struct Decimal {
+pub(crate) struct Decimal {
     pub(super) precision: usize,
     pub(super) scale: usize,
     /// The size in bytes, if the underlying type is a `fixed`.
@@ -20,6 +20,14 @@ pub(super) struct Decimal {
 }
 
 impl Decimal {
+    pub(crate) fn new(precision: usize, scale: usize) -> Decimal {
+        Decimal {
+            precision,
+            scale,
+            size: None,
+        }
+    }
+
     /// Returns `None` for an invalid decimal, which the specification says to treat as its
     /// underlying type.
     pub(super) fn of(tree: &Tree, size: Option<usize>) -> Option<Decimal> {
@@ -39,7 +47,7 @@ impl Decimal {
         })
     }
 
-    pub(super) fn text(self, bytes: &[u8]) -> Result<String, PathError> {
+    pub(crate) fn text(self, bytes: &[u8]) -> Result<String, PathError> {
         if bytes.len() > MAX_LENGTH {
             return Err(format!("{} bytes are too many for {self}", bytes.len()).into());
         }
@@ -58,7 +66,7 @@ impl Decimal {
     }
 
     /// Encodes `number`, which must be a JSON number.
-    pub(super) fn bytes(self, number: &str) -> Result<Vec<u8>, PathError> {
+    pub(crate) fn bytes(self, number: &str) -> Result<Vec<u8>, PathError> {
         let digits = (self.unscaled(number.trim_start_matches('-')))
             .ok_or_else(|| format!("{} has more digits than {self} holds", brief(number)))?;
         let width = self.size.unwrap_or(digits.len() / 2 + 1);

@@ -9,13 +9,7 @@ use crate::tree::Quoted;
 
 impl Avro {
     pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
-        let max_text = payload.len().saturating_mul(256).clamp(1 << 20, 64 << 20);
-        let mut decoder = Decoder {
-            types: &self.types,
-            rest: payload,
-            text: String::new(),
-            max_text,
-        };
+        let mut decoder = Decoder::new(&self.types, payload);
         match &self.types[self.root] {
             // Confluent's serializers write no length when the whole schema is `bytes`.
             root @ Type {
@@ -23,8 +17,32 @@ impl Avro {
             } => decoder.bytes(root, payload.len())?,
             _ => decoder.value(self.root, 0)?,
         }
-        match decoder.rest.len() {
-            0 => Ok(decoder.text),
+        decoder.check_end(payload).map(|()| decoder.text)
+    }
+}
+
+const TRUNCATED: &str = "the bytes end before the value does";
+
+pub(super) struct Decoder<'a> {
+    pub(super) types: &'a [Type],
+    rest: &'a [u8],
+    text: String,
+    max_text: usize,
+}
+
+impl<'a> Decoder<'a> {
+    pub(super) fn new(types: &'a [Type], payload: &'a [u8]) -> Decoder<'a> {
+        Decoder {
+            types,
+            rest: payload,
+            text: String::new(),
+            max_text: payload.len().saturating_mul(256).clamp(1 << 20, 64 << 20),
+        }
+    }
+
+    pub(super) fn check_end(&self, payload: &[u8]) -> Result<(), Invalid> {
+        match self.rest.len() {
+            0 => Ok(()),
             left => Err(Invalid(format!(
                 "the value ends at byte {} of {}",
                 payload.len() - left,
@@ -32,18 +50,13 @@ impl Avro {
             ))),
         }
     }
-}
 
-const TRUNCATED: &str = "the bytes end before the value does";
+    /// Returns the next value alone as JSON.
+    pub(super) fn json(&mut self, id: Id) -> Result<&str, PathError> {
+        self.text.clear();
+        self.value(id, 0).map(|()| self.text.as_str())
+    }
 
-struct Decoder<'a> {
-    types: &'a [Type],
-    rest: &'a [u8],
-    text: String,
-    max_text: usize,
-}
-
-impl<'a> Decoder<'a> {
     fn put(&mut self, piece: impl fmt::Display) -> Result<(), PathError> {
         match write!(self.text, "{piece}") {
             Ok(()) if self.text.len() <= self.max_text => Ok(()),
@@ -51,15 +64,25 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn take(&mut self, length: usize) -> Result<&'a [u8], PathError> {
+    #[inline]
+    pub(super) fn take(&mut self, length: usize) -> Result<&'a [u8], PathError> {
         Ok(self.rest.split_off(..length).ok_or(TRUNCATED)?)
     }
 
-    fn chunk<const N: usize>(&mut self) -> Result<[u8; N], PathError> {
+    #[inline]
+    pub(super) fn chunk<const N: usize>(&mut self) -> Result<[u8; N], PathError> {
         Ok(*self.take(N)?.first_chunk().ok_or(TRUNCATED)?)
     }
 
-    fn long(&mut self) -> Result<i64, PathError> {
+    pub(super) fn boolean(&mut self) -> Result<bool, PathError> {
+        match self.chunk()? {
+            [byte @ (0 | 1)] => Ok(byte == 1),
+            [byte] => Err(format!("{byte} is not a boolean").into()),
+        }
+    }
+
+    #[inline]
+    pub(super) fn long(&mut self) -> Result<i64, PathError> {
         let mut zigzag = 0_u64;
         for shift in (0..64).step_by(7) {
             let [byte] = self.chunk()?;
@@ -71,18 +94,21 @@ impl<'a> Decoder<'a> {
         Err("a number has more than 64 bits".into())
     }
 
-    fn length(&mut self) -> Result<usize, PathError> {
+    #[inline]
+    pub(super) fn length(&mut self) -> Result<usize, PathError> {
         self.long()?
             .try_into()
             .map_err(|_| "a length is negative".into())
     }
 
-    fn string(&mut self) -> Result<&'a str, PathError> {
+    #[inline]
+    pub(super) fn string(&mut self) -> Result<&'a str, PathError> {
         let length = self.length()?;
         std::str::from_utf8(self.take(length)?).map_err(|_| "a string is not UTF-8".into())
     }
 
-    fn choice<T>(&mut self, what: &str, all: &'a [T]) -> Result<&'a T, PathError> {
+    #[inline]
+    pub(super) fn choice<T>(&mut self, what: &str, all: &'a [T]) -> Result<&'a T, PathError> {
         let index = self.long()?;
         let chosen = usize::try_from(index).ok().and_then(|index| all.get(index));
         chosen.ok_or_else(|| format!("there is no {what} with the index {index}").into())
@@ -95,10 +121,7 @@ impl<'a> Decoder<'a> {
         let one = &self.types[id];
         match &one.kind {
             Kind::Null => self.put("null"),
-            Kind::Boolean => match self.chunk()? {
-                [byte @ (0 | 1)] => self.put(byte == 1),
-                [byte] => Err(format!("{byte} is not a boolean").into()),
-            },
+            Kind::Boolean => self.boolean().and_then(|value| self.put(value)),
             Kind::Int => match i32::try_from(self.long()?) {
                 Ok(int) => self.put(int),
                 Err(_) => Err("an int has more than 32 bits".into()),
@@ -178,7 +201,7 @@ impl<'a> Decoder<'a> {
 
     /// Reads the item count of a block. A negative count is followed by the block's size, for
     /// readers that skip blocks.
-    fn block(&mut self) -> Result<u64, PathError> {
+    pub(super) fn block(&mut self) -> Result<u64, PathError> {
         let count = self.long()?;
         if count < 0 {
             self.length()?;

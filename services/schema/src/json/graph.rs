@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use super::checks::Checks;
+use super::typed::Hints;
 
 /// The keywords whose subschemas apply to the value itself and not to a part of it.
 const IN_PLACE: [&str; 8] = [
@@ -25,6 +26,7 @@ pub(super) const ROOT: usize = 1;
 pub(super) struct Node {
     pub checks: Checks,
     pub has_default: bool,
+    pub hints: Option<Box<Hints>>,
     /// The subschemas, in three maps: keywords with a single schema, with a list of schemas, and
     /// with named schemas.
     pub ones: BTreeMap<&'static str, usize>,

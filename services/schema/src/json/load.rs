@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::checks::Checks;
 use super::draft::{Draft, Nesting};
 use super::graph::{Graph, Node, ROOT};
+use super::typed::Hints;
 use super::values::clipped;
 use crate::Invalid;
 
@@ -177,6 +178,7 @@ impl<'a> Loader<'a> {
         let mut node = Node {
             checks: self.checks.remove(&(schema as Address)).unwrap_or_default(),
             has_default: schema.get("default").is_some(),
+            hints: Hints::of(schema),
             ..Node::default()
         };
         let mut parts = draft.subschemas(schema).map_err(|why| (schema, why))?;

@@ -54,7 +54,7 @@ fn decode_indexed(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, I
     }
 }
 
-fn indexes(payload: &mut &[u8]) -> Option<Vec<usize>> {
+pub(super) fn indexes(payload: &mut &[u8]) -> Option<Vec<usize>> {
     // In zigzag encoding, odd numbers represent negative values.
     let mut next = || usize::try_from(decode_varint(payload).ok().filter(|n| n & 1 == 0)? / 2).ok();
     match next()? {
@@ -64,7 +64,11 @@ fn indexes(payload: &mut &[u8]) -> Option<Vec<usize>> {
     }
 }
 
-fn at(file: &FileDescriptor, indexes: &[usize], count_maps: bool) -> Option<MessageDescriptor> {
+pub(super) fn at(
+    file: &FileDescriptor,
+    indexes: &[usize],
+    count_maps: bool,
+) -> Option<MessageDescriptor> {
     let (top, nested) = indexes.split_first()?;
     let found = nested
         .iter()

@@ -1,0 +1,266 @@
+//! The decoded values of one record. The buffers are reused, so decoding allocates nothing for a
+//! value.
+
+use std::cmp::Ordering;
+use std::fmt::{Display, Write as _};
+
+use crate::avro::PathError;
+use crate::tree::Quoted;
+
+const NONE: u32 = u32::MAX;
+
+/// A value. The numbers in the last four variants refer to [`Values`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Cell {
+    Null,
+    Boolean(bool),
+    Integer(i64),
+    Real(f64),
+    Decimal(u32),
+    Bytes(u32, u32),
+    /// The slot of the first member. The other members follow it.
+    Struct(u32),
+    /// The first and the last item of a list or a map.
+    Items(u32, u32),
+}
+
+impl Cell {
+    pub const NO_ITEMS: Cell = Cell::Items(NONE, NONE);
+}
+
+#[derive(Default)]
+pub struct Values {
+    /// An item takes one slot that refers to the next item, and then one slot, or two in a map.
+    slots: Vec<Cell>,
+    bytes: Vec<u8>,
+    items: usize,
+    /// The paths and JSON texts of the data for which the shape has no place.
+    unmapped: Vec<(String, String)>,
+    unmapped_bytes: usize,
+    max_bytes: usize,
+    sorted_keys: Vec<usize>,
+}
+
+impl Values {
+    /// Prepares for a record. Its size limits the size of the decoded values.
+    pub fn clear(&mut self, record_bytes: usize) {
+        self.slots.clear();
+        self.bytes.clear();
+        self.unmapped.clear();
+        (self.items, self.unmapped_bytes) = (0, 0);
+        self.max_bytes = record_bytes + record_bytes.saturating_mul(256).clamp(4 << 20, 64 << 20);
+    }
+
+    pub fn size_bytes(&self) -> usize {
+        self.slots.len() * size_of::<Cell>() + self.bytes.len() + self.unmapped_bytes
+    }
+
+    /// Returns the number of items in all lists and maps.
+    pub fn item_count(&self) -> usize {
+        self.items
+    }
+
+    #[inline]
+    pub(crate) fn check_size(&self) -> Result<(), PathError> {
+        if self.size_bytes() > self.max_bytes {
+            return Err(format!("the decoded record has over {} bytes", self.max_bytes).into());
+        }
+        Ok(())
+    }
+
+    #[inline]
+    pub fn get(&self, slot: usize) -> Cell {
+        self.slots[slot]
+    }
+
+    #[inline]
+    pub fn set(&mut self, slot: usize, cell: Cell) {
+        self.slots[slot] = cell;
+    }
+
+    /// Returns a member of a struct. The members of null are null.
+    #[inline]
+    pub fn member(&self, of: Cell, index: usize) -> Cell {
+        match of {
+            Cell::Struct(first) => self.slots[first as usize + index],
+            _ => Cell::Null,
+        }
+    }
+
+    /// Adds `count` null slots, and returns the first.
+    #[inline]
+    pub fn reserve(&mut self, count: usize) -> usize {
+        let first = self.slots.len();
+        self.slots.resize(first + count, Cell::Null);
+        first
+    }
+
+    #[inline]
+    pub fn put(&mut self, bytes: &[u8]) -> Cell {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(bytes);
+        Cell::Bytes(start as u32, self.bytes.len() as u32)
+    }
+
+    /// Returns the bytes of a string or a binary value, and nothing for other values.
+    #[inline]
+    pub fn bytes(&self, cell: Cell) -> &[u8] {
+        match cell {
+            Cell::Bytes(start, end) => &self.bytes[start as usize..end as usize],
+            _ => &[],
+        }
+    }
+
+    pub(crate) fn put_decimal(&mut self, unscaled: i128) -> Cell {
+        self.bytes.extend(unscaled.to_le_bytes());
+        Cell::Decimal(self.bytes.len() as u32 - 16)
+    }
+
+    /// Returns the unscaled value of a [`Cell::Decimal`].
+    #[inline]
+    pub fn decimal(&self, at: u32) -> i128 {
+        let bytes = self.bytes[at as usize..].first_chunk();
+        bytes.map_or(0, |bytes| i128::from_le_bytes(*bytes))
+    }
+
+    /// Appends an item of `width` null slots to a list or a map, and returns the first of them.
+    #[inline]
+    pub fn append(&mut self, items: &mut Cell, width: usize) -> usize {
+        self.items += 1;
+        let slot = self.reserve(1 + width) + 1;
+        self.link(items, slot);
+        slot
+    }
+
+    #[inline]
+    fn link(&mut self, items: &mut Cell, slot: usize) {
+        self.slots[slot - 1] = Cell::Null;
+        *items = match *items {
+            Cell::Items(first, last) if first != NONE => {
+                self.slots[last as usize - 1] = Cell::Struct(slot as u32);
+                Cell::Items(first, slot as u32)
+            }
+            _ => Cell::Items(slot as u32, slot as u32),
+        };
+    }
+
+    /// Returns the first slot of each item of a list or a map.
+    #[inline]
+    pub fn items(&self, items: Cell) -> impl Iterator<Item = usize> {
+        let first = match items {
+            Cell::Items(first, _) if first != NONE => Some(first as usize),
+            _ => None,
+        };
+        std::iter::successors(first, |slot| match self.slots[slot - 1] {
+            Cell::Struct(next) => Some(next as usize),
+            _ => None,
+        })
+    }
+
+    /// Keeps only the last entry of each key, as Avro and Protobuf specify. SQL engines fail on a
+    /// map that has a key twice.
+    pub(crate) fn without_repeated_keys(&mut self, mut map: Cell) -> Cell {
+        let mut slots = std::mem::take(&mut self.sorted_keys);
+        slots.clear();
+        slots.extend(self.items(map));
+        let count = slots.len();
+        slots.sort_unstable_by(|a, b| self.compare_keys(*a, *b).then(b.cmp(a)));
+        slots.dedup_by(|a, b| self.compare_keys(*a, *b).is_eq());
+        if slots.len() < count {
+            slots.sort_unstable();
+            map = Cell::NO_ITEMS;
+            slots.iter().for_each(|slot| self.link(&mut map, *slot));
+        }
+        self.sorted_keys = slots;
+        map
+    }
+
+    fn compare_keys(&self, a: usize, b: usize) -> Ordering {
+        match (self.slots[a], self.slots[b]) {
+            (Cell::Integer(a), Cell::Integer(b)) => a.cmp(&b),
+            (Cell::Boolean(a), Cell::Boolean(b)) => a.cmp(&b),
+            (Cell::Decimal(a), Cell::Decimal(b)) => self.decimal(a).cmp(&self.decimal(b)),
+            (a, b) => self.bytes(a).cmp(self.bytes(b)),
+        }
+    }
+
+    /// Notes JSON text that the current value has no place for. `step` is a member's name.
+    pub(crate) fn leave(&mut self, step: Option<&str>, json: String) {
+        self.unmapped_bytes += json.len() + size_of::<(String, String)>();
+        self.unmapped.push((String::new(), json));
+        if let Some(step) = step {
+            self.prefix_paths(self.unmapped.len() - 1, step);
+        }
+    }
+
+    /// Runs `read` for a part of a value, and adds `step` to the paths of its error and of its
+    /// unmapped data.
+    #[inline]
+    pub(crate) fn at<T>(
+        &mut self,
+        step: impl Display,
+        read: impl FnOnce(&mut Values) -> Result<T, PathError>,
+    ) -> Result<T, PathError> {
+        let before = self.unmapped.len();
+        let cell = read(self).map_err(|error| error.within(&step.to_string()))?;
+        if self.unmapped.len() > before {
+            self.prefix_paths(before, &step.to_string());
+            self.check_size()?;
+        }
+        Ok(cell)
+    }
+
+    /// Runs `read` for a record's key or value, which `name` names in paths. If `read` returns no
+    /// value, its unmapped data is dropped.
+    #[inline]
+    pub fn part<T, E>(
+        &mut self,
+        name: &str,
+        read: impl FnOnce(&mut Values) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let before = self.unmapped.len();
+        let outcome = read(self);
+        match outcome {
+            Ok(_) if self.unmapped.len() > before => self.prefix_paths(before, name),
+            Ok(_) => {}
+            Err(_) => self.forget_unmapped(before),
+        }
+        outcome
+    }
+
+    #[cold]
+    fn prefix_paths(&mut self, from: usize, step: &str) {
+        let step = crate::truncated(step, 1_000);
+        let step = format!("/{}", step.replace('~', "~0").replace('/', "~1"));
+        for (path, _) in &mut self.unmapped[from..] {
+            // The caller then fails on the size, and the paths must not grow further before that.
+            if self.unmapped_bytes > self.max_bytes {
+                return;
+            }
+            self.unmapped_bytes += step.len();
+            path.insert_str(0, &step);
+        }
+    }
+
+    pub(crate) fn unmapped_count(&self) -> usize {
+        self.unmapped.len()
+    }
+
+    pub(crate) fn forget_unmapped(&mut self, from: usize) {
+        self.unmapped.truncate(from);
+    }
+
+    /// Returns the unmapped data as a JSON object whose names are JSON pointers, or null.
+    pub fn put_unmapped(&mut self) -> Cell {
+        if self.unmapped.is_empty() {
+            return Cell::Null;
+        }
+        let mut text = String::new();
+        for (path, json) in &self.unmapped {
+            let mark = if text.is_empty() { '{' } else { ',' };
+            let _ = write!(text, "{mark}{}:{json}", Quoted(path));
+        }
+        text.push('}');
+        self.put(text.as_bytes())
+    }
+}

@@ -1,0 +1,1 @@
+//! Tests of typed rows and their Parquet files.
