@@ -70,12 +70,13 @@ pub struct Position {
     pub metadata: String,
 }
 
-impl TopicSettings {
-    pub(crate) fn is_tiered(&self) -> bool {
-        let value = self.configs.get("remote.storage.enable");
-        value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
-    }
+/// Returns whether a topic's own keys turn tiered storage on.
+pub(crate) fn is_tiered(configs: &Configs) -> bool {
+    let value = configs.get("remote.storage.enable");
+    value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+}
 
+impl TopicSettings {
     pub(crate) fn get(&self, key: &str) -> Option<&String> {
         self.configs.get(key).or_else(|| self.inherited.get(key))
     }

@@ -14,6 +14,7 @@ use super::PartitionId;
 use crate::backup::{Copier, Goal};
 use crate::catalog::Catalog;
 use crate::format::Manifest;
+use crate::settings::is_tiered;
 
 #[derive(Default)]
 pub(super) struct QuietTiers {
@@ -37,7 +38,8 @@ impl QuietTiers {
         tasks.retain(|task| {
             let settings = goal.manifest.settings.topics.get(&task.topic);
             let end_before = before.get(&task.of()).map_or(0, |marks| marks.end);
-            settings.is_some_and(|it| it.is_tiered()) && (1..=end_before).contains(&task.end)
+            settings.is_some_and(|it| is_tiered(&it.configs))
+                && (1..=end_before).contains(&task.end)
         });
         if tasks.is_empty() {
             return Ok(());

@@ -4,20 +4,14 @@ use ottla_client::cluster::Cluster;
 use ottla_client::error::Outcome;
 use ottla_protocol::error::ErrorCode;
 
-use super::plan::{Plan, TopicPlan};
+use super::plan::Plan;
 use super::steps;
-
-const ENABLE: &str = "remote.storage.enable";
-
-fn is_tiered(topic: &TopicPlan) -> bool {
-    let value = topic.configs.get(ENABLE);
-    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-}
+use crate::settings::is_tiered;
 
 /// Asks the cluster about each tiered topic, because the answer also depends on the topic's other
 /// keys. Without tiering, the limits of the whole log apply to the brokers' disks.
 pub(super) fn fit(cluster: &mut Cluster, plan: &mut Plan) -> Outcome {
-    for topic in plan.topics.iter_mut().filter(|topic| is_tiered(topic)) {
+    for topic in plan.topics.iter_mut().filter(|it| is_tiered(&it.configs)) {
         let refusal = steps::create(cluster, std::slice::from_ref(topic), true)?.pop();
         let Some(refusal) = refusal.filter(|it| it.code == Some(ErrorCode::INVALID_CONFIG)) else {
             continue;
