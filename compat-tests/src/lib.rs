@@ -20,6 +20,7 @@ pub mod power;
 pub mod rust_client;
 pub mod s3;
 pub mod scenario;
+pub mod tier;
 pub mod tools;
 pub mod upgrade;
 pub mod usage;

@@ -6,14 +6,16 @@ use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, Record, value_record};
 use ottla_compat_tests::s3::proxy::{Mishap, Proxy};
 use ottla_compat_tests::s3::{ACCESS_KEY, BUCKET, S3, SECRET};
+use ottla_compat_tests::tier::{files, first_segment, releases, with_tier};
 use ottla_compat_tests::tools::Tools;
+use ottla_compat_tests::upgrade::ottla_ok;
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::process::run_ok;
 use ottla_testkit::require;
 use ottla_testkit::wait::until_true;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -26,15 +28,7 @@ const TIERED: &[(&str, &str)] = &[
 
 /// The topic is not backed up, so the tier alone decides which objects exist.
 fn tiered(settings: Settings, url: impl ToString) -> Settings {
-    settings
-        .with("ottla.archive.url", url)
-        .with("ottla.archive.topics.exclude", "t")
-        .with("remote.log.storage.system.enable", true)
-        .with("remote.log.manager.task.interval.ms", 100)
-        .with("log.retention.check.interval.ms", 100)
-        .with("ottla.tier.object.bytes", 64 << 10)
-        .with("ottla.tier.request.timeout.ms", 3000)
-        .with("transaction.state.log.num.partitions", 1)
+    with_tier(settings, url).with("ottla.archive.topics.exclude", "t")
 }
 
 fn value(number: i64) -> Vec<u8> {
@@ -60,41 +54,12 @@ fn reads(bootstrap: &str, numbers: impl IntoIterator<Item = i64>) -> Result<()> 
     Ok(())
 }
 
-fn ottla(bootstrap: &str, arguments: &str) -> Result<()> {
-    let mut command = Command::new(ottla_binary()?);
-    command.args(arguments.split(' ')).args(["-b", bootstrap]);
-    run_ok(&mut command, b"").map(drop)
-}
-
-/// Returns the sorted files below a folder whose names have the extension.
-fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
-        let path = entry.path();
-        found.extend(files(&path, extension));
-        found.extend(Some(path).filter(|it| it.extension().is_some_and(|it| it == extension)));
-    }
-    found.sort();
-    found
-}
-
-/// Returns the base offset of a broker's first segment file.
-fn first_segment(broker: &Settings) -> Option<i64> {
-    let segments = files(&broker.data().join("t-0"), "log");
-    segments.first()?.file_stem()?.to_str()?.parse().ok()
-}
-
-fn releases(broker: &Settings, offset: i64) -> Result<()> {
-    let has_released = || Ok(first_segment(broker) >= Some(offset));
-    until_true("the local segments are gone", has_released).with_context(|| broker.log_tail())
-}
-
 /// Starts a broker whose archive is a directory, with 2,000 records that are only in the tier.
 fn with_cold_records(folder: &Path, archive: &Path) -> Result<Broker> {
     let broker = Broker::start(tiered(Settings::new(folder)?, archive.display()))?;
     client::create_topic(broker.bootstrap(), "t", 1, TIERED)?;
     produce(broker.bootstrap(), 0..2000, client::an_hour_ago_ms())?;
-    releases(broker.settings(), 2000)?;
+    releases(broker.settings(), "t-0", 2000)?;
     Ok(broker)
 }
 
@@ -108,7 +73,7 @@ fn kafkas_tools_see_one_log_in_both_tiers() -> Result<()> {
     let configs = "--config remote.storage.enable=true --config local.retention.ms=200";
     tools.call("topics", &format!("--create --topic t {configs}"))?;
     produce(bootstrap, 0..2000, first_ms)?;
-    releases(broker.settings(), 2000)?;
+    releases(broker.settings(), "t-0", 2000)?;
     let stop = "--add-config remote.log.copy.disable=true,local.retention.ms=-2";
     tools.call("configs", &format!("--alter --topic t {stop}"))?;
     produce(bootstrap, 2000..2500, first_ms)?;
@@ -186,7 +151,7 @@ fn a_faulty_bucket_and_a_replaced_disk_lose_no_committed_record() -> Result<()> 
     cluster.wait_until_whole("t")?;
 
     produce(&bootstrap, 0..100, client::an_hour_ago_ms())?;
-    (1..=3).try_for_each(|number| releases(cluster.settings(number), 100))?;
+    (1..=3).try_for_each(|number| releases(cluster.settings(number), "t-0", 100))?;
 
     // While the store is down, no replica gives a segment up.
     proxy.plan().always = Some(Mishap::Status(503));
@@ -195,7 +160,7 @@ fn a_faulty_bucket_and_a_replaced_disk_lose_no_committed_record() -> Result<()> 
     let leader = cluster.places("t")?[0].leader;
     let has_failed = || Ok((cluster.settings(leader).log_text()).contains("tiered storage has"));
     until_true("the leader reports the store", has_failed)?;
-    ensure!((1..=3).all(|number| first_segment(cluster.settings(number)) == Some(100)));
+    ensure!((1..=3).all(|number| first_segment(cluster.settings(number), "t-0") == Some(100)));
 
     let mishaps = [
         Mishap::LoseAnswer,
@@ -209,7 +174,7 @@ fn a_faulty_bucket_and_a_replaced_disk_lose_no_committed_record() -> Result<()> 
     proxy.plan().always = None;
     committed.extend(transact(&bootstrap, 1600)?);
     let end = client::watermarks(&bootstrap, "t", 0)?.1;
-    (1..=3).try_for_each(|number| releases(cluster.settings(number), end))?;
+    (1..=3).try_for_each(|number| releases(cluster.settings(number), "t-0", end))?;
     reads(&bootstrap, committed.clone())?;
 
     // The leader comes back with an empty disk, and copies only the records that are still local.
@@ -219,10 +184,10 @@ fn a_faulty_bucket_and_a_replaced_disk_lose_no_committed_record() -> Result<()> 
     std::fs::remove_dir_all(settings.data())?;
     cluster.begin(leader)?;
     cluster.wait_until_ready()?;
-    releases(&settings, end)?;
+    releases(&settings, "t-0", end)?;
     cluster.wait_until_whole("t")?;
     for other in (1..=3).filter(|number| *number != leader) {
-        ottla(&bootstrap, &format!("cluster drain {other}"))?;
+        ottla_ok(&bootstrap, &format!("cluster drain {other}"))?;
     }
     let leads = || Ok(cluster.places("t")?[0].leader == leader);
     until_true("the new replica leads", leads)?;
@@ -276,7 +241,7 @@ fn deleted_records_and_topics_leave_no_objects() -> Result<()> {
     };
     ensure!(stored_bytes() > 1_000_000);
 
-    ottla(bootstrap, "topic trim t --before 1010 --yes")?;
+    ottla_ok(bootstrap, "topic trim t --before 1010 --yes")?;
     let broker = Broker::start(broker.kill()?)?;
     let bootstrap = broker.bootstrap();
     reads(bootstrap, 1010..2000)?;
@@ -288,7 +253,7 @@ fn deleted_records_and_topics_leave_no_objects() -> Result<()> {
     ensure!((1300..=1620).contains(&start), "the log starts at {start}");
     reads(bootstrap, start..2000)?;
 
-    ottla(bootstrap, "topic delete t --purge --yes")?;
+    ottla_ok(bootstrap, "topic delete t --purge --yes")?;
     let is_empty = || Ok(stored_bytes() == 0 && files(archive.path(), "root").is_empty());
     until_true("the topic's objects go", is_empty)
 }
@@ -311,6 +276,6 @@ fn turning_the_tier_off_and_on_leaves_no_gap() -> Result<()> {
     until_true("the objects go", is_empty)?;
 
     client::alter_topic(bootstrap, "t", TIERED)?;
-    releases(broker.settings(), 2500)?;
+    releases(broker.settings(), "t-0", 2500)?;
     reads(bootstrap, 2000..2500)
 }

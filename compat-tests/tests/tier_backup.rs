@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, Record, value_record};
+use ottla_compat_tests::tier::{files, releases, with_tier};
 use ottla_compat_tests::upgrade::{expect_status, ottla, ottla_ok};
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::process::run;
@@ -25,38 +26,10 @@ const TIERED: &[(&str, &str)] = &[
 ];
 
 fn tiered(settings: Settings, archive: &Path) -> Settings {
-    settings
-        .with("ottla.archive.url", archive.display())
+    with_tier(settings, archive.display())
         .with("ottla.archive.interval.ms", 300)
-        .with("remote.log.storage.system.enable", true)
-        .with("remote.log.manager.task.interval.ms", 100)
-        .with("log.retention.check.interval.ms", 100)
-        .with("ottla.tier.object.bytes", 64 << 10)
         .with("ottla.tier.cache.bytes", 0)
         .with("ottla.tier.request.timeout.ms", 5000)
-        .with("transaction.state.log.num.partitions", 1)
-}
-
-/// Returns the sorted files below a folder whose names have the extension.
-fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
-        let path = entry.path();
-        found.extend(files(&path, extension));
-        found.extend(Some(path).filter(|it| it.extension().is_some_and(|it| it == extension)));
-    }
-    found.sort();
-    found
-}
-
-/// Waits until a broker's disk has no record of a partition below `offset`.
-fn releases(broker: &Settings, partition: &str, offset: i64) -> Result<()> {
-    let first_segment = || -> Option<i64> {
-        let segments = files(&broker.data().join(partition), "log");
-        segments.first()?.file_stem()?.to_str()?.parse().ok()
-    };
-    let has_released = || Ok(first_segment() >= Some(offset));
-    until_true("the local segments are gone", has_released).with_context(|| broker.log_tail())
 }
 
 fn value(number: i64) -> Vec<u8> {
@@ -165,12 +138,36 @@ impl Source {
         files(self.archive.path(), "records")
     }
 
-    fn stored_bytes(&self) -> u64 {
-        let objects = self.objects().into_iter();
-        objects
-            .flat_map(|it| it.metadata())
-            .map(|it| it.len())
-            .sum()
+    /// Waits until the archive has one root. The tier deletes its garbage in order, so the objects
+    /// that it has dropped have had their turn by then.
+    fn loses_old_roots(&self) -> Result<()> {
+        let has_one_root = || Ok(files(self.archive.path(), "root").len() == 1);
+        until_true("the old roots go", has_one_root)
+    }
+
+    /// Returns the folders of the indexes and of the records of all tiered topics.
+    fn folders(&self) -> Result<Vec<PathBuf>> {
+        let archive = self.archive.path();
+        let mut folders = Vec::new();
+        for entry in std::fs::read_dir(archive.join("tier"))? {
+            let id = entry?.file_name();
+            folders.extend(["tier", "topics"].map(|top| archive.join(top).join(&id)));
+        }
+        Ok(folders)
+    }
+
+    /// Fails unless the archive has one root, which lists all objects of its topic, and they all
+    /// end above `start`. The log must be too short for an index with pages.
+    fn has_only_the_log_from(&self, start: i64) -> Result<()> {
+        let roots = files(self.archive.path(), "root");
+        ensure!(roots.len() == 1, "{roots:?}");
+        let root = std::fs::read_to_string(&roots[0])?;
+        for object in self.folders()?.iter().flat_map(|it| files(it, "records")) {
+            let name = object.file_name().context("a name")?.to_string_lossy();
+            let end: i64 = name.split('-').nth(1).context("an end")?.parse()?;
+            ensure!(end > start && root.contains(&*name), "{object:?} is left");
+        }
+        Ok(())
     }
 }
 
@@ -181,21 +178,26 @@ fn a_prune_frees_only_what_neither_the_log_nor_a_backup_needs() -> Result<()> {
     client::create_topic(source.broker.bootstrap(), "other", 1, &[])?;
     source.produce_cold(0..2000)?;
     let before_trim = source.backed_up()?;
+    // The archiver and the tier may both have copied the same records. A sweep deletes the second
+    // copy unless a trim has cut into it, and a restart begins a sweep.
+    let source = source.restart()?;
+    eventually(|| source.has_only_the_log_from(0))?;
     source.run("topic trim t --before 1000 --yes")?;
     source.backed_up()?;
-    // The tier deletes its garbage in order, so the trimmed objects have had their turn after this.
-    let has_one_root = || Ok(files(source.archive.path(), "root").len() == 1);
-    until_true("the old roots go", has_one_root)?;
+    source.loses_old_roots()?;
     source.run(&format!("backup prune --keep {before_trim}"))?;
     source.run(&format!("backup restore --rename t=r --at {before_trim}"))?;
+    releases(source.broker.settings(), "r-0", 2000)?;
     reads(&source.broker, "r", 0..2000)?;
+    let folders = source.folders()?;
+    ensure!(folders.len() == 4, "{folders:?}");
     source.run("topic delete r --purge --yes")?;
 
     eventually(|| {
         source.run("backup prune --keep 0s")?;
-        let stored_bytes = source.stored_bytes();
-        ensure!(stored_bytes < 700_000, "{stored_bytes} bytes are stored");
-        Ok(())
+        let left = Vec::from_iter(folders.iter().filter(|it| it.exists()));
+        ensure!(left.len() == 2, "{left:?}");
+        source.has_only_the_log_from(1000)
     })?;
     source.run("backup verify")?;
 
@@ -208,16 +210,32 @@ fn a_prune_frees_only_what_neither_the_log_nor_a_backup_needs() -> Result<()> {
     let source = source.restart()?;
     reads(&source.broker, "t", 1000..2000)?;
 
-    let archive = source.archive.path();
-    let mut folders = Vec::new();
-    for entry in std::fs::read_dir(archive.join("tier"))? {
-        let id = entry?.file_name();
-        folders.extend(["tier", "topics"].map(|top| archive.join(top).join(&id)));
-    }
-    ensure!(!folders.is_empty());
     source.run("topic delete t --purge --yes")?;
     let are_gone = || Ok(!folders.iter().any(|it| it.exists()));
     until_true("the topic's folders go", are_gone)
+}
+
+#[test]
+fn a_backups_object_that_spans_the_log_start_stays_until_the_log_has_passed_it() -> Result<()> {
+    let source = Source::with_configs(false, &[])?;
+    source.produce(0..600)?;
+    source.exclude("none")?;
+    source.backed_up()?;
+    // The object is too large for the tier to use.
+    let of_backup = source.objects();
+    ensure!(of_backup.len() == 1, "{of_backup:?}");
+    source.run("topic trim t --before 300 --yes")?;
+    source.configure(TIERED)?;
+    releases(source.broker.settings(), "t-0", 600)?;
+    source.loses_old_roots()?;
+    source.run("backup prune --keep 0s")?;
+    ensure!(of_backup[0].exists() && source.objects().len() > 1);
+
+    source.run("topic trim t --before 600 --yes")?;
+    eventually(|| {
+        source.run("backup prune --keep 0s")?;
+        source.has_only_the_log_from(600)
+    })
 }
 
 #[test]
@@ -260,8 +278,7 @@ fn a_topic_with_merged_objects_is_restored_with_and_without_a_tier() -> Result<(
 fn the_first_backup_of_a_tier_copies_nothing_and_a_lost_object_stops_no_later_one() -> Result<()> {
     let source = Source::start(false)?;
     source.produce_cold(0..2000)?;
-    let has_one_root = || Ok(files(source.archive.path(), "root").len() == 1);
-    until_true("the garbage goes", has_one_root)?;
+    source.loses_old_roots()?;
     let of_tier = source.objects();
     source.exclude("none")?;
     source.backed_up()?;

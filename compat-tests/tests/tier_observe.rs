@@ -5,12 +5,13 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, Record, value_record};
 use ottla_compat_tests::s3::proxy::{Mishap, Proxy};
 use ottla_compat_tests::s3::{ACCESS_KEY, BUCKET, S3, SECRET};
+use ottla_compat_tests::tier::files;
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::process::{Output, run};
 use ottla_testkit::require;
 use ottla_testkit::wait::{eventually, until_true};
 use serde_json::Value;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 const RECORDS: i64 = 1_000;
@@ -78,18 +79,6 @@ fn metric(broker: &Broker, name: &str) -> Result<f64> {
     sum.with_context(|| format!("no series {name}"))
 }
 
-/// Returns the records objects below a folder, oldest first.
-fn objects(folder: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
-        let path = entry.path();
-        found.extend(objects(&path));
-        found.extend(Some(path).filter(|it| it.extension().is_some_and(|it| it == "records")));
-    }
-    found.sort();
-    found
-}
-
 fn name_of(object: &Path) -> Result<&str> {
     let name = object.file_name().and_then(|name| name.to_str());
     name.context("an object has a name")
@@ -147,7 +136,7 @@ fn sizes_and_cache_hits_agree_in_describe_http_and_the_metrics() -> Result<()> {
 fn a_damaged_object_is_named_until_it_is_intact_or_trimmed() -> Result<()> {
     let archive = tempfile::tempdir()?;
     let broker = start(archive.path().display(), |settings| settings)?;
-    let objects = objects(archive.path());
+    let objects = files(archive.path(), "records");
     let (first, last) = objects.first().zip(objects.last()).context("objects")?;
     ensure!(
         objects.len() > 4,

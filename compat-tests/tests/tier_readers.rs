@@ -6,6 +6,7 @@ use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, Record, TIMEOUT, value_record};
 use ottla_compat_tests::s3::proxy::{Mishap, Proxy};
 use ottla_compat_tests::s3::{ACCESS_KEY, BUCKET, S3, SECRET};
+use ottla_compat_tests::tier::with_tier;
 use ottla_compat_tests::upgrade::{ottla, ottla_ok};
 use ottla_compat_tests::wire::{Raw, header};
 use ottla_testkit::broker::{Broker, Settings};
@@ -26,16 +27,9 @@ const TIERED: &[(&str, &str)] = &[
 
 /// No topic is backed up, so a state cannot come from a backup instead of the tier.
 fn tiered(settings: Settings, url: impl ToString) -> Settings {
-    settings
-        .with("ottla.archive.url", url)
+    with_tier(settings, url)
         .with("ottla.archive.topics.exclude", ".*")
-        .with("remote.log.storage.system.enable", true)
-        .with("remote.log.manager.task.interval.ms", 100)
-        .with("log.retention.check.interval.ms", 100)
         .with("log.cleaner.backoff.ms", 100)
-        .with("ottla.tier.object.bytes", 64 << 10)
-        .with("ottla.tier.request.timeout.ms", 3000)
-        .with("transaction.state.log.num.partitions", 1)
         .with("share.coordinator.state.topic.num.partitions", 1)
         .with("offsets.topic.num.partitions", 1)
 }
@@ -52,9 +46,11 @@ fn local_start(leader: &str, topic: &str) -> Result<i64> {
 
 /// Waits until only the tier has the records of partition 0.
 fn leaves_the_disk(leader: &str, topic: &str) -> Result<()> {
-    let (start, end) = client::watermarks(leader, topic, 0)?;
-    ensure!(start < end);
-    let has_left = || Ok(local_start(leader, topic)? == end);
+    // On a busy machine, a transaction's marker can be written after its commit has returned.
+    let has_left = || {
+        let (start, end) = client::watermarks(leader, topic, 0)?;
+        Ok(start < end && local_start(leader, topic)? == end)
+    };
     until_true("the records leave the local disk", has_left)
 }
 
@@ -362,7 +358,8 @@ fn a_share_group_waits_for_a_stalled_store_and_skips_nothing() -> Result<()> {
     let printed = ottla_ok(at, "consume cold hot --share g -n 100")?;
     ensure!(numbers(&printed)? == Vec::from_iter(1000..1100));
     ottla_ok(at, "state get hot k7")?;
-    is_refused(at, "state get cold k7 --timeout 5s", "remote tier")?;
+    // A busy broker may not give any answer within the timeout.
+    eventually(|| is_refused(at, "state get cold k7 --timeout 5s", "remote tier"))?;
 
     proxy.plan().always = None;
     let committed = &cuts.last().context("a cut")?.1;
@@ -436,12 +433,12 @@ fn a_link_copies_from_a_tier_and_into_one() -> Result<()> {
     leaves_the_disk(from, "t")?;
     let follows = |at: &str| {
         let all = [("isolation.level", "read_uncommitted")];
-        let theirs = client::read_to_end(from, "t", 0, &all)?;
-        let marks = client::watermarks(from, "t", 0)?;
-        until_true("the copy has caught up", || {
-            Ok(client::watermarks(at, "t", 0).ok() == Some(marks))
+        eventually(|| {
+            ensure!(client::watermarks(at, "t", 0)? == client::watermarks(from, "t", 0)?);
+            Ok(())
         })?;
-        ensure!(client::read_to_end(at, "t", 0, &all)? == theirs);
+        let read = |at| client::read_to_end(at, "t", 0, &all);
+        ensure!(read(at)? == read(from)?);
         Ok(())
     };
     for at in [without_tier.bootstrap(), mirror] {

@@ -1,0 +1,42 @@
+//! What the tests of tiered storage share: the brokers' settings, and a view of their files.
+
+use anyhow::{Context as _, Result};
+use ottla_testkit::broker::Settings;
+use ottla_testkit::wait::until_true;
+use std::path::{Path, PathBuf};
+
+/// Turns tiered storage on, with small objects and short intervals.
+pub fn with_tier(settings: Settings, url: impl ToString) -> Settings {
+    settings
+        .with("ottla.archive.url", url)
+        .with("remote.log.storage.system.enable", true)
+        .with("remote.log.manager.task.interval.ms", 100)
+        .with("log.retention.check.interval.ms", 100)
+        .with("ottla.tier.object.bytes", 64 << 10)
+        .with("ottla.tier.request.timeout.ms", 3000)
+        .with("transaction.state.log.num.partitions", 1)
+}
+
+/// Returns the sorted files below a folder whose names have the extension.
+pub fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        let path = entry.path();
+        found.extend(files(&path, extension));
+        found.extend(Some(path).filter(|it| it.extension().is_some_and(|it| it == extension)));
+    }
+    found.sort();
+    found
+}
+
+/// Returns the base offset of a broker's first segment file of a partition, such as `t-0`.
+pub fn first_segment(broker: &Settings, partition: &str) -> Option<i64> {
+    let segments = files(&broker.data().join(partition), "log");
+    segments.first()?.file_stem()?.to_str()?.parse().ok()
+}
+
+/// Waits until a broker's disk has no record of a partition below `offset`.
+pub fn releases(broker: &Settings, partition: &str, offset: i64) -> Result<()> {
+    let has_released = || Ok(first_segment(broker, partition) >= Some(offset));
+    until_true("the local segments are gone", has_released).with_context(|| broker.log_tail())
+}
