@@ -41,6 +41,7 @@ pub struct TailSize {
 
 impl Log {
     /// Returns the first offset that clients can read, from the tier or from this disk.
+    #[inline]
     pub fn start_with_tier(&self) -> Offset {
         self.tier_start.unwrap_or(self.log_start_offset)
     }
