@@ -7,6 +7,7 @@ pub mod groups;
 pub mod leaders;
 pub mod problems;
 mod shares;
+mod tables;
 pub(crate) mod tier;
 pub(crate) mod unread;
 
@@ -75,6 +76,7 @@ pub fn observe(broker: &Broker) -> Observation {
             .hold
             .sample(&broker.replicas.partitions, &broker.metadata.image()),
         tier: tier::sample(broker),
+        table_lag_records: tables::lag_records(broker),
         problems: problems::problems(broker),
     }
 }

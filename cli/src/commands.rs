@@ -26,6 +26,7 @@ pub(crate) mod scripts;
 pub(crate) mod server;
 pub(crate) mod state;
 pub(crate) mod storage;
+pub(crate) mod table;
 pub(crate) mod top;
 pub(crate) mod topic;
 pub(crate) mod transact;

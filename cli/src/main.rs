@@ -25,7 +25,7 @@ use arguments::ClientArgs;
 use commands::{
     acl, apply, backup, bench, cluster, completion, config, consume, debug, dev, doctor, error,
     group, install_scripts, link, produce, profile, quota, schema, scripts, server, state, storage,
-    top, topic, transact, transaction, user,
+    table, top, topic, transact, transaction, user,
 };
 use output::{OutputFormat, all_written, log_notice, log_verbatim};
 use registry::decoding::all_decoded;
@@ -70,6 +70,9 @@ enum Command {
     /// Read, compare and restore the keys of a topic as they were at any time
     #[command(subcommand)]
     State(state::StateCommand),
+    /// Show and verify the Iceberg table of a topic
+    #[command(subcommand)]
+    Table(table::TableCommand),
     /// Back up the cluster to a directory or an S3 bucket, verify backups, and restore from them
     #[command(subcommand)]
     Backup(backup::BackupCommand),
@@ -149,6 +152,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Produce(args) => produce::run(&args, &cli.client),
         Command::Consume(args) => consume::run(&args, &cli.client),
         Command::State(command) => state::run(&command, &cli.client),
+        Command::Table(command) => table::run(&command, &cli.client),
         Command::Backup(command) => backup::run(&command, &cli.client),
         Command::Schema(command) => schema::run(&command, &cli.client),
         Command::Transact(args) => transact::run(&args, &cli.client),

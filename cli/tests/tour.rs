@@ -25,7 +25,10 @@ const EXAMPLES: &str = include_str!("../../docs/command-line.md");
 /// `compat-tests/tests/operations.rs` runs this page on a cluster.
 const OPERATIONS: &str = include_str!("../../docs/operations.md");
 const STATE: &str = include_str!("../../docs/state.md");
+const FOLDS: &str = include_str!("../../docs/folds.md");
 const REWIND: &str = include_str!("../../docs/rewind.md");
+const COLUMNS: &str = include_str!("../../docs/columns.md");
+const TABLES: &str = include_str!("../../docs/tables.md");
 const BACKUP: &str = include_str!("../../docs/backup.md");
 const RESTORE: &str = include_str!("../../docs/backup/restore.md");
 const QUEUES: &str = include_str!("../../docs/queues.md");
@@ -113,6 +116,23 @@ fn every_command_of_the_pages_on_users_and_quotas_prints_what_they_show() {
 }
 
 #[test]
+fn every_command_of_the_page_on_folds_prints_what_it_shows() {
+    execute(&steps(FOLDS));
+}
+
+#[test]
+fn every_command_of_the_page_on_columns_prints_what_it_shows() {
+    execute(&steps(COLUMNS));
+}
+
+#[test]
+fn every_command_of_the_page_on_tables_prints_what_it_shows() {
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("ottla.table.url={}/tables", folder.path().display());
+    execute_with(&steps(TABLES), &[&url]);
+}
+
+#[test]
 fn every_command_of_the_page_on_rewinding_prints_what_it_shows() {
     execute(&steps(REWIND));
 }
@@ -192,12 +212,17 @@ fn needs(steps: &[Step]) -> Vec<Need> {
 }
 
 fn execute(steps: &[Step]) {
+    execute_with(steps, &[]);
+}
+
+/// Runs the steps against a broker with these configuration overrides.
+fn execute_with(steps: &[Step], settings: &[&str]) {
     if !have(&needs(steps)) {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str| directory.path().join(name);
-    let broker = Broker::start_with(&file("data"), free_port());
+    let broker = Broker::start_all(OTTLA.as_ref(), &file("data"), "0", free_port(), settings);
     let [second, https, prometheus] = [(); 3].map(|()| format!("localhost:{}", free_port()));
     // The ports in the manual may be in use on this machine.
     let here = |text: &str| {

@@ -155,6 +155,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write the dead letters of {{ $value }} share partitions"
           runbook: "`ottla cluster health` names the group, its dead-letter topic and the cause. Create or repair that topic, and the waiting records are written."
+      - alert: OttlaTableFailing
+        expr: ottla_health_problems{problem="tables_failing"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot commit or read the tables of {{ $value }} topics"
+          runbook: "`ottla cluster health` shows the cause. Until it is removed, the table gets old, and retention and compaction wait for it."
       - alert: OttlaTierStoreFailing
         expr: ottla_health_problems{problem="tier_store_failing"} > 0
         for: 5m

@@ -167,6 +167,13 @@ kinds! {
         | "{count} objects of tiered partitions are damaged or missing"
         "put the named objects back into the store, or give up their records and all older ones \
          with `ottla topic trim`";
+    TABLES_FAILING "tables_failing" Degraded
+        "The table of 1 topic makes no progress" | "The tables of {count} topics make no progress"
+        "remove the named cause; until then retention and compaction wait for these tables";
+    TABLES_WITHOUT_URL "tables_without_url" Remark
+        "1 topic has ottla.table, but this broker writes no tables"
+        | "{count} topics have ottla.table, but this broker writes no tables"
+        "set ottla.table.url on every broker, and restart them";
     STRAY_FOLDERS "stray_folders" Remark
         "A folder takes up space but belongs to no replica of this broker"
         | "{count} folders take up space but belong to no replica of this broker"

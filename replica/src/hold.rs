@@ -20,6 +20,7 @@ use crate::clock::Clock;
 use crate::live_config::LiveConfig;
 use crate::partition::Partition;
 use crate::partition::map::PartitionMap;
+use crate::table_hold::TableHold;
 use ottla_controller::MetadataImage;
 
 const LOG_EVERY_MS: i64 = 60_000;
@@ -38,6 +39,7 @@ pub struct Hold {
     counted: Mutex<ArchiveSample>,
     started_ms: i64,
     logged_ms: AtomicI64,
+    pub tables: TableHold,
 }
 
 impl Hold {
@@ -47,6 +49,7 @@ impl Hold {
             counted: Mutex::default(),
             started_ms: clock.wall_ms(),
             logged_ms: AtomicI64::new(i64::MIN),
+            tables: TableHold::new(live_config),
             live_config: Arc::clone(live_config),
             clock: Arc::clone(clock),
         }
@@ -81,10 +84,14 @@ impl Hold {
         is_archived.then(|| self.archived_end(partition).unwrap_or(Offset::ZERO))
     }
 
-    /// Returns the offset from which records must not be removed because no backup has them yet.
-    /// Returns `None` if the topic is not archived or the disk is low on space.
+    /// Returns the offset from which records must not be removed because the archive or the table
+    /// lacks them. Returns `None` if the topic has neither, or the disk is low on space.
     pub fn on(&self, partition: &Partition) -> Option<Offset> {
-        let from = self.lacks_from(partition)?;
+        let holds = [
+            self.lacks_from(partition),
+            self.tables.lacks_from(partition),
+        ];
+        let from = holds.into_iter().flatten().min()?;
         (!partition.log_dir().space.room().is_short()).then_some(from)
     }
 

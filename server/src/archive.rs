@@ -24,6 +24,30 @@ pub(super) fn keep(store: Option<Store>, running: &Running) -> std::io::Result<O
     Archiver::start(store, BrokerHost { broker, address }).map(Some)
 }
 
+/// Connects a service of this node to the cluster, with the broker's permissions.
+pub(super) fn connect(
+    broker: &Weak<Broker>,
+    address: SocketAddr,
+    client_id: &str,
+) -> Result<Cluster, Error> {
+    let stopped = || {
+        Error::new(
+            Reason::ConnectFailed,
+            ErrorKind::Unavailable,
+            "the broker has stopped",
+        )
+    };
+    let broker = broker.upgrade().ok_or_else(stopped)?;
+    let options = ClientOptions {
+        bootstrap: vec![address.to_string()],
+        client_id: client_id.to_owned(),
+        timeout: TIMEOUT,
+        access: access(&broker),
+        log_notice: |remark| tracing::debug!("{remark}"),
+    };
+    Cluster::connect_inside(broker.node_id.0, options)
+}
+
 struct BrokerHost {
     /// A weak reference, so that a thread blocked on the store does not keep a stopped broker's
     /// files open.
@@ -33,22 +57,7 @@ struct BrokerHost {
 
 impl Host for BrokerHost {
     fn connect(&self) -> Result<Cluster, Error> {
-        let stopped = || {
-            Error::new(
-                Reason::ConnectFailed,
-                ErrorKind::Unavailable,
-                "the broker has stopped",
-            )
-        };
-        let broker = self.broker.upgrade().ok_or_else(stopped)?;
-        let options = ClientOptions {
-            bootstrap: vec![self.address.to_string()],
-            client_id: "ottla-archive".to_owned(),
-            timeout: TIMEOUT,
-            access: access(&broker),
-            log_notice: |remark| tracing::debug!("{remark}"),
-        };
-        Cluster::connect_inside(broker.node_id.0, options)
+        connect(&self.broker, self.address, "ottla-archive")
     }
 
     fn view(&self) -> Option<View> {

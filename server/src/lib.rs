@@ -13,6 +13,7 @@ pub mod signals;
 pub mod start;
 pub mod startup_job;
 pub mod systemd;
+mod tables;
 pub mod tasks;
 mod tier_store;
 

@@ -1,4 +1,4 @@
-//! Starts and stops a whole node: the broker, and the HTTP server, archiver and links around it.
+//! Starts and stops a whole node: the broker, and the HTTP server and the services around it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,6 +16,8 @@ use ottla_http::{Http, HttpError, NodeParts};
 use ottla_replica::shutdown::StopError;
 use ottla_storage::image::{RocksHome, StateStoreHome};
 use ottla_storage::layout;
+use ottla_table::catalog::Catalog;
+use ottla_table::service::Service;
 
 use crate::archive;
 use crate::executor::TaskGroup;
@@ -23,6 +25,7 @@ use crate::links::{LinkService, SourceOptions};
 use crate::signals::Signals;
 use crate::start::{EndError, Running, StartError, Starting, Storage};
 use crate::startup_job::{self, StartupJob};
+use crate::tables;
 use crate::tier_store::TierStore;
 
 /// The reason why a node did not start.
@@ -36,6 +39,8 @@ pub enum NodeError {
     ArchiveOptions,
     Archive(Error),
     ArchiveThread(io::Error),
+    Tables(Error),
+    TableThreads(io::Error),
     Http(HttpError),
     Broker(StartError),
 }
@@ -54,6 +59,7 @@ pub struct Node {
     pub http: Http,
     links: Arc<LinkService>,
     archiver: Option<Archiver>,
+    tables: Option<Service>,
     startup_job: Option<TaskGroup>,
 }
 
@@ -108,6 +114,8 @@ impl Node {
         let archive_reader = open_archive(&config)?.map(ServedArchive::new);
         let tier_store = open_archive(&config)?.filter(|_| config.has_tier());
         let tier_store = tier_store.map(|store| TierStore::new(store, &config.tier) as _);
+        let tables = tables::open(&config).map_err(NodeError::Tables)?;
+        let catalog = Catalog::open(&config.table.catalog_settings()).map_err(NodeError::Tables)?;
         let starting = Starting::bind(config).map_err(NodeError::Broker)?;
         let parts = NodeParts {
             config: Arc::clone(&starting.config),
@@ -115,6 +123,7 @@ impl Node {
             metrics: Arc::clone(&starting.metrics),
             certificates: Arc::clone(&starting.certificates),
             kafka: starting.inter_broker_address(),
+            tables: tables.clone(),
         };
         let http = Http::start(&parts).map_err(NodeError::Http)?;
         let links = LinkService::new(&starting, source_options);
@@ -127,6 +136,8 @@ impl Node {
         let running = starting.start(storage, state_store, services, |broker| http.show(broker));
         let running = running.map_err(NodeError::Broker)?;
         let archiver = archive::keep(store, &running).map_err(NodeError::ArchiveThread)?;
+        let tables = tables::keep(tables, catalog, http.registry(), &running);
+        let tables = tables.map_err(NodeError::TableThreads)?;
         links.on_broker_ready(running.broker());
         let started = job.map_or(Ok(None), |job| startup_job::start(job, &running));
         let startup_job = started.map_err(|error| NodeError::Broker(error.into()))?;
@@ -135,6 +146,7 @@ impl Node {
             http,
             links,
             archiver,
+            tables,
             startup_job,
         })
     }
@@ -145,6 +157,7 @@ impl Node {
         tracing::info!("the broker stops");
         drop(self.startup_job);
         drop(self.archiver);
+        drop(self.tables);
         self.links.stop();
         self.http.drain();
         let stopped = self.running.stop();
@@ -165,7 +178,7 @@ fn open_archive(config: &Config) -> Result<Option<Store>, NodeError> {
     let Some(url) = url.filter(|_| config.replication.is_broker) else {
         return Ok(None);
     };
-    let options = config.archive.store_options();
+    let options = config.archive.store.pairs();
     let store = Store::open(url, &options.ok_or(NodeError::ArchiveOptions)?);
     store.map(Some).map_err(NodeError::Archive)
 }

@@ -35,6 +35,26 @@ const ARROWS: &[(&str, &[&str])] = &[
         "services/registry",
         &["ottla-protocol", "ottla-client", "ottla-schema"],
     ),
+    (
+        "services/table",
+        &[
+            "ottla-archive",
+            "ottla-client",
+            "ottla-protocol",
+            "ottla-rows",
+            "ottla-security",
+            "ottla-state",
+        ],
+    ),
+    (
+        "services/table/rows",
+        &[
+            "ottla-protocol",
+            "ottla-registry",
+            "ottla-schema",
+            "ottla-state",
+        ],
+    ),
     ("storage", &["ottla-protocol"]),
     ("coordinator", &["ottla-protocol"]),
     (
@@ -100,6 +120,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "services/http",
         &[
+            "ottla-table",
             "ottla-admin",
             "ottla-link",
             "ottla-schema",
@@ -118,6 +139,9 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "server",
         &[
+            "ottla-registry",
+            "ottla-rows",
+            "ottla-table",
             "ottla-tier",
             "ottla-protocol",
             "ottla-security",
@@ -138,11 +162,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
+            "ottla-table",
             "ottla-admin",
             "ottla-archive",
             "ottla-link",
             "ottla-schema",
             "ottla-registry",
+            "ottla-rows",
             "ottla-security",
             "ottla-state",
             "ottla-http",

@@ -67,15 +67,18 @@ pub(crate) fn open_store(
             fault.hint("pass the archive as a directory or s3://BUCKET/PREFIX, or set OTTLA_BACKUP")
         })?,
     };
-    let mut all = Vec::new();
-    for option in options {
-        // Do not echo the option in the error: it may contain a secret.
-        all.push(
-            key_value(option)
-                .map_err(|_| Fault::usage("--archive-option must have the form NAME=VALUE"))?,
-        );
-    }
-    Ok(Store::open(&url, &all)?)
+    let options = store_options(options, "--archive-option")?;
+    Ok(Store::open(&url, &options)?)
+}
+
+/// Splits the values of `flag` into names and values.
+pub(crate) fn store_options(options: &[String], flag: &str) -> Outcome<Vec<(String, String)>> {
+    // Do not echo the option in the error: it may contain a secret.
+    let malformed = |_| Fault::usage(format!("{flag} must have the form NAME=VALUE"));
+    options
+        .iter()
+        .map(|option| key_value(option).map_err(malformed))
+        .collect()
 }
 
 fn of_cluster(client: &ClientArgs) -> Outcome<String> {

@@ -139,10 +139,14 @@ pub(super) fn start(
             Fault::new("E1401", Exit::Usage, "the configuration is refused")
                 .why("ottla.archive.options: must be NAME=VALUE, separated by commas")
         }
-        NodeError::Archive(error) => error.into(),
+        NodeError::Archive(error) | NodeError::Tables(error) => error.into(),
         NodeError::ArchiveThread(error) => start_failure(
             Exit::Failed,
             &format!("could not start the archiver thread: {error}"),
+        ),
+        NodeError::TableThreads(error) => start_failure(
+            Exit::Failed,
+            &format!("could not start the threads for tables: {error}"),
         ),
         NodeError::Http(error) => no_http(&error, &hints),
         NodeError::Broker(error) => not_started(&error, &hints),

@@ -65,6 +65,8 @@ reasons! {
     StateUnavailable = "E1703",
     StateUnsupported = "E1704",
     StateRebuildFailed = "E1705",
+    EventsRemoved = "E1706",
+    InvalidEvent = "E1707",
     InvalidCut = "E1720",
     // Mirrors.
     SourceBatchCorrupt = "E2001",
@@ -108,4 +110,9 @@ reasons! {
     StateNotArchived = "E2090",
     UnknownArchivedTopic = "E2091",
     TooFewPartitions = "E2093",
+    // Tables.
+    NoTable = "E2110",
+    TableDamaged = "E2111",
+    TableConflict = "E2112",
+    TableRowsFailed = "E2113",
 }

@@ -19,9 +19,7 @@ pub struct ArchiveConfig {
     /// How long the archive keeps data. `None` keeps it forever.
     pub keep: Option<Duration>,
     pub max_bytes_per_second: Option<u64>,
-    pub(crate) options: Option<Secret>,
-    pub(crate) access_key_id: Option<Secret>,
-    pub(crate) secret_access_key: Option<Secret>,
+    pub store: StoreOptions,
     pub(crate) topics: Option<Regex>,
     pub(crate) excluded: Option<Regex>,
 }
@@ -37,10 +35,19 @@ impl ArchiveConfig {
             && (self.topics.as_ref().is_none_or(matches)
                 || [OFFSETS_TOPIC, SHARE_STATE_TOPIC, SCHEMAS_TOPIC].contains(&topic))
     }
+}
 
-    /// Returns the object store's options, including credentials. Returns `None` if an option has
-    /// no `=`.
-    pub fn store_options(&self) -> Option<Vec<(String, String)>> {
+/// The options of an object store, including its credentials.
+#[derive(Clone, Debug, Default)]
+pub struct StoreOptions {
+    pub(crate) options: Option<Secret>,
+    pub(crate) access_key_id: Option<Secret>,
+    pub(crate) secret_access_key: Option<Secret>,
+}
+
+impl StoreOptions {
+    /// Returns the names and values, or `None` if an option has no `=`.
+    pub fn pairs(&self) -> Option<Vec<(String, String)>> {
         let text = |secret: &Secret| String::from_utf8_lossy(secret.expose()).into_owned();
         let mut options = Vec::new();
         for option in self.options.iter().flat_map(|all| split_list(&text(all))) {

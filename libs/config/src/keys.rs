@@ -16,6 +16,8 @@ mod quota;
 mod removed;
 mod replication;
 mod security;
+mod table;
+mod table_catalog;
 mod tiering;
 mod topic;
 mod topics;
@@ -37,6 +39,8 @@ use super::source::Origin;
 pub const BROKER_KEYS: &[(&str, &[Key])] = &[
     ("Ottla-specific", own::KEYS),
     ("Archive", archive::KEYS),
+    ("Tables", table::KEYS),
+    ("Another catalog for tables", table_catalog::KEYS),
     ("Listeners, connections and requests", network::KEYS),
     ("Identity and metadata", controller::KEYS),
     ("Topics", topics::KEYS),

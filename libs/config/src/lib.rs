@@ -39,6 +39,7 @@ pub mod rights;
 pub mod sasl;
 pub mod share;
 mod source;
+pub mod table;
 pub mod text;
 pub mod tier;
 pub mod tls;
@@ -262,6 +263,7 @@ blank::with_blank! {
         pub tokens: tokens::TokenConfig,
         pub archive: archive::ArchiveConfig,
         pub tier: tier::TierConfig,
+        pub table: table::TableConfig,
         pub default_replication_factor: i32,
         pub auto_create_topics: bool,
         pub delete_topics: bool,

@@ -11,6 +11,7 @@ use super::blank::with_blank;
 use super::key::{Effect, Key, Value};
 use super::keys::{self, broker_key};
 use super::source::Layers;
+use super::table::TopicTable;
 use super::tier::TopicTiering;
 use super::{Config, TOPIC_KEYS};
 
@@ -150,6 +151,7 @@ with_blank! {
         pub state_snapshot_retention_ms: i64,
         pub state_window_ms: i64,
         pub tiering: TopicTiering,
+        pub table: TopicTable,
     }
 }
 

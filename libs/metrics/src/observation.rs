@@ -214,6 +214,7 @@ pub struct Observation {
     pub scrub: ScrubSample,
     pub archive: ArchiveSample,
     pub tier: TierSample,
+    pub table_lag_records: u64,
     /// The problems that `/health` reports.
     pub problems: Vec<Problem>,
 }

@@ -997,6 +997,13 @@ pub const METRICS: &[Metric] = &[
         Number(|gathered| gathered.observation.archive.interval.as_secs_f64()),
     ),
     gauge(
+        "ottla_table_lag_records",
+        "records",
+        "Offsets that are not yet known to be in their topic's table, summed over the partitions \
+         led by this broker.",
+        Number(|gathered| gathered.observation.table_lag_records as f64),
+    ),
+    gauge(
         "ottla_tier_local_bytes",
         "bytes",
         "Bytes on this broker's disk of the tiered partitions that it leads.",

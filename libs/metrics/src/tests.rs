@@ -77,6 +77,7 @@ fn observation() -> Observation {
         fetch_sessions: 3,
         groups: groups(),
         archive: ArchiveSample::default(),
+        table_lag_records: 0,
         scrub: ScrubSample {
             passes: 1,
             bytes: 2,

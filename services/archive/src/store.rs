@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use object_store::PutMode;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
 mod bucket;
@@ -14,7 +15,7 @@ mod options;
 mod roles;
 
 use bucket::Bucket;
-use directory::Directory;
+use directory::{Access, Directory, Existing};
 use ottla_storage::archive::BufferPool;
 
 #[derive(Clone)]
@@ -22,6 +23,7 @@ pub struct Store {
     url: Arc<str>,
     backend: Arc<Backend>,
     buffers: Option<BufferPool>,
+    access: Access,
 }
 
 enum Backend {
@@ -49,6 +51,7 @@ impl Store {
             url: url.into(),
             backend: Arc::new(backend),
             buffers: None,
+            access: Access::Owner,
         })
     }
 
@@ -57,6 +60,15 @@ impl Store {
         Store {
             buffers: Some(BufferPool::default()),
             ..self.clone()
+        }
+    }
+
+    /// Makes the umask decide who can read new files in a directory, and not only their owner.
+    #[must_use]
+    pub fn readable_by_others(self) -> Store {
+        Store {
+            access: Access::Umask,
+            ..self
         }
     }
 
@@ -93,8 +105,20 @@ impl Store {
         self.either(
             "write",
             path,
-            |directory| directory.put(path, &chunks),
-            |bucket| bucket.put(path, &chunks),
+            |directory| directory.put(path, &chunks, Existing::Replace, self.access),
+            |bucket| bucket.put(path, &chunks, PutMode::Overwrite),
+        )
+        .map(drop)
+    }
+
+    /// Writes an object unless one of that name exists, and returns false if one does. That may be
+    /// the caller's own object, if the request had to be repeated.
+    pub fn create(&self, path: &str, chunks: Vec<Bytes>) -> Outcome<bool> {
+        self.either(
+            "write",
+            path,
+            |directory| directory.put(path, &chunks, Existing::Keep, self.access),
+            |bucket| bucket.put(path, &chunks, PutMode::Create),
         )
     }
 
@@ -140,8 +164,9 @@ impl Store {
     }
 
     /// Creates the directory, and removes the partial files of crashed writers.
-    pub(crate) fn prepare(&self) -> Outcome {
-        self.either("make", "", Directory::prepare, |_| Ok(()))
+    pub fn prepare(&self) -> Outcome {
+        let in_directory = |directory: &Directory| directory.prepare(self.access);
+        self.either("make", "", in_directory, |_| Ok(()))
     }
 
     fn either<T>(

@@ -34,6 +34,7 @@ use ottla_controller::{Command, CommandReply};
 use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_replica::clock::Clock;
 use ottla_replica::flusher::FlushQueue;
+use ottla_replica::hold::Hold;
 use ottla_replica::live_config::LiveConfig;
 use ottla_replica::manager::ReplicaManager;
 use ottla_replica::metadata::MetadataCache;
@@ -74,6 +75,7 @@ pub struct Tier {
     metadata: Arc<MetadataCache>,
     partitions: Arc<PartitionMap>,
     retention: Arc<Retention>,
+    hold: Arc<Hold>,
     flush: Arc<FlushQueue>,
     memory: Arc<Memory>,
     cache: Mutex<Cache>,
@@ -101,6 +103,7 @@ impl Tier {
             metadata: Arc::clone(&replicas.metadata),
             partitions: Arc::clone(&replicas.partitions),
             retention: Arc::clone(&replicas.retention),
+            hold: Arc::clone(&replicas.hold),
             flush: Arc::clone(&replicas.flush),
             memory: Memory::new(replicas.config.tier.memory_bytes),
             cache: Mutex::default(),

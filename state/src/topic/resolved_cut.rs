@@ -8,7 +8,7 @@ use super::cutter::{Cutter, by_stamps};
 use super::window::{Window, window};
 use crate::archive::{ArchivedCut, MissingCut};
 use crate::brokers::{Addressed, Backoff, Leaders};
-use crate::query::{Basis, Edge, Expected, PartitionQuery, Query, Via, Want};
+use crate::query::{Basis, Edge, Expected, PartitionQuery, Query, Stand, Via, Want};
 use crate::{At, Brokers, Cut, Refusal, StateError, TopicLayout, time_text};
 
 pub(super) fn find(
@@ -170,6 +170,24 @@ impl ResolvedCut {
 
     pub fn cut(&self) -> Cut {
         Cut(self.bases.iter().map(|basis| basis.end).collect())
+    }
+
+    /// Returns the parameters of each partition's state.
+    pub fn bases(&self) -> &[Basis] {
+        &self.bases
+    }
+
+    /// Asks each partition's leader for its current bounds, and for the epoch before an offset.
+    pub fn stands(
+        &self,
+        brokers: &mut dyn Brokers,
+        offsets: &[i64],
+    ) -> Result<Vec<Stand>, StateError> {
+        let question = |(partition, offset): (i32, &i64)| {
+            let ask = Query::Stand(Edge::Offset(*offset));
+            (None, PartitionQuery::new(self.topic_id, partition, ask))
+        };
+        self.ask(brokers, &Vec::from_iter((0..).zip(offsets).map(question)))
     }
 
     pub(super) fn question(&self, partition: i32, via: Via, want: Want) -> PartitionQuery {

@@ -55,7 +55,7 @@ impl Broker {
         Broker::start_all(program, data, port, http_port, &[])
     }
 
-    fn start_all(
+    pub fn start_all(
         program: &Path,
         data: &Path,
         port: &str,

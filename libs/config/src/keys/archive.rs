@@ -8,7 +8,7 @@ use ottla_security::Secret;
 use crate::archive::patterns;
 use crate::key::{GrammarError, Key, Value, list, long, password, split_list, text};
 
-fn non_empty(value: &Value) -> Option<String> {
+pub(super) fn non_empty(value: &Value) -> Option<String> {
     value.text_or_none().filter(|text| !text.is_empty())
 }
 
@@ -28,7 +28,7 @@ pub(super) const KEYS: &[Key] = &[
         "ottla.archive.access.key.id",
         "Access key for the archive's S3 store. If not set, AWS_ACCESS_KEY_ID is used.",
     )
-    .sets(|c, v| c.archive.access_key_id = non_empty(v).map(Secret::new)),
+    .sets(|c, v| c.archive.store.access_key_id = non_empty(v).map(Secret::new)),
     text(
         "ottla.archive.id",
         "",
@@ -71,12 +71,12 @@ pub(super) const KEYS: &[Key] = &[
         "Options for the archive's object store, for example \
          endpoint=https://s3.example.com,region=eu-west-1.",
     )
-    .sets(|c, v| c.archive.options = non_empty(v).map(Secret::new)),
+    .sets(|c, v| c.archive.store.options = non_empty(v).map(Secret::new)),
     password(
         "ottla.archive.secret.access.key",
         "Secret for ottla.archive.access.key.id. If not set, AWS_SECRET_ACCESS_KEY is used.",
     )
-    .sets(|c, v| c.archive.secret_access_key = non_empty(v).map(Secret::new)),
+    .sets(|c, v| c.archive.store.secret_access_key = non_empty(v).map(Secret::new)),
     list(
         "ottla.archive.topics",
         "",

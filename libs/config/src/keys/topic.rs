@@ -1,8 +1,11 @@
 //! The keys of topics, groups and client metrics subscriptions, as DescribeConfigs reports them. A
 //! topic key without an override takes the broker-wide value of its synonyms.
 
+use std::time::Duration;
+
 use super::{inherited, why};
 use crate::key::{GrammarError, Key, Value, boolean, int, list, long, split_list, text};
+use crate::table::TABLE_KEY;
 use crate::topic::ThrottledReplicas;
 use crate::topic::{
     CleanupPolicy, Compression, Durability, SubjectStrategy, TimestampType, Validation,
@@ -24,6 +27,10 @@ fn strategy(value: &Value) -> SubjectStrategy {
 
 fn limit(value: &Value) -> Option<u64> {
     u64::try_from(value.integer()).ok()
+}
+
+fn duration(value: &Value) -> Duration {
+    Duration::from_millis(value.integer().unsigned_abs())
 }
 
 fn mirror_source(text: &str) -> Result<(), GrammarError> {
@@ -238,6 +245,37 @@ pub const TOPIC_KEYS: &[Key] = &[
     .sets_topic(|t, v| t.state_snapshot_retention_ms = v.integer()),
     inherited("ottla.state.window.ms", "ottla.state.window.ms")
         .sets_topic(|t, v| t.state_window_ms = v.integer()),
+    text(
+        TABLE_KEY,
+        "none",
+        "Keep the topic as an Iceberg table in the brokers' ottla.table.url: state has a row for \
+         each key, and log a row for each committed record.",
+    )
+    .one_of(&["none", "state", "log"])
+    .sets_topic(|t, v| t.table.kind = Some(v.text().to_owned()).filter(|kind| kind != "none")),
+    long(
+        "ottla.table.commit.interval.ms",
+        "60000",
+        "How often the changes of the topic are committed to its table.",
+    )
+    .between(100, 604_800_000)
+    .sets_topic(|t, v| t.table.commit_interval = duration(v)),
+    text(
+        "ottla.table.format",
+        "auto",
+        "How records become columns: auto uses their schemas, debezium also unwraps Debezium's \
+         envelopes, and raw ignores schemas.",
+    )
+    .one_of(&["auto", "debezium", "raw"])
+    .sets_topic(|t, v| t.table.format = v.text().to_owned()),
+    long(
+        "ottla.table.snapshot.retention.ms",
+        "172800000",
+        "How long a snapshot of the table can be read after a later one has replaced it. A table \
+         keeps at most 10,000 snapshots.",
+    )
+    .at_least(1000)
+    .sets_topic(|t, v| t.table.snapshot_retention = duration(v)),
     inherited("ottla.validation", "ottla.validation").sets_topic(|t, v| {
         t.validation = match v.text() {
             "strict" => Validation::Strict,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::path::Path;
-use object_store::{ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
@@ -138,19 +138,28 @@ impl Bucket {
         })
     }
 
-    pub(super) fn put(&self, path: &str, chunks: &[Bytes]) -> Outcome {
+    /// Returns false if the mode forbids replacing the object, and it exists.
+    pub(super) fn put(&self, path: &str, chunks: &[Bytes], mode: PutMode) -> Outcome<bool> {
         let path = self.path(path);
-        let payload = || chunks.iter().cloned().collect();
+        let put = async |s3: &AmazonS3| {
+            let payload = chunks.iter().cloned().collect();
+            match s3.put_opts(&path, payload, mode.clone().into()).await {
+                Err(object_store::Error::AlreadyExists { .. }) if mode == PutMode::Create => {
+                    Ok(false)
+                }
+                done => done.map(|_| true),
+            }
+        };
         self.wait(async {
             if !self.needs_checksums.load(Ordering::Relaxed) {
-                match self.s3.put(&path, payload()).await {
+                match put(&self.s3).await {
                     Err(error) if causes(&error).to_lowercase().contains("content-md5") => {
                         self.needs_checksums.store(true, Ordering::Relaxed);
                     }
-                    done => return done.map(drop),
+                    done => return done,
                 }
             }
-            self.with_checksums.put(&path, payload()).await.map(drop)
+            put(&self.with_checksums).await
         })
     }
 

@@ -1,12 +1,12 @@
-//! Stores objects as files that only their owner can read.
+//! Stores objects as files. By default only their owner can read them.
 //!
 //! object_store's local file system is not used: it takes file modes from the umask, and after a
 //! mount is lost it would recreate the root directory on the underlying disk.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,6 +20,20 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 /// How often a write creates its folders again, which a deletion removes while they are empty.
 const FOLDER_RETRIES: usize = 8;
 
+/// The mode of new folders, before the umask is applied. Files are not executable.
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    Owner = 0o700,
+    Umask = 0o777,
+}
+
+/// What a write does if its file exists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Existing {
+    Replace,
+    Keep,
+}
+
 pub(super) struct Directory {
     root: PathBuf,
 }
@@ -29,10 +43,12 @@ impl Directory {
         Directory { root: root.into() }
     }
 
-    pub(super) fn prepare(&self) -> io::Result<()> {
+    pub(super) fn prepare(&self, access: Access) -> io::Result<()> {
         let root = std::path::absolute(&self.root)?;
         let missing = Vec::from_iter(root.ancestors().take_while(|folder| !folder.exists()));
-        missing.into_iter().rev().try_for_each(make_folder)?;
+        for folder in missing.into_iter().rev() {
+            make_folder(folder, access)?;
+        }
         for name in self.list(PARTIAL)? {
             let file = root.join(PARTIAL).join(name);
             let written = file.metadata().and_then(|about| about.modified());
@@ -64,35 +80,56 @@ impl Directory {
         Ok(Some(buffers.freeze(bytes)))
     }
 
-    pub(super) fn put(&self, path: &str, chunks: &[Bytes]) -> io::Result<()> {
+    /// Returns false if the file exists and is kept.
+    pub(super) fn put(
+        &self,
+        path: &str,
+        chunks: &[Bytes],
+        existing: Existing,
+        access: Access,
+    ) -> io::Result<bool> {
         let partial = self.root.join(PARTIAL);
-        make_folder(&partial)?;
-        let mut file = tempfile::NamedTempFile::new_in(partial)?;
+        make_folder(&partial, access)?;
+        let mode = Permissions::from_mode(access as u32 & 0o666);
+        let mut file = tempfile::Builder::new()
+            .permissions(mode)
+            .tempfile_in(partial)?;
         for chunk in chunks {
             file.as_file_mut().write_all(chunk)?;
         }
         file.as_file().sync_all()?;
         let mut file = file.into_temp_path();
-        let mut placed = None;
-        for _ in 0..FOLDER_RETRIES {
-            placed = if_found(self.place(&file, path))?;
-            if placed.is_some() {
-                break;
+        let place = || self.place(&file, path, existing, access);
+        let mut attempts = (0..FOLDER_RETRIES).map(|_| if_found(place()));
+        let folder = match attempts.find_map(Result::transpose).unwrap_or_else(place) {
+            Err(error)
+                if existing == Existing::Keep && error.kind() == ErrorKind::AlreadyExists =>
+            {
+                return Ok(false);
             }
-        }
-        let folder = placed.map_or_else(|| self.place(&file, path), Ok)?;
-        file.disable_cleanup(true);
-        folder.sync_all()
+            folder => folder?,
+        };
+        file.disable_cleanup(existing == Existing::Replace);
+        folder.sync_all().map(|()| true)
     }
 
-    /// Renames a file to `path`, and returns its new folder.
-    fn place(&self, file: &Path, path: &str) -> io::Result<File> {
+    /// Gives a file the name `path`, and returns its new folder.
+    fn place(
+        &self,
+        file: &Path,
+        path: &str,
+        existing: Existing,
+        access: Access,
+    ) -> io::Result<File> {
         let mut folder = self.root.clone();
         for name in Path::new(path).parent().into_iter().flatten() {
             folder.push(name);
-            make_folder(&folder)?;
+            make_folder(&folder, access)?;
         }
-        fs::rename(file, self.root.join(path))?;
+        match existing {
+            Existing::Replace => fs::rename(file, self.root.join(path))?,
+            Existing::Keep => fs::hard_link(file, self.root.join(path))?,
+        }
         File::open(folder)
     }
 
@@ -122,12 +159,12 @@ impl Directory {
     }
 }
 
-fn make_folder(folder: &Path) -> io::Result<()> {
+fn make_folder(folder: &Path, access: Access) -> io::Result<()> {
     // The lock keeps a thread from relying on a folder that another thread has created but not yet
     // synced.
     static MAKING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let _alone = MAKING.lock();
-    match DirBuilder::new().mode(0o700).create(folder) {
+    match DirBuilder::new().mode(access as u32).create(folder) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         made => made.and_then(|()| File::open(folder.join(".."))?.sync_all()),
     }

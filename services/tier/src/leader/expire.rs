@@ -19,13 +19,20 @@ impl Leader<'_> {
         };
         let index = &state.index;
         let total_bytes = index.size_bytes + view.uncopied.at_least_bytes;
-        let root = index.root.as_deref().and_then(IndexName::parse);
-        root.is_some_and(|root| root.from < state.start.0)
+        Leader::has_passed_root(view)
             || view.retention.is_too_old(index.oldest_ms, now_ms)
             || (view.retention).is_exceeded_without(total_bytes, index.oldest_bytes)
     }
 
-    /// Removes expired objects from the index. Returns false if there were none.
+    fn has_passed_root(view: &TierView) -> bool {
+        view.state.as_ref().is_some_and(|state| {
+            let root = state.index.root.as_deref().and_then(IndexName::parse);
+            root.is_some_and(|root| root.from < state.start.0)
+        })
+    }
+
+    /// Removes expired objects from the index. Returns false if there were none. An object stays
+    /// until the topic's table has its records.
     pub(crate) async fn expire(&mut self) -> Result<bool, TierError> {
         let now_ms = self.tier.clock.wall_ms();
         if !Leader::has_expired(&self.view, now_ms) {
@@ -38,12 +45,17 @@ impl Leader<'_> {
         let root = &mut edit.root;
         let retention = &self.view.retention;
         let log_start = self.state.start.0;
+        let table_from = self.tier.hold.tables.lacks_from(self.partition);
+        let kept_from = table_from.map_or(i64::MAX, |from| from.0.max(log_start));
+        let is_held = oldest.first().is_some_and(|first| first.end() > kept_from);
+        if is_held && !Leader::has_passed_root(&self.view) {
+            return Ok(false);
+        }
         for entry in oldest {
             let total_bytes = root.size_bytes + self.view.uncopied.at_least_bytes;
-            if entry.end() > log_start
-                && !retention.is_too_old(entry.youngest_ms, now_ms)
-                && !retention.is_exceeded_without(total_bytes, entry.size_bytes())
-            {
+            let has_expired = retention.is_too_old(entry.youngest_ms, now_ms)
+                || retention.is_exceeded_without(total_bytes, entry.size_bytes());
+            if entry.end() > log_start && !has_expired || entry.end() > kept_from {
                 root.start = root.start.max(log_start);
                 break;
             }

@@ -1,0 +1,216 @@
+//! `ottla table`: shows a topic's Iceberg table, and compares it with the topic.
+
+use clap::{Args, Subcommand};
+use ottla_client::cluster::Cluster;
+use ottla_client::error::Reason;
+use ottla_client::state::Remote;
+use ottla_protocol::types::TopicId;
+use ottla_state::time_text;
+use ottla_table::metadata::{Snapshot, summary};
+use ottla_table::verify::{Report, verify};
+use ottla_table::{Head, Part, Properties, Source, TableStore, Tables};
+
+use super::backup::store_options;
+use super::produce::counted;
+use crate::arguments::ClientArgs;
+use crate::fault::{Exit, Fault, Outcome};
+use crate::output::{OutputFormat, Table, notice, table};
+use crate::progress::Meter;
+use crate::registry::archived::Schemas;
+use crate::registry::decoding::ColumnSchemas;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum TableCommand {
+    /// Show where a topic's table is, and its newest snapshot
+    Describe(TableArgs),
+    /// List the snapshots of a topic's table, with their cuts
+    Snapshots(TableArgs),
+    /// Read a topic's table, and compare every row with the topic at the snapshot's cut
+    Verify(VerifyArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TableArgs {
+    /// The topic
+    topic: String,
+    /// The brokers' ottla.table.url [default: the cluster's, if it is a directory]
+    #[arg(long, env = "OTTLA_TABLES", hide_env_values = true)]
+    url: Option<String>,
+    /// A bucket option, such as endpoint=https://HOST or region=eu-west-1; may be repeated
+    #[arg(long = "store-option", value_name = "NAME=VALUE")]
+    options: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArgs {
+    #[command(flatten)]
+    table: TableArgs,
+    /// The id of the snapshot [default: the newest]
+    #[arg(long, value_name = "ID")]
+    snapshot: Option<i64>,
+}
+
+pub(crate) fn run(command: &TableCommand, client: &ClientArgs) -> Outcome {
+    let mut cluster = client.connect()?;
+    match command {
+        TableCommand::Describe(args) => {
+            let (store, head) = args.open(&mut cluster)?;
+            describe(&store, &head)?.print(client.output);
+            print_missing(&head)
+        }
+        TableCommand::Snapshots(args) => {
+            snapshots(&args.open(&mut cluster)?.1).print(client.output);
+            Ok(())
+        }
+        TableCommand::Verify(args) => run_verify(args, &mut cluster, client),
+    }
+}
+
+impl TableArgs {
+    fn open(&self, cluster: &mut Cluster) -> Outcome<(TableStore, Head)> {
+        let found = cluster.existing_topics(std::slice::from_ref(&self.topic))?;
+        let id = found.first().map(|topic| TopicId(topic.topic_id));
+        let url = self.url.clone().map_or_else(|| url_of(cluster), Ok)?;
+        let tables = Tables::open(&url, &store_options(&self.options, "--store-option")?)?;
+        let store = tables.of(&self.topic, id.unwrap_or_default());
+        let Some(head) = store.head()? else {
+            let what = format!("topic \"{}\" has no table yet", self.topic);
+            return Err(Fault::new(Reason::NoTable.id(), Exit::NotFound, what)
+                .why(format!(
+                    "nothing is committed in {}",
+                    store.location(Part::Rows)
+                ))
+                .hint(
+                    "set ottla.table=state or log on the topic, and wait for the first commit; \
+                     `ottla cluster health` shows why a table is not written",
+                ));
+        };
+        Ok((store, head))
+    }
+}
+
+fn url_of(cluster: &mut Cluster) -> Outcome<String> {
+    let broker = cluster.broker_ids()?.first().copied().unwrap_or_default();
+    let url = cluster.broker_config(broker, "ottla.table.url")?;
+    let fault = |what: String| Fault::new(Reason::NoTable.id(), Exit::Usage, what);
+    match url.unwrap_or_default() {
+        url if url.is_empty() => Err(fault("the cluster reports no ottla.table.url".to_owned())
+            .hint("set it on the brokers; if they have it, pass it with --url")),
+        url if url.starts_with("s3:") => Err(fault(format!("the tables are in a bucket: {url:?}"))
+            .why("your credentials are sent only to a bucket that you specify explicitly")
+            .hint("pass it with --url, or set OTTLA_TABLES")),
+        url => Ok(url),
+    }
+}
+
+fn number(snapshot: &Snapshot, key: &str) -> Option<u64> {
+    snapshot.get(key).parse().ok()
+}
+
+fn describe(store: &TableStore, head: &Head) -> Outcome<Table> {
+    let definition = Properties::of(&head.metadata)?.definition;
+    Ok(table! {
+        for snapshot in head.metadata.current().iter();
+        "kind" => definition.kind,
+        "format" => definition.format,
+        "committed" => time_text(snapshot.timestamp_ms),
+        "at" => snapshot.get(summary::AT),
+        "rows" => number(snapshot, summary::ROWS),
+        "errors" => number(snapshot, summary::ERRORS),
+        "files" => number(snapshot, summary::DATA_FILES),
+        "size_bytes" => number(snapshot, summary::SIZE_BYTES),
+        "location" => store.location(Part::Rows),
+    })
+}
+
+fn snapshots(head: &Head) -> Table {
+    table! {
+        for snapshot in &head.metadata.snapshots;
+        "snapshot" => snapshot.snapshot_id,
+        "committed" => time_text(snapshot.timestamp_ms),
+        "operation" => snapshot.get(summary::OPERATION),
+        "at" => snapshot.get(summary::AT),
+        "rows" => number(snapshot, summary::ROWS),
+        "errors" => number(snapshot, summary::ERRORS),
+    }
+}
+
+fn print_missing(head: &Head) -> Outcome {
+    for (partition, offsets) in Properties::of(&head.metadata)?.missing {
+        notice!(
+            "the table may lack records of partition {partition} from offset {} to {}: the topic \
+             lost them before they were committed",
+            offsets.start,
+            offsets.end - 1
+        );
+    }
+    Ok(())
+}
+
+fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> Outcome {
+    let topic = &args.table.topic;
+    let (store, head) = args.table.open(cluster)?;
+    let id = args.snapshot.unwrap_or(head.metadata.current_snapshot_id);
+    let Some(snapshot) = head
+        .metadata
+        .snapshots
+        .iter()
+        .find(|it| it.snapshot_id == id)
+    else {
+        let what = format!("the table of \"{topic}\" has no snapshot {id}");
+        return Err(Fault::new(Reason::NoTable.id(), Exit::NotFound, what)
+            .hint("`ottla table snapshots TOPIC` lists those that have not expired"));
+    };
+    let meter = Meter::new();
+    let watcher = |done, total| {
+        meter.show("verifying", done, total);
+        true
+    };
+    let report = verify(
+        &store,
+        &head,
+        snapshot,
+        topic,
+        &mut Source {
+            brokers: &mut Remote::new(cluster).watched_by(watcher),
+            schemas: &mut ColumnSchemas::new(topic, Schemas::Registry, client),
+        },
+    )?;
+    drop(meter);
+    verdict(snapshot, &report).print(client.output);
+    for (record, how) in &report.listed {
+        notice!(
+            "partition {}, offset {}: {how}",
+            record.partition,
+            record.offset
+        );
+    }
+    print_missing(&head)?;
+    if report.differences > 0 {
+        let count = counted(report.differences, "record");
+        let what = format!("the table differs from \"{topic}\" in {count}");
+        return Err(Fault::new("E2114", Exit::Unhealthy, what));
+    }
+    if report.not_compared > 0 && client.output == OutputFormat::Table {
+        let count = counted(report.not_compared, "row");
+        notice!("{count} could not be compared, because the topic no longer has the records");
+    }
+    Ok(())
+}
+
+fn verdict(snapshot: &Snapshot, report: &Report) -> Table {
+    table! {
+        for report in [report];
+        "snapshot" => snapshot.snapshot_id,
+        "at" => snapshot.get(summary::AT),
+        "verdict" => match (report.differences, report.not_compared) {
+            (0, 0) => "equal",
+            (0, _) => "equal where compared",
+            _ => "different",
+        },
+        "rows" => report.rows,
+        "errors" => report.errors,
+        "not_compared" => report.not_compared,
+        "differences" => report.differences,
+    }
+}

@@ -1,0 +1,159 @@
+//! The tables of a node: gives their service access to its broker.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use ottla_broker::broker::Broker;
+use ottla_client::cluster::Cluster;
+use ottla_client::error::{Error, Outcome};
+use ottla_config::Config;
+use ottla_config::table::TABLE_KEY;
+use ottla_controller::record::ConfigResource;
+use ottla_protocol::schema_id::SchemaId;
+use ottla_protocol::types::TopicId;
+use ottla_registry::Registry;
+use ottla_registry::bodies::Deleted;
+use ottla_registry::codec::{Missing, Source};
+use ottla_replica::assignments::topic_config;
+use ottla_rows::{Schemas, TopicSchemas};
+use ottla_schema::Schema;
+use ottla_table::catalog::Catalog;
+use ottla_table::service::{Host, Service, Topic};
+use ottla_table::{Definition, Tables};
+
+use crate::archive::connect;
+use crate::start::Running;
+
+/// Opens the store without contacting it, because an unreachable store must not prevent the broker
+/// from starting.
+pub(super) fn open(config: &Config) -> Outcome<Option<Tables>> {
+    let url = config.table.url.as_deref();
+    let Some(url) = url.filter(|_| config.replication.is_broker) else {
+        return Ok(None);
+    };
+    let options = config.table.store.pairs().ok_or_else(|| {
+        Error::invalid_input("ottla.table.options must be NAME=VALUE, separated by commas")
+    })?;
+    Tables::open(url, &options).map(Some)
+}
+
+pub(super) fn keep(
+    tables: Option<Tables>,
+    catalog: Option<Catalog>,
+    registry: Arc<Registry>,
+    running: &Running,
+) -> std::io::Result<Option<Service>> {
+    let Some((tables, address)) = tables.zip(running.inter_broker_address()) else {
+        return Ok(None);
+    };
+    let host = BrokerHost {
+        broker: Arc::downgrade(running.broker()),
+        address,
+        registry,
+    };
+    Service::start(tables, catalog, host).map(Some)
+}
+
+struct BrokerHost {
+    /// A weak reference, so that a thread blocked on the store does not keep a stopped broker's
+    /// files open.
+    broker: Weak<Broker>,
+    address: SocketAddr,
+    registry: Arc<Registry>,
+}
+
+impl Host for BrokerHost {
+    fn connect(&self) -> Outcome<Cluster> {
+        connect(&self.broker, self.address, "ottla-tables")
+    }
+
+    fn schemas(&self, topic: &str) -> Box<dyn Schemas> {
+        let source = LocalRegistry(Arc::clone(&self.registry));
+        Box::new(TopicSchemas::new(source, topic))
+    }
+
+    fn topics(&self) -> Vec<Topic> {
+        let is_open = |broker: &Arc<Broker>| !broker.replicas.opening.load(Ordering::Acquire);
+        let Some(broker) = self.broker.upgrade().filter(is_open) else {
+            return Vec::new();
+        };
+        let (image, me) = (broker.metadata.image(), broker.node_id);
+        let mut topics = Vec::new();
+        for topic in image.topics.iter() {
+            let overrides = image
+                .configs
+                .of(&ConfigResource::Topic(Arc::clone(&topic.name)));
+            let is_here = || topic.partitions.iter().any(|it| it.replicas.contains(&me));
+            if !overrides.contains_key(TABLE_KEY) || !is_here() {
+                continue;
+            }
+            let config = topic_config(&broker.config, &image, &topic.name);
+            let table = config.table;
+            let Some(kind) = table.kind.filter(|_| !config.is_being_restored) else {
+                continue;
+            };
+            topics.push(Topic {
+                name: Arc::clone(&topic.name),
+                id: topic.id,
+                definition: Definition {
+                    kind,
+                    format: table.format,
+                },
+                interval: table.commit_interval,
+                retention: table.snapshot_retention,
+                is_committer: topic.partitions.first().is_some_and(|it| it.leader == me),
+            });
+        }
+        topics.sort_unstable_by_key(|topic| topic.id);
+        let has_table = |id| topics.binary_search_by_key(&id, |topic| topic.id).is_ok();
+        broker.replicas.hold.tables.retain(has_table);
+        topics
+    }
+
+    fn scratch(&self) -> PathBuf {
+        let broker = self.broker.upgrade();
+        let mut dirs = broker.iter().flat_map(|broker| &broker.config.log_dirs);
+        let existing = dirs.find(|dir| dir.is_dir());
+        existing.cloned().unwrap_or_else(std::env::temp_dir)
+    }
+
+    fn release(&self, topic: TopicId, offsets: Vec<i64>) {
+        if let Some(broker) = self.broker.upgrade() {
+            broker.replicas.hold.tables.release(topic, offsets);
+        }
+    }
+
+    fn report(&self, topic: TopicId, failure: Option<String>) {
+        if let Some(broker) = self.broker.upgrade() {
+            broker.replicas.hold.tables.report(topic, failure);
+        }
+    }
+}
+
+/// This node's copy of the registry, read with the broker's permissions.
+struct LocalRegistry(Arc<Registry>);
+
+impl Source for LocalRegistry {
+    fn schema(&mut self, id: SchemaId, subject: &str) -> Result<Arc<Schema>, Missing> {
+        let found = self
+            .0
+            .read(|view| view.schema_in_context(id, &view.subject_for(id, subject)));
+        found.map_err(|error| match error.status() {
+            500.. => Missing::Registry,
+            _ => Missing::Schema,
+        })
+    }
+
+    fn subjects(&mut self, id: i32, subject: &str) -> Vec<String> {
+        let versions = self.0.read(|view| {
+            view.versions_of_id(id, Some(&view.subject_for_id(id, subject)), Deleted::With)
+        });
+        versions
+            .into_iter()
+            .flatten()
+            .map(|it| it.subject)
+            .collect()
+    }
+}

@@ -1,0 +1,250 @@
+//! Commits one topic's tables.
+//!
+//! A commit starts from the position that its parent has stored, and fails if another commit has
+//! taken its version. So a retry, a restart and a second committer need no coordination. What a
+//! committer has in memory is only a cache, which it drops whenever the outcome is not certain.
+
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
+
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_protocol::types::TopicId;
+use ottla_state::topic::ResolvedCut;
+use ottla_state::{At, StateError};
+
+use crate::draft::Draft;
+use crate::metadata::Metadata;
+use crate::properties::{Definition, Properties};
+use crate::store::{Head, Part, TableStore, Tables};
+use crate::sweep::sweep;
+use crate::table::{Source, Table};
+use crate::tracker::Tracker;
+
+/// A sweep lists all files, so it runs only this many times within the retention of snapshots.
+const SWEEPS_PER_RETENTION: u32 = 16;
+
+pub struct Committer {
+    store: TableStore,
+    topic: String,
+    topic_id: TopicId,
+    head: Option<Head>,
+    /// The files of `head`.
+    table: Option<Table>,
+    tracker: Tracker,
+    has_prepared: bool,
+    /// The oldest snapshot at the last sweep, and the time of that sweep.
+    swept: Option<(i64, Instant)>,
+}
+
+impl Committer {
+    /// A state table has temporary files in the folder `scratch`.
+    pub fn new(tables: &Tables, topic: &str, topic_id: TopicId, scratch: &Path) -> Committer {
+        Committer {
+            store: tables.of(topic, topic_id),
+            topic: topic.to_owned(),
+            topic_id,
+            head: None,
+            table: None,
+            tracker: Tracker::new(scratch),
+            has_prepared: false,
+            swept: None,
+        }
+    }
+
+    /// Returns the newest version that this committer has seen.
+    pub fn head(&self) -> Option<&Head> {
+        self.head.as_ref()
+    }
+
+    /// Brings the tables to the topic's latest cut, unless another committer commits first. It also
+    /// merges small files, and expires the snapshots that are older than `retention`.
+    pub fn commit(
+        &mut self,
+        source: &mut Source<'_>,
+        definition: &Definition,
+        retention: Duration,
+    ) -> Outcome {
+        self.refresh()?;
+        let (properties, is_new) = self.properties(definition)?;
+        let cut = ResolvedCut::at(source.brokers, &self.topic, &At::Latest)?;
+        if cut.topic_id != self.topic_id {
+            return Err(StateError::UnknownTopic(self.topic.clone()).into());
+        }
+        let step = properties.position.step(source.brokers, &cut)?;
+        let is_unchanged = step.truncated.is_empty()
+            && step.to.ends_like(&properties.position)
+            && (definition.is_log() || step.to == properties.position);
+        if is_unchanged {
+            return self.expire(retention);
+        }
+        if !step.truncated.is_empty() {
+            let (topic, from) = (&self.topic, &step.truncated);
+            tracing::warn!(
+                topic,
+                ?from,
+                "the log was truncated, so its table is rewritten"
+            );
+        }
+        let values = (!definition.is_log()).then(|| self.tracker.values(source.brokers, &cut));
+        let values = values.transpose()?;
+        let table = match self.table.take().filter(|_| !is_new) {
+            Some(table) => table,
+            None => {
+                let parent = self.head.as_ref().filter(|_| !is_new);
+                let snapshot = parent.and_then(|head| head.metadata.current());
+                Table::load(&self.store, properties, snapshot)?
+            }
+        };
+        let parent = if is_new { Parent::None } else { Parent::Head };
+        self.commit_snapshot(table, parent, Some(&cut), retention, |table, draft| {
+            match values {
+                Some(values) => table.set_state(draft, source, &cut, step, values)?,
+                None => table.append(draft, source, &cut, step)?,
+            }
+            Ok(true)
+        })?;
+        // The merge is a snapshot of its own, so that incremental readers can skip it.
+        match self.table.take_if(|_| definition.is_log()) {
+            Some(table) => self.commit_snapshot(table, Parent::Head, None, retention, Table::merge),
+            None => Ok(()),
+        }
+    }
+
+    /// Deletes the files that only expired snapshots used.
+    pub fn sweep(&mut self, retention: Duration) -> Outcome {
+        let Some(oldest) = self
+            .head
+            .iter()
+            .flat_map(|it| &it.metadata.snapshots)
+            .next()
+        else {
+            return Ok(());
+        };
+        let is_due = |(snapshot_id, at): (i64, Instant)| {
+            snapshot_id != oldest.snapshot_id && at.elapsed() >= retention / SWEEPS_PER_RETENTION
+        };
+        if self.swept.is_none_or(is_due) {
+            sweep(&self.store, oldest)?;
+            self.swept = Some((oldest.snapshot_id, Instant::now()));
+        }
+        Ok(())
+    }
+
+    /// Reads the newest version, and completes its commit if its committer did not.
+    fn refresh(&mut self) -> Outcome {
+        let version = self.store.newest_version()?;
+        if version != self.head.as_ref().map(|head| head.version) {
+            (self.head, self.table) = (None, None);
+            self.head = version.map(|it| self.store.read_head(it)).transpose()?;
+        }
+        // Only the first commit creates the directory, which may be a mount that is lost later.
+        if !self.has_prepared {
+            self.store.prepare()?;
+            self.has_prepared = true;
+        }
+        self.head.iter().try_for_each(|head| {
+            self.store.check_location(head)?;
+            self.store.publish(head)
+        })
+    }
+
+    /// Returns the properties from which the next commit starts, and true if it starts a new table.
+    fn properties(&self, wanted: &Definition) -> Outcome<(Properties, bool)> {
+        let stored = self.head.as_ref().map(|it| Properties::of(&it.metadata));
+        match stored.transpose()? {
+            Some(stored) if stored.definition == *wanted => Ok((stored, false)),
+            // The topic has everything that a state table has, but a log table may have more.
+            Some(stored) if stored.definition.is_log() => {
+                let location = self.store.location(Part::Rows);
+                let folder = location.trim_end_matches(Part::Rows.folder());
+                let what = format!("the table was written with {}", stored.definition);
+                Err(Error::new(Reason::TableConflict, ErrorKind::Conflict, what).why(format!(
+                    "it may have records that the topic no longer has, so it is not replaced; set \
+                     these values again, or remove {folder} to start a new table"
+                )))
+            }
+            _ => Ok((Properties::new(wanted.clone()), true)),
+        }
+    }
+
+    /// Commits the snapshot that `change` prepares, unless that returns false.
+    fn commit_snapshot(
+        &mut self,
+        mut table: Table,
+        parent: Parent,
+        cut: Option<&ResolvedCut>,
+        retention: Duration,
+        change: impl FnOnce(&mut Table, &mut Draft) -> Outcome<bool>,
+    ) -> Outcome {
+        let mut draft = Draft::new(&self.store, self.version() + 1);
+        let prepared = change(&mut table, &mut draft).and_then(|has_changed| {
+            let mut metadata = has_changed.then(|| self.next_metadata(parent));
+            if let Some(metadata) = &mut metadata {
+                table.add_snapshot(&mut draft, metadata, cut)?;
+            }
+            Ok(metadata)
+        });
+        match prepared {
+            Ok(Some(metadata)) => self.commit_metadata(metadata, Some(table), retention),
+            Ok(None) => {
+                self.table = Some(table);
+                Ok(())
+            }
+            Err(error) => {
+                draft.discard();
+                Err(error)
+            }
+        }
+    }
+
+    /// Commits a version without a new snapshot if an old one has expired.
+    fn expire(&mut self, retention: Duration) -> Outcome {
+        let has_expired = |head: &Head| head.metadata.expired(retention, now_ms()) > 0;
+        if !self.head.as_ref().is_some_and(has_expired) {
+            return Ok(());
+        }
+        let table = self.table.take();
+        self.commit_metadata(self.next_metadata(Parent::Head), table, retention)
+    }
+
+    fn version(&self) -> i64 {
+        self.head.as_ref().map_or(0, |head| head.version)
+    }
+
+    fn next_metadata(&self, parent: Parent) -> Metadata {
+        match (&self.head, parent) {
+            (Some(head), Parent::Head) => head.metadata.successor(head.version, now_ms()),
+            _ => Metadata::new(self.store.location(Part::Rows)).successor(0, now_ms()),
+        }
+    }
+
+    fn commit_metadata(
+        &mut self,
+        mut metadata: Metadata,
+        table: Option<Table>,
+        retention: Duration,
+    ) -> Outcome {
+        metadata.expire(retention, now_ms());
+        let version = self.version() + 1;
+        let head = Head { version, metadata };
+        // The files stay after a failure or a refusal: a repeated request is refused even if the
+        // first one has committed.
+        if self.store.commit(&head)? {
+            (self.head, self.table) = (Some(head), table);
+        }
+        // After a long pause, the version may have been free only because it was deleted as old.
+        self.refresh()
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Parent {
+    Head,
+    /// The snapshot starts a new table, which replaces the one of the head.
+    None,
+}
+
+fn now_ms() -> i64 {
+    let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    since_epoch.as_millis() as i64
+}

@@ -1,0 +1,60 @@
+//! The new files of a commit that is being prepared. No reader knows them before the commit.
+
+use bytes::Bytes;
+use ottla_client::error::Outcome;
+use ottla_rows::DataFile;
+
+use crate::manifest::{Content, Entry, Status, encode_stats};
+use crate::store::{Part, TableStore, new_path};
+
+pub(crate) struct Draft {
+    pub(crate) store: TableStore,
+    /// The version that the commit creates. It is also the snapshot's sequence number.
+    pub(crate) version: i64,
+    pub(crate) snapshot_id: i64,
+    written: Vec<(Part, String)>,
+}
+
+impl Draft {
+    pub(crate) fn new(store: &TableStore, version: i64) -> Draft {
+        Draft {
+            store: store.clone(),
+            version,
+            // Programs that read JSON numbers as doubles keep every digit of such an id.
+            snapshot_id: (u64::from_le_bytes(crate::random_bytes()) >> 12) as i64 + 1,
+            written: Vec::new(),
+        }
+    }
+
+    /// Writes a file, and returns its location.
+    pub(crate) fn write(&mut self, part: Part, path: &str, bytes: Bytes) -> Outcome<String> {
+        self.written.push((part, path.to_owned()));
+        self.store.write(part, path, bytes)?;
+        Ok(format!("{}/{path}", self.store.location(part)))
+    }
+
+    pub(crate) fn write_parquet(
+        &mut self,
+        part: Part,
+        content: Content,
+        file: &DataFile,
+    ) -> Outcome<Entry> {
+        let path = new_path("data", self.version, "parquet");
+        Ok(Entry {
+            status: Status::Added,
+            snapshot_id: self.snapshot_id,
+            sequence_number: self.version,
+            content,
+            location: self.write(part, &path, file.bytes.clone())?,
+            rows: file.rows,
+            size_bytes: file.bytes.len() as u64,
+            stats: encode_stats(file),
+        })
+    }
+
+    /// Deletes the files of a commit that was never attempted. A sweep gets those that remain.
+    pub(crate) fn discard(self) {
+        let delete = |(part, path): &(Part, String)| self.store.delete(*part, path);
+        let _is_swept_later = self.written.iter().try_for_each(delete);
+    }
+}

@@ -1,0 +1,83 @@
+//! Reads and writes the manifests that list a snapshot's files.
+
+use std::collections::BTreeSet;
+
+use ottla_client::error::Outcome;
+
+use super::Files;
+use crate::draft::Draft;
+use crate::manifest::{self, Content, Entry, Manifest, Status};
+use crate::metadata::{Schema, Snapshot};
+use crate::store::{Part, TableStore, new_path, relative};
+
+/// A manifest with this many files is kept as it is until one of them is removed. The files of
+/// smaller manifests are listed again with the new ones, so that a snapshot has few manifests.
+const MANIFEST_FILES: usize = 256;
+
+/// The manifests of a snapshot, each with the files that are part of the snapshot.
+pub(crate) struct Listing(pub(crate) Vec<(Manifest, Vec<Entry>)>);
+
+impl Listing {
+    pub(crate) fn read(store: &TableStore, part: Part, snapshot: &Snapshot) -> Outcome<Listing> {
+        let path = relative(&snapshot.manifest_list);
+        let manifests = manifest::read_list(&store.read(part, path)?)
+            .ok_or_else(|| store.damaged(part, path, "it is not a manifest list of Ottla"))?;
+        let with_entries = |manifest: Manifest| {
+            let path = relative(&manifest.location);
+            let mut entries = manifest::read_manifest(&store.read(part, path)?)
+                .ok_or_else(|| store.damaged(part, path, "it is not a manifest of Ottla"))?;
+            entries.retain(|entry| entry.status != Status::Deleted);
+            if entries.len() as u64 != manifest.live_files() {
+                let why = "it has another number of files than its manifest list says";
+                return Err(store.damaged(part, path, why));
+            }
+            Ok((manifest, entries))
+        };
+        let all = manifests.into_iter().map(with_entries);
+        all.collect::<Outcome<_>>().map(Listing)
+    }
+}
+
+impl Files {
+    /// Writes the manifests that have changed, and the snapshot's manifest list.
+    pub(crate) fn write_manifests(
+        &mut self,
+        draft: &mut Draft,
+        snapshot: &Snapshot,
+        schema: &Schema,
+    ) -> Outcome {
+        for content in [Content::Data, Content::PositionDeletes] {
+            let new = self
+                .entries()
+                .filter(|it| it.sequence_number == draft.version);
+            if !new.chain(&self.removed).any(|it| it.content == content) {
+                let is_needed = |it: &Manifest| it.content != content || it.live_files() > 0;
+                self.manifests.retain(|(manifest, _)| is_needed(manifest));
+                continue;
+            }
+            let removed = BTreeSet::from_iter(self.removed.iter().map(|it| &it.location));
+            self.manifests.retain(|(manifest, files)| {
+                let is_unchanged = || !files.iter().any(|file| removed.contains(file));
+                manifest.content != content || files.len() >= MANIFEST_FILES && is_unchanged()
+            });
+            let listed = self.manifests.iter().flat_map(|(_, files)| files);
+            let listed = BTreeSet::from_iter(listed.map(String::as_str));
+            let unlisted = self.unlisted(draft, content, |file| listed.contains(file));
+            for entries in unlisted.chunks(2 * MANIFEST_FILES) {
+                let bytes = manifest::write_manifest(schema, content, entries);
+                let size_bytes = bytes.len() as u64;
+                let path = new_path("manifests", draft.version, "avro");
+                let location = draft.write(self.part, &path, bytes)?;
+                let manifest = Manifest::new(location, size_bytes, content, snapshot, entries);
+                let live = entries.iter().filter(|it| it.status != Status::Deleted);
+                let files = live.map(|entry| entry.location.clone());
+                self.manifests.push((manifest, files.collect()));
+            }
+        }
+        self.removed.clear();
+        let manifests = Vec::from_iter(self.manifests.iter().map(|it| it.0.clone()));
+        let list = manifest::write_list(snapshot, &manifests);
+        draft.write(self.part, relative(&snapshot.manifest_list), list)?;
+        Ok(())
+    }
+}

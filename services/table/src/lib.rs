@@ -1,0 +1,54 @@
+//! Keeps topics as Iceberg tables in a directory or an object store.
+//!
+//! The crate is a client of the cluster. It asks the brokers which offsets a cut has, and turns the
+//! difference between two cuts into data files and position deletes. The crate in `rows` has the
+//! columns and the Parquet files.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod avro;
+pub mod catalog;
+mod committer;
+mod draft;
+mod files;
+mod key_index;
+mod manifest;
+mod merging;
+pub mod metadata;
+mod position;
+mod properties;
+pub mod service;
+mod store;
+mod sweep;
+mod table;
+mod tracker;
+pub mod verify;
+
+use ottla_client::error::{Error, ErrorKind, Reason};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+
+pub use committer::Committer;
+pub use metadata::Metadata;
+pub use position::Position;
+pub use properties::{Definition, Properties};
+pub use store::{Head, Objects, Part, TableStore, Tables};
+pub use table::Source;
+
+fn random_bytes<const N: usize>() -> [u8; N] {
+    StdRng::from_os_rng().random()
+}
+
+fn random_uuid() -> uuid::Uuid {
+    uuid::Builder::from_random_bytes(random_bytes()).into_uuid()
+}
+
+fn damaged(location: &str, why: impl ToString) -> Error {
+    let what = format!("{location} cannot be read");
+    Error::new(Reason::TableDamaged, ErrorKind::Corrupt, what).why(why.to_string())
+}
+
+fn unconvertible(error: ottla_rows::Error) -> Error {
+    let what = "records cannot be converted to rows";
+    Error::new(Reason::TableRowsFailed, ErrorKind::Other, what).why(error.0)
+}

@@ -1,0 +1,239 @@
+//! Iceberg's table metadata in format 2, for an unpartitioned table with one branch.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_rows::Columns;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::random_uuid;
+use crate::store::{Part, metadata_path};
+
+/// The number of earlier metadata files that are kept, for readers that have just chosen one.
+pub(crate) const VERSIONS_KEPT: usize = 20;
+/// Every commit writes the list of snapshots, so their number is limited whatever their age.
+const SNAPSHOTS_MAX: usize = 10_000;
+
+/// The keys of a snapshot's summary.
+pub mod summary {
+    pub const OPERATION: &str = "operation";
+    pub const TOPIC_ID: &str = "ottla.topic.id";
+    /// The offsets of the cut.
+    pub const CUT: &str = "ottla.cut";
+    /// The cut as `ottla state dump --at` accepts it.
+    pub const AT: &str = "ottla.at";
+    /// The log start offsets at the cut. It is absent if they are all 0.
+    pub const START: &str = "ottla.start";
+    pub const ROWS: &str = "ottla.rows";
+    pub const ERRORS: &str = "ottla.errors";
+    pub const DATA_FILES: &str = "total-data-files";
+    pub const SIZE_BYTES: &str = "total-files-size";
+    pub(crate) const ERRORS_OPERATION: &str = "ottla.errors.operation";
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Metadata {
+    pub format_version: u8,
+    pub table_uuid: Uuid,
+    pub location: String,
+    pub last_sequence_number: i64,
+    pub last_updated_ms: i64,
+    pub last_column_id: i32,
+    pub schemas: Vec<Schema>,
+    pub current_schema_id: i32,
+    pub partition_specs: Value,
+    pub default_spec_id: i32,
+    pub last_partition_id: i32,
+    pub sort_orders: Value,
+    pub default_sort_order_id: i32,
+    pub properties: BTreeMap<String, String>,
+    pub current_snapshot_id: i64,
+    pub refs: Value,
+    /// The oldest snapshot is first, and each is the parent of the next.
+    pub snapshots: Vec<Snapshot>,
+    pub snapshot_log: Vec<SnapshotLogEntry>,
+    pub metadata_log: Vec<MetadataLogEntry>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Schema {
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub schema_id: i32,
+    pub fields: Value,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Snapshot {
+    pub snapshot_id: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent_snapshot_id: Option<i64>,
+    /// The version of the metadata that added this snapshot.
+    pub sequence_number: i64,
+    pub timestamp_ms: i64,
+    pub manifest_list: String,
+    pub summary: BTreeMap<String, String>,
+    pub schema_id: i32,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct SnapshotLogEntry {
+    pub timestamp_ms: i64,
+    pub snapshot_id: i64,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct MetadataLogEntry {
+    pub timestamp_ms: i64,
+    pub metadata_file: String,
+}
+
+impl Schema {
+    pub(crate) fn new(schema_id: i32, columns: &Columns) -> Schema {
+        Schema {
+            kind: "struct".to_owned(),
+            schema_id,
+            fields: columns.iceberg_fields(),
+        }
+    }
+}
+
+impl Snapshot {
+    /// Returns a value of the summary, or an empty text.
+    pub fn get(&self, key: &str) -> &str {
+        self.summary.get(key).map_or("", String::as_str)
+    }
+}
+
+impl Metadata {
+    /// Returns the metadata of a new table, which needs columns and a snapshot to be valid.
+    pub(crate) fn new(location: String) -> Metadata {
+        Metadata {
+            format_version: 2,
+            table_uuid: random_uuid(),
+            location,
+            last_sequence_number: 0,
+            last_updated_ms: 0,
+            last_column_id: 0,
+            schemas: Vec::new(),
+            current_schema_id: -1,
+            partition_specs: json!([{"spec-id": 0, "fields": []}]),
+            default_spec_id: 0,
+            last_partition_id: 999,
+            sort_orders: json!([{"order-id": 0, "fields": []}]),
+            default_sort_order_id: 0,
+            properties: BTreeMap::new(),
+            current_snapshot_id: -1,
+            refs: json!({}),
+            snapshots: Vec::new(),
+            snapshot_log: Vec::new(),
+            metadata_log: Vec::new(),
+        }
+    }
+
+    pub fn current(&self) -> Option<&Snapshot> {
+        let last = self.snapshots.last();
+        last.filter(|last| last.snapshot_id == self.current_snapshot_id)
+    }
+
+    pub(crate) fn to_json(&self) -> Bytes {
+        let json = serde_json::to_vec(self);
+        json.expect("plain data can always be written as JSON")
+            .into()
+    }
+
+    /// Returns a copy from which the version after `version` is built. Its time is later than that
+    /// of `self`, even if another broker with a faster clock wrote `self`.
+    pub(crate) fn successor(&self, version: i64, now_ms: i64) -> Metadata {
+        let mut next = self.clone();
+        if self.current().is_some() {
+            next.metadata_log.push(MetadataLogEntry {
+                timestamp_ms: self.last_updated_ms,
+                metadata_file: format!("{}/{}", self.location, metadata_path(version)),
+            });
+        }
+        let excess = next.metadata_log.len().saturating_sub(VERSIONS_KEPT);
+        next.metadata_log.drain(..excess);
+        next.last_updated_ms = now_ms.max(self.last_updated_ms + 1);
+        next
+    }
+
+    /// Makes these columns the current schema, and returns it.
+    pub(crate) fn set_columns(&mut self, columns: &Columns) -> Schema {
+        let mut schema = Schema::new(self.current_schema_id, columns);
+        if self.schemas.last().map(|last| &last.fields) != Some(&schema.fields) {
+            self.current_schema_id += 1;
+            schema.schema_id = self.current_schema_id;
+            self.schemas.push(schema.clone());
+        }
+        self.last_column_id = self.last_column_id.max(columns.last_id());
+        schema
+    }
+
+    pub(crate) fn add_snapshot(&mut self, snapshot: Snapshot) {
+        let snapshot_id = snapshot.snapshot_id;
+        self.current_snapshot_id = snapshot_id;
+        self.last_sequence_number = snapshot.sequence_number;
+        self.refs = json!({"main": {"snapshot-id": snapshot_id, "type": "branch"}});
+        self.snapshot_log.push(SnapshotLogEntry {
+            timestamp_ms: snapshot.timestamp_ms,
+            snapshot_id,
+        });
+        self.snapshots.push(snapshot);
+    }
+
+    /// Returns how many snapshots were replaced more than `retention` ago. The snapshot that was
+    /// current at that time is not one of them.
+    pub(crate) fn expired(&self, retention: Duration, now_ms: i64) -> usize {
+        let from_ms = now_ms.saturating_sub(retention.as_millis() as i64);
+        let successors = self.snapshots.iter().skip(1);
+        let old = successors.take_while(|next| next.timestamp_ms <= from_ms);
+        let excess = self.snapshots.len().saturating_sub(SNAPSHOTS_MAX);
+        old.count().max(excess)
+    }
+
+    /// Removes the expired snapshots, and the schemas that only they used.
+    pub(crate) fn expire(&mut self, retention: Duration, now_ms: i64) {
+        let count = self.expired(retention, now_ms);
+        self.snapshots.drain(..count);
+        let excess = self.snapshot_log.len().saturating_sub(self.snapshots.len());
+        self.snapshot_log.drain(..excess);
+        let oldest = self.snapshots.first().map_or(0, |one| one.schema_id);
+        self.schemas.retain(|schema| schema.schema_id >= oldest);
+    }
+
+    /// Derives the table of errors. It has the same snapshots, and their manifest lists have the
+    /// same names.
+    pub(crate) fn of_errors(&self) -> Metadata {
+        let mut errors = self.clone();
+        let folder = self.location.strip_suffix(Part::Rows.folder());
+        errors.location = [folder.unwrap_or_default(), Part::Errors.folder()].concat();
+        let moved = |path: &mut String| *path = path.replacen(&self.location, &errors.location, 1);
+        for snapshot in &mut errors.snapshots {
+            moved(&mut snapshot.manifest_list);
+            snapshot.schema_id = 0;
+            let all = &mut snapshot.summary;
+            let operation = all.remove(summary::ERRORS_OPERATION);
+            all.retain(|key, _| key.starts_with("ottla."));
+            all.extend(operation.map(|it| (summary::OPERATION.to_owned(), it)));
+        }
+        for entry in &mut errors.metadata_log {
+            moved(&mut entry.metadata_file);
+        }
+        let columns = Columns::of_errors();
+        errors.table_uuid = Uuid::from_u128(self.table_uuid.as_u128() ^ 1);
+        errors.schemas = vec![Schema::new(0, &columns)];
+        errors.current_schema_id = 0;
+        errors.last_column_id = columns.last_id();
+        errors.properties.clear();
+        errors
+    }
+}

@@ -1,0 +1,128 @@
+//! How far a topic has been read, and what has happened in its log since.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_state::query::Stand;
+use ottla_state::topic::ResolvedCut;
+use ottla_state::{Brokers, Cut, Offsets};
+use serde::{Deserialize, Serialize};
+
+/// A cut of a topic. It is empty before anything was read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position(Vec<PartitionPosition>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct PartitionPosition {
+    start: i64,
+    end: i64,
+    /// The leader epoch of the record before `end`.
+    epoch: i32,
+    /// The records below `end` that only a later cut can commit.
+    undecided: Offsets,
+}
+
+/// The way from one position to a later one.
+pub(crate) struct Step {
+    pub(crate) to: Position,
+    /// For each partition, the records that have been committed in between.
+    pub(crate) records: Vec<Offsets>,
+    /// The partitions whose logs were truncated. What was read from this offset on is void, and
+    /// `records` has everything that the log has there now.
+    pub(crate) truncated: BTreeMap<i32, i64>,
+    /// The offsets at which records were removed before they were read.
+    pub(crate) missing: Vec<(i32, Range<i64>)>,
+}
+
+impl PartitionPosition {
+    fn resume(&self) -> i64 {
+        self.undecided.first().unwrap_or(self.end)
+    }
+
+    /// Whether the leader that answered has other records below `end` than were read. A leader that
+    /// has been replaced may only lack some, and has an older epoch.
+    fn is_truncated(&self, stand: &Stand) -> bool {
+        let bounds = &stand.bounds;
+        if self.end <= bounds.log_start {
+            false
+        } else if self.end <= bounds.high_watermark {
+            stand.epoch != self.epoch
+        } else {
+            bounds.log_end < self.end && stand.epoch >= self.epoch
+        }
+    }
+}
+
+impl Position {
+    /// Returns the offsets from which the records are still needed.
+    pub fn resume(&self) -> Vec<i64> {
+        self.0.iter().map(PartitionPosition::resume).collect()
+    }
+
+    pub(crate) fn starts(&self) -> Cut {
+        Cut(self.0.iter().map(|one| one.start).collect())
+    }
+
+    /// Whether both have the same committed records, apart from those that retention has deleted.
+    pub(crate) fn ends_like(&self, other: &Position) -> bool {
+        let is_same = |(one, other): (&PartitionPosition, &PartitionPosition)| {
+            (one.end, one.epoch, &one.undecided) == (other.end, other.epoch, &other.undecided)
+        };
+        self.0.len() == other.0.len() && self.0.iter().zip(&other.0).all(is_same)
+    }
+
+    pub(crate) fn step(&self, brokers: &mut dyn Brokers, cut: &ResolvedCut) -> Outcome<Step> {
+        let bases = cut.bases();
+        if bases.len() < self.0.len() {
+            return Err(leader_is_behind(cut));
+        }
+        let mut from = self.clone();
+        from.0.resize_with(bases.len(), PartitionPosition::default);
+        let ends = Vec::from_iter(from.0.iter().map(|one| one.end));
+        let mut truncated = BTreeMap::new();
+        for ((partition, old), stand) in (0..).zip(&mut from.0).zip(cut.stands(brokers, &ends)?) {
+            if old.is_truncated(&stand) {
+                let whole_from = stand.bounds.log_start.max(stand.bounds.compacted_to);
+                (old.end, old.undecided) = (whole_from.min(old.resume()), Offsets::default());
+                truncated.insert(partition, old.end);
+            }
+        }
+        let committed = cut.committed(brokers, &from.resume())?;
+        // These bounds are newer than the records, so they cover a compaction that ran meanwhile.
+        let stands = cut.stands(brokers, &ends)?;
+        let mut step = Step {
+            to: Position::default(),
+            records: Vec::new(),
+            truncated,
+            missing: Vec::new(),
+        };
+        for (at, committed) in committed.into_iter().enumerate() {
+            let (old, basis) = (&from.0[at], &bases[at]);
+            let newly_undecided = (&committed.undecided - &old.undecided).first();
+            if newly_undecided.unwrap_or(basis.end) < old.end {
+                return Err(leader_is_behind(cut));
+            }
+            let removed = old.resume()..basis.start.max(stands[at].bounds.compacted_to);
+            if !self.0.is_empty() && !removed.is_empty() {
+                step.missing.push((at as i32, removed));
+            }
+            let mut records = &committed.records & &old.undecided;
+            records |= &committed.records.from(old.end);
+            step.records.push(records);
+            step.to.0.push(PartitionPosition {
+                start: basis.start,
+                end: basis.end,
+                epoch: basis.epoch,
+                undecided: committed.undecided,
+            });
+        }
+        Ok(step)
+    }
+}
+
+fn leader_is_behind(cut: &ResolvedCut) -> Error {
+    let what = format!("the latest cut of \"{}\" is behind its table", cut.topic);
+    Error::new(Reason::StateUnavailable, ErrorKind::Unavailable, what)
+        .why("a leader has not caught up, or has been replaced")
+}

@@ -1,0 +1,114 @@
+//! What the next commit needs to know about a table. It is stored in the table's properties.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use ottla_client::error::Outcome;
+use ottla_rows::{Columns, Options};
+use ottla_state::query::{decode, encode};
+
+use crate::damaged;
+use crate::metadata::Metadata;
+use crate::position::Position;
+
+const KIND: &str = "ottla.table";
+const FORMAT: &str = "ottla.table.format";
+const COLUMNS: &str = "ottla.columns";
+const COLUMNS_SINCE: &str = "ottla.columns.since";
+const POSITION: &str = "ottla.position";
+const MISSING: &str = "ottla.missing";
+/// Beyond this many ranges of missing records, a new one extends the partition's last.
+const MISSING_MAX: usize = 100;
+
+/// The values of `ottla.table` and `ottla.table.format`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Definition {
+    pub kind: String,
+    pub format: String,
+}
+
+impl Definition {
+    pub fn is_log(&self) -> bool {
+        self.kind == "log"
+    }
+
+    pub(crate) fn options(&self) -> Options {
+        Options {
+            is_log: self.is_log(),
+            unwrap_debezium: self.format == "debezium",
+            is_raw: self.format == "raw",
+        }
+    }
+}
+
+impl fmt::Display for Definition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{KIND}={} and {FORMAT}={}", self.kind, self.format)
+    }
+}
+
+#[derive(Clone)]
+pub struct Properties {
+    pub definition: Definition,
+    pub(crate) columns: Columns,
+    /// The version whose commit last changed the columns. All later files have the same schema.
+    pub(crate) columns_since: i64,
+    pub position: Position,
+    /// The partitions and offsets at which a log table may lack records.
+    pub missing: Vec<(i32, Range<i64>)>,
+}
+
+impl Properties {
+    pub(crate) fn new(definition: Definition) -> Properties {
+        Properties {
+            definition,
+            columns: Columns::new(),
+            columns_since: 0,
+            position: Position::default(),
+            missing: Vec::new(),
+        }
+    }
+
+    pub fn of(metadata: &Metadata) -> Outcome<Properties> {
+        let get = |key: &str| metadata.properties.get(key);
+        let read = || {
+            Some(Properties {
+                definition: Definition {
+                    kind: get(KIND)?.clone(),
+                    format: get(FORMAT)?.clone(),
+                },
+                columns: serde_json::from_str(get(COLUMNS)?).ok()?,
+                columns_since: get(COLUMNS_SINCE)?.parse().ok()?,
+                position: decode(&BASE64_STANDARD.decode(get(POSITION)?).ok()?).ok()?,
+                missing: serde_json::from_str(get(MISSING)?).ok()?,
+            })
+        };
+        let why = "its properties were changed, or are those of a later release";
+        read().ok_or_else(|| damaged(&metadata.location, why))
+    }
+
+    pub(crate) fn to_map(&self) -> BTreeMap<String, String> {
+        let all = [
+            (KIND, self.definition.kind.clone()),
+            (FORMAT, self.definition.format.clone()),
+            (COLUMNS, serde_json::json!(self.columns).to_string()),
+            (COLUMNS_SINCE, self.columns_since.to_string()),
+            (POSITION, BASE64_STANDARD.encode(encode(&self.position, 0))),
+            (MISSING, serde_json::json!(self.missing).to_string()),
+        ];
+        BTreeMap::from(all.map(|(key, value)| (key.to_owned(), value)))
+    }
+
+    pub(crate) fn note_missing(&mut self, partition: i32, offsets: Range<i64>) {
+        let is_full = self.missing.len() >= MISSING_MAX;
+        match self.missing.iter_mut().rfind(|one| one.0 == partition) {
+            Some((_, last)) if is_full || last.end == offsets.start => {
+                *last = last.start.min(offsets.start)..last.end.max(offsets.end);
+            }
+            _ => self.missing.push((partition, offsets)),
+        }
+    }
+}

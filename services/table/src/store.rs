@@ -1,0 +1,278 @@
+//! The location of the tables, the names of their files, and the atomic step of a commit.
+//!
+//! A topic has a folder `TOPIC-ID` with two Iceberg tables, `rows` and `errors`. A commit creates
+//! `rows/metadata/vN.metadata.json`, and fails if that file exists. The metadata of `errors` is
+//! derived from that file, so both tables change together.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_archive::store::Store;
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_protocol::types::TopicId;
+
+use crate::metadata::{Metadata, VERSIONS_KEPT};
+use crate::{damaged, random_uuid};
+
+/// The largest file that is read. The writer's files are much smaller.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+const HINT: &str = "metadata/version-hint.text";
+
+/// The operations of an object store. [`Store`] documents them.
+pub trait Objects: Send + Sync {
+    fn get(&self, path: &str, range: Range<u64>) -> Outcome<Option<Bytes>>;
+    fn put(&self, path: &str, bytes: Bytes) -> Outcome;
+    fn create(&self, path: &str, bytes: Bytes) -> Outcome<bool>;
+    fn list(&self, folder: &str) -> Outcome<Vec<String>>;
+    fn delete(&self, path: &str) -> Outcome;
+    fn prepare(&self) -> Outcome;
+}
+
+impl Objects for Store {
+    fn get(&self, path: &str, range: Range<u64>) -> Outcome<Option<Bytes>> {
+        self.get_range(path, range)
+    }
+
+    fn put(&self, path: &str, bytes: Bytes) -> Outcome {
+        Store::put(self, path, vec![bytes])
+    }
+
+    fn create(&self, path: &str, bytes: Bytes) -> Outcome<bool> {
+        Store::create(self, path, vec![bytes])
+    }
+
+    fn list(&self, folder: &str) -> Outcome<Vec<String>> {
+        Store::list(self, folder, None)
+    }
+
+    fn delete(&self, path: &str) -> Outcome {
+        Store::delete(self, path)
+    }
+
+    fn prepare(&self) -> Outcome {
+        Store::prepare(self)
+    }
+}
+
+/// One of the two Iceberg tables of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    Rows,
+    Errors,
+}
+
+impl Part {
+    pub const ALL: [Part; 2] = [Part::Rows, Part::Errors];
+
+    pub(crate) fn folder(self) -> &'static str {
+        match self {
+            Part::Rows => "rows",
+            Part::Errors => "errors",
+        }
+    }
+}
+
+/// The tables at one `ottla.table.url`. All calls block.
+#[derive(Clone)]
+pub struct Tables {
+    objects: Arc<dyn Objects>,
+    location: Arc<str>,
+}
+
+impl Tables {
+    /// Opens the store without accessing it.
+    pub fn open(url: &str, options: &[(String, String)]) -> Outcome<Tables> {
+        let unusable = |error: Error| Error {
+            what: "the store of the tables cannot be used".to_owned(),
+            why: error.why.or_else(|| Some("it has no credentials".into())),
+            ..error
+        };
+        let store = Store::open(url, options).map_err(unusable)?;
+        let location = match store.url() {
+            url if url.starts_with("s3://") => url.to_owned(),
+            path => std::path::absolute(path)
+                .map(|path| path.to_string_lossy().into_owned())
+                .map_err(|error| Error::invalid_input(format!("{path}: {error}")))?,
+        };
+        let store = store.readable_by_others();
+        Ok(Tables::new(Arc::new(store), &location))
+    }
+
+    /// `location` is the absolute URL or path under which engines find these objects.
+    pub fn new(objects: Arc<dyn Objects>, location: &str) -> Tables {
+        let location = location.trim_end_matches('/').into();
+        Tables { objects, location }
+    }
+
+    pub fn of(&self, topic: &str, id: TopicId) -> TableStore {
+        // The name of a file has at most 255 bytes. A name that starts with a dot is hidden.
+        let name = &topic[..topic.floor_char_boundary(200)];
+        TableStore {
+            tables: self.clone(),
+            folder: format!("{}-{id}", name.trim_start_matches('.')),
+        }
+    }
+}
+
+/// The files of one topic's tables. Paths are relative to the folder of a [`Part`].
+#[derive(Clone)]
+pub struct TableStore {
+    tables: Tables,
+    folder: String,
+}
+
+/// The newest committed version of a topic's tables.
+#[derive(Clone)]
+pub struct Head {
+    pub version: i64,
+    pub metadata: Metadata,
+}
+
+impl Head {
+    /// Returns the location of a table's metadata file, and its content.
+    pub fn table(&self, part: Part) -> (String, Metadata) {
+        let metadata = match part {
+            Part::Rows => self.metadata.clone(),
+            Part::Errors => self.metadata.of_errors(),
+        };
+        let location = format!("{}/{}", metadata.location, metadata_path(self.version));
+        (location, metadata)
+    }
+}
+
+impl TableStore {
+    /// Returns the location of a table, as engines name it.
+    pub fn location(&self, part: Part) -> String {
+        let root = &self.tables.location;
+        format!("{root}/{}/{}", self.folder, part.folder())
+    }
+
+    /// Returns the newest version, or `None` before the first commit.
+    pub fn head(&self) -> Outcome<Option<Head>> {
+        let version = self.newest_version()?;
+        version.map(|version| self.read_head(version)).transpose()
+    }
+
+    pub(crate) fn newest_version(&self) -> Outcome<Option<i64>> {
+        Ok(self.versions(Part::Rows)?.into_iter().max())
+    }
+
+    pub(crate) fn read_head(&self, version: i64) -> Outcome<Head> {
+        let path = metadata_path(version);
+        let metadata: Metadata = serde_json::from_slice(&self.read(Part::Rows, &path)?)
+            .map_err(|error| self.damaged(Part::Rows, &path, error))?;
+        if metadata.current().is_none() {
+            return Err(self.damaged(Part::Rows, &path, "it has no current snapshot"));
+        }
+        Ok(Head { version, metadata })
+    }
+
+    /// Fails if the table's files name another location, where engines would look for new files.
+    pub(crate) fn check_location(&self, head: &Head) -> Outcome {
+        let (named, actual) = (&head.metadata.location, self.location(Part::Rows));
+        if *named == actual {
+            return Ok(());
+        }
+        let what = format!("the table in {actual} was written for the location {named}");
+        Err(Error::new(Reason::TableConflict, ErrorKind::Conflict, what)
+            .why("Iceberg's paths are absolute, so ottla.table.url must not differ or change"))
+    }
+
+    /// Commits a version. Returns false if another committer was first. After an error, the
+    /// version may or may not be committed.
+    pub(crate) fn commit(&self, head: &Head) -> Outcome<bool> {
+        let path = self.path(Part::Rows, &metadata_path(head.version));
+        self.objects().create(&path, head.metadata.to_json())
+    }
+
+    /// Writes the files that follow from a commit, unless they are current: the metadata of the
+    /// errors, and the hints for engines that use no catalog. Deletes the old versions.
+    pub(crate) fn publish(&self, head: &Head) -> Outcome {
+        let hint = Bytes::from(head.version.to_string());
+        for part in [Part::Errors, Part::Rows] {
+            if self.objects().get(&self.path(part, HINT), 0..32)? == Some(hint.clone()) {
+                continue;
+            }
+            if part == Part::Errors {
+                let json = head.metadata.of_errors().to_json();
+                self.write(part, &metadata_path(head.version), json)?;
+            }
+            self.write(part, HINT, hint.clone())?;
+            for version in self.versions(part)? {
+                if version + (VERSIONS_KEPT as i64) < head.version {
+                    self.delete(part, &metadata_path(version))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn versions(&self, part: Part) -> Outcome<Vec<i64>> {
+        let version = |name: &String| {
+            let number = name.strip_prefix('v')?.strip_suffix(".metadata.json")?;
+            number.parse::<u32>().ok().map(i64::from)
+        };
+        let names = self.list(part, "metadata")?;
+        Ok(names.iter().filter_map(version).collect())
+    }
+
+    pub(crate) fn prepare(&self) -> Outcome {
+        self.objects().prepare()
+    }
+
+    pub(crate) fn read(&self, part: Part, path: &str) -> Outcome<Bytes> {
+        self.read_range(part, path, 0..FILE_BYTES_MAX)
+    }
+
+    pub(crate) fn read_range(&self, part: Part, path: &str, range: Range<u64>) -> Outcome<Bytes> {
+        let bytes = self.objects().get(&self.path(part, path), range)?;
+        bytes.ok_or_else(|| self.damaged(part, path, "the file does not exist"))
+    }
+
+    pub(crate) fn write(&self, part: Part, path: &str, bytes: Bytes) -> Outcome {
+        self.objects().put(&self.path(part, path), bytes)
+    }
+
+    pub(crate) fn list(&self, part: Part, folder: &str) -> Outcome<Vec<String>> {
+        self.objects().list(&self.path(part, folder))
+    }
+
+    pub(crate) fn delete(&self, part: Part, path: &str) -> Outcome {
+        self.objects().delete(&self.path(part, path))
+    }
+
+    pub(crate) fn damaged(&self, part: Part, path: &str, why: impl ToString) -> Error {
+        damaged(&format!("{}/{path}", self.location(part)), why)
+    }
+
+    fn objects(&self) -> &dyn Objects {
+        &*self.tables.objects
+    }
+
+    fn path(&self, part: Part, path: &str) -> String {
+        format!("{}/{}/{path}", self.folder, part.folder())
+    }
+}
+
+pub(crate) fn metadata_path(version: i64) -> String {
+    format!("metadata/v{version}.metadata.json")
+}
+
+/// Returns the path for a new file, which only the commit of `version` may use.
+pub(crate) fn new_path(folder: &str, version: i64, extension: &str) -> String {
+    format!("{folder}/{version:010}-{}.{extension}", random_uuid())
+}
+
+/// Returns the version for which a file was written, or `None` if the name is not one of ours.
+pub(crate) fn version_of(name: &str) -> Option<i64> {
+    let (version, rest) = name.split_once('-')?;
+    uuid::Uuid::try_parse(rest.split_once('.')?.0).ok()?;
+    version.parse().ok().filter(|_| version.len() == 10)
+}
+
+/// Returns the folder and the name at the end of a file's location.
+pub(crate) fn relative(location: &str) -> &str {
+    let slash = location.rmatch_indices('/').nth(1);
+    slash.map_or(location, |(at, _)| &location[at + 1..])
+}

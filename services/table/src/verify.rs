@@ -1,0 +1,192 @@
+//! Compares a snapshot of a topic's tables with the topic.
+//!
+//! The brokers rebuild the state at the snapshot's cut, without anything that the committer keeps.
+//! Every row is read from its Parquet file, and compared with what its record converts to.
+
+use ottla_client::error::{Error, Outcome};
+use ottla_rows::{self as rows, Checker};
+use ottla_state::topic::{Pages, RecordPosition, ResolvedCut};
+use ottla_state::{At, Brokers, Cut, Offsets, StateError};
+
+use crate::files::{Data, Files};
+use crate::metadata::{Snapshot, summary};
+use crate::properties::Properties;
+use crate::store::{Head, Part, TableStore, relative};
+use crate::table::Source;
+use crate::{damaged, unconvertible};
+
+const LISTED_MAX: usize = 20;
+
+#[derive(Debug, Default)]
+pub struct Report {
+    /// The numbers of rows that equal their records, in the table and in the table of errors.
+    pub rows: u64,
+    pub errors: u64,
+    /// The number of rows that cannot be compared, because the topic no longer has their records.
+    pub not_compared: u64,
+    pub differences: u64,
+    /// The first differences.
+    pub listed: Vec<(RecordPosition, &'static str)>,
+}
+
+impl Report {
+    fn differs(&mut self, partition: i32, offset: i64, how: &'static str) {
+        self.differences += 1;
+        if self.listed.len() < LISTED_MAX {
+            self.listed
+                .push((RecordPosition { partition, offset }, how));
+        }
+    }
+}
+
+struct Comparison<'a> {
+    brokers: &'a mut dyn Brokers,
+    checker: Checker<'a>,
+    cut: ResolvedCut,
+    /// The records that must have rows, by partition.
+    expected: Vec<Offsets>,
+    /// The offsets of rows whose records the topic may have removed since the snapshot.
+    removed: Vec<std::ops::Range<i64>>,
+    seen: Vec<Offsets>,
+    report: Report,
+}
+
+pub fn verify(
+    store: &TableStore,
+    head: &Head,
+    snapshot: &Snapshot,
+    topic: &str,
+    source: &mut Source<'_>,
+) -> Outcome<Report> {
+    let properties = Properties::of(&head.metadata)?;
+    let is_log = properties.definition.is_log();
+    let brokers = &mut *source.brokers;
+    let unreadable = |why| damaged(&head.metadata.location, why);
+    let at: At = ottla_client::cut::parse(snapshot.get(summary::AT)).map_err(unreadable)?;
+    let cut = ResolvedCut::partial_at(brokers, topic, &at)?;
+    let count = cut.bases().len();
+    let expected = if is_log {
+        let committed = cut.committed(brokers, &[])?.into_iter();
+        Vec::from_iter(committed.map(|one| one.records))
+    } else {
+        let state = cut.state(brokers, &[])?;
+        Vec::from_iter((0..count as i32).map(|at| state.offsets(at).clone()))
+    };
+    let stands = cut.stands(brokers, &cut.cut().0)?;
+    let starts: Cut = snapshot.get(summary::START).parse().unwrap_or_default();
+    let removed = (0..count).map(|at| {
+        let (basis, compacted_to) = (&cut.bases()[at], stands[at].bounds.compacted_to);
+        let first = starts.0.get(at).copied().filter(|_| !is_log).unwrap_or(0);
+        let is_compacted = is_log || basis.is_partial;
+        first..basis.start.max(if is_compacted { compacted_to } else { 0 })
+    });
+    let options = properties.definition.options();
+    let mut comparison = Comparison {
+        removed: removed.collect(),
+        brokers,
+        checker: Checker::new(properties.columns, options, &mut *source.schemas),
+        cut,
+        expected,
+        seen: vec![Offsets::default(); count],
+        report: Report::default(),
+    };
+    for part in Part::ALL {
+        for data in Files::load(store, part, snapshot)?.data.values() {
+            comparison.compare_file(store, part, data)?;
+        }
+    }
+    comparison.find_missing(&starts)?;
+    Ok(comparison.report)
+}
+
+impl Comparison<'_> {
+    fn compare_file(&mut self, store: &TableStore, part: Part, data: &Data) -> Outcome {
+        let path = relative(&data.entry.location);
+        let file = store.read(part, path)?;
+        let size_bytes = file.len() as u64;
+        let (mut position, mut hashes) = (0, Vec::new());
+        let visit = |partition, offset, hash| {
+            if !data.deleted.contains(position) && self.admit(partition, offset) {
+                hashes.push((partition, offset, hash));
+            }
+            position += 1;
+        };
+        rows::row_hashes(file, visit).map_err(|error| store.damaged(part, path, error))?;
+        if (position as u64, size_bytes) != (data.entry.rows, data.entry.size_bytes) {
+            let why = "its size or its number of rows differs from its manifest";
+            return Err(store.damaged(part, path, why));
+        }
+        hashes.sort_unstable();
+        let mut records = vec![Offsets::default(); self.seen.len()];
+        for (partition, offset, _) in &hashes {
+            records[*partition as usize].insert(*offset);
+        }
+        let mut hashes = hashes.into_iter();
+        let mut pages = Pages::of(&self.cut, &records);
+        while let Some(page) = pages.next(self.brokers)? {
+            page.each(|record| {
+                let (partition, offset) = (page.partition, record.offset.0);
+                let row = hashes
+                    .next()
+                    .filter(|it| (it.0, it.1) == (partition, offset));
+                let skipped = || StateError::Garbled("a page lacks a record".to_owned());
+                let hash = row.ok_or_else(skipped)?.2;
+                let matches = self
+                    .checker
+                    .matches(partition, record, hash, part == Part::Errors);
+                match (matches.map_err(unconvertible)?, part) {
+                    (true, Part::Rows) => self.report.rows += 1,
+                    (true, Part::Errors) => self.report.errors += 1,
+                    _ => self
+                        .report
+                        .differs(partition, offset, "the row differs from its record"),
+                }
+                Ok::<_, Error>(())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Notes a live row. Returns true if it is expected, so that its values must be compared.
+    fn admit(&mut self, partition: i32, offset: i64) -> bool {
+        let at = partition as usize;
+        if at >= self.seen.len() || offset < 0 {
+            self.report
+                .differs(partition, offset, "the topic has no such record");
+            return false;
+        }
+        let is_expected = self.expected[at].contains(offset);
+        if self.seen[at].contains(offset) {
+            self.report
+                .differs(partition, offset, "the record has two rows");
+            return false;
+        } else if !is_expected && self.removed[at].contains(&offset) {
+            self.report.not_compared += 1;
+        } else if !is_expected {
+            self.report
+                .differs(partition, offset, "the row does not belong to this cut");
+        }
+        self.seen[at].insert(offset);
+        is_expected
+    }
+
+    /// `starts` are the log start offsets at the commit. An archive or another replica may have
+    /// older records.
+    fn find_missing(&mut self, starts: &Cut) -> Outcome {
+        let unseen = self.expected.iter().zip(&self.seen).enumerate();
+        let unseen = unseen.map(|(at, (expected, seen))| {
+            (expected - seen).from(starts.0.get(at).copied().unwrap_or(0))
+        });
+        let mut pages = Pages::of(&self.cut, &Vec::from_iter(unseen));
+        while let Some(page) = pages.next(self.brokers)? {
+            page.each(|record| {
+                if !self.checker.has_no_row(record).map_err(unconvertible)? {
+                    self.report
+                        .differs(page.partition, record.offset.0, "the record has no row");
+                }
+                Ok::<_, Error>(())
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,298 @@
+//! Committers in this process, on a real broker and a directory, with a fault at every request.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use ottla_archive::store::Store;
+use ottla_client::cluster::{ClientOptions, Cluster};
+use ottla_client::error::{Error, Outcome};
+use ottla_client::state::Remote;
+use ottla_compat_tests::rust_client::{self as client, Producer, Record, value_record};
+use ottla_compat_tests::tier::files;
+use ottla_protocol::schema_id::{Part, SchemaId};
+use ottla_protocol::types::TopicId;
+use ottla_rows::Schemas;
+use ottla_schema::Schema;
+use ottla_table::{Committer, Definition, Objects, Source, Tables};
+use ottla_testkit::broker::Broker;
+use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tempfile::TempDir;
+
+use crate::reader::{self, Replay};
+
+const PARTITIONS: i32 = 2;
+const FOREVER: Duration = Duration::from_secs(86_400);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fate {
+    Succeeds,
+    Fails,
+    /// The request takes effect, but its caller gets an error.
+    LosesAnswer,
+}
+
+/// A store that asks a script for the fate of each request.
+struct Scripted {
+    store: Store,
+    script: Mutex<Box<dyn FnMut() -> Fate + Send>>,
+}
+
+impl Scripted {
+    fn call<T>(&self, request: impl FnOnce(&dyn Objects) -> Outcome<T>) -> Outcome<T> {
+        let fate = (self.script.lock())();
+        let answer = (fate != Fate::Fails).then(|| request(&self.store));
+        let answer = answer.filter(|_| fate == Fate::Succeeds);
+        answer.unwrap_or_else(|| Err(Error::invalid_input("the script says no")))
+    }
+}
+
+impl Objects for Scripted {
+    fn get(&self, path: &str, range: Range<u64>) -> Outcome<Option<Bytes>> {
+        self.call(|store| store.get(path, range))
+    }
+
+    fn put(&self, path: &str, bytes: Bytes) -> Outcome {
+        self.call(|store| store.put(path, bytes))
+    }
+
+    fn create(&self, path: &str, bytes: Bytes) -> Outcome<bool> {
+        self.call(|store| store.create(path, bytes))
+    }
+
+    fn list(&self, folder: &str) -> Outcome<Vec<String>> {
+        self.call(|store| store.list(folder))
+    }
+
+    fn delete(&self, path: &str) -> Outcome {
+        self.call(|store| store.delete(path))
+    }
+
+    fn prepare(&self) -> Outcome {
+        self.call(|store| store.prepare())
+    }
+}
+
+struct NoSchemas;
+
+impl Schemas for NoSchemas {
+    fn schema(&mut self, _: SchemaId, _: Part) -> Result<Option<Arc<Schema>>, ottla_rows::Error> {
+        Ok(None)
+    }
+
+    fn is_for_keys(&mut self, _: i32) -> bool {
+        false
+    }
+}
+
+/// The topic `t` and its table.
+#[derive(Clone)]
+struct World {
+    bootstrap: String,
+    tables: PathBuf,
+    kind: &'static str,
+    producer: Arc<Mutex<(Producer, StdRng)>>,
+}
+
+impl World {
+    fn start(kind: &'static str) -> Result<(World, Broker, TempDir)> {
+        let broker = Broker::start_ours(|it| it.with("ottla.durability", "memory"))?;
+        // Every write of the store is synced, which takes no time in memory.
+        let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
+        client::create_topic(broker.bootstrap(), "t", PARTITIONS, &[])?;
+        let producer = Producer::new(broker.bootstrap(), &[("linger.ms", "0")])?;
+        let world = World {
+            bootstrap: broker.bootstrap().to_owned(),
+            tables: folder.path().to_owned(),
+            kind,
+            producer: Arc::new(Mutex::new((producer, StdRng::seed_from_u64(39)))),
+        };
+        Ok((world, broker, folder))
+    }
+
+    fn connect(&self) -> Outcome<Cluster> {
+        Cluster::connect(ClientOptions {
+            bootstrap: vec![self.bootstrap.clone()],
+            client_id: "test".to_owned(),
+            timeout: client::TIMEOUT,
+            access: Default::default(),
+            log_notice: |_| {},
+        })
+    }
+
+    fn committer(&self, script: impl FnMut() -> Fate + Send + 'static) -> Result<Committer> {
+        let location = self.tables.to_string_lossy();
+        let store = Scripted {
+            store: Store::open(&location, &[])?,
+            script: Mutex::new(Box::new(script)),
+        };
+        let id = self.connect()?.existing_topics(&["t".to_owned()])?[0].topic_id;
+        let tables = Tables::new(Arc::new(store), &location);
+        Ok(Committer::new(&tables, "t", TopicId(id), &self.tables))
+    }
+
+    fn healthy(&self) -> Result<Committer> {
+        self.committer(|| Fate::Succeeds)
+    }
+
+    fn commit(&self, committer: &mut Committer, retention: Duration) -> Outcome {
+        let definition = Definition {
+            kind: self.kind.to_owned(),
+            format: "raw".to_owned(),
+        };
+        let mut cluster = self.connect()?;
+        let mut source = Source {
+            brokers: &mut Remote::new(&mut cluster),
+            schemas: &mut NoSchemas,
+        };
+        committer.commit(&mut source, &definition, retention)?;
+        committer.sweep(retention)
+    }
+
+    /// Produces a few values, tombstones and records without a key.
+    fn change(&self) -> Result<()> {
+        let (producer, random) = &mut *self.producer.lock();
+        for _ in 0..8 {
+            let key: i32 = random.random_range(0..60);
+            let value = random.random::<u32>().to_string().into_bytes();
+            let record = Record {
+                key: (key > 0).then(|| key.to_string().into_bytes()),
+                value: random.random_bool(0.8).then_some(value),
+                ..value_record(&[])
+            };
+            producer.send("t", key % PARTITIONS, &record)?;
+        }
+        producer.flush(client::TIMEOUT)
+    }
+
+    /// Checks that the newest snapshot has all records, and that every snapshot equals a replay.
+    fn check(&self) -> Result<()> {
+        let replay = Replay::of(&self.bootstrap, PARTITIONS)?;
+        let snapshots = reader::snapshots(&self.tables)?;
+        for snapshot in &snapshots {
+            let (found, expected) = (reader::rows(snapshot)?, replay.rows(self.kind, snapshot));
+            ensure!(found == expected, "{snapshot}\n{found:?}\n{expected:?}");
+        }
+        let end = |at| Ok(client::watermarks(&self.bootstrap, "t", at)?.1);
+        let ends = ottla_state::Cut((0..PARTITIONS).map(end).collect::<Result<_>>()?);
+        ensure!(snapshots.last().unwrap()["summary"]["ottla.cut"] == ends.to_string());
+        let folder = reader::folder(&self.tables)?;
+        let hint = |part: &str| std::fs::read(folder.join(part).join("metadata/version-hint.text"));
+        ensure!(hint("rows")? == hint("errors")?);
+        Ok(())
+    }
+
+    /// Expires all earlier snapshots, and checks that no other file is left.
+    fn check_nothing_leaks(&self) -> Result<()> {
+        let mut committer = self.healthy()?;
+        self.change()?;
+        self.commit(&mut committer, Duration::ZERO)?;
+        ottla_testkit::wait::eventually(|| {
+            self.commit(&mut committer, Duration::ZERO)?;
+            ensure!(reader::snapshots(&self.tables)?.len() == 1);
+            Ok(())
+        })?;
+        self.check()?;
+        let used = reader::files(&reader::snapshots(&self.tables)?[0])?;
+        ensure!(used[1].len() <= 16 && used[2].len() <= 8, "{used:?}");
+        let used = BTreeSet::from_iter(used.iter().flatten().map(PathBuf::from));
+        let folder = reader::folder(&self.tables)?;
+        let stored = |part: &Path| [files(part, "parquet"), files(part, "avro")].concat();
+        ensure!(BTreeSet::from_iter(stored(&folder.join("rows"))) == used);
+        ensure!(stored(&folder.join("errors")).len() == 1);
+        ensure!(files(&folder, "json").len() <= 2 * 25);
+        Ok(())
+    }
+}
+
+/// Kills a committer at its first request, the next one at its second, and so on, until one gets
+/// through. A committer that lives throughout completes each commit.
+fn kills_at_every_step(kind: &'static str, retention: Duration) -> Result<()> {
+    let (world, _broker, _folder) = World::start(kind)?;
+    let mut survivor = world.healthy()?;
+    let mut kills = 0;
+    for step in 0.. {
+        let mut outcome = Ok(());
+        for last_fate in [Fate::Fails, Fate::LosesAnswer] {
+            world.change()?;
+            let mut fates = std::iter::repeat_n(Fate::Succeeds, step).chain([last_fate]);
+            let mut victim = world.committer(move || fates.next().unwrap_or(Fate::Fails))?;
+            outcome = world.commit(&mut victim, retention);
+            kills += usize::from(outcome.is_err());
+            world.commit(&mut survivor, retention)?;
+            if retention.is_zero() && step % 8 == 0 {
+                world.check()?;
+            }
+        }
+        // The number of requests varies with the number of files, so one success is not the end.
+        if outcome.is_ok() && step > 70 {
+            break;
+        }
+    }
+    ensure!(kills > 40, "{kills}");
+    world.check()?;
+    world.check_nothing_leaks()
+}
+
+#[test]
+fn a_kill_at_any_step_of_a_commit_of_a_state_doubles_and_loses_no_row() -> Result<()> {
+    kills_at_every_step("state", FOREVER)
+}
+
+#[test]
+fn a_kill_at_any_step_of_a_commit_and_an_expiry_of_a_log_doubles_and_loses_no_row() -> Result<()> {
+    kills_at_every_step("log", Duration::ZERO)
+}
+
+/// Lets a second committer commit, expire and sweep between any two requests of the first.
+fn two_committers(kind: &'static str) -> Result<()> {
+    let (world, _broker, _folder) = World::start(kind)?;
+    let (other_world, mut other) = (world.clone(), world.healthy()?);
+    let countdown = Arc::new(Mutex::new(-1));
+    let requests_left = Arc::clone(&countdown);
+    let mut first = world.committer(move || {
+        let mut left = requests_left.lock();
+        // At one step, the pause is long enough for the next version to be deleted again.
+        let commits = if *left == 0 {
+            1
+        } else {
+            usize::from(*left == 1000) * 25
+        };
+        for _ in 0..commits {
+            other_world.change().unwrap();
+            other_world.commit(&mut other, Duration::ZERO).unwrap();
+        }
+        *left = if commits > 0 { -1 } else { *left - 1 };
+        Fate::Succeeds
+    })?;
+    for step in (0..30).chain([1003]) {
+        world.change()?;
+        *countdown.lock() = step;
+        // The other committer may have deleted a file that this one was about to read.
+        let _may_fail = world.commit(&mut first, Duration::ZERO);
+        *countdown.lock() = -1;
+        let newest = reader::snapshots(&world.tables)?.pop().unwrap();
+        ensure!(!reader::rows(&newest)?.is_empty());
+        world.commit(&mut first, Duration::ZERO)?;
+        if step % 6 == 0 || step > 30 {
+            world.check()?;
+        }
+    }
+    world.check_nothing_leaks()
+}
+
+#[test]
+fn two_committers_of_a_state_double_and_lose_no_row() -> Result<()> {
+    two_committers("state")
+}
+
+#[test]
+fn two_committers_of_a_log_double_and_lose_no_row() -> Result<()> {
+    two_committers("log")
+}

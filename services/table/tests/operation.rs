@@ -1,0 +1,320 @@
+//! Tables that a real broker keeps, while its topics and its store change.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_compat_tests::rust_client::{self as client, TIMEOUT};
+use ottla_compat_tests::tier::{files, releases, with_tier};
+use ottla_compat_tests::upgrade::{ottla, ottla_ok};
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::process::run;
+use ottla_testkit::wait::eventually;
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
+use tempfile::TempDir;
+
+use crate::reader;
+
+/// A broker with the topic `t`, which has two partitions and a table.
+struct Node {
+    broker: Broker,
+    folder: TempDir,
+}
+
+impl Node {
+    fn start(configs: &[(&str, &str)]) -> Result<Node> {
+        let folder = tempfile::tempdir()?;
+        let settings = with_tier(
+            Settings::new(folder.path())?,
+            folder.path().join("a").display(),
+        )
+        .with("ottla.archive.topics.exclude", "t")
+        .with("ottla.table.url", folder.path().join("tables").display());
+        let broker = Broker::start(settings)?;
+        let configs = [configs, &[("ottla.table.commit.interval.ms", "100")]].concat();
+        client::create_topic(broker.bootstrap(), "t", 2, &configs)?;
+        Ok(Node { broker, folder })
+    }
+
+    fn tables(&self) -> PathBuf {
+        self.folder.path().join("tables")
+    }
+
+    fn run(&self, arguments: &str) -> Result<String> {
+        ottla_ok(self.broker.bootstrap(), arguments)
+    }
+
+    fn change(&self, partition: i32, changes: &str) -> Result<()> {
+        client::change(self.broker.bootstrap(), "t", partition, changes)
+    }
+
+    fn configure(&self, key: &str, value: &str) -> Result<()> {
+        client::alter_topic(self.broker.bootstrap(), "t", &[(key, value)])
+    }
+
+    /// Waits until the table's rows have these values, with `-` for a tombstone, and verifies it.
+    fn has(&self, values: &str) -> Result<String> {
+        eventually(|| {
+            let rows = reader::current_rows(&self.tables())?;
+            let found = Vec::from_iter(rows.iter().map(|row| row.2.as_deref().unwrap_or("-")));
+            ensure!(found.join(" ") == values, "{found:?} instead of {values}");
+            Ok(())
+        })
+        .with_context(|| self.broker.settings().log_tail())?;
+        let output = ottla(self.broker.bootstrap(), "table verify t")?;
+        ensure!(output.status.success(), "{}", output.all());
+        Ok(output.all())
+    }
+
+    fn is_failing(&self, cause: Option<&str>) -> Result<()> {
+        eventually(|| {
+            let health = ottla(self.broker.bootstrap(), "cluster health")?.all();
+            let is_expected = health.contains("tables_failing") == cause.is_some();
+            ensure!(
+                is_expected && health.contains(cause.unwrap_or("")),
+                "{health}"
+            );
+            Ok(())
+        })
+    }
+
+    /// Puts a file in the place of the tables' directory while `work` runs.
+    fn without_store(&self, work: impl FnOnce() -> Result<()>) -> Result<()> {
+        let (tables, away) = (self.tables(), self.folder.path().join("away"));
+        std::fs::rename(&tables, &away)?;
+        std::fs::write(&tables, "")?;
+        self.is_failing(Some("Not a directory"))?;
+        work()?;
+        std::fs::remove_file(&tables)?;
+        std::fs::rename(&away, &tables)?;
+        self.is_failing(None)
+    }
+
+    fn log_start(&self, topic: &str) -> Result<i64> {
+        Ok(client::watermarks(self.broker.bootstrap(), topic, 0)?.0)
+    }
+
+    /// Waits until retention has emptied a new topic with these keys, and so has also checked `t`.
+    fn wait_for_retention(&self, configs: &[(&str, &str)]) -> Result<()> {
+        client::create_topic(self.broker.bootstrap(), "clock", 1, configs)?;
+        for end in 1..=3 {
+            client::change(self.broker.bootstrap(), "clock", 0, "a=1")?;
+            eventually(|| {
+                ensure!(self.log_start("clock")? == end);
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Damages the last byte of the first segment of partition 0, and truncates the log there.
+    fn lose_last_batch(self) -> Result<Node> {
+        let settings = self.broker.stop()?;
+        flip_byte(&files(&settings.data().join("t-0"), "log")[0], |len| {
+            len - 1
+        })?;
+        let mut repair = Command::new(ottla_binary()?);
+        repair.args(["storage", "repair", "--truncate"]);
+        let repaired = run(repair.arg(settings.data()), b"")?;
+        let broker = Broker::start(settings).with_context(|| repaired.all())?;
+        Ok(Node { broker, ..self })
+    }
+}
+
+fn flip_byte(path: &Path, at: impl FnOnce(usize) -> usize) -> Result<()> {
+    let mut bytes = std::fs::read(path)?;
+    let at = at(bytes.len());
+    bytes[at] ^= 1;
+    Ok(std::fs::write(path, bytes)?)
+}
+
+const STATE: (&str, &str) = ("ottla.table", "state");
+const LOG: (&str, &str) = ("ottla.table", "log");
+const EXPIRING: (&str, &str) = ("retention.ms", "100");
+
+#[test]
+fn retention_waits_for_a_log_table_whose_store_is_down_and_producers_do_not() -> Result<()> {
+    let tiered = [
+        ("remote.storage.enable", "true"),
+        ("local.retention.ms", "50"),
+    ];
+    for storage in [&[][..], &tiered] {
+        let node = Node::start(&[&[LOG], storage].concat())?;
+        node.change(0, "a=1")?;
+        node.has("1")?;
+        node.without_store(|| {
+            node.change(0, "a=2 b")?;
+            if !storage.is_empty() {
+                releases(node.broker.settings(), "t-0", 3)?;
+            }
+            node.configure(EXPIRING.0, EXPIRING.1)?;
+            node.wait_for_retention(&[&[EXPIRING], storage].concat())?;
+            ensure!(node.log_start("t")? <= 1);
+            let metrics = node.broker.http_get("/metrics")?.1;
+            ensure!(metrics.contains("\nottla_table_lag_records 2"), "{metrics}");
+            Ok(())
+        })?;
+        eventually(|| {
+            ensure!(node.log_start("t")? == 3);
+            Ok(())
+        })?;
+        let verified = node.has("1 2 -")?;
+        ensure!(
+            verified.contains("3 rows could not be compared"),
+            "{verified}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn compaction_waits_for_a_log_table() -> Result<()> {
+    let node = Node::start(&[LOG, ("cleanup.policy", "compact"), ("segment.ms", "100")])?;
+    node.change(0, "a=1")?;
+    node.has("1")?;
+    let compacted_len = || {
+        let _may_have_nothing_to_do = ottla(node.broker.bootstrap(), "topic compact t")?;
+        client::read_to_end(node.broker.bootstrap(), "t", 0, &[]).map(|all| all.len())
+    };
+    node.without_store(|| {
+        node.change(0, "a=2 a=3 a=4")?;
+        ensure!(compacted_len()? == 4);
+        Ok(())
+    })?;
+    eventually(|| {
+        ensure!(compacted_len()? == 1);
+        Ok(())
+    })?;
+    node.has("1 2 3 4").map(drop)
+}
+
+#[test]
+fn records_that_were_removed_before_their_commit_leave_a_state_exact_and_are_named() -> Result<()> {
+    for (kind, after) in [(STATE, "5 4"), (LOG, "1 2 5 4")] {
+        let node = Node::start(&[kind])?;
+        node.change(0, "a=1 b=2")?;
+        node.has("1 2")?;
+        node.without_store(|| {
+            node.change(0, "a c=3 d=5")?;
+            node.run("topic trim t --partition 0 --before 4 --yes")?;
+            node.change(1, "e=4")
+        })?;
+        let names_gap = node.has(after)?.contains("partition 0 from offset 2 to 3");
+        ensure!(names_gap == (kind == LOG));
+    }
+    Ok(())
+}
+
+#[test]
+fn the_rows_of_truncated_records_are_replaced() -> Result<()> {
+    for (kind, before, after) in [(STATE, "3 4 9", "2 5 6 9"), (LOG, "1 2 3 4 9", "1 2 5 6 9")] {
+        let node = Node::start(&[kind])?;
+        node.change(1, "z=9")?;
+        node.change(0, "a=1 b=2")?;
+        let records = [("a", "3"), ("b", "4")].map(|(key, value)| client::Record {
+            key: Some(key.into()),
+            ..client::value_record(value.as_bytes())
+        });
+        let one_batch = [("linger.ms", "1000"), ("batch.num.messages", "2")];
+        client::produce(node.broker.bootstrap(), "t", 0, &records, &one_batch)?;
+        node.has(before)?;
+        node.configure("ottla.table", "none")?;
+        let node = node.lose_last_batch()?;
+        // The log grows back to the same end before the table sees it.
+        node.change(0, "c=5 a=6")?;
+        node.configure(kind.0, kind.1)?;
+        node.has(after)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_transaction_enters_a_table_with_its_commit_and_not_above_later_records() -> Result<()> {
+    for (kind, after) in [(STATE, "2 5 3"), (LOG, "1 2 5 3")] {
+        let node = Node::start(&[kind])?;
+        let begin = |id: &str, records: &[(i32, &str, &str)]| -> Result<_> {
+            let producer: ThreadedProducer<DefaultProducerContext> =
+                client::config(node.broker.bootstrap(), &[("transactional.id", id)]).create()?;
+            producer.init_transactions(TIMEOUT)?;
+            producer.begin_transaction()?;
+            for (partition, key, value) in records {
+                let record = BaseRecord::to("t").partition(*partition).key(*key);
+                producer.send(record.payload(*value)).map_err(|it| it.0)?;
+            }
+            producer.flush(TIMEOUT)?;
+            Ok(producer)
+        };
+        let committed = begin("a", &[(0, "a", "1"), (0, "b", "2"), (1, "c", "3")])?;
+        let aborted = begin("b", &[(0, "b", "4")])?;
+        node.change(0, "a=5")?;
+        node.has("5")?;
+        aborted.abort_transaction(TIMEOUT)?;
+        committed.commit_transaction(TIMEOUT)?;
+        node.has(after)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_key_that_moves_to_another_partition_has_one_row_and_returns_after_a_trim() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    node.change(1, "a=1 b=2")?;
+    node.has("1 2")?;
+    node.run("topic alter t --partitions 3")?;
+    eventually(|| node.change(2, "a=3"))?;
+    node.has("2 3")?;
+    node.run("topic trim t --partition 2 --before 1 --yes")?;
+    node.has("1 2").map(drop)
+}
+
+#[test]
+fn another_kind_replaces_a_state_table_but_not_a_log_table() -> Result<()> {
+    let node = Node::start(&[STATE])?;
+    node.change(0, "a=1 a=2")?;
+    node.has("2")?;
+    node.configure(LOG.0, LOG.1)?;
+    node.has("1 2")?;
+    node.configure(STATE.0, STATE.1)?;
+    node.is_failing(Some("it is not replaced"))?;
+    node.has("1 2")?;
+    std::fs::remove_dir_all(reader::folder(&node.tables())?)?;
+    node.has("2")?;
+    node.is_failing(None)
+}
+
+#[test]
+fn verify_finds_a_changed_value_a_lost_delete_and_a_missing_file() -> Result<()> {
+    let node = Node::start(&[])?;
+    node.change(0, "a=first b=second c=third d=fourth")?;
+    node.configure(STATE.0, STATE.1)?;
+    node.has("first second third fourth")?;
+    node.change(0, "a=fifth")?;
+    node.has("second third fourth fifth")?;
+    node.configure("ottla.table", "none")?;
+    let fails = |cause: &str| {
+        let output = ottla(node.broker.bootstrap(), "table verify t")?;
+        let has_failed = !output.status.success() && output.all().contains(cause);
+        ensure!(has_failed, "{}", output.all());
+        Ok(())
+    };
+    let snapshots = reader::snapshots(&node.tables())?;
+    let [_, data, deletes] = reader::files(snapshots.last().unwrap())?;
+
+    let sound = std::fs::read(&data[0])?;
+    let at = sound.windows(6).position(|it| it == b"second").unwrap();
+    flip_byte(data[0].as_ref(), |_| at)?;
+    fails("offset 1: the row differs from its record")?;
+    std::fs::write(&data[0], &sound)?;
+
+    let other_row = ottla_rows::position_deletes(&[(&data[0], &[2].into_iter().collect())]);
+    std::fs::write(&deletes[0], other_row.ok().unwrap().bytes)?;
+    fails("offset 0: the row does not belong to this cut")?;
+    fails("offset 2: the record has no row")?;
+    node.run(&format!(
+        "table verify t --snapshot {}",
+        snapshots[0]["snapshot-id"]
+    ))?;
+
+    std::fs::remove_file(&data[0])?;
+    fails(&data[0])
+}
