@@ -1,10 +1,12 @@
 //! Reads the files named on the command line as text, in any encoding that editors commonly use.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use ottla_config::text::as_utf8;
+use tempfile::NamedTempFile;
 
 use crate::fault::{Exit, Fault, Outcome};
 
@@ -41,6 +43,23 @@ pub(crate) fn read_text(path: &Path) -> Outcome<String> {
         Fault::usage(what())
             .why("the file is neither UTF-8 nor UTF-16")
             .hint("save it as UTF-8")
+    })
+}
+
+/// Creates the temporary file that is to become `path`. Fails if `path` exists.
+pub(crate) fn draft_of(path: &Path) -> Outcome<NamedTempFile> {
+    let of_file = |error| not_made(path, &error);
+    if path.symlink_metadata().is_ok() {
+        return Err(of_file(ErrorKind::AlreadyExists.into()));
+    }
+    let draft = tempfile::Builder::new()
+        .prefix("ottla-unfinished-")
+        .permissions(Permissions::from_mode(0o666))
+        .tempfile_in(path.parent().unwrap_or(path));
+    // The original error message would name the temporary file.
+    draft.map_err(|error| match error.kind() {
+        ErrorKind::NotFound => of_file(error).why("the parent directory does not exist"),
+        kind => of_file(kind.into()),
     })
 }
 

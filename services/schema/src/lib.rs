@@ -13,7 +13,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use protobuf::is_catching_panics;
+pub use protobuf::{catch_panic, is_catching_panics};
 pub use tags::{EntityKind, Tagged};
 
 /// The maximum number of reasons that a comparison reports.

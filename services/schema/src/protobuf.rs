@@ -119,10 +119,15 @@ fn messages(file: &FileDescriptor) -> impl Iterator<Item = MessageDescriptor> {
 /// protoc. Input that `guard` cannot anticipate, such as a file that defines its own
 /// `google.protobuf.FileOptions`, must not terminate the caller's thread.
 fn catching_panics<T>(work: impl FnOnce() -> Result<T, Invalid>) -> Result<T, Invalid> {
+    catch_panic(work).unwrap_or_else(|| refuse("the schema is inconsistent: check it with protoc"))
+}
+
+/// Runs a library that panics on some bad input. Returns `None` if it did.
+pub fn catch_panic<T>(work: impl FnOnce() -> T) -> Option<T> {
     let was_catching = IS_CATCHING.replace(true);
     let result = catch_unwind(AssertUnwindSafe(work));
     IS_CATCHING.set(was_catching);
-    result.unwrap_or_else(|_| refuse("the schema is inconsistent: check it with protoc"))
+    result.ok()
 }
 
 thread_local! {

@@ -1,76 +1,32 @@
 //! Writes records to a table in a new SQLite file. The file gets its final name only when it is
 //! complete, and never replaces an existing file.
 
-use std::fs::Permissions;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use ottla_client::row::{Headers, Row, put_headers};
 use ottla_client::values::show_time;
+use ottla_rows::{Columns, SqlValue};
 use ottla_state::topic::ResolvedCut;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Statement};
 
 use crate::fault::{Fault, Outcome};
-use crate::files::not_made;
+use crate::files::{draft_of, not_made};
 
-/// Parses the value of `--to`.
-pub(super) fn destination(text: &str) -> Result<PathBuf, String> {
-    let file = text.strip_prefix("sqlite:").filter(|file| !file.is_empty());
-    let file = file.ok_or(
-        "expected sqlite:FILE; for other formats, redirect the output of -o \
-         ndjson or -o csv to a file",
-    )?;
-    // Expand `~/` here, because shells do not expand a tilde in the middle of a word.
-    Ok(match (file.strip_prefix("~/"), std::env::home_dir()) {
-        (Some(below), Some(home)) => home.join(below),
-        _ => file.into(),
-    })
-}
-
-pub(super) struct Rows<'a> {
-    path: &'a Path,
-    insert: Statement<'a>,
-    headers: Vec<u8>,
-}
-
-/// Creates the file with `table`, which `fill` populates, and a table `cut` that records the topic
+/// Creates the file with the tables that `fill` creates, and a table `cut` that records the topic
 /// and the cut.
-pub(super) fn write<T>(
+pub(super) fn create<T>(
     path: &Path,
-    table: &str,
-    has_since: bool,
     moment: &ResolvedCut,
-    fill: impl FnOnce(Rows<'_>) -> Outcome<T>,
+    fill: impl FnOnce(&Connection) -> Outcome<T>,
 ) -> Outcome<T> {
-    let of_file = |error| not_made(path, &error);
     let of_sql = |error| failed(path, error);
-    if path.symlink_metadata().is_ok() {
-        return Err(of_file(io::ErrorKind::AlreadyExists.into()));
-    }
-    let draft = tempfile::Builder::new()
-        .prefix("ottla-unfinished-")
-        .permissions(Permissions::from_mode(0o666))
-        .tempfile_in(path.parent().unwrap_or(path));
-    // The original error message would name the temporary file.
-    let draft = draft.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => of_file(error).why("the parent directory does not exist"),
-        kind => of_file(kind.into()),
-    })?;
+    let draft = draft_of(path)?;
     let database = Connection::open(draft.path()).map_err(of_sql)?;
-    let (column, place) = if has_since {
-        (", since INTEGER", ", ?")
-    } else {
-        ("", "")
-    };
-    let begin = format!(
-        "PRAGMA journal_mode = OFF; BEGIN;
-         CREATE TABLE cut (topic TEXT, offsets TEXT, time TEXT);
-         CREATE TABLE {table} (key TEXT NOT NULL, value TEXT, headers TEXT, \
-         partition INTEGER, offset INTEGER, timestamp INTEGER{column});"
-    );
-    database.execute_batch(&begin).map_err(of_sql)?;
+    let begin = "PRAGMA journal_mode = OFF; BEGIN;
+         CREATE TABLE cut (topic TEXT, offsets TEXT, time TEXT);";
+    database.execute_batch(begin).map_err(of_sql)?;
     let cut = (
         &moment.topic,
         moment.cut().to_string(),
@@ -79,19 +35,51 @@ pub(super) fn write<T>(
     database
         .execute("INSERT INTO cut VALUES (?, ?, ?)", cut)
         .map_err(of_sql)?;
-    let insert = format!("INSERT INTO {table} VALUES (?, ?, ?, ?, ?, ?{place})");
-    let filled = fill(Rows {
-        path,
-        insert: database.prepare(&insert).map_err(of_sql)?,
-        headers: Vec::new(),
-    })?;
-    let end = format!("CREATE INDEX by_key ON {table} (key); COMMIT;");
-    database.execute_batch(&end).map_err(of_sql)?;
+    let filled = fill(&database)?;
+    database.execute_batch("COMMIT").map_err(of_sql)?;
     database.close().map_err(|(_, error)| of_sql(error))?;
     let named = draft.persist_noclobber(path);
     named
         .map(|_| filled)
-        .map_err(|refused| of_file(refused.error))
+        .map_err(|refused| not_made(path, &refused.error))
+}
+
+pub(super) struct Rows<'a> {
+    path: &'a Path,
+    insert: Statement<'a>,
+    headers: Vec<u8>,
+}
+
+/// Creates the file with `table`, which `fill` populates with whole keys and values.
+pub(super) fn write<T>(
+    path: &Path,
+    table: &str,
+    has_since: bool,
+    moment: &ResolvedCut,
+    fill: impl FnOnce(Rows<'_>) -> Outcome<T>,
+) -> Outcome<T> {
+    let of_sql = |error| failed(path, error);
+    let (column, place) = if has_since {
+        (", since INTEGER", ", ?")
+    } else {
+        ("", "")
+    };
+    create(path, moment, |database| {
+        let begin = format!(
+            "CREATE TABLE {table} (key TEXT NOT NULL, value TEXT, headers TEXT, \
+             partition INTEGER, offset INTEGER, timestamp INTEGER{column});"
+        );
+        database.execute_batch(&begin).map_err(of_sql)?;
+        let insert = format!("INSERT INTO {table} VALUES (?, ?, ?, ?, ?, ?{place})");
+        let filled = fill(Rows {
+            path,
+            insert: database.prepare(&insert).map_err(of_sql)?,
+            headers: Vec::new(),
+        })?;
+        let index = format!("CREATE INDEX by_key ON {table} (key)");
+        database.execute_batch(&index).map_err(of_sql)?;
+        Ok(filled)
+    })
 }
 
 impl Rows<'_> {
@@ -111,6 +99,69 @@ impl Rows<'_> {
         ];
         let inserted = self.insert.execute(&cells[..self.insert.parameter_count()]);
         inserted.map(drop).map_err(|error| failed(self.path, error))
+    }
+}
+
+/// The tables `state` and `errors`, with typed columns.
+pub(super) struct TypedTables<'a> {
+    path: &'a Path,
+    database: &'a Connection,
+    /// The statements for the rows and for the errors.
+    inserts: [Statement<'a>; 2],
+    has_key: bool,
+}
+
+impl<'a> TypedTables<'a> {
+    pub(super) fn new(
+        path: &'a Path,
+        database: &'a Connection,
+        columns: &Columns,
+    ) -> Outcome<TypedTables<'a>> {
+        let create = |table: &str, columns: &Columns| {
+            let declared = columns
+                .sql_types()
+                .map(|(name, of)| format!("\"{name}\" {of}"));
+            let declared = Vec::from_iter(declared);
+            let places = vec!["?"; declared.len()].join(", ");
+            database
+                .execute_batch(&format!("CREATE TABLE {table} ({})", declared.join(", ")))
+                .and_then(|()| database.prepare(&format!("INSERT INTO {table} VALUES ({places})")))
+                .map_err(|error| failed(path, error))
+        };
+        Ok(TypedTables {
+            path,
+            database,
+            inserts: [
+                create("state", columns)?,
+                create("errors", &Columns::of_errors())?,
+            ],
+            has_key: columns.sql_types().any(|(name, _)| name == "key"),
+        })
+    }
+
+    pub(super) fn add(&mut self, row: &ottla_rows::Row<'_>) -> Outcome {
+        let of_sql = |error| failed(self.path, error);
+        let insert = &mut self.inserts[usize::from(row.is_errors)];
+        for (place, value) in (1_usize..).zip(row.sql_values()) {
+            let value = match &value {
+                SqlValue::Null => ValueRef::Null,
+                SqlValue::Integer(number) => ValueRef::Integer(*number),
+                SqlValue::Real(number) => ValueRef::Real(*number),
+                SqlValue::Text(text) => cell(text.as_bytes()),
+                SqlValue::Blob(bytes) => ValueRef::Blob(bytes),
+            };
+            let bound = insert.raw_bind_parameter(place, value);
+            bound.map_err(of_sql)?;
+        }
+        insert.raw_execute().map(drop).map_err(of_sql)
+    }
+
+    pub(super) fn finish(self) -> Outcome {
+        if !self.has_key {
+            return Ok(());
+        }
+        let indexed = (self.database).execute_batch("CREATE INDEX by_key ON state (key)");
+        indexed.map_err(|error| failed(self.path, error))
     }
 }
 

@@ -36,8 +36,10 @@ impl Avro {
     }
 
     fn plan_type(&self, id: Id, expansion: &mut Expansion<Id>) -> Planned {
-        expansion.count();
         let one = &self.types[id];
+        if !matches!(one.kind, Kind::Union(_)) {
+            expansion.count();
+        }
         let meaning = one.meaning.as_deref();
         let plain = |primitive, read| (Shape::Primitive(primitive), read);
         let with = |leaf: Leaf, read: fn(Leaf) -> Read| (leaf.shape(), read(leaf));

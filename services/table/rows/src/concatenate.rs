@@ -7,7 +7,7 @@ use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
 
 use crate::buffers::mismatch;
 use crate::file::{ROW_GROUP_BYTES, finish, properties};
-use crate::read::{Stored, with_data_type};
+use crate::read::{Stored, guarded, with_data_type};
 use crate::{DataFile, Error};
 
 /// Rows that encode to almost nothing still take memory in a reader.
@@ -18,6 +18,10 @@ type Source<'a> = (&'a Stored, &'a RowGroupMetaData);
 /// Returns one file with the rows of all files in their order, or `None` if their schemas differ.
 /// The result has no `offsets`.
 pub fn concatenate(files: &[Bytes]) -> Result<Option<DataFile>, Error> {
+    guarded(|| merge(files))
+}
+
+fn merge(files: &[Bytes]) -> Result<Option<DataFile>, Error> {
     let files = files.iter().cloned().map(Stored::of);
     let files = files.collect::<Result<Vec<_>, _>>()?;
     let Some(schema) = files.first().map(|file| file.schema().root_schema_ptr()) else {

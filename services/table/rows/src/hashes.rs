@@ -117,8 +117,7 @@ fn add_column<T: DataType>(
     sums: &mut [u128],
 ) -> Result<(), Error> {
     let column = file.schema().column(index);
-    let info = Some(column.get_basic_info()).filter(|info| info.has_id());
-    let id = info.ok_or_else(|| damaged("a column has no id"))?.id();
+    let id = column.get_basic_info().id();
     let wrong = || damaged("the levels of a column are inconsistent");
     let mut indexes = vec![0; column.max_rep_level() as usize];
     let mut row = 0_usize;

@@ -43,6 +43,11 @@ pub(crate) fn damaged(why: &str) -> Error {
     Error(format!("the Parquet file is not valid: {why}"))
 }
 
+/// The `parquet` crate panics on some damaged files, which would end a broker.
+pub(crate) fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+    ottla_schema::catch_panic(work).unwrap_or_else(|| Err(damaged("it is inconsistent")))
+}
+
 type Fetch = Box<dyn Fn(Range<u64>) -> Result<Bytes, Error>>;
 
 pub(crate) struct Stored {
@@ -73,7 +78,12 @@ impl Stored {
         let length = tail.first_chunk().filter(|_| tail.ends_with(MAGIC));
         let length = u32::from_le_bytes(*length.ok_or_else(short)?);
         let start = end.checked_sub(length.into()).ok_or_else(short)?;
-        let metadata = ParquetMetaDataReader::decode_metadata(&fetch(start..end)?)?;
+        let footer = fetch(start..end)?;
+        let metadata = guarded(|| Ok(ParquetMetaDataReader::decode_metadata(&footer)?))?;
+        let columns = metadata.file_metadata().schema_descr().columns();
+        if !columns.iter().all(|it| it.get_basic_info().has_id()) {
+            return Err(damaged("a column has no id"));
+        }
         Ok(Stored {
             size_bytes,
             fetch,
@@ -108,7 +118,8 @@ impl Stored {
         let end = end.filter(|end| *end <= self.size_bytes);
         let bytes = (self.fetch)(start..end.ok_or_else(|| damaged("a column is outside it"))?)?;
         let rows = group.num_rows() as usize;
-        let pages = SerializedPageReader::new(Arc::new(Chunk { start, bytes }), chunk, rows, None)?;
+        let bytes = Arc::new(Chunk { start, bytes });
+        let pages = guarded(|| Ok(SerializedPageReader::new(bytes, chunk, rows, None)?))?;
         let mut reader = ColumnReaderImpl::<T>::new(chunk.column_descr_ptr(), Box::new(pages));
         let mut batch = Batch {
             values: Vec::new(),
@@ -120,16 +131,18 @@ impl Stored {
             batch.values.clear();
             batch.definitions.clear();
             batch.repetitions.clear();
-            let (count, ..) = reader.read_records(
-                left.min(BATCH_ROWS),
-                Some(&mut batch.definitions),
-                Some(&mut batch.repetitions),
-                &mut batch.values,
-            )?;
+            let (count, ..) = guarded(|| {
+                Ok(reader.read_records(
+                    left.min(BATCH_ROWS),
+                    Some(&mut batch.definitions),
+                    Some(&mut batch.repetitions),
+                    &mut batch.values,
+                )?)
+            })?;
             if count == 0 {
                 return Err(damaged("a column has too few rows"));
             }
-            left -= count;
+            left = left.saturating_sub(count);
             take(&batch)?;
         }
         Ok(())
