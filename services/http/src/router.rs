@@ -8,7 +8,7 @@ use crate::app::App;
 use crate::problem::Problem;
 use crate::registry::table::PREFIX;
 use crate::table::API;
-use crate::{middleware, registry};
+use crate::{iceberg, middleware, registry};
 
 pub(crate) fn router(app: &App) -> Router {
     let mut router = Router::new();
@@ -20,9 +20,11 @@ pub(crate) fn router(app: &App) -> Router {
         }
         router = router.route(route.path, served);
     }
-    let unknown = async |uri: Uri| {
+    let unknown = async |method: Method, uri: Uri| {
         if uri.path().starts_with(PREFIX) {
             registry::not_found(uri).await.into_response()
+        } else if uri.path().starts_with(iceberg::PREFIX) {
+            iceberg::not_served(method, uri).await.into_response()
         } else {
             Problem::not_found(uri.path()).into_response()
         }
@@ -32,6 +34,7 @@ pub(crate) fn router(app: &App) -> Router {
             Problem::not_allowed(&method, &uri)
         })
         .merge(registry::routes(app, PREFIX))
+        .merge(iceberg::routes(app))
         .fallback(unknown)
         .with_state(app.clone())
 }

@@ -20,6 +20,7 @@ use ottla_metrics::{Metrics, Observation};
 use ottla_registry::Registry;
 use ottla_replica::readiness::Readiness;
 use ottla_security::Identity;
+use ottla_table::Tables;
 use tokio::sync::Semaphore;
 
 use self::registry::{ForBroker, registry_of};
@@ -42,6 +43,8 @@ pub(crate) const STREAMS_MAX: usize = 64;
 /// The limit on concurrent schema registry reads, and separately on writes. Each occupies a thread,
 /// and further ones wait.
 const SCHEMA_REQUESTS_MAX: usize = 8;
+/// The limit on concurrent reads of table metadata. A store that hangs occupies only these threads.
+const TABLE_READS_MAX: usize = 4;
 
 /// The extractor that gives an unauthenticated route access to the node.
 pub(crate) type NodeExtractor = State<Arc<Node>>;
@@ -54,6 +57,7 @@ pub struct NodeParts {
     pub certificates: Arc<Certificates>,
     /// The address of the inter-broker listener. A node that is only a controller has none.
     pub kafka: Option<SocketAddr>,
+    pub tables: Option<Tables>,
 }
 
 pub(crate) struct Node {
@@ -68,6 +72,8 @@ pub(crate) struct Node {
     pub(crate) registry: Arc<Registry>,
     pub(crate) schema_reads: Permits<SCHEMA_REQUESTS_MAX>,
     pub(crate) schema_writes: Permits<SCHEMA_REQUESTS_MAX>,
+    pub(crate) tables: Option<Tables>,
+    pub(crate) table_reads: Permits<TABLE_READS_MAX>,
     broker: OnceLock<Weak<Broker>>,
     /// The address of the inter-broker listener. A controller-only node has none.
     pub(crate) kafka: Option<SocketAddr>,
@@ -87,6 +93,8 @@ impl Node {
             registry: Arc::new(registry_of(node)),
             schema_reads: Permits::default(),
             schema_writes: Permits::default(),
+            tables: parts.tables.clone(),
+            table_reads: Permits::default(),
             broker: OnceLock::new(),
             kafka: parts.kafka,
         })

@@ -63,6 +63,7 @@ fn starting(default: &str, overrides: &[&str]) -> NodeParts {
         metrics: Default::default(),
         certificates: Default::default(),
         kafka: Some(([127, 0, 0, 1], 0).into()),
+        tables: None,
     }
 }
 
