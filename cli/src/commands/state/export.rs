@@ -57,7 +57,8 @@ pub(super) struct TypedArgs {
     #[arg(long, requires = "to", conflicts_with = "decode")]
     typed: bool,
     /// Take the typed columns from the rows inside change events, and leave out deleted rows
-    #[arg(long, value_name = "ENVELOPE", requires = "to", conflicts_with_all = ["decode", "no_decode"])]
+    #[arg(long, value_name = "ENVELOPE", requires = "to")]
+    #[arg(conflicts_with_all = ["decode", "no_decode"])]
     unwrap: Option<Envelope>,
 }
 

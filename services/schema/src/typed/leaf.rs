@@ -197,7 +197,7 @@ fn instant(text: &str) -> Option<i128> {
     if let Ok(instant) = text.parse::<Timestamp>() {
         return Some(instant.as_nanosecond());
     }
-    // `Timestamp` ends a day before the year 9999 does, and databases use that last day for "never".
+    // `Timestamp` ends a day before the year 9999 does, and databases use that day for "never".
     let (local, offset) = match text.strip_suffix(['Z', 'z']) {
         Some(local) => (local, Offset::UTC),
         None => {

@@ -1,8 +1,8 @@
 //! Compares the rows in a file with their records, by a hash that is computed from both sides.
 //!
-//! The hash of a row is the sum of the hashes of its facts. A fact is that a struct, a list, an item
-//! or a value is present, with its field id and its indexes in the lists around it. Nulls are no
-//! facts, so columns that were added later change no hash.
+//! The hash of a row is the sum of the hashes of its facts. A fact is that a struct, a list, an
+//! item or a value is present, with its field id and its indexes in the lists around it. Nulls are
+//! no facts, so columns that were added later change no hash.
 
 use bytes::Bytes;
 use ottla_protocol::record::RecordRef;

@@ -1,5 +1,5 @@
-//! Turns records into rows with typed columns, and rows into Parquet files. The crate uses no files,
-//! sockets or clocks.
+//! Turns records into rows with typed columns, and rows into Parquet files. The crate uses no
+//! files, sockets or clocks.
 //!
 //! A record is decoded completely before it changes a column or a buffer, so a record that does not
 //! fit leaves nothing behind but its row in the table of errors.

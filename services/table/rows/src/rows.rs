@@ -27,7 +27,7 @@ pub struct Row<'r> {
 }
 
 impl Row<'_> {
-    /// Returns whether the row has exactly these columns, which are an earlier state of its table's.
+    /// Returns whether the row's table has not changed since it had these columns.
     pub fn has_columns(&self, columns: &Columns) -> bool {
         self.columns.version == columns.version
     }

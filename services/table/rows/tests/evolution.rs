@@ -5,6 +5,7 @@ use ottla_schema::Format;
 use serde_json::{Value, json};
 
 use crate::fixture::{Message, Table, assert_reason, framed, hex, value};
+use crate::formats::decimal;
 
 fn field(name: &str, of: impl Into<Value>) -> Value {
     json!({"name": name, "type": of.into()})
@@ -119,7 +120,6 @@ fn only_an_unreachable_registry_stops_a_writer_and_raw_tables_never_ask_it() {
 
 #[test]
 fn avro_versions_interleave_with_promotions_aliases_and_forbidden_changes() {
-    let decimal = |precision, scale| json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale});
     let mut table = Table::new();
     let old = table.avro(json!([
         field("n", "int"),

@@ -9,7 +9,7 @@ fn logical(of: &str, name: &str) -> Value {
     json!({"type": of, "logicalType": name})
 }
 
-fn decimal(precision: u8, scale: u8) -> Value {
+pub(crate) fn decimal(precision: u8, scale: u8) -> Value {
     json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale})
 }
 
@@ -18,25 +18,84 @@ fn avro_types_have_their_columns() {
     let uuid = json!({"type": "fixed", "name": "U", "size": 16, "logicalType": "uuid"});
     let node =
         json!({"type": "record", "name": "N", "fields": [{"name": "next", "type": ["null", "N"]}]});
-    #[rustfmt::skip]
     let cases = [
         (json!("boolean"), "true", json!("boolean"), json!(true)),
         (json!(["int", "null"]), "-7", json!("int"), json!(-7)),
-        (json!("bytes"), r#""a\u00ff""#, json!("binary"), json!("0x61ff")),
-        (json!({"type": "enum", "name": "E", "symbols": ["A", "B"]}), r#""B""#, json!("string"), json!("B")),
+        (
+            json!("bytes"),
+            r#""a\u00ff""#,
+            json!("binary"),
+            json!("0x61ff"),
+        ),
+        (
+            json!({"type": "enum", "name": "E", "symbols": ["A", "B"]}),
+            r#""B""#,
+            json!("string"),
+            json!("B"),
+        ),
         (decimal(9, 2), "-0.01", json!("decimal(9, 2)"), json!("-1")),
-        (decimal(18, 0), "999999999999999999", json!("decimal(18, 0)"), json!("9".repeat(18))),
-        (decimal(19, 0), "-9999999999999999999", json!("decimal(19, 0)"), json!(format!("-{}", "9".repeat(19)))),
-        (decimal(38, 0), &"9".repeat(38), json!("decimal(38, 0)"), json!("9".repeat(38))),
+        (
+            decimal(18, 0),
+            "999999999999999999",
+            json!("decimal(18, 0)"),
+            json!("9".repeat(18)),
+        ),
+        (
+            decimal(19, 0),
+            "-9999999999999999999",
+            json!("decimal(19, 0)"),
+            json!(format!("-{}", "9".repeat(19))),
+        ),
+        (
+            decimal(38, 0),
+            &"9".repeat(38),
+            json!("decimal(38, 0)"),
+            json!("9".repeat(38)),
+        ),
         (decimal(50, 3), "-1.5", json!("string"), json!("-1.500")),
-        (uuid, r#""00000000-0000-0000-0000-0000000000ff""#, json!("uuid"), json!(format!("0x{:032x}", 255))),
+        (
+            uuid,
+            r#""00000000-0000-0000-0000-0000000000ff""#,
+            json!("uuid"),
+            json!(format!("0x{:032x}", 255)),
+        ),
         (logical("int", "date"), "-1", json!("date"), json!(-1)),
-        (logical("int", "time-millis"), "5", json!("time"), json!(5000)),
-        (logical("long", "timestamp-millis"), "5", json!("timestamptz"), json!(5000)),
-        (logical("long", "local-timestamp-nanos"), "-5000", json!("timestamp"), json!(-5)),
-        (json!(["null", "int", "string"]), r#""a""#, json!({"int": "int", "string": "string"}), json!({"string": "a"})),
-        (node, r#"{"next": {"next": null}}"#, json!({"next": "string"}), json!({"next": r#"{"next":null}"#})),
-        (json!({"type": "record", "name": "Empty", "fields": []}), "{}", json!("string"), json!("{}")),
+        (
+            logical("int", "time-millis"),
+            "5",
+            json!("time"),
+            json!(5000),
+        ),
+        (
+            logical("long", "timestamp-millis"),
+            "5",
+            json!("timestamptz"),
+            json!(5000),
+        ),
+        (
+            logical("long", "local-timestamp-nanos"),
+            "-5000",
+            json!("timestamp"),
+            json!(-5),
+        ),
+        (
+            json!(["null", "int", "string"]),
+            r#""a""#,
+            json!({"int": "int", "string": "string"}),
+            json!({"string": "a"}),
+        ),
+        (
+            node,
+            r#"{"next": {"next": null}}"#,
+            json!({"next": "string"}),
+            json!({"next": r#"{"next":null}"#}),
+        ),
+        (
+            json!({"type": "record", "name": "Empty", "fields": []}),
+            "{}",
+            json!("string"),
+            json!("{}"),
+        ),
     ];
     for (of, written, column, stored) in cases {
         let mut table = Table::new();
@@ -119,7 +178,7 @@ fn protobuf_is_read_as_its_wire_format_allows() {
     let guid = [&[1][..], &[0; 15], &[id as u8], &[4, 0, 0]].concat();
     in_header.headers = vec![(b"__value_schema_id".into(), Some(guid))];
     let rows = table.write(&[
-        // A message in two parts with an unknown field, an unknown enum value, and an unpacked list.
+        // A message in two parts with an unknown field, an unknown enum value, an unpacked list.
         value(framed(
             id,
             b"\0\x3a\x02\x08\x02\x20\x07\x3a\x05\x12\x01x\x18\x05\x2d\0\0\x80\x3f",
@@ -236,12 +295,14 @@ fn embedded_schemas_have_the_logical_types_of_connect_and_debezium() {
 #[test]
 fn a_delete_event_has_no_row_in_a_state_and_the_old_row_in_a_log() {
     let price = json!({"type": "bytes", "logicalType": "decimal", "precision": 64, "scale": 2,
-        "connect.name": "org.apache.kafka.connect.data.Decimal", "connect.parameters": {"scale": "2"}});
+        "connect.name": "org.apache.kafka.connect.data.Decimal",
+        "connect.parameters": {"scale": "2"}});
     let row = json!({"type": "record", "name": "Value", "fields": [{"name": "id", "type": "int"},
         {"name": "price", "type": ["null", price], "default": null}]});
     let avro = json!({"type": "record", "name": "Envelope", "fields": [
         {"name": "before", "type": ["null", row]}, {"name": "after", "type": ["null", "Value"]},
-        {"name": "source", "type": {"type": "record", "name": "S", "fields": [{"name": "ts_ms", "type": "long"}]}},
+        {"name": "source", "type": {"type": "record", "name": "S",
+            "fields": [{"name": "ts_ms", "type": "long"}]}},
         {"name": "op", "type": "string"}]});
     let proto = "syntax = 'proto3'; message Envelope { Value before = 1; Value after = 2;
         Source source = 3; string op = 4; message Value { int32 id = 1; }

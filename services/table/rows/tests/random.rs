@@ -163,7 +163,8 @@ fn a_damaged_record_becomes_one_row_of_the_table_or_of_its_errors() {
     table.options.unwrap_debezium = true;
     let proto = table.register(Format::Protobuf, PROTO);
     let json = table.register(Format::Json, JSON_SCHEMA);
-    let after = json!({"price": "AQ==", "any": {"scale": 1, "value": "AQ=="}, "zoned": "2026-01-01T00:00:00Z"});
+    let after = json!({"price": "AQ==", "any": {"scale": 1, "value": "AQ=="},
+        "zoned": "2026-01-01T00:00:00Z"});
     let mut valid = vec![
         table.encoded(proto, PROTO_VALUE),
         framed(json, JSON_VALUE.as_bytes()),

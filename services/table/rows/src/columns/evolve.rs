@@ -1,5 +1,5 @@
-//! Finds the column of each field, and adds or promotes columns within Iceberg's rules. No column is
-//! ever removed or renamed.
+//! Finds the column of each field, and adds or promotes columns within Iceberg's rules. No column
+//! is ever removed or renamed.
 
 use std::collections::HashSet;
 
