@@ -8,10 +8,12 @@
 mod archived_state;
 mod backup;
 mod cluster;
+mod columns;
 mod completion;
 mod console;
 mod copied_groups;
 mod files;
+mod folds;
 mod group;
 mod http;
 mod http_admin;

@@ -7,12 +7,15 @@ mod columns;
 mod copy;
 mod diff;
 mod digest;
+mod export;
 mod fields;
 mod file;
+mod parquet;
 mod printer;
 mod read;
 mod revert;
 mod rewind;
+mod select;
 mod session;
 mod sqlite;
 mod upkeep;
@@ -32,7 +35,8 @@ use crate::fault::Outcome;
 pub(crate) enum StateCommand {
     /// Show the last record of one key, now or at an earlier time
     Get(read::GetArgs),
-    /// Show the last record of every key (the topic's state), or write them to an SQLite file
+    /// Show the last record of every key (the topic's state), or write them to an SQLite or
+    /// Parquet file
     Dump(read::DumpArgs),
     /// Show every record of one key, oldest first
     History(read::HistoryArgs),
@@ -95,8 +99,9 @@ struct ArchiveArgs {
     /// An option of the archive's bucket, as for `ottla backup`
     #[arg(long, value_name = "NAME=VALUE", requires = "archive")]
     archive_option: Vec<String>,
-    /// If the exact state is too old to be rebuilt, use the part of it that is still in the log
-    #[arg(long, conflicts_with = "archive")]
+    /// If the exact state is too old to be rebuilt, use the part of it that is still in the log.
+    /// With --fold, fold the remaining records of a topic that has lost some
+    #[arg(long)]
     partial: bool,
 }
 

@@ -6,11 +6,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
-use ottla_protocol::schema_id::SchemaId;
-use ottla_registry::codec::{Decoder, Missing, Source};
+use ottla_protocol::schema_id::{Part, SchemaId};
+use ottla_registry::codec::{Decoder, Missing, Source, may_be_for_keys_of, subject_of};
 use ottla_schema::Schema;
 
-use super::archived::Schemas;
+use super::archived::{ArchivedSchemas, Schemas};
 use super::{ABSENT, FORBIDDEN, FOREIGN, INVALID, Registry};
 use crate::arguments::ClientArgs;
 use crate::fault::{Exit, Fault, Outcome};
@@ -34,6 +34,16 @@ pub(crate) struct DecodeArgs {
 }
 
 impl DecodeArgs {
+    pub(crate) const ALWAYS: DecodeArgs = DecodeArgs {
+        decode: true,
+        no_decode: false,
+    };
+
+    /// Returns whether `--no-decode` is given.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.no_decode
+    }
+
     /// Returns the decoder for printed records, with schemas from the registry.
     pub(crate) fn decoder(&self, client: &ClientArgs) -> Decoder {
         self.decoder_with(false, client, || Schemas::Registry)
@@ -126,6 +136,11 @@ impl Remote {
     }
 }
 
+fn is_unknown(id: SchemaId, fault: &Fault) -> bool {
+    // Older registries have no route for GUIDs, and many binary keys look like a GUID.
+    fault.id == ABSENT || (matches!(id, SchemaId::Guid(_)) && fault.id == FOREIGN)
+}
+
 impl Source for Remote {
     fn schema(&mut self, id: SchemaId, subject: &str) -> Result<Arc<Schema>, Missing> {
         if let Some(fault) = self.refusal.clone() {
@@ -133,9 +148,7 @@ impl Source for Remote {
             return Err(Missing::Registry);
         }
         self.fetch(id, subject).map(Arc::new).map_err(|fault| {
-            // Older registries have no route for GUIDs, and many binary keys look like a GUID.
-            let is_guid = matches!(id, SchemaId::Guid(_));
-            if fault.id == ABSENT || (is_guid && fault.id == FOREIGN) {
+            if is_unknown(id, &fault) {
                 return Missing::Schema;
             }
             let is_of_schema = [FORBIDDEN, INVALID].contains(&fault.id);
@@ -157,5 +170,67 @@ impl Source for Remote {
             .as_ref()
             .and_then(|registry| registry.get(&path).ok());
         response.unwrap_or_default()
+    }
+}
+
+/// The schemas for one topic's typed columns. Unlike a [`Decoder`], it fails if it cannot tell
+/// whether a schema exists.
+pub(crate) struct ColumnSchemas {
+    topic: String,
+    archived: Option<ArchivedSchemas>,
+    remote: Remote,
+}
+
+impl ColumnSchemas {
+    pub(crate) fn new(topic: &str, schemas: Schemas, client: &ClientArgs) -> ColumnSchemas {
+        let (archived, refusal) = match schemas {
+            Schemas::Registry => (None, None),
+            Schemas::Archived(archived) => (Some(archived), None),
+            Schemas::Unknown(fault) => (None, Some(fault)),
+        };
+        ColumnSchemas {
+            topic: topic.to_owned(),
+            archived,
+            remote: Remote {
+                client: client.clone(),
+                registry: None,
+                refusal,
+                is_demanded: true,
+                has_reported_failure: false,
+            },
+        }
+    }
+}
+
+impl ottla_rows::Schemas for ColumnSchemas {
+    fn schema(
+        &mut self,
+        id: SchemaId,
+        part: Part,
+    ) -> Result<Option<Arc<Schema>>, ottla_rows::Error> {
+        let subject = subject_of(&self.topic, part);
+        let fault = match (&mut self.archived, self.remote.refusal.clone()) {
+            (Some(archived), _) => return Ok(archived.schema(id, &subject).ok()),
+            (None, Some(refusal)) => refusal,
+            (None, None) => match self.remote.fetch(id, &subject) {
+                Ok(schema) => return Ok(Some(schema.into())),
+                Err(fault) if is_unknown(id, &fault) => return Ok(None),
+                Err(fault) => fault,
+            },
+        };
+        let why = fault.why.as_deref().unwrap_or(fault.id);
+        Err(ottla_rows::Error(format!(
+            "schema {id} cannot be looked up: {} ({why}); --registry specifies a registry",
+            fault.what
+        )))
+    }
+
+    fn is_for_keys(&mut self, id: i32) -> bool {
+        let subject = subject_of(&self.topic, Part::Key);
+        let subjects = match &mut self.archived {
+            Some(archived) => archived.subjects(id, &subject),
+            None => self.remote.subjects(id, &subject),
+        };
+        may_be_for_keys_of(&self.topic, &subjects)
     }
 }

@@ -14,8 +14,8 @@ mod decode;
 #[cfg(test)]
 mod document;
 mod encode;
-mod filter;
 mod guard;
+mod iceberg;
 mod idempotency;
 mod input;
 mod limits;

@@ -200,6 +200,14 @@ fn status_and_hint(error: &Error) -> (StatusCode, &'static str) {
             S::CONFLICT,
             "acknowledge or renew a record before its lock expires",
         ),
+        _ if error.reason == Reason::EventsRemoved => {
+            (S::GONE, "partial=true folds the remaining events")
+        }
+        _ if error.reason == Reason::InvalidEvent => (
+            S::UNPROCESSABLE_ENTITY,
+            "GET /state/{topic}/keys/{key}/history shows the record; choose an earlier cut or \
+             other keys",
+        ),
         _ if error.reason == Reason::TooFewPartitions => (S::CONFLICT, "add partitions first"),
         (E::POLICY_VIOLATION, _) => (
             S::CONFLICT,

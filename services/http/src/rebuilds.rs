@@ -9,6 +9,7 @@ use axum::body::Body;
 use axum::extract::{FromRef, FromRequestParts};
 use axum::http::request::Parts;
 use futures_util::{StreamExt as _, stream};
+use ottla_admin::selection::Selection;
 use ottla_client::cluster::Cluster;
 use ottla_client::state::Remote;
 use ottla_security::Principal;
@@ -26,6 +27,8 @@ use crate::state::{CLIENT_ID, TIMEOUT, run_blocking};
 /// The limit on running and waiting requests. Each holds a connection, and half of the connections
 /// are left for other routes.
 const REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
+/// The size at which a chunk of a streamed body is sent.
+pub(crate) const PIECE_BYTES: usize = 256 << 10;
 const KEPT_STATES: usize = 16;
 const KEPT_BYTES: usize = 64 << 20;
 
@@ -38,8 +41,8 @@ pub(crate) enum Step {
     Pass,
 }
 
-/// Identifies a paged listing by its user and key prefix.
-type Listing = (Option<Principal>, Vec<u8>);
+/// Identifies a paged listing by its user, its key prefix, and its selection if that omits keys.
+type Listing = (Option<Principal>, Vec<u8>, Option<Selection>);
 
 #[derive(Default)]
 pub(crate) struct Rebuilds {
@@ -50,6 +53,8 @@ pub(crate) struct Rebuilds {
     /// Limits concurrent diffs. A diff holds the positions of all changed keys until the client has
     /// read it.
     pub(crate) differences: Permits<4>,
+    /// Limits concurrent listings of folds, which hold the results of one pass in the same way.
+    pub(crate) folds: Permits<4>,
     /// A cache of the states that are being paged through, most recently used first.
     kept: Mutex<VecDeque<(Listing, State)>>,
 }
@@ -132,9 +137,14 @@ impl Rebuild {
             .await
     }
 
+    fn listing(&self, prefix: &[u8], selection: &Selection) -> Listing {
+        let filtering = (!selection.filter.is_empty()).then(|| selection.clone());
+        (self.node.principal(), prefix.to_vec(), filtering)
+    }
+
     /// Caches the state of a paged listing for the request of the next page.
-    pub(crate) fn keep(&self, prefix: Vec<u8>, state: State) {
-        let listing = (self.node.principal(), prefix);
+    pub(crate) fn keep(&self, prefix: &[u8], selection: &Selection, state: State) {
+        let listing = self.listing(prefix, selection);
         let mut kept = self.rebuilds.kept.lock();
         kept.retain(|(of, known)| (of, &known.moment) != (&listing, &state.moment));
         kept.truncate(KEPT_STATES - 1);
@@ -146,8 +156,13 @@ impl Rebuild {
         kept.push_front((listing, state));
     }
 
-    fn kept(&self, moment: &ResolvedCut, prefix: &[u8]) -> Option<State> {
-        let listing = (self.node.principal(), prefix.to_vec());
+    pub(crate) fn kept(
+        &self,
+        moment: &ResolvedCut,
+        prefix: &[u8],
+        selection: &Selection,
+    ) -> Option<State> {
+        let listing = self.listing(prefix, selection);
         let kept = self.rebuilds.kept.lock();
         let found = kept
             .iter()
@@ -156,7 +171,7 @@ impl Rebuild {
     }
 
     pub(crate) async fn state(&mut self, moment: &ResolvedCut, prefix: &[u8]) -> Answer<State> {
-        if let Some(state) = self.kept(moment, prefix) {
+        if let Some(state) = self.kept(moment, prefix, &Selection::default()) {
             return Ok(state);
         }
         let moment = moment.clone();
@@ -172,8 +187,17 @@ impl Rebuild {
         self,
         fill: impl FnMut(&mut dyn Brokers, &mut Vec<u8>) -> Result<(), StateError> + Send + 'static,
     ) -> Body {
-        let pieces = stream::try_unfold((self, fill), |(mut rebuild, mut fill)| async move {
-            let step = rebuild.step(Step::Short, move |brokers| {
+        self.lines_in(Step::Short, fill)
+    }
+
+    /// Like [`Rebuild::lines`], with each chunk as a step of this kind.
+    pub(crate) fn lines_in(
+        self,
+        kind: Step,
+        fill: impl FnMut(&mut dyn Brokers, &mut Vec<u8>) -> Result<(), StateError> + Send + 'static,
+    ) -> Body {
+        let pieces = stream::try_unfold((self, fill), move |(mut rebuild, mut fill)| async move {
+            let step = rebuild.step(kind, move |brokers| {
                 let mut piece = Vec::new();
                 fill(brokers, &mut piece).map(|()| (piece, fill))
             });

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
+use ottla_admin::filter::Filter;
 use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::At;
 use ottla_client::consumer::place::ReadPosition;
@@ -17,7 +18,6 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::decode::Decode;
-use crate::filter::Filter;
 use crate::problem::{Answer, Problem};
 
 /// The limits of one read. They also determine how quickly a disconnected client is noticed.
@@ -160,7 +160,8 @@ impl Scan {
             filter: Filter::parse(
                 selection.filter.as_deref().unwrap_or_default(),
                 selection.match_case == Some(true),
-            )?,
+            )
+            .map_err(invalid_filter)?,
             stops: BTreeMap::new(),
             selection,
             until,
@@ -272,6 +273,12 @@ impl Scan {
         self.reader.put_back(read.as_slice());
         Ok(found)
     }
+}
+
+fn invalid_filter(why: String) -> Problem {
+    let hint = "write terms such as status=paid amount>100 key~ab header.source=web \"any text\"";
+    let problem = Problem::usage(format!("the filter is invalid: {why}"));
+    problem.with_status(axum::http::StatusCode::BAD_REQUEST, hint)
 }
 
 #[cfg(test)]

@@ -49,6 +49,15 @@ pub(crate) const ANSWERS_OF_ALL: [(u16, &str); 9] = [
     ),
 ];
 
+const ANSWERS_WITH_FOLDS: &[(u16, &str)] = &[
+    ANSWERS_AT_A_CUT[0],
+    (
+        410,
+        "the cut is older than the topic's state window, and `oldest` is the oldest cut that can \
+         be rebuilt; or events of a fold have been removed",
+    ),
+    (422, "a record cannot be folded or filtered"),
+];
 const ANSWERS_AT_A_CUT: &[(u16, &str)] = &[
     (
         200,
@@ -133,14 +142,14 @@ pub(crate) const ROUTES: &[Route] = &[
              The header `Ottla-Next` is present if more records follow.",
         )
         .query::<state::params::Listing>("prefix=order&limit=100")
-        .answers(ANSWERS_AT_A_CUT)
+        .answers(ANSWERS_WITH_FOLDS)
         .media(&[records::NDJSON])
         .prints(RECORD_OF_STATE),
     route("GET", "/state/{topic}/keys/{key}", || get(state::key))
         .help("The record of one key at a cut, or 404 if the key is absent at that cut. The key \
              may be empty.")
-        .query::<state::params::OfKey>("offsets=0:1,1:0,2:0")
-        .answers(ANSWERS_AT_A_CUT)
+        .query::<state::params::Lookup>("offsets=0:1,1:0,2:0")
+        .answers(ANSWERS_WITH_FOLDS)
         .prints(RECORD_OF_STATE),
     route("GET", "/state/{topic}/keys/{key}/history", || get(state::history))
         .help(

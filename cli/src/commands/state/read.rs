@@ -3,23 +3,26 @@
 use ottla_client::record::brief::quoted;
 use ottla_registry::encoder::Encoder;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
+use ottla_admin::selection::Selection;
 use ottla_client::row::{self, Headers, Row};
 use ottla_registry::codec::Decoder;
-use ottla_state::topic::{RecordPosition, ResolvedCut};
+use ottla_rows::Input;
+use ottla_state::topic::{RecordPosition, ResolvedCut, State};
 
+use super::export::{Export, Target, TypedArgs};
 use super::printer::Printer;
+use super::select::{self, SelectArgs};
 use super::session::{Session, clear_progress, print_skipped, shown};
 use super::{ArchiveArgs, PrefixArgs, StateArgs, sqlite};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
 use crate::fault::{Exit, Fault, Outcome};
 use crate::output::{OutputFormat, notice, put_bytes};
-use crate::registry::decoding::DecodeArgs;
+use crate::registry::decoding::{ColumnSchemas, DecodeArgs};
 use crate::registry::encoding::KeySchemaArgs;
 
 #[derive(Debug, Args)]
@@ -85,9 +88,9 @@ fn slices(keys: &[Vec<u8>]) -> Vec<&[u8]> {
 
 #[derive(Debug, Args)]
 struct Destination {
-    /// Write a new SQLite file instead of printing
-    #[arg(long, value_name = "sqlite:FILE", value_parser = sqlite::destination)]
-    to: Option<PathBuf>,
+    /// Write a new file instead of printing: sqlite:FILE, or for a dump also parquet:FILE
+    #[arg(long, value_name = "FORMAT:FILE", value_parser = Target::parse)]
+    to: Option<Target>,
     #[command(flatten)]
     decode: DecodeArgs,
 }
@@ -96,6 +99,8 @@ struct Destination {
 pub(crate) struct GetArgs {
     #[command(flatten)]
     of: KeyArgs,
+    #[command(flatten)]
+    select: SelectArgs,
     /// Print only the value, byte for byte; with --decode, its JSON
     #[arg(long, conflicts_with = "to")]
     raw: bool,
@@ -109,6 +114,8 @@ pub(crate) struct DumpArgs {
     state: StateArgs,
     #[command(flatten)]
     prefix: PrefixArgs,
+    #[command(flatten)]
+    select: SelectArgs,
     /// Print at most this many records; 0 only counts the keys
     #[arg(short = 'n', long, value_name = "COUNT")]
     limit: Option<u64>,
@@ -116,6 +123,8 @@ pub(crate) struct DumpArgs {
     archive: ArchiveArgs,
     #[command(flatten)]
     destination: Destination,
+    #[command(flatten)]
+    typed: TypedArgs,
 }
 
 #[derive(Debug, Args)]
@@ -156,7 +165,7 @@ impl Destination {
         fill: impl FnOnce(&mut Session, Sink<'_>) -> Outcome<T>,
     ) -> Outcome<T> {
         let has_since = table == "history";
-        let Some(path) = &self.to else {
+        let Some(path) = self.to.as_ref().map(Target::sqlite).transpose()? else {
             let mut printer = Printer::of_records(output, has_since);
             let filled = fill(session, Sink::Printed(&mut printer))?;
             return printer.finish().map(|()| filled);
@@ -180,8 +189,13 @@ pub(super) fn decoded(text: &str, is_base64: bool) -> Outcome<Vec<u8>> {
 }
 
 pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
+    let selection = args.select.parse(&args.of.archive)?;
     let (mut session, moment, keys) = args.of.open(client)?;
-    let found = session.ask(|brokers| moment.get(brokers, &slices(&keys)))?;
+    let mut decode = select::decode(&session, &moment, &selection, client);
+    let value =
+        session.ask(|brokers| selection.get(brokers, &moment, &slices(&keys), &mut decode))?;
+    select::print_removed(value.removed);
+    let found = value.found;
     for (at, RecordPosition { partition, offset }) in (1..).zip(&found.others) {
         let which = if found.is_tied && at == found.others.len() {
             "a record of the same millisecond, which may be the later one,"
@@ -195,7 +209,11 @@ pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
         let key = quoted(&typed);
         let topic = &moment.topic;
         let at = shown(&moment);
-        let what = format!("\"{topic}\" has no key {key} at {at}");
+        let what = if value.is_filtered_out {
+            format!("the value of key {key} at {at} does not satisfy --where")
+        } else {
+            format!("\"{topic}\" has no key {key} at {at}")
+        };
         return Err(Fault::new("E1721", Exit::NotFound, what));
     };
     let mut decoder = if args.raw {
@@ -223,29 +241,67 @@ pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
 
 pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
     let prefix = args.prefix.bytes()?;
+    let selection = args.select.parse(&args.archive)?;
     let (mut session, moment) = Session::reading_at(&args.archive, &args.state, client)?;
     let mut decoder = args.destination.decoder(&session, client);
     let fill = |session: &mut Session, mut sink: Sink<'_>| {
         let state = session.state(&moment, &prefix)?;
+        if !selection.is_plain() {
+            let count = select::each(session, client, (&state, &selection), args.limit, |entry| {
+                sink.add(decoder.row(&moment.topic, || row::of_entry(entry)))
+            })?;
+            return Ok((state, count));
+        }
         let first = args.limit.map(|limit| state.page(None, limit).0);
         let pages = first.as_ref().unwrap_or(&state).records();
         session.each(pages, |partition, record| {
             sink.add(decoder.row(&moment.topic, || row::of_page(partition, record)))
         })?;
-        Ok(state)
+        let count = state.keys();
+        Ok((state, count))
     };
-    let state = args
-        .destination
-        .write(&mut session, client.output, "state", &moment, fill)?;
-    let some = args.limit.filter(|limit| (1..state.keys()).contains(limit));
+    let Destination { to, decode } = &args.destination;
+    let (state, count) = match args.typed.export(to.as_ref(), decode.is_refused()) {
+        Some(export) => {
+            session.catch_interrupt()?;
+            let state = session.state(&moment, &prefix)?;
+            let selected = (&state, &selection);
+            let count = dump_typed(&export, &mut session, client, selected, args.limit)?;
+            (state, count)
+        }
+        None => (args.destination).write(&mut session, client.output, "state", &moment, fill)?,
+    };
+    let some = args.limit.filter(|limit| (1..count).contains(limit));
     let some = some.map(|limit| format!("{limit} of ")).unwrap_or_default();
-    notice!(
-        "{some}{} at {}",
-        counted(state.keys(), "key"),
-        shown(&moment)
-    );
+    notice!("{some}{} at {}", counted(count, "key"), shown(&moment));
     print_skipped(&state);
     Ok(())
+}
+
+/// Writes the first `limit` selected records with typed columns, and returns the number of all.
+fn dump_typed(
+    export: &Export<'_>,
+    session: &mut Session,
+    client: &ClientArgs,
+    (state, selection): (&State, &Selection),
+    limit: Option<u64>,
+) -> Outcome<u64> {
+    let mut schemas = ColumnSchemas::new(&state.moment.topic, session.schemas(client), client);
+    let first = limit.map(|limit| state.page(None, limit).0);
+    let mut count = state.keys();
+    export.write(&state.moment, &mut schemas, &mut |take| {
+        if selection.is_plain() {
+            let pages = first.as_ref().unwrap_or(state).records();
+            return session.each(pages, |partition, record| {
+                take(&Input::of(partition, record))
+            });
+        }
+        count = select::each(session, client, (state, selection), limit, |entry| {
+            take(&Input::of_owned(entry.partition, &entry.record))
+        })?;
+        Ok(())
+    })?;
+    Ok(count)
 }
 
 pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {

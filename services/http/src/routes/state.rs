@@ -4,6 +4,7 @@
 pub(crate) mod activity;
 pub(crate) mod params;
 pub(crate) mod revert;
+mod select;
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -19,15 +20,13 @@ use ottla_state::{Brokers, Digest, StateError, time_text};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use self::params::{Between, Listing, OfKey, When};
+use self::params::{Between, Listing, Lookup, OfKey, When, topic_and_key};
 use super::records::NDJSON;
 use crate::decode::decoder;
 use crate::input::{Path, Query, within};
 use crate::problem::{Answer, Problem};
-use crate::rebuilds::{Rebuild, Step};
+use crate::rebuilds::{PIECE_BYTES, Rebuild, Step};
 use crate::route::JSON;
-
-const PIECE_BYTES: usize = 256 << 10;
 
 struct StateHeaders(HeaderMap);
 
@@ -51,6 +50,10 @@ impl StateHeaders {
                 "ottla-partial",
                 moment.is_partial().then_some(&moment.complete_from),
             )
+    }
+
+    fn removed_events(self, count: u64) -> StateHeaders {
+        self.with_optional("ottla-events-removed", (count > 0).then_some(count))
     }
 
     fn with(self, name: &'static str, value: impl Display) -> StateHeaders {
@@ -81,19 +84,19 @@ pub(crate) async fn list(
     within("limit", params.limit.unwrap_or(1), 1..=u32::MAX)?;
     let (at, after) = params.start()?;
     let prefix = params.prefix()?;
+    let selection = params.select.parse(params.when.is_partial())?;
     let moment = rebuild
         .resolve_cut(&topic, at, params.when.is_partial())
         .await?;
-    let state = rebuild.state(&moment, &prefix).await?;
+    let state = select::state(&mut rebuild, &moment, &prefix, &selection).await?;
     let whole = state.clone();
     let page = rebuild.step(Step::Short, move |_| {
-        let (page, last) = match (after, params.limit) {
+        Ok(match (after, params.limit) {
             (None, None) => (whole, None),
             (_, limit) => whole.page(after, limit.map_or(u64::MAX, u64::from)),
-        };
-        Ok((page.records(), last))
+        })
     });
-    let (mut pages, last) = page.await?;
+    let (page, last) = page.await?;
     let head = StateHeaders::of(&moment)
         .with("ottla-keys", state.keys())
         .with("ottla-keyless", state.keyless)
@@ -101,9 +104,14 @@ pub(crate) async fn list(
         .with_optional("ottla-tied", Some(state.tied).filter(|count| *count > 0))
         .with_optional("ottla-next", last.map(|last| params::after(last, &moment)));
     if last.is_some() {
-        rebuild.keep(prefix, state);
+        rebuild.keep(&prefix, &selection, state);
     }
     let mut decoder = decoder(&rebuild.node, params.decode);
+    if selection.fold.is_some() {
+        let (lines, removed) = select::folded(rebuild, page, selection, decoder).await?;
+        return Ok(head.removed_events(removed).with_body(NDJSON, lines));
+    }
+    let mut pages = page.records();
     let lines = rebuild.lines(move |brokers, piece| {
         decoder.begin_portion();
         while piece.len() < PIECE_BYTES
@@ -124,35 +132,44 @@ pub(crate) async fn list(
 
 pub(crate) async fn key(
     uri: Uri,
-    Query(params): Query<OfKey>,
+    Query(params): Query<Lookup>,
     mut rebuild: Rebuild,
 ) -> Answer<Response> {
-    let (topic, key) = params.topic_and_key(&uri)?;
+    let (topic, key) = topic_and_key(&uri, params.base64.as_deref())?;
+    let selection = params.select.parse(params.when.is_partial())?;
     let moment = params.when.resolve(&topic, &mut rebuild).await?;
     let head = StateHeaders::of(&moment);
     let mut decoder = decoder(&rebuild.node, params.decode);
+    let mut decode = select::decode(&rebuild.node, &moment);
     let found = rebuild.step(Step::Key, move |brokers| {
-        let found = moment.get(brokers, &[&key])?;
+        let value = selection.get(brokers, &moment, &[&key], &mut decode)?;
         let mut line = Vec::new();
-        if let Some(entry) = &found.entry {
+        if let Some(entry) = &value.found.entry {
             decoder
                 .row(&moment.topic, || row::of_entry(entry))
                 .put_line(&mut line);
         }
-        Ok((line, found.others, found.is_tied))
+        Ok((line, value))
     });
-    let (line, others, is_tied) = found.await?;
-    let others = others
+    let (line, value) = found.await?;
+    let others = value
+        .found
+        .others
         .iter()
         .map(|one| format!("{}:{}", one.partition, one.offset));
     let head = head
-        .with_optional("ottla-tied", is_tied.then_some(1))
+        .removed_events(value.removed)
+        .with_optional("ottla-tied", value.found.is_tied.then_some(1))
         .with_optional(
             "ottla-also-in",
             others.reduce(|all, next| all + "," + &next),
         );
     if line.is_empty() {
-        let detail = format!("the key is not in this state of \"{topic}\"");
+        let detail = if value.is_filtered_out {
+            "the key's value does not satisfy the conditions".to_owned()
+        } else {
+            format!("the key is not in this state of \"{topic}\"")
+        };
         let hint = "append /history to the key to see when it was written and deleted";
         let absent = Problem::new(StatusCode::NOT_FOUND, "E1721", detail, hint);
         return Ok((head.0, absent).into_response());
@@ -165,7 +182,7 @@ pub(crate) async fn history(
     Query(params): Query<OfKey>,
     mut rebuild: Rebuild,
 ) -> Answer<Response> {
-    let (topic, key) = params.topic_and_key(&uri)?;
+    let (topic, key) = topic_and_key(&uri, params.base64.as_deref())?;
     let moment = params.when.resolve(&topic, &mut rebuild).await?;
     let head = StateHeaders::of(&moment);
     let mut entries = rebuild

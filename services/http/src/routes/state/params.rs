@@ -10,6 +10,7 @@ use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::select::Select;
 use crate::decode::Decode;
 use crate::input::check_topic;
 use crate::problem::{Answer, Problem};
@@ -26,7 +27,8 @@ pub(crate) struct When {
     /// (`0:120,1:98`).
     offsets: Option<String>,
     /// For a cut older than the oldest exact one, returns what the log still has. `Ottla-Partial`
-    /// then gives the offsets before which records may be missing. Needs no value.
+    /// then gives the offsets before which records may be missing. Also allows a fold of a topic
+    /// that has lost records. Needs no value.
     partial: Option<String>,
 }
 
@@ -36,7 +38,21 @@ pub(crate) struct OfKey {
     #[serde(flatten)]
     pub(super) when: When,
     /// The key is given in base64. Needs no value.
-    base64: Option<String>,
+    pub(super) base64: Option<String>,
+    /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
+    /// JSON with `text`.
+    pub(super) decode: Option<Decode>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Lookup {
+    #[serde(flatten)]
+    pub(super) when: When,
+    #[serde(flatten)]
+    pub(super) select: Select,
+    /// The key is given in base64. Needs no value.
+    pub(super) base64: Option<String>,
     /// Decodes keys and values that have a schema id: as JSON with `json`, or as a string of that
     /// JSON with `text`.
     pub(super) decode: Option<Decode>,
@@ -47,6 +63,8 @@ pub(crate) struct OfKey {
 pub(crate) struct Listing {
     #[serde(flatten)]
     pub(super) when: When,
+    #[serde(flatten)]
+    pub(super) select: Select,
     /// Only keys with this prefix.
     prefix: Option<String>,
     /// The prefix is given in base64. Needs no value.
@@ -112,15 +130,13 @@ impl When {
     }
 }
 
-impl OfKey {
-    /// Extracts the topic and the key from `/state/{topic}/keys/{key}`. axum's path extractor
-    /// accepts only UTF-8.
-    pub(super) fn topic_and_key(&self, uri: &Uri) -> Answer<(String, Vec<u8>)> {
-        let part = |index| percent_decode_str(uri.path().split('/').nth(index).unwrap_or_default());
-        let topic = part(2).decode_utf8_lossy().into_owned();
-        check_topic(&topic)?;
-        Ok((topic, decoded(part(4).collect(), self.base64.as_deref())?))
-    }
+/// Extracts the topic and the key from `/state/{topic}/keys/{key}`. axum's path extractor accepts
+/// only UTF-8.
+pub(super) fn topic_and_key(uri: &Uri, base64: Option<&str>) -> Answer<(String, Vec<u8>)> {
+    let part = |index| percent_decode_str(uri.path().split('/').nth(index).unwrap_or_default());
+    let topic = part(2).decode_utf8_lossy().into_owned();
+    check_topic(&topic)?;
+    Ok((topic, decoded(part(4).collect(), base64)?))
 }
 
 impl Listing {

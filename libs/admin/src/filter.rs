@@ -1,4 +1,4 @@
-//! The `filter` of a scan: terms separated by spaces, all of which a record must satisfy.
+//! The `filter` of a scan, and the `where` of a state: terms, all of which a record must satisfy.
 //!
 //! A term is a text to search for, or a comparison such as `customer.name~ann` or `amount>=100`.
 
@@ -7,9 +7,10 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use ottla_client::record::Record;
+use ottla_protocol::schema_id::Part;
 use serde_json::value::RawValue;
 
-use crate::problem::{Answer, Problem};
+use crate::number::Number;
 
 const TERMS_MAX: usize = 16;
 /// Limits the depth of a lookup, because each step parses its part of the JSON again.
@@ -35,7 +36,7 @@ const OPERATORS: [(&str, Operator); 7] = [
     ("~", Operator::Contains),
 ];
 
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 enum Place {
     Anywhere,
     /// The path of a field in the key, or none for the whole key.
@@ -44,21 +45,22 @@ enum Place {
     Header(String),
 }
 
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 struct Term {
     place: Place,
     operator: Operator,
     operand: String,
 }
 
-#[derive(Debug, PartialEq)]
-pub(crate) struct Filter {
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Filter {
     terms: Vec<Term>,
     matches_case: bool,
 }
 
 impl Filter {
-    pub(crate) fn parse(text: &str, matches_case: bool) -> Answer<Filter> {
+    /// Parses terms that are separated by spaces.
+    pub fn parse(text: &str, matches_case: bool) -> Result<Filter, String> {
         let mut filter = Filter {
             terms: Vec::new(),
             matches_case,
@@ -66,15 +68,9 @@ impl Filter {
         let mut rest = text.trim_start();
         while !rest.is_empty() {
             if filter.terms.len() == TERMS_MAX {
-                return Err(Problem::usage(format!(
-                    "a filter may have up to {TERMS_MAX} terms"
-                )));
+                return Err(format!("a filter may have up to {TERMS_MAX} terms"));
             }
-            let mut term = term(&mut rest).map_err(|why| {
-                let hint = "write terms such as status=paid amount>100 key~ab header.source=web \"any text\"";
-                let problem = Problem::usage(format!("the filter is invalid: {why}"));
-                problem.with_status(axum::http::StatusCode::BAD_REQUEST, hint)
-            })?;
+            let mut term = term(&mut rest)?;
             term.operand = filter.folded(&term.operand).into_owned();
             filter.terms.push(term);
             rest = rest.trim_start();
@@ -82,11 +78,34 @@ impl Filter {
         Ok(filter)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Parses comparisons that are given one by one, and may therefore contain spaces. Upper and
+    /// lower case differ.
+    pub fn of_conditions(texts: &[String]) -> Result<Filter, String> {
+        if texts.len() > TERMS_MAX {
+            return Err(format!("there may be up to {TERMS_MAX} conditions"));
+        }
+        let parse = |text: &String| condition(text).map_err(|why| format!("{text:?}: {why}"));
+        Ok(Filter {
+            terms: texts.iter().map(parse).collect::<Result<_, _>>()?,
+            matches_case: !texts.is_empty(),
+        })
+    }
+
+    /// Returns true if a term depends on this part of a record.
+    pub(crate) fn reads(&self, part: Part) -> bool {
+        self.terms.iter().any(|term| match term.place {
+            Place::Anywhere => true,
+            Place::Key(_) => part == Part::Key,
+            Place::Value(_) => part == Part::Value,
+            Place::Header(_) => false,
+        })
+    }
+
+    pub fn is_empty(&self) -> bool {
         self.terms.is_empty()
     }
 
-    pub(crate) fn passes(&self, record: &Record) -> bool {
+    pub fn passes(&self, record: &Record) -> bool {
         self.terms.iter().all(|term| {
             let is_met = |text: &str| term.is_met_by(&self.folded(text));
             self.any_text(record, &term.place, &is_met) != (term.operator == Operator::IsNot)
@@ -179,17 +198,12 @@ impl Term {
     /// For `!=` this tests equality, and the caller negates the result for the whole record.
     fn is_met_by(&self, text: &str) -> bool {
         let operand = &*self.operand;
-        let numeric = || match (text.parse::<i128>(), operand.parse::<i128>()) {
-            (Ok(one), Ok(other)) => number(text)
-                .and_then(|_| number(operand))
-                .map(|_| one.cmp(&other)),
-            _ => number(text)?.partial_cmp(&number(operand)?),
-        };
+        let numeric = || Some(Number::parse(text)?.compare(&Number::parse(operand)?));
         match self.operator {
             Operator::Contains => text.contains(operand),
             Operator::Is | Operator::IsNot => text == operand || numeric() == Some(Ordering::Equal),
             Operator::Orders(one, other) => {
-                let ordering = match number(operand) {
+                let ordering = match Number::parse(operand) {
                     Some(_) => numeric(),
                     None => (text != "null").then(|| text.cmp(operand)),
                 };
@@ -199,14 +213,60 @@ impl Term {
     }
 }
 
-/// Parses a number as JSON writes it, so that `007` and `inf` stay text.
-fn number(text: &str) -> Option<f64> {
-    serde_json::from_str(text).ok()
+/// Parses a text that is one comparison.
+fn condition(text: &str) -> Result<Term, String> {
+    let mut rest = text.trim();
+    let field = word(&mut rest, is_sign)?;
+    let split = |(sign, operator)| Some((operator, rest.trim_start().strip_prefix(sign)?.trim()));
+    let found = OPERATORS.into_iter().find_map(split);
+    let Some((operator, operand)) = found.filter(|(_, operand)| !operand.is_empty()) else {
+        return Err("expected a field, one of = != < <= > >= ~, and a value".to_owned());
+    };
+    if field.split('.').any(str::is_empty) {
+        return Err("the name of a field is missing".to_owned());
+    }
+    let unquoted = operand
+        .strip_prefix('\'')
+        .and_then(|operand| operand.strip_suffix('\''));
+    let operand = match unquoted {
+        Some(operand) => operand.to_owned(),
+        None if operand.starts_with('"') => serde_json::from_str(operand)
+            .map_err(|_| "a value in double quotes must be one JSON string")?,
+        None if operand.starts_with(['=', '<', '>'])
+            || (operand.contains(' ') && operand.contains(['=', '<', '>'])) =>
+        {
+            return Err(
+                "a condition has one operator; put a value with = < or > in quotes".to_owned(),
+            );
+        }
+        None => operand.to_owned(),
+    };
+    Ok(Term {
+        place: place(&field),
+        operator,
+        operand,
+    })
+}
+
+fn is_sign(letter: char) -> bool {
+    "!<>=~".contains(letter)
+}
+
+fn place(field: &str) -> Place {
+    let path = |text: &str| text.split('.').map(str::to_owned).collect();
+    match field.split_once('.') {
+        None if field == "key" => Place::Key(Vec::new()),
+        None if field == "value" => Place::Value(Vec::new()),
+        Some(("key", fields)) => Place::Key(path(fields)),
+        Some(("value", fields)) => Place::Value(path(fields)),
+        Some(("header", name)) => Place::Header(name.to_owned()),
+        _ => Place::Value(path(field)),
+    }
 }
 
 /// Takes one term from the start of `rest`.
 fn term(rest: &mut &str) -> Result<Term, String> {
-    let first = word(rest, |letter| "!<>=~".contains(letter))?;
+    let first = word(rest, is_sign)?;
     let Some((sign, operator)) = OPERATORS
         .into_iter()
         .find(|(sign, _)| rest.starts_with(sign))
@@ -227,17 +287,8 @@ fn term(rest: &mut &str) -> Result<Term, String> {
     if rest.starts_with('=') {
         return Err(format!("{sign}= is not an operator"));
     }
-    let path = |text: &str| text.split('.').map(str::to_owned).collect();
-    let place = match first.split_once('.') {
-        None if first == "key" => Place::Key(Vec::new()),
-        None if first == "value" => Place::Value(Vec::new()),
-        Some(("key", fields)) => Place::Key(path(fields)),
-        Some(("value", fields)) => Place::Value(path(fields)),
-        Some(("header", name)) => Place::Header(name.to_owned()),
-        _ => Place::Value(path(&first)),
-    };
     Ok(Term {
-        place,
+        place: place(&first),
         operator,
         operand: word(rest, |_| false)?,
     })
@@ -269,97 +320,4 @@ fn word(rest: &mut &str, ends: impl Fn(char) -> bool) -> Result<String, String> 
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
-
-    use super::*;
-
-    fn order() -> Record {
-        let value = r#"{"id": 9007199254740993, "Status": "Paid", "amount": 12.50, "note": null,
-            "city": "K\u00f6ln", "day": "2026-03-01", "zip": "007",
-            "items": [{"sku": "a b", "count": 2}, {"sku": "c", "count": 10}]}"#;
-        Record {
-            headers: vec![(b"trace.id".into(), Some(b"AB-1".into()))],
-            ..Record::new(Some(b"Order-7".into()), Some(value.into()))
-        }
-    }
-
-    #[test]
-    fn terms_select_by_field_header_key_and_text() {
-        let passes =
-            |text: &str, matches_case| Filter::parse(text, matches_case).unwrap().passes(&order());
-        for text in [
-            "",
-            "paid ab-1",
-            "KÖLN",
-            "status=paid",
-            "value.status~AI",
-            "amount=12.5",
-            "amount>9 amount<=12.5",
-            "id=9007199254740993",
-            "items.count>=10",
-            "items.sku=\"A B\"",
-            "note=null",
-            "missing!=1",
-            "key=order-7",
-            "header.trace.id~ab",
-            "day>2026-02-28",
-            "zip=007",
-        ] {
-            assert!(passes(text, false), "{text}");
-        }
-        for text in [
-            "paid unpaid",
-            "status=pai",
-            "status!=paid",
-            "amount>100",
-            "id=9007199254740992",
-            "items.count>10",
-            "status>1",
-            "note>a",
-            "missing=null",
-            "key~paid",
-            "header.trace=ab-1",
-            "\"status=paid\"",
-            "zip=7",
-        ] {
-            assert!(!passes(text, false), "{text}");
-        }
-        assert!(
-            passes("Status=Paid", true) && !passes("Status=paid", true) && !passes("paid", true)
-        );
-    }
-
-    #[test]
-    fn a_term_that_would_silently_match_nothing_is_refused() {
-        for text in [
-            "status = paid",
-            "status=",
-            "=paid",
-            "status==paid",
-            "\"open",
-            &"a ".repeat(17),
-        ] {
-            assert!(Filter::parse(text, false).is_err(), "{text}");
-        }
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
-
-        #[test]
-        fn any_quoted_text_is_found_in_its_field_and_nothing_panics(
-            text in any::<String>(),
-            noise in "[a-c.!<>=~\"\\\\ é]{0,12}",
-        ) {
-            let value = serde_json::json!({"field": text}).to_string();
-            let record = Record::new(None, Some(value.into()));
-            let quoted = serde_json::json!(text);
-            for term in [format!("field={quoted}"), quoted.to_string()] {
-                prop_assert!(Filter::parse(&term, true).unwrap().passes(&record), "{}", term);
-            }
-            let _either = Filter::parse(&noise, false).map(|filter| filter.passes(&record));
-        }
-    }
-}
+mod tests;

@@ -1,0 +1,101 @@
+//! `--fold` and `--where`, for `ottla state get` and `dump`.
+
+use clap::Args;
+use ottla_admin::filter::Filter;
+use ottla_admin::selection::{Decode, Fold, Selection};
+use ottla_client::row;
+use ottla_registry::codec::Decoder;
+use ottla_state::topic::{Entry, ResolvedCut, State};
+
+use super::ArchiveArgs;
+use super::session::Session;
+use crate::arguments::ClientArgs;
+use crate::commands::produce::counted;
+use crate::fault::{Fault, Outcome};
+use crate::output::notice;
+use crate::registry::decoding::DecodeArgs;
+
+/// The memory for the keys that a fold handles in one pass.
+const FOLD_BYTES: usize = 256 << 20;
+
+#[derive(Debug, Args)]
+pub(super) struct SelectArgs {
+    /// Combine all records of a key instead of taking the last: merge (as JSON merge patches),
+    /// count, sum:FIELD, min:FIELD or max:FIELD
+    #[arg(long, value_name = "FOLD")]
+    fold: Option<Fold>,
+    /// Only keys whose value, after any fold, satisfies this comparison, such as 'status=paid' or
+    /// 'price.net>=100'. If it is repeated, all must hold
+    #[arg(long = "where", value_name = "CONDITION")]
+    conditions: Vec<String>,
+}
+
+impl SelectArgs {
+    pub(super) fn parse(&self, from: &ArchiveArgs) -> Outcome<Selection> {
+        let filter = Filter::of_conditions(&self.conditions).map_err(|why| {
+            let hint =
+                "put each condition in quotes, as in --where 'amount>100' --where 'paid=true'";
+            Fault::usage("--where is invalid").why(why).hint(hint)
+        })?;
+        Ok(Selection {
+            fold: self.fold.clone(),
+            filter,
+            allows_partial: from.partial,
+        })
+    }
+}
+
+/// Returns the decoder for folds and filters, which does not depend on how records are shown.
+pub(super) fn decode(
+    session: &Session,
+    moment: &ResolvedCut,
+    selection: &Selection,
+    client: &ClientArgs,
+) -> Decode {
+    // Loading the schemas of an archive takes time.
+    let mut decoder = if selection.is_plain() {
+        Decoder::default()
+    } else {
+        DecodeArgs::ALWAYS.decoder_with(true, client, || session.schemas(client))
+    };
+    let topic = moment.topic.clone();
+    Box::new(move |entry| decoder.row(&topic, || row::of_entry(entry)).decoded)
+}
+
+/// Calls `take` for the first `limit` selected records, and returns the number of all.
+pub(super) fn each(
+    session: &mut Session,
+    client: &ClientArgs,
+    (state, selection): (&State, &Selection),
+    limit: Option<u64>,
+    mut take: impl FnMut(&Entry) -> Outcome,
+) -> Outcome<u64> {
+    // Without a filter the number is known, so the keys beyond the limit need not be folded.
+    let first = limit.filter(|_| selection.filter.is_empty());
+    let first = first.map(|limit| state.page(None, limit).0);
+    let decode = decode(session, &state.moment, selection, client);
+    session.doing = "reading records";
+    let count = session.ask(|brokers| {
+        let wanted = first.as_ref().unwrap_or(state);
+        let mut selected = selection.read(brokers, wanted, decode, FOLD_BYTES)?;
+        print_removed(selected.removed);
+        let mut count = 0;
+        while let Some(entry) = selected.next(brokers)? {
+            count += 1;
+            if limit.is_none_or(|limit| count <= limit)
+                && let Err(fault) = take(&entry)
+            {
+                return Ok(Err(fault));
+            }
+        }
+        Ok(Ok(count))
+    })??;
+    Ok(first.map_or(count, |_| state.keys()))
+}
+
+pub(super) fn print_removed(removed: u64) {
+    if removed > 0 {
+        let records = counted(removed, "record");
+        notice!("this fold is partial: the topic has lost {records}, so results may be wrong");
+    }
+}
