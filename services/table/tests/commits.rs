@@ -226,6 +226,11 @@ fn kills_at_every_step(kind: &'static str, retention: Duration) -> Result<()> {
             outcome = world.commit(&mut victim, retention);
             kills += usize::from(outcome.is_err());
             world.commit(&mut survivor, retention)?;
+            // Only a commit with new records merges files.
+            if step % 4 == 0 {
+                world.change()?;
+                world.commit(&mut survivor, retention)?;
+            }
             if retention.is_zero() && step % 8 == 0 {
                 world.check()?;
             }
@@ -234,6 +239,7 @@ fn kills_at_every_step(kind: &'static str, retention: Duration) -> Result<()> {
         if outcome.is_ok() && step > 70 {
             break;
         }
+        ensure!(step < 200, "no commit gets through");
     }
     ensure!(kills > 40, "{kills}");
     world.check()?;

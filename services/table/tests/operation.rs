@@ -28,7 +28,7 @@ impl Node {
             Settings::new(folder.path())?,
             folder.path().join("a").display(),
         )
-        .with("ottla.archive.topics.exclude", "t")
+        .with("ottla.archive.topics.exclude", ".*")
         .with("ottla.table.url", folder.path().join("tables").display());
         let broker = Broker::start(settings)?;
         let configs = [configs, &[("ottla.table.commit.interval.ms", "100")]].concat();
@@ -196,7 +196,7 @@ fn records_that_were_removed_before_their_commit_leave_a_state_exact_and_are_nam
         node.has("1 2")?;
         node.without_store(|| {
             node.change(0, "a c=3 d=5")?;
-            node.run("topic trim t --partition 0 --before 4 --yes")?;
+            node.run("topic trim t:0 --before 4 --yes")?;
             node.change(1, "e=4")
         })?;
         let names_gap = node.has(after)?.contains("partition 0 from offset 2 to 3");
@@ -263,7 +263,7 @@ fn a_key_that_moves_to_another_partition_has_one_row_and_returns_after_a_trim() 
     node.run("topic alter t --partitions 3")?;
     eventually(|| node.change(2, "a=3"))?;
     node.has("2 3")?;
-    node.run("topic trim t --partition 2 --before 1 --yes")?;
+    node.run("topic trim t:2 --before 1 --yes")?;
     node.has("1 2").map(drop)
 }
 
