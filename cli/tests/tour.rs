@@ -172,7 +172,7 @@ fn every_command_has_an_example() {
     let mut commands = crate::tree::commands("");
     assert!(commands.len() > 50, "{commands:?}");
     for step in [
-        EXAMPLES, QUEUES, LINKS, BACKUP, RESTORE, STATE, SCHEMAS, SECURITY, OPERATIONS,
+        EXAMPLES, QUEUES, LINKS, BACKUP, RESTORE, STATE, SCHEMAS, SECURITY, OPERATIONS, TABLES,
     ]
     .into_iter()
     .flat_map(steps)
