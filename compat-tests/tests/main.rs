@@ -47,6 +47,7 @@ mod tier;
 mod tier_backup;
 mod tier_observe;
 mod tier_readers;
+mod tier_truncation;
 mod tls;
 mod transactions;
 mod undelete;

@@ -12,7 +12,6 @@ mod failure_log;
 mod location;
 mod manifest_writer;
 mod pruner;
-mod quiet_tiers;
 mod share;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -206,6 +205,11 @@ impl ArchiveState {
         }
         self.location = Some(Arc::clone(&location));
         let wanted = backup_marker.wanted.into_iter().collect();
-        Ok(Some(CopyRequest { location, wanted }))
+        let renewed = backup_marker.renewed.into_iter().collect();
+        Ok(Some(CopyRequest {
+            location,
+            wanted,
+            renewed,
+        }))
     }
 }

@@ -14,6 +14,7 @@ use ottla_protocol::types::TopicId;
 use crate::catalog::{Catalog, Hole};
 use crate::format::Manifest;
 
+mod continuity;
 mod copier;
 mod goal;
 mod partition_copier;
@@ -107,6 +108,10 @@ pub fn create(
     let mut created = Created::default();
     for _ in 0..PASSES_MAX {
         let mut goal = Goal::now(cluster, wanted, whole)?;
+        goal.check_continuity(cluster, catalog, false)?;
+        for (of, generation) in &goal.renewed {
+            copier.continue_in(*of, *generation);
+        }
         let tasks = goal.tasks.clone();
         let mut is_overtaken = false;
         let marks = goal.manifest.partition_offsets();
@@ -157,6 +162,7 @@ pub fn create(
                 ),
             );
         }
+        goal.confirm_generations(cluster)?;
         (created.manifest, created.errors) = (goal.manifest, goal.errors);
         if !is_overtaken {
             break;

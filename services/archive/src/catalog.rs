@@ -134,7 +134,7 @@ impl Catalog {
     }
 
     /// Returns `None` if the file does not exist.
-    fn decoded<T>(
+    pub(crate) fn decoded<T>(
         &self,
         path: &str,
         max_bytes: u64,

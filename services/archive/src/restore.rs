@@ -70,7 +70,13 @@ pub fn prepare(
 ) -> Outcome<Plan> {
     let newest = catalog.newest()?;
     let target = Target::of(cluster, request.is_whole())?;
-    let choice = choice::choose(&newest.topics, &target, request)?;
+    let choice = choice::choose(&newest.topics, &target, request).map_err(|mut error| {
+        let lacks = newest.lacks.iter();
+        let lacks = lacks.filter(|it| choice::is_wanted(source::left_out(it), request));
+        let lines = Vec::from_iter(error.why.iter().chain(lacks).map(String::as_str));
+        error.why = (!lines.is_empty()).then(|| lines.join("\n"));
+        error
+    })?;
     let source = Source::read(catalog, choice, request)?;
     let mut plan = Plan::new(source, &target, request, now_ms);
     if cluster.metadata(Some(&[]), false)?.cluster_id.as_deref() != Some(catalog.cluster_id()) {

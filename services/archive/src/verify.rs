@@ -3,6 +3,8 @@
 //! A note is written next to each damaged object, so that readers skip the object and the next
 //! backup copies its offsets again. No object is deleted.
 
+mod tiers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,7 +27,7 @@ enum Verdict {
 }
 
 pub struct Finding {
-    /// Topic, partition and offsets; `None` for a manifest.
+    /// Topic, partition and offsets; `None` for a manifest or a part of a tier's index.
     pub place: Option<(String, i32, Range<i64>)>,
     pub cause: Cause,
     /// False for removed records that are needed only for times between backups.
@@ -81,7 +83,17 @@ pub fn verify(
 ) -> Outcome<Report> {
     let mut report = Report::default();
     let pruned = catalog.pruned()?;
-    let mut required = Vec::from_iter(read_manifests(catalog, &pruned, &mut report)?);
+    let mut required = read_manifests(catalog, &pruned, &mut report)?;
+    let tiered = tiers::partitions(catalog)?;
+    // Only a manifest has a topic's name.
+    let known = BTreeMap::from_iter(required.keys().map(|(name, id, _)| (*id, name.clone())));
+    for &(id, partition) in &tiered {
+        let name = known
+            .get(&id)
+            .map_or_else(|| id.0.to_string(), String::clone);
+        required.entry((name, id, partition)).or_default();
+    }
+    let mut required = Vec::from_iter(required);
     required.retain(|((topic, ..), _)| wanted(topic));
     let listings = in_parallel(&required, |((_, id, at), _)| {
         catalog.names((*id, *at), None)
@@ -95,19 +107,28 @@ pub fn verify(
     for (((topic, id, partition), ends), mut names) in required.into_iter().zip(listings) {
         let of = (id, partition);
         let flaws = read_objects(catalog, of, &mut names, &count, &mut report)?;
+        let mut lacks = Vec::new();
+        if tiered.contains(&of) {
+            lacks = tiers::lacks(catalog, of, &names, &flaws)?;
+        }
+        let mut last_end = 0;
         for (generation, ranges) in ends {
             let end = ranges.end();
+            // A new generation begins at the log start. The one before has the older offsets.
+            let earlier_end = std::mem::replace(&mut last_end, end);
             // Damage leaves no hole if other objects cover the same offsets.
             for part in arrange(of, &names, generation, 0..end) {
                 let Part::Hole(hole) = part else { continue };
                 let is_failure = hole.cause != Cause::Removed || ranges.has(&hole.offsets);
                 let is_unfinished = hole.offsets.start >= end && hole.cause == Cause::Missing;
-                if is_unfinished || (!is_failure && pruned.before_ms > 0) {
+                let is_expected = pruned.before_ms > 0 || hole.offsets.end <= earlier_end;
+                if is_unfinished || (!is_failure && is_expected) {
                     continue;
                 }
                 let flaw = flaws.iter().find(|(name, _)| {
                     name.generation == generation && name.offsets.contains(&hole.offsets.start)
                 });
+                lacks.retain(|lack| !(is_failure && lack.is_in(generation, &hole.offsets)));
                 report.findings.push(Finding {
                     detail: flaw.map_or_else(|| hole.to_string(), |(_, flaw)| flaw.clone()),
                     place: Some((topic.clone(), partition, hole.offsets)),
@@ -116,6 +137,16 @@ pub fn verify(
                 });
             }
         }
+        report.findings.extend(lacks.into_iter().map(|lack| {
+            Finding {
+                place: lack
+                    .records
+                    .map(|(_, offsets)| (topic.clone(), partition, offsets)),
+                cause: lack.cause,
+                is_failure: true,
+                detail: format!("{}, and the tiered log needs it", lack.flaw),
+            }
+        }));
     }
     Ok(report)
 }

@@ -12,7 +12,7 @@ use ottla_archive::store::Store;
 use ottla_archive::verify::verify;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_storage::archive::{IndexName, folder, index_folder};
+use ottla_storage::archive::{IndexName, checksum, folder, index_folder};
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -96,7 +96,7 @@ impl Archive {
             version,
             from,
             size_bytes: 2,
-            checksum: 0,
+            checksum: checksum(b"{}"),
             is_root: true,
         };
         let path = format!("{}/{name}", index_folder((ID, 0)));

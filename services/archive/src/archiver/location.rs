@@ -29,6 +29,9 @@ pub(super) struct BackupMarker {
     pub(super) backup_ms: i64,
     /// The end offsets that the next backup is waiting for.
     pub(super) wanted: Vec<(PartitionId, i64)>,
+    /// The partitions that the next backup needs in a new generation.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) renewed: Vec<(PartitionId, u32)>,
 }
 
 pub(super) struct ArchiveLocation {

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 
 use super::location::{ArchiveLocation, BackupMarker};
-use super::quiet_tiers::QuietTiers;
 use super::{Host, View};
 use crate::backup::{Goal, Task};
 use crate::format::Manifest;
@@ -24,7 +23,6 @@ const NAMED_IN_LOG: usize = 3;
 pub(super) struct ManifestWriter {
     pending: Option<Pending>,
     taken: Option<Instant>,
-    quiet_tiers: QuietTiers,
 }
 
 struct Pending {
@@ -48,8 +46,8 @@ impl ManifestWriter {
         let Some(pending) = &mut self.pending else {
             if self.taken.is_none_or(|at| at.elapsed() >= view.interval) {
                 let now = Instant::now();
-                let quiet_tiers = &mut self.quiet_tiers;
-                self.pending = Some(Pending::ask(host, view, location, last, quiet_tiers)?);
+                let is_first = self.taken.is_none();
+                self.pending = Some(Pending::ask(host, view, location, last, is_first)?);
                 self.taken = Some(now);
             }
             return Ok(None);
@@ -57,12 +55,15 @@ impl ManifestWriter {
         if pending.must_wait(view, location, last)? {
             return Ok(None);
         }
+        if !pending.goal.renewed.is_empty() {
+            pending.goal.confirm_generations(&mut host.connect()?)?;
+        }
         let manifest = &pending.goal.manifest;
         location.check()?;
         location.catalog.publish(manifest.clone())?;
         location.announce(&BackupMarker {
             backup_ms: manifest.time_ms,
-            wanted: Vec::new(),
+            ..BackupMarker::default()
         })?;
         for lack in &manifest.settings.lacks {
             if Settings::is_lack_of_cluster(lack) && !last.settings.lacks.contains(lack) {
@@ -81,12 +82,12 @@ impl Pending {
         view: &View,
         location: &ArchiveLocation,
         last: &Manifest,
-        quiet_tiers: &mut QuietTiers,
+        is_first: bool,
     ) -> Outcome<Pending> {
         let topics = BTreeSet::from_iter(view.partitions.iter().map(|one| &*one.topic));
         let mut cluster = host.connect()?;
         let mut goal = Goal::now(&mut cluster, &|topic| topics.contains(topic), true)?;
-        quiet_tiers.check(&mut goal, last, &location.catalog, &mut cluster)?;
+        goal.check_continuity(&mut cluster, &location.catalog, is_first)?;
         let Manifest {
             settings, lacks, ..
         } = &mut goal.manifest;
@@ -100,9 +101,16 @@ impl Pending {
         }
         let before = last.partition_offsets();
         let mut wanted = Vec::from_iter(goal.tasks.iter().map(|task| (task.of(), task.end)));
-        wanted.retain(|(id, end)| *end > before.get(id).map_or(0, |marks| marks.end));
+        wanted.retain(|(id, end)| {
+            goal.renewed.contains_key(id) || *end > before.get(id).map_or(0, |marks| marks.end)
+        });
+        let renewed = Vec::from_iter(goal.renewed.clone());
         let backup_ms = last.time_ms;
-        location.announce(&BackupMarker { backup_ms, wanted })?;
+        location.announce(&BackupMarker {
+            backup_ms,
+            wanted,
+            renewed,
+        })?;
         Ok(Pending {
             goal,
             seen: (0, 0),

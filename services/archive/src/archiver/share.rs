@@ -18,6 +18,7 @@ const EARLY_COPY_BYTES: u64 = 32 << 20;
 pub(super) struct CopyRequest {
     pub(super) location: Arc<ArchiveLocation>,
     pub(super) wanted: BTreeMap<PartitionId, i64>,
+    pub(super) renewed: BTreeMap<PartitionId, u32>,
 }
 
 /// The copier's cached knowledge of the store. It is discarded whenever the store fails.
@@ -71,11 +72,12 @@ impl Share {
                 Some(log) if log.high_watermark < end => 0,
                 _ => end,
             };
-            let stored = within_log(stored).max(archived_end.unwrap_or(0));
+            let copied = within_log(stored);
+            let stored = copied.max(archived_end.unwrap_or(0));
             let idle_end = within_log(stored);
             let has_new_records = log.as_ref().is_some_and(|log| log.high_watermark > stored);
             let since = if has_new_records { since } else { now };
-            self.stored.insert(one.id(), (stored, since));
+            self.stored.insert(one.id(), (copied, since));
             // Copy even when no backup requests it: the manifest writer may be failing, or another
             // partition of the topic may be offline.
             let is_late = now - since > view.interval * 2;
@@ -89,7 +91,11 @@ impl Share {
             // putting load on the leader.
             let is_here = |end: &i64| log.as_ref().is_none_or(|log| log.high_watermark >= *end);
             let end = early_end.max(request.wanted.get(&one.id()).copied().filter(is_here));
-            let end = end.filter(|end| *end > stored);
+            let renewed = request.renewed.get(&one.id());
+            if let Some(generation) = renewed {
+                self.copier.continue_in(one.id(), *generation);
+            }
+            let end = end.filter(|end| *end > stored || renewed.is_some());
             is_due |= end.is_some();
             // A replica that was short of disk space may have compacted records that the leader
             // still has.

@@ -35,6 +35,8 @@ pub(super) struct Flaw {
     pub(super) offsets: Range<i64>,
     /// For a flaw caused by compaction: states from this time on do not need the removed records.
     pub(super) until_ms: Option<i64>,
+    /// For a log that may have been truncated: the times of the backups before and after.
+    pub(super) between_ms: Option<(i64, i64)>,
     pub(super) why: String,
 }
 
@@ -133,7 +135,43 @@ impl<'a> CutFinder<'a> {
             *reach = basis.end.max(*reach);
             doubt = doubt.or_else(|| met_damage.then(|| undecided_commit(partition)));
         }
-        self.check_flaws(topic, cut, &reaches, doubt)
+        let truncations = self.truncations(&topic, time_ms)?;
+        let mut found = self.check_flaws(topic, cut, &reaches, doubt)?;
+        found.flaws.splice(..0, truncations);
+        Ok(found)
+    }
+
+    /// Returns a flaw for each partition that may have been truncated between the last backup
+    /// before `time_ms` and `next`. Nothing records when that happened, or what the log had until
+    /// then. Without an election, a new generation is due to compaction, which has its own flaws.
+    fn truncations(&self, next: &Topic, time_ms: i64) -> Result<Vec<Flaw>, StateError> {
+        if time_ms >= next.until_ms || next.partitions.iter().all(|it| it.generation == 0) {
+            return Ok(Vec::new());
+        }
+        let earlier = self.backups.catalog.last_intact(time_ms).map_err(failed)?;
+        let last = earlier.topics.into_iter().find(|one| one.id == next.id);
+        let to = time_text(next.until_ms);
+        let when = match &last {
+            Some(last) => format!(
+                "between its backups of {} and {to}",
+                time_text(last.until_ms)
+            ),
+            None => format!("before its first backup of {to}"),
+        };
+        let last = last.unwrap_or_default();
+        let is_broken = |partition: &i32| {
+            let (old, new) = (last.offsets(*partition), next.offsets(*partition));
+            old.generation != new.generation && old.leader_epoch != new.leader_epoch
+        };
+        let flaw = |partition| Flaw {
+            partition,
+            offsets: 0..0,
+            until_ms: None,
+            between_ms: Some((last.until_ms, next.until_ms)),
+            why: format!("the log may have been truncated {when}, so choose a backup's own time"),
+        };
+        let partitions = 0..next.partitions.len() as i32;
+        Ok(partitions.filter(is_broken).map(flaw).collect())
     }
 
     /// Returns the cut of the records appended by `time_ms`, an upper bound for the true cut in
@@ -287,6 +325,7 @@ fn undecided_commit(partition: i32) -> Flaw {
         partition,
         offsets: 0..0,
         until_ms: None,
+        between_ms: None,
         why: "a commit may have been in progress, and an object from that time is lost".to_owned(),
     }
 }
@@ -317,6 +356,7 @@ fn flaws_of(
                 why: hole.to_string(),
                 offsets: hole.offsets,
                 until_ms: None,
+                between_ms: None,
             });
             continue;
         };
@@ -342,6 +382,7 @@ fn flaws_of(
             partition,
             offsets,
             until_ms,
+            between_ms: None,
             why,
         }
     }));

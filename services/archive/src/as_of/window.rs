@@ -39,6 +39,10 @@ impl CutFinder<'_> {
                     let ends = found.cut.bases.iter().map(|basis| basis.end);
                     return Ok(Some((time_ms, Cut(ends.collect()))));
                 }
+                Some(Flaw {
+                    between_ms: Some((last_ms, next_ms)),
+                    ..
+                }) => *if step_ms > 0 { next_ms } else { last_ms },
                 Some(flaw) if flaw.offsets.is_empty() => time_ms,
                 Some(flaw) if step_ms > 0 => self.after(&found.topic, flaw)?.max(time_ms),
                 Some(flaw) => self.before(&found.topic, flaw)?.min(time_ms),

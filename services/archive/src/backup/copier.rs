@@ -15,10 +15,10 @@ use ottla_client::mirror::{BatchRange, Limits};
 use ottla_protocol::types::TopicId;
 
 use super::partition_copier::PartitionCopier;
-use super::plan::{Plan, Tail};
+use super::plan::{Gap, Plan, Tail};
 use super::{Copied, Progress, Task, diverged, incomplete, unfinished};
 use crate::catalog::{Catalog, folder};
-use crate::format::Name;
+use crate::format::{Name, PartitionOffsets};
 use crate::parallel::{PARALLEL, in_parallel, joined};
 use ottla_storage::archive::BufferPool;
 
@@ -51,6 +51,33 @@ impl Copier {
         self.rate_bytes_per_s = rate_bytes_per_s;
     }
 
+    /// Makes the next copy of a partition use this generation or a later one, even if the archive
+    /// has no object of it yet.
+    pub(crate) fn continue_in(&mut self, of: (TopicId, i32), generation: u32) {
+        let tail = self.tails.entry(of).or_default();
+        if tail.generation < generation {
+            *tail = Tail {
+                generation,
+                ..Tail::default()
+            };
+        }
+    }
+
+    /// Compares the last archived batch of each partition with its log, and copies nothing.
+    pub(super) fn compare(
+        catalog: &Catalog,
+        cluster: &mut Cluster,
+        tasks: &[Task],
+        before: impl Fn(&Task) -> PartitionOffsets + Sync,
+    ) -> Outcome<Vec<Copied>> {
+        let plans = in_parallel(tasks, |task| {
+            let mut plan = Plan::listed(catalog, task, before(task))?;
+            plan.gaps = [Gap::new(plan.tail.end..plan.tail.end, plan.tail.boundary)].into();
+            Ok(plan)
+        })?;
+        Copier::new(catalog.clone(), None).run(cluster, tasks, plans, &mut |_| true)
+    }
+
     /// Copies every missing offset range below each task's end offset. The whole call fails if the
     /// store fails, if no broker responds, or if `watcher` returns false. Objects stored before the
     /// failure remain valid.
@@ -60,7 +87,18 @@ impl Copier {
         tasks: &[Task],
         watcher: &mut dyn FnMut(&Progress) -> bool,
     ) -> Outcome<Vec<Copied>> {
-        let plans = tasks.iter().zip(self.plans(tasks)?);
+        let plans = self.plans(tasks)?;
+        self.run(cluster, tasks, plans, watcher)
+    }
+
+    fn run(
+        &mut self,
+        cluster: &mut Cluster,
+        tasks: &[Task],
+        plans: Vec<Plan>,
+        watcher: &mut dyn FnMut(&Progress) -> bool,
+    ) -> Outcome<Vec<Copied>> {
+        let plans = tasks.iter().zip(plans);
         let buffers = BufferPool::default();
         let mut partition_copiers =
             Vec::from_iter(plans.map(|(task, plan)| PartitionCopier::new(task, plan, &buffers)));
@@ -85,8 +123,9 @@ impl Copier {
             ..
         } in partition_copiers
         {
+            copied.generation = plan.tail.generation;
             if copied.error.is_none() {
-                (copied.end, copied.generation) = (plan.tail.end, plan.tail.generation);
+                copied.end = plan.tail.end;
                 copied.error = unrepaired;
                 if plan.tail.end > 0 && copied.error.is_none() {
                     self.tails.insert(task.of(), plan.tail);

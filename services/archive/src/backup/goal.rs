@@ -9,6 +9,7 @@ use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::mirror::Limits;
 use ottla_client::state::Remote;
 use ottla_client::values::epoch_ms;
+use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::types::{Offset, TopicId};
 use ottla_state::query::Bounds;
 use ottla_state::topic::Horizon;
@@ -29,6 +30,10 @@ pub struct Goal {
     pub(super) errors: Vec<Error>,
     /// The generation and end offset of each partition in the archive, as last listed.
     pub(crate) stored: BTreeMap<(TopicId, i32), (u32, i64)>,
+    /// The partitions that continue in a later generation than that of their last backup.
+    pub(crate) renewed: BTreeMap<(TopicId, i32), u32>,
+    /// The offset below which each log may have been compacted.
+    pub(super) compacted_to: BTreeMap<(TopicId, i32), i64>,
 }
 
 impl Goal {
@@ -82,8 +87,10 @@ impl Goal {
         goal.manifest.time_ms = horizon
             .time_ms
             .unwrap_or_else(|| epoch_ms(SystemTime::now()));
+        // The epochs are older than the end offsets, so the next backup sees any later election.
+        let epochs = leader_epochs(&topics);
         for (layout, bounds) in &horizon.topics {
-            goal.add(cluster, layout, bounds);
+            goal.add(cluster, layout, bounds, &epochs);
         }
         for (name, error) in horizon.left_out.into_values() {
             goal.manifest
@@ -94,8 +101,19 @@ impl Goal {
         Ok(goal)
     }
 
-    fn add(&mut self, cluster: &mut Cluster, layout: &TopicLayout, bounds: &[Bounds]) {
-        let mut partitions = Vec::from_iter(bounds.iter().map(marks));
+    fn add(
+        &mut self,
+        cluster: &mut Cluster,
+        layout: &TopicLayout,
+        bounds: &[Bounds],
+        epochs: &BTreeMap<(TopicId, i32), i32>,
+    ) {
+        let mut partitions = Vec::new();
+        for (partition, bounds) in (0..).zip(bounds) {
+            let of = (layout.id, partition);
+            partitions.push(marks(bounds, epochs.get(&of).copied()));
+            self.compacted_to.insert(of, bounds.compacted_to);
+        }
         let mut leaders = BTreeMap::new();
         let mut trimmed = BTreeMap::new();
         for ((partition, replicas), marks) in (0..).zip(&layout.partitions).zip(&partitions) {
@@ -171,10 +189,16 @@ impl Goal {
     /// previous backup are listed. Also completes the manifest, which may be published once no task
     /// is returned.
     pub fn unreached(&mut self, catalog: &Catalog) -> Outcome<Vec<Task>> {
-        let before = catalog
+        let mut last = catalog
             .last_intact(self.manifest.time_ms)?
             .partition_offsets();
-        let before = |task: &Task| before.get(&task.of()).copied().unwrap_or_default();
+        for (of, &generation) in &self.renewed {
+            let marks = last.entry(*of).or_default();
+            if marks.generation < generation {
+                (marks.generation, marks.end) = (generation, 0);
+            }
+        }
+        let before = |task: &Task| last.get(&task.of()).copied().unwrap_or_default();
         let mut open = self.tasks.clone();
         open.retain(|task| self.is_open(task));
         let found = in_parallel(&open, |task| stored(catalog, task, before(task)))?;
@@ -191,7 +215,11 @@ impl Goal {
         }
         for topic in &mut self.manifest.topics {
             for (partition, marks) in (0..).zip(&mut topic.partitions) {
-                marks.generation = self.stored.get(&(topic.id, partition)).map_or(0, |it| it.0);
+                let of = (topic.id, partition);
+                marks.generation = self.stored.get(&of).map_or(0, |it| it.0);
+                if marks.generation > last.get(&of).map_or(0, |it| it.generation) {
+                    self.renewed.insert(of, marks.generation);
+                }
             }
         }
         let open = self.tasks.iter().filter(|task| self.is_open(task));
@@ -203,7 +231,18 @@ impl Goal {
     }
 }
 
-fn marks(bounds: &Bounds) -> PartitionOffsets {
+pub(super) fn leader_epochs(topics: &[MetadataResponseTopic]) -> BTreeMap<(TopicId, i32), i32> {
+    let mut epochs = BTreeMap::new();
+    for topic in topics {
+        for one in &topic.partitions {
+            let of = (TopicId(topic.topic_id), one.partition_index);
+            epochs.insert(of, one.leader_epoch);
+        }
+    }
+    epochs
+}
+
+fn marks(bounds: &Bounds, leader_epoch: Option<i32>) -> PartitionOffsets {
     let end = bounds.high_watermark.max(bounds.log_start);
     let at_the_latest = Edge {
         below: Offset(bounds.log_start),
@@ -215,6 +254,7 @@ fn marks(bounds: &Bounds) -> PartitionOffsets {
         end,
         last_stable: bounds.last_stable,
         generation: 0,
+        leader_epoch,
         marker_skew_ms: bounds.marker_skew_ms,
         deletion: if bounds.log_start > 0 {
             at_the_latest

@@ -46,6 +46,9 @@ pub struct PartitionOffsets {
     /// again from offset 0.
     #[serde(skip_serializing_if = "is_default")]
     pub generation: u32,
+    /// The leader epoch in which the log agreed with the objects. Earlier versions recorded none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub leader_epoch: Option<i32>,
     #[serde(skip_serializing_if = "is_default")]
     pub marker_skew_ms: Option<i64>,
     #[serde(with = "StoredEdge", skip_serializing_if = "is_default")]

@@ -163,7 +163,7 @@ fn logs(
 
 /// Returns the topic name from a manifest's sentence about a left-out topic. The sentence starts
 /// with the name.
-fn left_out(lack: &str) -> &str {
+pub(super) fn left_out(lack: &str) -> &str {
     lack.split(' ').next().unwrap_or_default()
 }
 

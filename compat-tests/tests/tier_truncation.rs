@@ -1,0 +1,419 @@
+//! Tests the backups of logs that were truncated. A restore must give what consumers saw at its
+//! time, or be refused.
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_compat_tests::rust_client::{self as client, Record, value_record};
+use ottla_compat_tests::tier::{files, releases, with_tier};
+use ottla_compat_tests::upgrade::{ottla, ottla_ok};
+use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::process::run;
+use ottla_testkit::wait::{eventually, until_true};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::process::Command;
+use tempfile::TempDir;
+
+const TIERED: &[(&str, &str)] = &[
+    ("remote.storage.enable", "true"),
+    ("file.delete.delay.ms", "0"),
+];
+const REFUSAL: &str = "may have been truncated";
+
+/// A time, and the offsets and values that consumers saw then.
+struct Seen {
+    time: String,
+    records: Vec<(i64, String)>,
+}
+
+/// A broker with the topic `t`. It does not archive `t` by itself until `archive_continuously`.
+struct Source {
+    broker: Broker,
+    archive: TempDir,
+    _data: TempDir,
+}
+
+impl Source {
+    fn start(configs: &[(&str, &str)]) -> Result<Source> {
+        let (archive, data) = (tempfile::tempdir()?, tempfile::tempdir()?);
+        let settings = with_tier(Settings::new(data.path())?, archive.path().display())
+            .with("ottla.archive.interval.ms", 3_600_000)
+            .with("ottla.archive.topics.exclude", ".*");
+        let broker = Broker::start(settings)?;
+        client::create_topic(broker.bootstrap(), "t", 1, configs)?;
+        Ok(Source {
+            broker,
+            archive,
+            _data: data,
+        })
+    }
+
+    fn run(&self, arguments: &str) -> Result<String> {
+        ottla_ok(self.broker.bootstrap(), arguments)
+    }
+
+    /// Returns the output of a command that must end with this exit code.
+    fn fails(&self, code: i32, arguments: &str) -> Result<String> {
+        let output = ottla(self.broker.bootstrap(), arguments)?;
+        let text = output.all();
+        ensure!(output.status.code() == Some(code), "{arguments}: {text}");
+        Ok(text)
+    }
+
+    fn archive_continuously(&self) -> Result<()> {
+        self.run("cluster config --set ottla.archive.topics.exclude=r")?;
+        self.run("cluster config --set ottla.archive.interval.ms=300")
+            .map(drop)
+    }
+
+    /// Writes one batch for each key. The values name their history.
+    fn produce(&self, history: &str, keys: Range<i64>) -> Result<()> {
+        let records = Vec::from_iter(keys.map(|key| Record {
+            key: Some(key.to_string().into_bytes()),
+            ..value_record(format!("{history:<500}").as_bytes())
+        }));
+        let settings = [("batch.num.messages", "1")];
+        client::produce(self.broker.bootstrap(), "t", 0, &records, &settings).map(drop)
+    }
+
+    /// Makes the tier upload the log, and then keep later records on the disk again.
+    fn upload(&self, end: i64) -> Result<()> {
+        let keep =
+            |ms| client::alter_topic(self.broker.bootstrap(), "t", &[("local.retention.ms", ms)]);
+        keep("100")?;
+        releases(self.broker.settings(), "t-0", end)?;
+        keep("-2")
+    }
+
+    fn restart(self) -> Result<Source> {
+        let broker = Broker::start(self.broker.stop()?)?;
+        Ok(Source { broker, ..self })
+    }
+
+    /// Damages the batch at `offset` in the first local segment, and truncates the log there.
+    fn truncate(self, offset: i64) -> Result<Source> {
+        let settings = self.broker.stop()?;
+        let segment = &files(&settings.data().join("t-0"), "log")[0];
+        let mut bytes = std::fs::read(segment)?;
+        let mut at = 0;
+        while bytes[at..at + 8] != offset.to_be_bytes() {
+            at += 12 + u32::from_be_bytes(bytes[at + 8..at + 12].try_into()?) as usize;
+        }
+        bytes[at + 100] ^= 1;
+        std::fs::write(segment, bytes)?;
+        let mut repair = Command::new(ottla_binary()?);
+        repair.args(["storage", "repair", "--truncate"]);
+        let repaired = run(repair.arg(settings.data()), b"")?;
+        let broker = Broker::start(settings).with_context(|| repaired.all())?;
+        let end = client::watermarks(broker.bootstrap(), "t", 0)?.1;
+        ensure!(end == offset, "the log ends at {end}");
+        Ok(Source { broker, ..self })
+    }
+
+    fn read(&self, topic: &str) -> Result<Vec<(i64, String)>> {
+        let records = client::read_to_end(self.broker.bootstrap(), topic, 0, &[])?;
+        let text = |value: &[u8]| String::from_utf8_lossy(value).trim().to_owned();
+        let pair = |it: Record| (it.offset, text(&it.value.unwrap_or_default()));
+        Ok(records.into_iter().map(pair).collect())
+    }
+
+    fn seen(&self) -> Result<Seen> {
+        let (records, time) = (self.read("t")?, client::time_between());
+        Ok(Seen { time, records })
+    }
+
+    /// Makes a backup by command, and returns its time as the command prints it.
+    fn back_up(&self) -> Result<Seen> {
+        let text = self.run("backup create --topics t -o ndjson")?;
+        let (_, rest) = text.split_once("\"time\":\"").context(text.clone())?;
+        let time = rest.split('"').next().unwrap_or_default().to_owned();
+        let records = self.read("t")?;
+        Ok(Seen { time, records })
+    }
+
+    /// Waits until the brokers have made a backup of the topic at or after the present.
+    fn backed_up(&self) -> Result<()> {
+        let time = client::time_between();
+        let plan = format!("backup restore --rename t=r --at {time} --dry-run");
+        let is_covered = || {
+            let output = ottla(self.broker.bootstrap(), &plan)?;
+            Ok(output.status.success() || output.all().contains(REFUSAL))
+        };
+        until_true("a backup has the topic", is_covered)
+            .with_context(|| self.broker.settings().log_tail())
+    }
+
+    fn restored(&self, options: &str) -> Result<Vec<(i64, String)>> {
+        let restore = format!("backup restore --rename t=r --no-groups {options}");
+        self.run(restore.trim_end())?;
+        let records = self.read("r")?;
+        self.run("topic delete r --purge --yes")?;
+        Ok(records)
+    }
+
+    fn restores(&self, Seen { time, records }: &Seen) -> Result<()> {
+        let found = self.restored(&format!("--at {time}"))?;
+        ensure!(found == *records, "at {time}: {found:?}, not {records:?}");
+        Ok(())
+    }
+
+    /// Checks that a restore and a state are refused, and that both name the backups around.
+    fn refuses(&self, seen: &Seen, around: [&Seen; 2]) -> Result<()> {
+        let (time, archive) = (&seen.time, self.archive.path().display());
+        let restore = format!("backup restore --rename t=r --at {time}");
+        let state = format!("state digest t --archive {archive} --at {time}");
+        let cause = format!(
+            "{REFUSAL} between its backups of {} and {}",
+            around[0].time, around[1].time
+        );
+        for text in [self.fails(8, &restore)?, self.fails(3, &state)?] {
+            ensure!(text.contains(&cause), "{text}");
+        }
+        Ok(())
+    }
+
+    fn objects(&self) -> Vec<PathBuf> {
+        files(self.archive.path(), "records")
+    }
+}
+
+#[test]
+fn the_times_between_the_backups_around_truncations_are_refused() -> Result<()> {
+    let source = Source::start(TIERED)?;
+    source.produce("a", 0..30)?;
+    let earlier = source.seen()?;
+    let first = source.back_up()?;
+    let before = source.seen()?;
+    let source = source.truncate(20)?;
+    source.produce("b", 20..30)?;
+    let between = source.seen()?;
+    let source = source.truncate(22)?;
+    source.produce("c", 22..40)?;
+    source.upload(40)?;
+    let second = source.back_up()?;
+    source.produce("c", 40..45)?;
+    let later = source.seen()?;
+    source.back_up()?;
+
+    for seen in [&before, &between] {
+        source.refuses(seen, [&first, &second])?;
+    }
+    for seen in [&earlier, &first, &second, &later] {
+        source.restores(seen)?;
+    }
+    let forced = format!(
+        "backup restore --rename t=r --at {} --allow-missing",
+        before.time
+    );
+    ensure!(source.fails(7, &forced)?.contains(REFUSAL));
+    Ok(())
+}
+
+#[test]
+fn a_trim_does_not_hide_a_truncation() -> Result<()> {
+    for (configs, is_continuous) in [
+        (&[][..], false),
+        (&[], true),
+        (TIERED, false),
+        (TIERED, true),
+    ] {
+        let source = Source::start(configs)?;
+        source.produce("a", 0..20)?;
+        let first = source.back_up()?;
+        let source = source.truncate(10)?;
+        source.produce("b", 10..25)?;
+        let regrown = source.seen()?;
+        source.run("topic trim t --before 20 --yes")?;
+        if !configs.is_empty() {
+            source.upload(25)?;
+        }
+        if is_continuous {
+            source.archive_continuously()?;
+            source.backed_up()?;
+        } else {
+            source.back_up()?;
+        }
+        let restore = format!("backup restore --rename t=r --at {}", regrown.time);
+        ensure!(source.fails(8, &restore)?.contains(REFUSAL));
+        source.restores(&first)?;
+        let all = source.restored("--all-records")?;
+        ensure!(all == source.read("t")?, "{all:?}");
+        let report = source.run("backup verify")?;
+        ensure!(!report.contains("removed"), "{report}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_hole_after_a_truncation_refuses_the_times_that_need_it() -> Result<()> {
+    let source = Source::start(&[])?;
+    source.produce("a", 0..20)?;
+    let first = source.back_up()?;
+    let source = source.truncate(10)?;
+    let shorter = source.seen()?;
+    source.produce("b", 10..30)?;
+    let regrown = source.seen()?;
+    source.run("topic trim t --before 25 --yes")?;
+    let second = source.back_up()?;
+    for Seen { time, .. } in [shorter, regrown] {
+        let text = source.fails(8, &format!("backup restore --rename t=r --at {time}"))?;
+        ensure!(text.contains("offsets 20 to 24 were removed"), "{text}");
+    }
+    source.restores(&first)?;
+    source.restores(&second)
+}
+
+/// Writes one key many times, and waits until compaction has left none of them below `offset`.
+fn compact_away(source: &Source, offset: i64) -> Result<()> {
+    client::alter_topic(source.broker.bootstrap(), "t", &[("segment.ms", "1")])?;
+    eventually(|| {
+        source.produce("new", 19..20)?;
+        source.run("topic compact t")?;
+        ensure!(source.read("t")?.iter().all(|it| it.0 != offset));
+        Ok(())
+    })
+}
+
+#[test]
+fn compaction_does_not_hide_a_truncation() -> Result<()> {
+    let source = Source::start(&[("cleanup.policy", "compact")])?;
+    source.produce("a", 0..20)?;
+    let first = source.back_up()?;
+    let source = source.truncate(10)?;
+    source.produce("b", 10..20)?;
+    compact_away(&source, 19)?;
+    source.back_up()?;
+    let newest = source.restored("")?;
+    let is_lost = |(offset, history): &(i64, String)| *offset >= 10 && history == "a";
+    ensure!(!newest.iter().any(is_lost), "{newest:?}");
+    ensure!(newest.contains(&(10, "b".to_owned())), "{newest:?}");
+    source.restores(&first)
+}
+
+#[test]
+fn a_restart_without_a_truncation_begins_no_generation() -> Result<()> {
+    let source = Source::start(&[("cleanup.policy", "compact,delete")])?;
+    source.produce("a", 0..20)?;
+    source.back_up()?;
+    let source = source.restart()?.restart()?;
+    let quiet = source.seen()?;
+    source.back_up()?;
+    let source = source.restart()?;
+    compact_away(&source, 19)?;
+    source.back_up()?;
+    // The epoch of the last backup has records beyond the new log start.
+    let end = client::watermarks(source.broker.bootstrap(), "t", 0)?.1;
+    source.produce("a", 30..35)?;
+    let source = source.restart()?;
+    source.run(&format!("topic trim t --before {end} --yes"))?;
+    source.back_up()?;
+    source.restores(&quiet)?;
+    let objects = source.objects();
+    let is_first = |it: &PathBuf| it.to_string_lossy().contains("/000000-");
+    ensure!(objects.iter().all(is_first), "{objects:?}");
+    Ok(())
+}
+
+#[test]
+fn a_log_that_regrows_to_the_end_of_an_unfinished_backup_is_copied_again() -> Result<()> {
+    let source = Source::start(TIERED)?;
+    source.produce("a", 0..10)?;
+    let first = source.back_up()?;
+    source.produce("b", 10..20)?;
+    let manifests = || files(&source.archive.path().join("manifests"), "json");
+    let kept = manifests();
+    source.back_up()?;
+    let mut newer = manifests().into_iter().filter(|it| !kept.contains(it));
+    newer.try_for_each(std::fs::remove_file)?;
+    let source = source.truncate(10)?;
+    source.produce("c", 10..20)?;
+    source.archive_continuously()?;
+    source.backed_up()?;
+    let newest = source.restored("")?;
+    ensure!(newest == source.read("t")?, "{newest:?}");
+    source.restores(&first)
+}
+
+#[test]
+fn a_log_without_a_tier_that_regrows_to_its_old_end_is_left_out() -> Result<()> {
+    let source = Source::start(&[])?;
+    client::create_topic(source.broker.bootstrap(), "other", 1, &[])?;
+    source.produce("a", 0..20)?;
+    let first = source.back_up()?;
+    let source = source.truncate(10)?;
+    source.produce("b", 10..20)?;
+    let regrown = source.seen()?;
+    source.archive_continuously()?;
+    eventually(|| source.run("backup list --topics other"))?;
+    let restore = format!("backup restore --rename t=r --at {}", regrown.time);
+    let text = source.fails(3, &restore)?;
+    ensure!(text.contains("t-0 has diverged"), "{text}");
+    source.restores(&first)
+}
+
+#[test]
+fn the_backups_of_a_truncated_tier_resume_without_an_upload() -> Result<()> {
+    let mut source = Source::start(TIERED)?;
+    source.produce("a", 0..10)?;
+    source.upload(10)?;
+    source.produce("b", 10..30)?;
+    source.back_up()?;
+    source = source.truncate(20)?;
+    source.restores(&source.back_up()?)?;
+    source.archive_continuously()?;
+    // The second truncation goes back to the end of the tier.
+    for end in [15, 10] {
+        source = source.truncate(end)?;
+        source.backed_up()?;
+        let newest = source.restored("")?;
+        ensure!(newest == source.read("t")?, "{newest:?}");
+    }
+    source.produce("c", 10..40)?;
+    source.upload(40)?;
+    source.backed_up()?;
+    let newest = source.restored("")?;
+    ensure!(newest == source.read("t")?, "{newest:?}");
+    source.run("backup verify --topics t").map(drop)
+}
+
+#[test]
+fn verify_reports_what_only_a_tiered_log_needs() -> Result<()> {
+    // The log's first object is of an older generation than every backup, or it has no backup.
+    for has_backups in [true, false] {
+        let source = Source::start(TIERED)?;
+        source.produce("a", 0..10)?;
+        source.upload(10)?;
+        let object = source.objects().remove(0);
+        source.produce("b", 10..30)?;
+        if has_backups {
+            source.back_up()?;
+        }
+        let source = source.truncate(20)?;
+        source.produce("c", 20..40)?;
+        source.upload(40)?;
+        client::create_topic(source.broker.bootstrap(), "other", 1, &[])?;
+        let topic = if has_backups { "t" } else { "other" };
+        source.run(&format!("backup create --topics {topic}"))?;
+        source.run("backup prune --keep 0s")?;
+        let roots = || files(source.archive.path(), "root");
+        until_true("the old roots go", || Ok(roots().len() == 1))?;
+        source.run("backup verify")?;
+
+        for path in [roots().remove(0), object.clone()] {
+            let name = path.file_name().context("a name")?.to_string_lossy();
+            let sound = std::fs::read(&path)?;
+            let mut damaged = sound.clone();
+            damaged[sound.len() - 5] ^= 1;
+            std::fs::write(&path, damaged)?;
+            ensure!(source.fails(8, "backup verify")?.contains(&*name));
+            std::fs::write(&path, sound)?;
+            source.run("backup verify")?;
+        }
+        std::fs::remove_file(object)?;
+        let text = source.fails(8, "backup verify")?;
+        ensure!(
+            text.contains("is missing, and the tiered log needs it"),
+            "{text}"
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,160 @@
+//! Checks that each log continues its last backup, so that a backup never lists the records of a
+//! history that the log has lost.
+//!
+//! A log is truncated only with a new leader epoch, so a partition is checked if its epoch differs
+//! from that of its last backup. The copiers' own comparisons are not enough: they skip a partition
+//! whose offsets the archive already has, and they cannot compare a batch that the log has removed.
+
+use std::collections::BTreeSet;
+
+use ottla_client::cluster::{Cluster, accepted, topic_name};
+use ottla_client::error::{Outcome, Reason};
+use ottla_protocol::messages::OffsetForLeaderEpochRequest;
+use ottla_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+
+use super::goal::leader_epochs;
+use super::{Copied, Copier, Goal, Task, unfinished};
+use crate::catalog::Catalog;
+use crate::format::{Kind, PartitionOffsets};
+use crate::settings::is_tiered;
+
+impl Goal {
+    /// Chooses a new generation for the partitions that need one, and leaves out the topics that
+    /// cannot continue. With `checks_all`, it also checks the partitions whose epoch is the same.
+    pub(crate) fn check_continuity(
+        &mut self,
+        cluster: &mut Cluster,
+        catalog: &Catalog,
+        checks_all: bool,
+    ) -> Outcome {
+        let last = catalog.last_intact(self.manifest.time_ms)?;
+        let (last, now) = (last.partition_offsets(), self.manifest.partition_offsets());
+        let before = |task: &Task| last.get(&task.of()).copied().unwrap_or_default();
+        let mut tasks = self.tasks.clone();
+        tasks.retain(|task| {
+            // A shorter log is refused anyway, unless it is tiered.
+            (task.end >= before(task).end || self.is_tiered(task))
+                && (checks_all || before(task).leader_epoch != now[&task.of()].leader_epoch)
+        });
+        let results = Copier::compare(catalog, cluster, &tasks, before)?;
+        for (task, compared) in tasks.iter().zip(results) {
+            if !self.tasks.iter().any(|one| one.topic_id == task.topic_id) {
+                continue;
+            }
+            let before = before(task);
+            match self.generation(cluster, catalog, task, compared, before, now[&task.of()]) {
+                Ok(generation) if generation == before.generation => {}
+                Ok(generation) => drop(self.renewed.insert(task.of(), generation)),
+                Err(error) => self.fail(task.topic_id, error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the generation in which a partition continues.
+    fn generation(
+        &self,
+        cluster: &mut Cluster,
+        catalog: &Catalog,
+        task: &Task,
+        compared: Copied,
+        before: PartitionOffsets,
+        now: PartitionOffsets,
+    ) -> Outcome<u32> {
+        let next = compared.generation.saturating_add(1);
+        let removed_to = now.start.max(self.compacted_to[&task.of()]);
+        let is_end_removed = removed_to >= before.end && before.start < now.start.max(before.end);
+        if let Some(epoch) = before.leader_epoch
+            && Some(epoch) != now.leader_epoch
+            && compared.generation == before.generation
+            && is_end_removed
+            && !is_followed_by_hole(catalog, task, before, now)?
+        {
+            // An epoch that ends at the log start may have ended anywhere before it.
+            let end = end_of_epoch(cluster, task, epoch)?;
+            if end < before.end || end <= now.start {
+                return Ok(next);
+            }
+        }
+        match compared.error {
+            None => Ok(compared.generation),
+            // The archive has a part of a tiered log, so its owner cannot start another archive.
+            Some(it) if it.reason == Reason::LogTruncatedBelowArchive && self.is_tiered(task) => {
+                Ok(next)
+            }
+            // A lost object of a tier must not keep the newer records from being backed up.
+            Some(it) if it.reason == Reason::SourceBatchCorrupt => Ok(compared.generation),
+            Some(error) => Err(error),
+        }
+    }
+
+    fn is_tiered(&self, task: &Task) -> bool {
+        let settings = self.manifest.settings.topics.get(&task.topic);
+        settings.is_some_and(|it| is_tiered(&it.configs))
+    }
+
+    /// Leaves out the topics whose new generation may be of a log that was truncated after the
+    /// backup time. Call it when the copy is complete.
+    pub(crate) fn confirm_generations(&mut self, cluster: &mut Cluster) -> Outcome {
+        if self.renewed.is_empty() {
+            return Ok(());
+        }
+        let epochs = leader_epochs(&cluster.metadata(None, false)?.topics);
+        let marks = self.manifest.partition_offsets();
+        let is_doubtful = |task: &&Task| {
+            let of = task.of();
+            self.renewed.contains_key(&of) && marks[&of].leader_epoch != epochs.get(&of).copied()
+        };
+        for task in Vec::from_iter(self.tasks.iter().filter(is_doubtful).cloned()) {
+            let why = "its leader changed while it was copied again";
+            self.fail(task.topic_id, unfinished(&task, why));
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the log has dropped the offset after the last backup before anybody copied it.
+/// That hole separates the histories, and the times from the last backup to the deletion need it.
+fn is_followed_by_hole(
+    catalog: &Catalog,
+    task: &Task,
+    before: PartitionOffsets,
+    now: PartitionOffsets,
+) -> Outcome<bool> {
+    if now.start <= before.end {
+        return Ok(false);
+    }
+    let names = catalog.names(task.of(), Some((before.generation, before.end)))?;
+    let mut objects = names.iter().filter(|name| name.kind != Kind::Removed);
+    Ok(!objects.any(|name| name.offsets.contains(&before.end)))
+}
+
+/// Asks the leader where the records of `epoch` and all earlier epochs end. Returns -1 if it does
+/// not know.
+fn end_of_epoch(cluster: &mut Cluster, task: &Task, epoch: i32) -> Outcome<i64> {
+    let leaders = cluster.leaders(&BTreeSet::from([task.topic.clone()]))?;
+    let leader = leaders.get(&task.at());
+    let leader = leader.ok_or_else(|| unfinished(task, "the partition has no leader"))?;
+    let partition = OffsetForLeaderPartition::default()
+        .with_partition(task.partition)
+        .with_current_leader_epoch(-1)
+        .with_leader_epoch(epoch);
+    let topic = OffsetForLeaderTopic::default()
+        .with_topic(topic_name(&task.topic))
+        .with_partitions(vec![partition]);
+    let request = OffsetForLeaderEpochRequest::default()
+        .with_replica_id((-1).into())
+        .with_topics(vec![topic]);
+    let response = cluster.on_broker(*leader, i16::MAX, |_| request)?;
+    let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let answer = answers.next();
+    let answer = answer.ok_or_else(|| unfinished(task, "the leader did not report its epochs"))?;
+    let doing = format!(
+        "reading the leader epochs of {}-{}",
+        task.topic, task.partition
+    );
+    accepted(&doing, answer.error_code, None)?;
+    Ok(answer.end_offset)
+}

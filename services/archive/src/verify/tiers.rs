@@ -1,0 +1,166 @@
+//! Finds what a tiered log needs and the archive lacks. A log reads the very objects that its index
+//! lists, whichever generation they have, and whether or not a backup needs them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use ottla_client::error::{Outcome, Reason};
+use ottla_protocol::types::TopicId;
+use ottla_storage::archive::{IndexName, TIER_FOLDER, checksum, index_folder};
+use serde::Deserialize;
+
+use super::{LISTINGS_MAX, Verdict, judge};
+use crate::catalog::{Catalog, Cause, Object, missing};
+use crate::format::Name;
+
+/// The fields of a root or a page that name other objects (`services/tier/src/index.rs`).
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Index {
+    pages: Vec<Named>,
+    #[serde(alias = "recent")]
+    entries: Vec<Named>,
+}
+
+#[derive(Deserialize)]
+struct Named {
+    name: String,
+}
+
+pub(super) struct Lack {
+    /// The generation and the offsets of a records object. `None` for a root or a page.
+    pub(super) records: Option<(u32, Range<i64>)>,
+    pub(super) cause: Cause,
+    pub(super) flaw: String,
+}
+
+impl Lack {
+    pub(super) fn is_in(&self, generation: u32, hole: &Range<i64>) -> bool {
+        self.records.as_ref().is_some_and(|(own, offsets)| {
+            *own == generation && hole.start <= offsets.start && offsets.end <= hole.end
+        })
+    }
+}
+
+/// Lists the partitions that have an index.
+pub(super) fn partitions(catalog: &Catalog) -> Outcome<BTreeSet<(TopicId, i32)>> {
+    let mut all = BTreeSet::new();
+    for id in catalog.store.list(TIER_FOLDER, None)? {
+        let names = catalog.store.list(&format!("{TIER_FOLDER}/{id}"), None)?;
+        let parse = |name: &String| Some((TopicId(id.parse().ok()?), name.parse::<i32>().ok()?));
+        all.extend(names.iter().filter_map(parse));
+    }
+    Ok(all)
+}
+
+/// Checks a partition's newest index. The objects in `read` have been read, and `flaws` has those
+/// that are not sound.
+pub(super) fn lacks(
+    catalog: &Catalog,
+    of: (TopicId, i32),
+    read: &[Name],
+    flaws: &[(Name, String)],
+) -> Outcome<Vec<Lack>> {
+    let mut sound = BTreeSet::from_iter(read.iter().map(Name::to_string));
+    for (name, _) in flaws {
+        sound.remove(&name.to_string());
+    }
+    let mut roots = newest_roots(catalog, of)?;
+    let mut lacks = lacks_of(catalog, of, &roots, &mut sound)?;
+    // The leader deletes what a newer index no longer lists, so a lack counts only if it lasts.
+    for _ in 0..LISTINGS_MAX {
+        if lacks.is_empty() {
+            break;
+        }
+        let newer = newest_roots(catalog, of)?;
+        if newer == roots {
+            break;
+        }
+        roots = newer;
+        lacks = lacks_of(catalog, of, &roots, &mut sound)?;
+    }
+    Ok(lacks)
+}
+
+/// A failed commit may have left a second root of the same version. Only the cluster knows which
+/// one it uses.
+fn newest_roots(catalog: &Catalog, of: (TopicId, i32)) -> Outcome<Vec<IndexName>> {
+    let texts = catalog.store.list(&index_folder(of), None)?;
+    let mut roots = Vec::from_iter(texts.iter().filter_map(|text| IndexName::parse(text)));
+    roots.retain(|name| name.is_root);
+    let newest = roots.iter().map(|name| name.version).max();
+    roots.retain(|name| Some(name.version) == newest);
+    Ok(roots)
+}
+
+fn lacks_of(
+    catalog: &Catalog,
+    of: (TopicId, i32),
+    roots: &[IndexName],
+    sound: &mut BTreeSet<String>,
+) -> Outcome<Vec<Lack>> {
+    let mut lacks = Vec::new();
+    let mut needed = BTreeMap::new();
+    for root in roots {
+        let mut index = read_index(catalog, of, root, &mut lacks)?;
+        for page in index
+            .pages
+            .iter()
+            .filter_map(|it| IndexName::parse(&it.name))
+        {
+            let entries = read_index(catalog, of, &page, &mut lacks)?.entries;
+            index.entries.extend(entries);
+        }
+        for Named { name } in index.entries {
+            let object = Name::parse(&name).and_then(|name| Object::named(of, &name));
+            let object = object.filter(|it| it.offsets.end > root.from && !sound.contains(&name));
+            needed.extend(object.map(|object| (name, object)));
+        }
+    }
+    for (name, object) in needed {
+        let (cause, flaw) = match judge(catalog, &object)? {
+            Verdict::Sound => {
+                sound.insert(name);
+                continue;
+            }
+            Verdict::Gone => (Cause::Missing, missing(&object.path()).what),
+            Verdict::Damaged(flaw) => (Cause::Damaged, flaw),
+        };
+        let records = Some((object.name.generation, object.offsets));
+        lacks.push(Lack {
+            records,
+            cause,
+            flaw,
+        });
+    }
+    Ok(lacks)
+}
+
+/// Returns an empty index, and adds to `lacks`, if the root or page cannot be used.
+fn read_index(
+    catalog: &Catalog,
+    of: (TopicId, i32),
+    name: &IndexName,
+    lacks: &mut Vec<Lack>,
+) -> Outcome<Index> {
+    let path = format!("{}/{name}", index_folder(of));
+    let read = catalog.decoded(&path, name.size_bytes, |bytes| {
+        if checksum(bytes) != name.checksum {
+            return Err("has a wrong checksum".to_owned());
+        }
+        serde_json::from_slice(bytes)
+            .map_err(|_| "is not an index that this version can read".to_owned())
+    });
+    let (cause, flaw) = match read {
+        Ok(Some(index)) => return Ok(index),
+        Ok(None) => (Cause::Missing, missing(&path).what),
+        Err(error) if error.reason == Reason::ArchiveDamaged => (Cause::Damaged, error.what),
+        Err(error) => return Err(error),
+    };
+    lacks.push(Lack {
+        records: None,
+        cause,
+        flaw,
+    });
+    Ok(Index::default())
+}
