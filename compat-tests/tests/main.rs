@@ -42,6 +42,7 @@ mod share;
 mod share_command;
 mod start;
 mod streams_groups;
+mod tables;
 mod three_brokers;
 mod tier;
 mod tier_backup;

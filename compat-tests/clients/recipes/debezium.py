@@ -3,6 +3,7 @@
 For each converter: a snapshot of a row with all common column types, an insert, an update, a
 delete, and two changes of the table. A second table is flattened, as for a sink. The records are
 read back with `ottla consume`, which decodes them with the schemas that the converter registered.
+Then the page docs/debezium.md is run with the first converter.
 """
 
 import base64
@@ -17,6 +18,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+from debezium_page import run_page
 
 from services import Broker, broker, expect, free_port, http, running, until
 
@@ -220,6 +223,15 @@ def main(classpath: str, *converters: str) -> None:
         for number, converter in enumerate(converters):
             copy(f"shop{number}", converter, ottla, database, worker)
             print(f"Debezium with {converter}: passed")
+        database.sql("postgres", "create database shop")
+        replacements = {
+            "io.confluent.connect.avro.AvroConverter": converters[0],
+            "localhost:8083": worker,
+            '"localhost"': '"127.0.0.1"',
+            '"5432"': f'"{database.port}"',
+        }
+        run_page(ottla, lambda text: database.sql("shop", text), replacements)
+        print("From PostgreSQL to DuckDB: passed")
 
 
 if __name__ == "__main__":

@@ -70,6 +70,7 @@ def running(command: list[str], log: Path, **options: Any) -> Iterator[None]:
 class Broker:
     address: str
     registry: str
+    http: str
 
     def ottla(self, *arguments: str) -> str:
         command = [os.environ["OTTLA_BIN"], "-b", self.address, "--registry", self.registry]
@@ -86,10 +87,12 @@ class Broker:
 
 @contextmanager
 def broker(folder: Path) -> Iterator[Broker]:
-    port, registry_port = free_port(), free_port()
+    port, registry_port, http_port = free_port(), free_port(), free_port()
     command = [os.environ["OTTLA_BIN"], "dev", "--data", str(folder / "broker")]
-    command += ["--port", str(port), "--registry-port", str(registry_port), "--http-port", "0"]
-    started = Broker(f"127.0.0.1:{port}", f"http://127.0.0.1:{registry_port}")
+    command += ["--port", str(port), "--registry-port", str(registry_port)]
+    command += ["--http-port", str(http_port), "--override", f"ottla.table.url={folder}/tables"]
+    urls = [f"http://127.0.0.1:{one}" for one in (registry_port, http_port)]
+    started = Broker(f"127.0.0.1:{port}", *urls)
     with running(command, folder / "broker.log"):
         until("the broker", lambda: http(f"{started.registry}/subjects") == [])
         yield started

@@ -15,6 +15,7 @@ import org.apache.iceberg.Table;
 import org.apache.iceberg.catalog.TableIdentifier;
 import org.apache.iceberg.data.IcebergGenerics;
 import org.apache.iceberg.data.Record;
+import org.apache.iceberg.hadoop.HadoopTables;
 import org.apache.iceberg.io.ResolvingFileIO;
 import org.apache.iceberg.rest.RESTCatalog;
 import org.apache.iceberg.shaded.com.fasterxml.jackson.databind.JsonNode;
@@ -45,6 +46,9 @@ public class ReadTable {
 
     static List<Object> read(JsonNode request) throws Exception {
         var properties = properties(request);
+        if (request.has("metadata") && !request.get("metadata").asText().endsWith(".json")) {
+            return rows(new HadoopTables(HADOOP).load(request.get("metadata").asText()), request);
+        }
         if (request.has("metadata")) {
             try (var files = new ResolvingFileIO()) {
                 files.setConf(HADOOP);

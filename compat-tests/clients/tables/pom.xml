@@ -1,4 +1,4 @@
-<!-- The jars that ReadTable.java needs; scripts/table-readers fetches them. -->
+<!-- The jars that the Java programs here need; scripts/table-readers fetches them. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ottla</groupId>

@@ -3,7 +3,7 @@
 Each line of standard input is a request in JSON, and gets one line: {"rows": [...]} or
 {"error": "..."}. ReadTable.java does the same with Iceberg's Java library. A request has:
 
-    metadata        the location of a metadata file; or
+    metadata        the location of a metadata file or of a table's folder; or
     catalog, table  the URL of a REST catalog, and a table of its namespace `ottla`
     snapshot        the id of a snapshot, if not the current one
     token           a bearer token for the catalog; or

@@ -78,6 +78,18 @@ pub const S3_SERVER: Need = Need {
     if_missing: "SeaweedFS is not installed (scripts/clients, with micromamba or weed)",
     is_met: || is_cached("seaweedfs/bin/weed"),
 };
+pub const TABLE_READERS_PYTHON: Need = Need {
+    if_missing: "pyiceberg and DuckDB are not installed (scripts/clients, with python3-venv)",
+    is_met: || is_cached("clients/tables/python.installed"),
+};
+pub const TABLE_READERS: Need = Need {
+    if_missing: "the readers of tables are not installed (scripts/clients, with a JDK and Maven)",
+    is_met: || {
+        (TABLE_READERS_PYTHON.is_met)()
+            && is_installed("java")
+            && is_cached("clients/tables/java.installed")
+    },
+};
 pub const PROMETHEUS: Need = Need {
     if_missing: "Prometheus is not installed (scripts/setup --all)",
     is_met: || is_cached("prometheus/usr/bin/promtool"),

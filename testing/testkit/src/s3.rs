@@ -14,6 +14,8 @@ pub const SECRET: &str = "secret-of-the-test-bucket";
 
 pub struct S3 {
     pub port: u16,
+    /// The port of its Iceberg REST catalog, or 0 if that is off.
+    pub catalog_port: u16,
     child: Child,
     folder: tempfile::TempDir,
     /// The server's socket files, which no flag can move into the temporary directory.
@@ -28,6 +30,15 @@ impl S3 {
 
     /// Like [`S3::begin`], with the data in a new folder below `parent`.
     pub fn begin_in(parent: &Path) -> Result<S3> {
+        S3::spawn(parent, 0)
+    }
+
+    /// Like [`S3::begin`], with an Iceberg REST catalog.
+    pub fn begin_with_catalog() -> Result<S3> {
+        S3::spawn(&std::env::temp_dir(), free_port()?)
+    }
+
+    fn spawn(parent: &Path, catalog_port: u16) -> Result<S3> {
         let weed = cache().join("seaweedfs/bin/weed");
         let (folder, port) = (tempfile::tempdir_in(parent)?, free_port()?);
         let users = format!(
@@ -42,7 +53,7 @@ impl S3 {
             "-logtostderr server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false \
              -master.peers=none -master.volumeSizeLimitMB=256 -volume.max=32 \
              -volume.minFreeSpace=1MiB -filer.localSocket=filer.sock -s3 -s3.localSocket=s3.sock \
-             -s3.config=users.json -s3.port.iceberg=0 -s3.port={port}"
+             -s3.config=users.json -s3.port.iceberg={catalog_port} -s3.port={port}"
         );
         let mut command = Command::new(weed);
         command.args(arguments.split(' ')).env_clear();
@@ -60,6 +71,7 @@ impl S3 {
         let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
         Ok(S3 {
             port,
+            catalog_port,
             child,
             folder,
             sockets,
