@@ -224,3 +224,16 @@ fn a_write_succeeds_while_deletions_remove_its_folder() {
         }
     });
 }
+
+#[test]
+fn a_backup_survives_a_concurrent_later_backup_of_other_topics() {
+    let archive = &Archive::new();
+    for time_ms in (NOON_MS + 1..).step_by(2).take(30) {
+        std::thread::scope(|scope| {
+            scope.spawn(move || archive.back_up(time_ms, Some(0..40)));
+            scope.spawn(move || archive.back_up(time_ms + 1, None));
+        });
+        let newest = archive.catalog.newest().unwrap();
+        assert_eq!(newest.topics[0].until_ms, time_ms);
+    }
+}

@@ -130,10 +130,17 @@ impl Catalog {
         }
         manifest.carry(&self.last_intact(manifest.time_ms)?);
         self.put_manifest(&manifest)?;
+        // Each of two concurrent writers looks for the other after it has written, so at least one
+        // of them sees both manifests.
+        if manifest.carry(&self.last_intact(manifest.time_ms - 1)?) {
+            self.put_manifest(&manifest)?;
+        }
         // A backup of other topics may have started later and finished earlier. Add these topics to
         // its manifest.
-        for time_ms in self.times(manifest.time_ms + 1..=i64::MAX)? {
-            let mut later = self.last_intact(time_ms?)?;
+        let mut time_ms = manifest.time_ms;
+        while let Some(next_ms) = self.times(time_ms + 1..=i64::MAX)?.next() {
+            time_ms = next_ms?;
+            let mut later = self.last_intact(time_ms)?;
             if !later.carry(&manifest) {
                 break;
             }
