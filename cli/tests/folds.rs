@@ -72,6 +72,31 @@ fn counts_pages_and_exit_codes_are_those_of_the_selected_keys() {
 }
 
 #[test]
+fn a_number_is_not_compared_with_a_date_or_a_time() {
+    require!(CURL, JQ);
+    let sh = Shell::new();
+    sh.run(r#"create t -p 1; put t '7={"ts":1780272000000,"day":"2026-06-01"}'"#);
+    for condition in [
+        "ts<2020-01-01",
+        "ts>=2020-01",
+        "ts!=2026-06-01T00:00:00Z",
+        "ts=09:30",
+    ] {
+        let script = format!("ottla state dump t --where '{condition}'");
+        sh.tells(1, &script, "the field ts is a number");
+    }
+    sh.prints(
+        "curl -s $HTTP/state/t?where=ts=2026-06-01 | jq .status",
+        "422",
+    );
+    sh.tells(
+        0,
+        "dump t --where 'day>2026-03-01' --where 'ts>1772323200000' --where 'key!=2026-03-01'",
+        "1 key at",
+    );
+}
+
+#[test]
 fn a_bad_event_is_named_until_a_tombstone_follows_it() {
     require!(CURL, JQ);
     let sh = Shell::new();
@@ -136,6 +161,22 @@ fn values_and_keys_with_schemas_are_decoded_and_an_unknown_schema_is_an_error() 
         "curl -sf \"$HTTP/state/t?fold=merge&where=cost=0.2&decode\" | pairs",
         r#"a={"cost":0.20}"#,
     );
+    // The byte of the digit 1 is 49.
+    sh.prints(
+        r#"create c -p 1 >/dev/null
+        echo '{"type": "bytes", "connect.name": "org.apache.kafka.connect.data.Decimal",
+          "connect.parameters": {"scale": "2"}}' | ottla schema create c-value - >/dev/null
+        echo 'a="1"' | put c --value-schema c-value
+        dump c --fold sum:value; dump c --where value=0.49 --decode"#,
+        "a=0.49\na=1",
+    );
+    // Protobuf does not encode a 0.
+    sh.prints(
+        r#"printf 'a={"n":"0"}\n' | put p --value-schema p-value
+        for fold in min:n merge; do dump p --fold $fold; done; dump p --where n=0 --decode
+        curl -sf $HTTP/state/p/keys/a?fold=min:n | pairs"#,
+        "a=0\na={\"n\":\"1\"}\na={}\na=0",
+    );
     sh.run(r"printf 'b=\0\0\0\0\77\1\n' | put p");
     for option in ["--fold sum:n", "--where n=1"] {
         sh.tells(1, &format!("dump p {option}"), "refers to schema 63");
@@ -161,6 +202,10 @@ fn a_trimmed_topic_and_its_copies_are_folded_only_on_request() {
     for topic in ["whole", "t --archive whole"] {
         sh.prints(&format!("dump {topic} --fold sum:value"), "a=3 b=3");
     }
+    sh.prints(
+        "ottla state dump t --fold count --partial --to parquet:t.parquet 2>&1 | grep -c partial",
+        "1",
+    );
     sh.tells(3, "ottla state get t a --fold count", refusal);
     sh.prints("dump t --where value=3", "b=3");
     for route in ["t", "t/keys/a"] {

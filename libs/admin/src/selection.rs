@@ -58,6 +58,12 @@ impl Selection {
         self.fold.is_none() && self.filter.is_empty()
     }
 
+    /// Returns true if [`Decode`] must include the Protobuf fields that have their default. In a
+    /// merge they would replace the values of all earlier events.
+    pub fn needs_defaults(&self) -> bool {
+        self.fold != Some(Fold::Merge)
+    }
+
     /// Looks up one key. `keys` is as in [`ResolvedCut::get`].
     pub fn get(
         &self,
@@ -97,9 +103,11 @@ impl Selection {
         let mut parts = vec![Part::Key, Part::Value];
         parts.retain(|part| self.filter.reads(*part));
         let mut row = row::of_entry(entry);
-        row.decoded = values::decoded(entry, &parts, decode)
-            .map_err(|why| failed(values::invalid(entry, "filtered", why)))?;
-        Ok(self.filter.passes(&row.into_record()))
+        let invalid = |why| failed(values::invalid(entry, "filtered", why));
+        row.decoded = values::decoded(entry, &parts, decode).map_err(invalid)?;
+        let record = row.into_record();
+        self.filter.check_times(&record).map_err(invalid)?;
+        Ok(self.filter.passes(&record))
     }
 
     /// Begins to read the selected records. A fold keeps its keys within about `memory_bytes`.

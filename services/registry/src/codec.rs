@@ -59,6 +59,7 @@ struct FailedLookups {
 pub struct Decoder {
     source: Option<Box<dyn Source>>,
     is_quoted: bool,
+    has_defaults: bool,
     /// The schema cache, keyed by topic and [`Part`].
     known: HashMap<String, [HashMap<SchemaId, CachedSchema>; 2]>,
     failed: FailedLookups,
@@ -78,6 +79,15 @@ impl Decoder {
     #[must_use]
     pub fn quoted(self, is_quoted: bool) -> Decoder {
         Decoder { is_quoted, ..self }
+    }
+
+    /// See [`Schema::decode_with_defaults`].
+    #[must_use]
+    pub fn with_defaults(self, has_defaults: bool) -> Decoder {
+        Decoder {
+            has_defaults,
+            ..self
+        }
     }
 
     /// Starts a new portion, for callers that hold many records at once. Records beyond the memory
@@ -176,11 +186,16 @@ impl Decoder {
     ) -> Option<Box<Json>> {
         let (id, rest) = SchemaId::split(header.unwrap_or(bytes))?;
         let schema = self.schema(topic, id, part)?;
+        let decode = if self.has_defaults {
+            Schema::decode_with_defaults
+        } else {
+            Schema::decode
+        };
         let text = match header {
             // Protobuf's message indexes follow the id, so with the id in a header they are in the
             // header too.
-            Some(_) => schema.decode(&[rest, bytes].concat()).ok()?,
-            None => schema.decode(rest).ok()?,
+            Some(_) => decode(&schema, &[rest, bytes].concat()).ok()?,
+            None => decode(&schema, rest).ok()?,
         };
         let may_be_long = header.is_none() && bytes.len() == size_of::<i64>();
         if let (Part::Key, SchemaId::Number(number)) = (part, id)

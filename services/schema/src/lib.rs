@@ -222,6 +222,17 @@ impl Schema {
         of_format!(self, one => one.decode(payload))
     }
 
+    /// Like [`Schema::decode`], for computing with the fields. It includes the Protobuf scalars
+    /// that are omitted because they have their default, such as 0 or `false`. In Avro, Connect's
+    /// `Decimal` is a number also without a `logicalType`.
+    pub fn decode_with_defaults(&self, payload: &[u8]) -> Result<String, Invalid> {
+        match &self.0 {
+            Parsed::Protobuf(one) => one.decode_with_defaults(payload),
+            Parsed::Avro(one) => one.decode_as(payload, true),
+            Parsed::Json(one) => one.decode(payload),
+        }
+    }
+
     /// Encodes JSON as the bytes that follow the schema id. For Protobuf, `message` selects the
     /// message, and defaults to the first one.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid> {

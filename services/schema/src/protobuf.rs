@@ -101,7 +101,11 @@ impl Protobuf {
     }
 
     pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
-        catching_panics(|| record::decode(&self.file, payload))
+        catching_panics(|| record::decode(&self.file, payload, to_json::line))
+    }
+
+    pub(crate) fn decode_with_defaults(&self, payload: &[u8]) -> Result<String, Invalid> {
+        catching_panics(|| record::decode(&self.file, payload, to_json::line_with_defaults))
     }
 
     pub(crate) fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, Invalid> {

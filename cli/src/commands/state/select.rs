@@ -1,5 +1,7 @@
 //! `--fold` and `--where`, for `ottla state get` and `dump`.
 
+use std::sync::Once;
+
 use clap::Args;
 use ottla_admin::filter::Filter;
 use ottla_admin::selection::{Decode, Fold, Selection};
@@ -56,7 +58,9 @@ pub(super) fn decode(
     let mut decoder = if selection.is_plain() {
         Decoder::default()
     } else {
-        DecodeArgs::ALWAYS.decoder_with(true, client, || session.schemas(client))
+        DecodeArgs::ALWAYS
+            .decoder_with(true, client, || session.schemas(client))
+            .with_defaults(selection.needs_defaults())
     };
     let topic = moment.topic.clone();
     Box::new(move |entry| decoder.row(&topic, || row::of_entry(entry)).decoded)
@@ -93,9 +97,13 @@ pub(super) fn each(
     Ok(first.map_or(count, |_| state.keys()))
 }
 
+/// Warns only once, although an export reads the records twice.
 pub(super) fn print_removed(removed: u64) {
+    static WARNING: Once = Once::new();
     if removed > 0 {
         let records = counted(removed, "record");
-        notice!("this fold is partial: the topic has lost {records}, so results may be wrong");
+        WARNING.call_once(|| {
+            notice!("this fold is partial: the topic has lost {records}, so results may be wrong");
+        });
     }
 }

@@ -140,7 +140,7 @@ pub(crate) async fn key(
     let moment = params.when.resolve(&topic, &mut rebuild).await?;
     let head = StateHeaders::of(&moment);
     let mut decoder = decoder(&rebuild.node, params.decode);
-    let mut decode = select::decode(&rebuild.node, &moment);
+    let mut decode = select::decode(&rebuild.node, &moment, &selection);
     let found = rebuild.step(Step::Key, move |brokers| {
         let value = selection.get(brokers, &moment, &[&key], &mut decode)?;
         let mut line = Vec::new();

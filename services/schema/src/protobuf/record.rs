@@ -6,23 +6,30 @@ use prost_reflect::prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, Value};
 
 use super::field::Field;
-use super::{refuse, to_json};
+use super::refuse;
 use crate::Invalid;
 
 /// The maximum number of message indexes. No message is nested more deeply.
 const MAX_INDEXES: usize = 32;
 
-pub(super) fn decode(file: &FileDescriptor, payload: &[u8]) -> Result<String, Invalid> {
-    decode_indexed(file, payload).or_else(|why| {
+/// Writes a message as JSON.
+type Show = fn(&DynamicMessage) -> Result<String, Invalid>;
+
+pub(super) fn decode(file: &FileDescriptor, payload: &[u8], show: Show) -> Result<String, Invalid> {
+    decode_indexed(file, payload, show).or_else(|why| {
         // The kafkajs serializer writes no indexes, and uses the first message by default.
         let first = file.messages().next();
         let bare = first.and_then(|message| DynamicMessage::decode(message, payload).ok());
         let fitting = bare.filter(|message| message.unknown_fields().next().is_none());
-        to_json::line(&fitting.ok_or(why)?)
+        show(&fitting.ok_or(why)?)
     })
 }
 
-fn decode_indexed(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, Invalid> {
+fn decode_indexed(
+    file: &FileDescriptor,
+    mut payload: &[u8],
+    show: Show,
+) -> Result<String, Invalid> {
     let Some(indexes) = indexes(&mut payload) else {
         return refuse("the record does not begin with the indexes of a Protobuf message");
     };
@@ -47,7 +54,7 @@ fn decode_indexed(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, I
             .map_or(usize::MAX, |one| one.unknown_fields().count())
     });
     match best {
-        Some(message) => to_json::line(&message?),
+        Some(message) => show(&message?),
         None => refuse(format!(
             "the schema has no message at the record's indexes {indexes:?}"
         )),

@@ -4,6 +4,7 @@
 //! time.
 
 use std::collections::BTreeMap;
+use std::io;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
@@ -15,20 +16,67 @@ use crate::Invalid;
 /// The maximum nesting depth of messages. Protobuf's own parsers have the same limit.
 const MAX_DEPTH: usize = 100;
 const ANY: &str = "google.protobuf.Any";
+/// The limit on JSON with defaults, where an empty message of two bytes has all its fields.
+const WITH_DEFAULTS_BYTES_MAX: usize = 64 << 20;
 
 pub(super) fn line(message: &DynamicMessage) -> Result<String, Invalid> {
-    serde_json::to_string(&MessageAt(message, 0))
-        .map_err(|why| Invalid(format!("the record cannot be shown as JSON: {why}")))
+    serde_json::to_string(&MessageAt(message, Level::default())).map_err(not_shown)
 }
 
-/// A message with its nesting depth.
-struct MessageAt<'a>(&'a DynamicMessage, usize);
-struct ValueAt<'a>(&'a Value, &'a Kind, usize);
+/// Like [`line`], but with the default of each scalar that is not `optional`. The encoding cannot
+/// tell such a default from a field that was not set.
+pub(super) fn line_with_defaults(message: &DynamicMessage) -> Result<String, Invalid> {
+    let level = Level {
+        depth: 0,
+        has_defaults: true,
+    };
+    let mut text = Limited(Vec::new());
+    serde_json::to_writer(&mut text, &MessageAt(message, level)).map_err(not_shown)?;
+    String::from_utf8(text.0).map_err(not_shown)
+}
+
+fn not_shown(why: impl std::fmt::Display) -> Invalid {
+    Invalid(format!("the record cannot be shown as JSON: {why}"))
+}
+
+struct Limited(Vec<u8>);
+
+impl io::Write for Limited {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > WITH_DEFAULTS_BYTES_MAX {
+            return Err(io::Error::other("it is too large"));
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The nesting depth of a message, and whether its defaults are written.
+#[derive(Clone, Copy, Default)]
+struct Level {
+    depth: usize,
+    has_defaults: bool,
+}
+
+impl Level {
+    fn below(self) -> Level {
+        Level {
+            depth: self.depth + 1,
+            ..self
+        }
+    }
+}
+
+struct MessageAt<'a>(&'a DynamicMessage, Level);
+struct ValueAt<'a>(&'a Value, &'a Kind, Level);
 
 impl Serialize for MessageAt<'_> {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        let MessageAt(message, depth) = *self;
-        if depth > MAX_DEPTH {
+        let MessageAt(message, level) = *self;
+        if level.depth > MAX_DEPTH {
             return Err(Error::custom(format!(
                 "it is nested more than {MAX_DEPTH} levels deep"
             )));
@@ -38,15 +86,15 @@ impl Serialize for MessageAt<'_> {
         }
         let mut object = out.serialize_map(None)?;
         match packed_in(message) {
-            None => members(&mut object, message, depth)?,
+            None => members(&mut object, message, level)?,
             Some((url, content)) => {
                 object.serialize_entry("@type", &url)?;
                 match &content {
                     Value::Message(inner) if !is_wrapped(&inner.descriptor()) => {
-                        members(&mut object, inner, depth + 1)?
+                        members(&mut object, inner, level.below())?
                     }
                     _ => {
-                        object.serialize_entry("value", &ValueAt(&content, &Kind::Bytes, depth))?
+                        object.serialize_entry("value", &ValueAt(&content, &Kind::Bytes, level))?
                     }
                 }
             }
@@ -58,11 +106,21 @@ impl Serialize for MessageAt<'_> {
 fn members<M: SerializeMap>(
     object: &mut M,
     of: &DynamicMessage,
-    depth: usize,
+    level: Level,
 ) -> Result<(), M::Error> {
     Field::set_in(of).try_for_each(|(field, value)| {
-        object.serialize_entry(field.key(), &ValueAt(value, &field.kind(), depth))
-    })
+        object.serialize_entry(field.key(), &ValueAt(value, &field.kind(), level))
+    })?;
+    if level.has_defaults {
+        for field in of.descriptor().fields() {
+            let is_scalar = !field.is_list() && !field.is_map();
+            if is_scalar && !field.supports_presence() && !of.has_field(&field) {
+                let (value, kind) = (field.default_value(), field.kind());
+                object.serialize_entry(field.name(), &ValueAt(&value, &kind, level))?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Unpacks an `Any`. Returns its type URL and its message, or the raw bytes if the schema cannot
@@ -117,7 +175,7 @@ fn is_wrapped(message: &MessageDescriptor) -> bool {
 
 impl Serialize for ValueAt<'_> {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        let ValueAt(value, kind, depth) = *self;
+        let ValueAt(value, kind, level) = *self;
         match value {
             Value::Bool(value) => value.serialize(out),
             Value::I32(value) => value.serialize(out),
@@ -139,9 +197,9 @@ impl Serialize for ValueAt<'_> {
                     None => number.serialize(out),
                 }
             }
-            Value::Message(message) => MessageAt(message, depth + 1).serialize(out),
+            Value::Message(message) => MessageAt(message, level.below()).serialize(out),
             Value::List(values) => {
-                out.collect_seq(values.iter().map(|one| ValueAt(one, kind, depth)))
+                out.collect_seq(values.iter().map(|one| ValueAt(one, kind, level)))
             }
             Value::Map(entries) => {
                 let kind = map_value_kind(kind);
@@ -149,8 +207,8 @@ impl Serialize for ValueAt<'_> {
                 for (key, value) in BTreeMap::from_iter(entries) {
                     let key = Value::from(key.clone());
                     object.serialize_entry(
-                        &ValueAt(&key, &kind, depth),
-                        &ValueAt(value, &kind, depth),
+                        &ValueAt(&key, &kind, level),
+                        &ValueAt(value, &kind, level),
                     )?;
                 }
                 object.end()

@@ -71,8 +71,12 @@ impl Select {
 }
 
 /// Returns the decoder for folds and filters, which does not depend on how records are shown.
-pub(super) fn decode(node: &UserSession, moment: &ResolvedCut) -> selection::Decode {
-    let mut decoder = decoder(node, Some(Decode::Json));
+pub(super) fn decode(
+    node: &UserSession,
+    moment: &ResolvedCut,
+    selection: &Selection,
+) -> selection::Decode {
+    let mut decoder = decoder(node, Some(Decode::Json)).with_defaults(selection.needs_defaults());
     let topic = moment.topic.clone();
     Box::new(move |entry| decoder.row(&topic, || row::of_entry(entry)).decoded)
 }
@@ -92,7 +96,7 @@ pub(super) async fn state(
     if selection.filter.is_empty() {
         return Ok(state);
     }
-    let (selection, decode) = (selection.clone(), decode(&rebuild.node, moment));
+    let (selection, decode) = (selection.clone(), decode(&rebuild.node, moment, selection));
     let filtered = rebuild.step(Step::Pass, move |brokers| {
         let selected = selection.read(brokers, &state, decode, FOLD_BYTES)?;
         Ok(state.only(&selected.offsets(brokers)?))
@@ -111,7 +115,7 @@ pub(super) async fn folded(
     let permit = Arc::clone(&rebuild.rebuilds.folds).acquire_owned().await;
     let (topic, decode) = (
         page.moment.topic.clone(),
-        decode(&rebuild.node, &page.moment),
+        decode(&rebuild.node, &page.moment, &selection),
     );
     let begun = rebuild.step(Step::Pass, move |brokers| {
         let mut selected = selection.read(brokers, &page, decode, FOLD_BYTES)?;
