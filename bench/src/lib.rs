@@ -50,6 +50,7 @@ pub mod spread;
 pub mod state;
 pub mod stored;
 pub mod sync;
+pub mod tables;
 pub mod target;
 pub mod tier;
 pub mod tls;

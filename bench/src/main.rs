@@ -5,7 +5,7 @@ use clap::{Args, Parser, Subcommand};
 use ottla_bench::options::Common;
 use ottla_bench::{
     backup, compaction, fleet, fsync, groups, http, queue, replicas, schemas, side_by_side, single,
-    sync, tier, tls, views,
+    sync, tables, tier, tls, views,
 };
 use std::path::PathBuf;
 
@@ -81,6 +81,8 @@ enum Command {
     Queue(queue::Plan),
     /// Measure tiered storage with a slow S3 server; needs SeaweedFS and curl
     Tier(tier::Plan),
+    /// Measure the cost of keeping a topic as an Iceberg table; needs curl
+    Tables(tables::Plan),
     /// Send pre-encoded batches to a running broker
     Produce(single::Produce),
 }
@@ -144,6 +146,7 @@ fn main() -> Result<()> {
         Command::Groups(plan) => groups::run(&plan),
         Command::Queue(plan) => queue::run(&plan),
         Command::Tier(plan) => tier::run(&plan),
+        Command::Tables(plan) => tables::run(&plan),
         Command::Produce(arguments) => single::produce(&arguments),
     }
 }

@@ -9,4 +9,5 @@ mod defaults;
 mod instructions;
 mod queue;
 mod scenarios;
+mod tables;
 mod tier;
