@@ -193,7 +193,7 @@ fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> 
     }
     if report.not_compared > 0 && client.output == OutputFormat::Table {
         let count = counted(report.not_compared, "row");
-        notice!("{count} could not be compared, because the topic no longer has the records");
+        notice!("{count} could not be compared, because the records or their schemas are gone");
     }
     Ok(())
 }

@@ -112,6 +112,28 @@ impl Filter {
         })
     }
 
+    /// Fails if a term compares a number in the record with a date or a time. They would be
+    /// compared as text, because the unit of the number is unknown.
+    pub(crate) fn check_times(&self, record: &Record) -> Result<(), String> {
+        let is_number = |text: &str| Number::parse(text).is_some();
+        for term in self.terms.iter().filter(|term| term.has_time()) {
+            let field = match &term.place {
+                Place::Value(path) if path.is_empty() => "value".to_owned(),
+                Place::Key(path) | Place::Value(path) if !path.is_empty() => path.join("."),
+                _ => continue,
+            };
+            if self.any_text(record, &term.place, &is_number) {
+                return Err(format!(
+                    "the field {field} is a number, but {:?} is a date or a time; write a number \
+                     in the field's unit, such as 20513 (days since 1970) or 1772323200000 \
+                     (milliseconds) for 2026-03-01",
+                    term.operand
+                ));
+            }
+        }
+        Ok(())
+    }
+
     fn folded<'a>(&self, text: &'a str) -> Cow<'a, str> {
         if self.matches_case {
             text.into()
@@ -195,6 +217,17 @@ fn any_string(mut text: &[u8], is_met: &dyn Fn(&str) -> bool) -> bool {
 }
 
 impl Term {
+    /// Returns whether the term orders or equates its field with a month, a date or a time.
+    fn has_time(&self) -> bool {
+        let masked = |byte: u8| if byte.is_ascii_digit() { b'0' } else { byte };
+        let form = Vec::from_iter(self.operand.bytes().take(11).map(masked));
+        let wholes = ["0000-00", "0000-00-00", "00:00", "0:00"];
+        let starts = ["0000-00-00T", "0000-00-00 ", "00:00:00", "0:00:00"];
+        self.operator != Operator::Contains
+            && (wholes.iter().any(|it| form == it.as_bytes())
+                || starts.iter().any(|it| form.starts_with(it.as_bytes())))
+    }
+
     /// For `!=` this tests equality, and the caller negates the result for the whole record.
     fn is_met_by(&self, text: &str) -> bool {
         let operand = &*self.operand;

@@ -141,9 +141,10 @@ impl Table {
         }
         let (rest, columns) = writer.finish().map_err(unconvertible)?;
         rest.into_iter().try_for_each(add)?;
-        if columns != self.properties.columns {
-            (self.properties.columns, self.properties.columns_since) = (columns, draft.version);
+        if columns.iceberg_fields() != self.properties.columns.iceberg_fields() {
+            self.properties.columns_since = draft.version;
         }
+        self.properties.columns = columns;
         self.rows.write_deletes(draft)?;
         self.errors.write_deletes(draft)
     }

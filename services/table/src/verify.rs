@@ -22,7 +22,7 @@ pub struct Report {
     /// The numbers of rows that equal their records, in the table and in the table of errors.
     pub rows: u64,
     pub errors: u64,
-    /// The number of rows that cannot be compared, because the topic no longer has their records.
+    /// The number of rows that cannot be compared, because their records or schemas are gone.
     pub not_compared: u64,
     pub differences: u64,
     /// The first differences.
@@ -135,8 +135,9 @@ impl Comparison<'_> {
                     .checker
                     .matches(partition, record, hash, part == Part::Errors);
                 match (matches.map_err(unconvertible)?, part) {
-                    (true, Part::Rows) => self.report.rows += 1,
-                    (true, Part::Errors) => self.report.errors += 1,
+                    (Some(true), Part::Rows) => self.report.rows += 1,
+                    (Some(true), Part::Errors) => self.report.errors += 1,
+                    (None, _) => self.report.not_compared += 1,
                     _ => self
                         .report
                         .differs(partition, offset, "the row differs from its record"),
@@ -180,7 +181,9 @@ impl Comparison<'_> {
         let mut pages = Pages::of(&self.cut, &Vec::from_iter(unseen));
         while let Some(page) = pages.next(self.brokers)? {
             page.each(|record| {
-                if !self.checker.has_no_row(record).map_err(unconvertible)? {
+                let has_no_row = self.checker.has_no_row(record).map_err(unconvertible)?;
+                self.report.not_compared += u64::from(has_no_row.is_none());
+                if has_no_row == Some(false) {
                     self.report
                         .differs(page.partition, record.offset.0, "the record has no row");
                 }

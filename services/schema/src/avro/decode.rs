@@ -3,13 +3,25 @@
 
 use std::fmt::{self, Write};
 
+use super::decimal::{Decimal, MAX_LENGTH};
+use super::typed::of_connect_decimal;
 use super::{Avro, Id, Kind, Logical, MAX_DEPTH, PathError, Record, Shape, Type, Union, too_deep};
 use crate::Invalid;
 use crate::tree::Quoted;
 
 impl Avro {
     pub(crate) fn decode(&self, payload: &[u8]) -> Result<String, Invalid> {
+        self.decode_as(payload, false)
+    }
+
+    /// With `is_for_computing`, Connect's `Decimal` is a number also without a `logicalType`.
+    pub(crate) fn decode_as(
+        &self,
+        payload: &[u8],
+        is_for_computing: bool,
+    ) -> Result<String, Invalid> {
         let mut decoder = Decoder::new(&self.types, payload);
+        decoder.is_for_computing = is_for_computing;
         match &self.types[self.root] {
             // Confluent's serializers write no length when the whole schema is `bytes`.
             root @ Type {
@@ -28,6 +40,7 @@ pub(super) struct Decoder<'a> {
     rest: &'a [u8],
     text: String,
     max_text: usize,
+    is_for_computing: bool,
 }
 
 impl<'a> Decoder<'a> {
@@ -37,6 +50,7 @@ impl<'a> Decoder<'a> {
             rest: payload,
             text: String::new(),
             max_text: payload.len().saturating_mul(256).clamp(1 << 20, 64 << 20),
+            is_for_computing: false,
         }
     }
 
@@ -171,6 +185,15 @@ impl<'a> Decoder<'a> {
         let bytes = self.take(length)?;
         if let Some(Logical::Decimal(decimal)) = one.logical {
             return self.put(decimal.text(bytes)?);
+        }
+        if self.is_for_computing
+            && let Some(scale) = of_connect_decimal(one, "scale")
+        {
+            let text = |places| Decimal::new(MAX_LENGTH, places).text(bytes);
+            return match usize::try_from(scale) {
+                Ok(places @ ..=MAX_LENGTH) => self.put(text(places)?),
+                _ => self.put(format_args!("{}e{}", text(0)?, scale.saturating_neg())),
+            };
         }
         // Escape everything except printable ASCII, because a terminal would interpret some of the
         // other characters.

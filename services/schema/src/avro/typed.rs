@@ -152,14 +152,17 @@ impl Avro {
     }
 }
 
-fn binary(one: &Type) -> Leaf {
+/// Returns a parameter of Kafka Connect's `Decimal`, if the type is one.
+pub(super) fn of_connect_decimal(one: &Type, parameter: &str) -> Option<i64> {
     let property = |name| one.properties.iter().find(|(key, _)| key == name);
-    let parameter = |name| {
-        let text = property("connect.parameters")?.1.get(name);
-        text.and_then(Tree::as_str)?.parse().ok()
-    };
-    let is_connect = property("connect.name").and_then(|it| it.1.as_str()) == Some(CONNECT_DECIMAL);
-    match (one.logical, parameter("scale").filter(|_| is_connect)) {
+    property("connect.name").filter(|it| it.1.as_str() == Some(CONNECT_DECIMAL))?;
+    let text = property("connect.parameters")?.1.get(parameter);
+    text.and_then(Tree::as_str)?.parse().ok()
+}
+
+fn binary(one: &Type) -> Leaf {
+    let parameter = |name| of_connect_decimal(one, name);
+    match (one.logical, parameter("scale")) {
         // Confluent's converter declares 64 digits if the connector states no precision.
         (_, Some(scale)) => Leaf::of_decimal(parameter(CONNECT_PRECISION), scale),
         (Some(Logical::Decimal(it)), _) => {

@@ -37,6 +37,18 @@ pub struct Columns {
     pub(crate) has_typed_values: bool,
     /// The table takes values without a schema.
     pub(crate) has_plain_values: bool,
+    /// The table has rows whose keys had a schema.
+    #[serde(default)]
+    pub(crate) has_typed_keys: bool,
+    /// The values so far, until there are enough of them to decide `has_plain_values` for good.
+    pub(crate) tally: Option<Tally>,
+}
+
+/// The numbers of values with and without a schema.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Tally {
+    pub(crate) typed: usize,
+    pub(crate) plain: usize,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

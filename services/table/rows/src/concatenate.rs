@@ -6,7 +6,7 @@ use parquet::file::metadata::RowGroupMetaData;
 use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
 
 use crate::buffers::mismatch;
-use crate::file::{ROW_GROUP_BYTES, finish, properties};
+use crate::file::{ROW_GROUP_BYTES, begin, finish};
 use crate::read::{Stored, guarded, with_data_type};
 use crate::{DataFile, Error};
 
@@ -30,7 +30,7 @@ fn merge(files: &[Bytes]) -> Result<Option<DataFile>, Error> {
     if files.iter().any(|it| *it.schema().root_schema() != *schema) {
         return Ok(None);
     }
-    let mut writer = SerializedFileWriter::new(Vec::new(), schema, properties().build().into())?;
+    let mut writer = begin(schema)?;
     let (mut sources, mut size_bytes, mut rows) = (Vec::new(), 0_i64, 0_i64);
     for file in &files {
         for group in file.metadata.row_groups() {

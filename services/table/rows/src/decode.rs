@@ -75,7 +75,10 @@ pub(crate) enum Decoded {
     Plain,
     Typed(Arc<Shape>, Cell),
     /// The bytes seem to refer to a schema, but cannot be decoded for this reason.
-    Failed(String),
+    Failed {
+        why: String,
+        is_unknown: bool,
+    },
 }
 
 pub(crate) struct Decoder<'a> {
@@ -127,7 +130,10 @@ impl<'a> Decoder<'a> {
             self.look_up(id, part)?;
         }
         let Some(reader) = self.readers[part as usize].get_mut(&id) else {
-            return Ok(Decoded::Failed(format!("the schema {id} is unknown")));
+            return Ok(Decoded::Failed {
+                why: format!("the schema {id} is unknown"),
+                is_unknown: true,
+            });
         };
         if let (Part::Key, SchemaId::Number(number), None) = (part, id, header)
             && bytes.len() == size_of::<i64>()
@@ -143,7 +149,10 @@ impl<'a> Decoder<'a> {
         });
         Ok(match read {
             Ok((shape, cell)) => Decoded::Typed(shape, cell),
-            Err(why) => Decoded::Failed(format!("the value does not fit the schema {id}: {why}")),
+            Err(why) => Decoded::Failed {
+                why: format!("the value does not fit the schema {id}: {why}"),
+                is_unknown: false,
+            },
         })
     }
 
@@ -177,9 +186,10 @@ impl<'a> Decoder<'a> {
         match read {
             Ok(None) => Decoded::Plain,
             Ok(Some((shape, cell))) => Decoded::Typed(shape, cell),
-            Err(Invalid(why)) => {
-                Decoded::Failed(format!("the value does not fit its schema: {why}"))
-            }
+            Err(Invalid(why)) => Decoded::Failed {
+                why: format!("the value does not fit its schema: {why}"),
+                is_unknown: false,
+            },
         }
     }
 }

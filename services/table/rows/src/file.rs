@@ -7,7 +7,7 @@ use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Phy
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
 use parquet::file::writer::SerializedFileWriter;
-use parquet::schema::types::{Type, TypePtr};
+use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
 
 use crate::buffers::{Buffers, mismatch};
 use crate::columns::{Column, Fields, Kind, names};
@@ -36,8 +36,7 @@ impl ParquetFile {
     ) -> Result<ParquetFile, Error> {
         let root = Type::group_type_builder(if is_errors { ERRORS_ROOT } else { "table" });
         let root = root.with_fields(parquet_fields(&columns.root)?).build()?;
-        let mut writer =
-            SerializedFileWriter::new(Vec::new(), root.into(), properties().build().into())?;
+        let mut writer = begin(root.into())?;
         for (name, value) in metadata {
             writer.append_key_value_metadata(KeyValue::new((*name).to_owned(), value.clone()));
         }
@@ -115,6 +114,20 @@ pub(crate) fn properties() -> WriterPropertiesBuilder {
         .set_statistics_truncate_length(Some(stats::BOUND_BYTES))
         .set_dictionary_page_size_limit(256 << 10)
         .set_column_dictionary_enabled(names::OFFSET.into(), false)
+}
+
+/// Floats and doubles get no statistics. Parquet's bounds leave out NaN, so DuckDB would skip or
+/// accept a whole row group by bounds that some of its rows are outside of.
+pub(crate) fn begin(root: TypePtr) -> Result<SerializedFileWriter<Vec<u8>>, Error> {
+    let mut properties = properties();
+    for column in SchemaDescriptor::new(Arc::clone(&root)).columns() {
+        if matches!(column.physical_type(), Physical::FLOAT | Physical::DOUBLE) {
+            let path = column.path().clone();
+            properties = properties.set_column_statistics_enabled(path, EnabledStatistics::None);
+        }
+    }
+    let properties = properties.build().into();
+    Ok(SerializedFileWriter::new(Vec::new(), root, properties)?)
 }
 
 pub(crate) fn finish(mut writer: SerializedFileWriter<Vec<u8>>) -> Result<DataFile, Error> {

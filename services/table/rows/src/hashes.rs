@@ -210,21 +210,24 @@ pub struct Checker<'a>(Mapper<'a>);
 
 impl<'a> Checker<'a> {
     /// `columns` are those of the table at or after the time when the rows were written.
-    pub fn new(columns: Columns, options: Options, schemas: &'a mut dyn Schemas) -> Checker<'a> {
+    pub fn new(mut columns: Columns, options: Options, schemas: &'a mut dyn Schemas) -> Self {
+        // A table of typed values may have taken others in its first commits.
+        columns.has_plain_values = true;
         Checker(Mapper::new(columns, options, schemas))
     }
 
-    /// Returns whether the row with this hash from [`row_hashes`] is a faithful row of the record.
+    /// Returns whether the row with this hash from [`row_hashes`] is a faithful row of the record,
+    /// or `None` if that cannot be told, because a schema of the record is no longer known.
     pub fn matches(
         &mut self,
         partition: i32,
         record: &RecordRef<'_>,
         hash: u128,
         is_errors: bool,
-    ) -> Result<bool, Error> {
+    ) -> Result<Option<bool>, Error> {
         let input = Input::of(partition, record);
         if is_errors {
-            return Ok(of_row(&self.0.error_row(&input, None)) == hash);
+            return Ok(Some(of_row(&self.0.error_row(&input, None)) == hash));
         }
         // A schema that is known now may have been unknown when the row was written.
         for as_plain in [
@@ -236,14 +239,17 @@ impl<'a> Checker<'a> {
             if let Mapped::Row(plan) = self.0.map(&input, as_plain)?
                 && of_row(&self.0.row(&input, &plan)) == hash
             {
-                return Ok(true);
+                return Ok(Some(true));
             }
         }
-        Ok(false)
+        let lacks_schema =
+            self.0.lacks_schema(Part::Key, &input)? || self.0.lacks_schema(Part::Value, &input)?;
+        Ok((!lacks_schema).then_some(false))
     }
 
-    /// Returns whether the record is a delete event, which has no row in a state table.
-    pub fn has_no_row(&mut self, record: &RecordRef<'_>) -> Result<bool, Error> {
+    /// Returns whether the record is a delete event, which has no row in a state table, or `None`
+    /// if that depends on an unknown schema.
+    pub fn has_no_row(&mut self, record: &RecordRef<'_>) -> Result<Option<bool>, Error> {
         self.0.has_no_row(&Input::of(0, record))
     }
 }

@@ -67,8 +67,8 @@ pub struct DataFile {
     pub stats: Vec<ColumnStats>,
 }
 
-/// The statistics of a column outside lists and maps. The bounds are in Iceberg's single-value
-/// serialization.
+/// The statistics of a column outside lists and maps, unless it is a float or a double. The bounds
+/// are in Iceberg's single-value serialization.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ColumnStats {
     pub id: i32,

@@ -90,13 +90,28 @@ impl<'a> Mapper<'a> {
         self.decoder.decode(Part::Value, input, &mut self.values)
     }
 
-    pub(crate) fn has_no_row(&mut self, input: &Input<'_>) -> Result<bool, Error> {
+    /// Returns whether a part refers to an unknown schema, in a table where such parts have had
+    /// schemas. Elsewhere the bytes only look like an id.
+    pub(crate) fn lacks_schema(&mut self, part: Part, input: &Input<'_>) -> Result<bool, Error> {
+        let is_typed = match part {
+            Part::Key => self.columns.has_typed_keys,
+            Part::Value => self.columns.has_typed_values,
+        };
+        self.values.clear(input.size_bytes());
+        let decoded = self.decoder.decode(part, input, &mut self.values)?;
+        Ok(is_typed && matches!(decoded, Decoded::Failed { is_unknown, .. } if is_unknown))
+    }
+
+    pub(crate) fn has_no_row(&mut self, input: &Input<'_>) -> Result<Option<bool>, Error> {
         if self.options.is_log || !self.options.unwrap_debezium {
-            return Ok(false);
+            return Ok(Some(false));
         }
         Ok(match self.decode_value(input)? {
-            Decoded::Typed(shape, cell) => self.event(&shape, cell).is_some_and(|it| it.is_delete),
-            _ => false,
+            Decoded::Typed(shape, cell) => {
+                Some(self.event(&shape, cell).is_some_and(|it| it.is_delete))
+            }
+            Decoded::Failed { is_unknown, .. } if is_unknown => None,
+            _ => Some(false),
         })
     }
 
@@ -112,7 +127,9 @@ impl<'a> Mapper<'a> {
         let value = match value {
             Decoded::Typed(shape, cell) => Content::Typed(shape, cell),
             // Binary values can look like a schema id.
-            Decoded::Failed(why) if columns.has_typed_values || !columns.has_plain_values => {
+            Decoded::Failed { why, .. }
+                if columns.has_typed_values || !columns.has_plain_values =>
+            {
                 return Ok(Mapped::Misfit(why));
             }
             Decoded::Plain if input.value.is_some() && !columns.has_plain_values => {
@@ -145,7 +162,7 @@ impl<'a> Mapper<'a> {
         };
         let mut members = (!self.plans.contains_key(&form)).then(record_members);
         self.fill_row(&key, &value, event, unmapped, members.as_mut());
-        let is_typed = matches!(value, Content::Typed(..));
+        let [is_key_typed, is_typed] = [&key, &value].map(|it| matches!(it, Content::Typed(..)));
         if let Some(members) = members {
             let planned = Planned {
                 plan: self.plan(&members),
@@ -155,6 +172,7 @@ impl<'a> Mapper<'a> {
         }
         Ok(match &self.plans[&form].plan {
             Ok(plan) => {
+                self.columns.has_typed_keys |= is_key_typed;
                 self.columns.has_typed_values |= is_typed;
                 Mapped::Row(Arc::clone(plan))
             }

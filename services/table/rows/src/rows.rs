@@ -1,9 +1,11 @@
 //! Turns a sequence of records into rows. A new table first looks at several records to decide
-//! whether its values have schemas, so that one stray record does not decide that.
+//! whether its values have schemas, so that one stray record does not decide that. If its first
+//! commits are small, each of them decides anew from all records so far.
 
 use ottla_protocol::record::Record;
 use ottla_schema::typed::{Cell, Values};
 
+use crate::columns::Tally;
 use crate::decode::{Decoded, Input};
 use crate::mapper::{Mapped, Mapper};
 use crate::plan::Plan;
@@ -61,16 +63,19 @@ impl<'a> Rows<'a> {
         input: &Input<'_>,
         mut take: impl FnMut(&Row<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let columns = &self.mapper.columns;
-        if columns.has_typed_values || columns.has_plain_values {
+        if self.mapper.columns.tally.is_none() {
             return self.map(input, &mut take);
         }
         self.sample.push((input.partition, input.to_record()));
         self.sample_bytes += input.size_bytes() + size_of_val(&*input.headers);
-        if self.sample.len() >= SAMPLE_RECORDS || self.sample_bytes >= SAMPLE_BYTES {
+        if self.is_sample_full() {
             self.decide(&mut take)?;
         }
         Ok(())
+    }
+
+    fn is_sample_full(&self) -> bool {
+        self.sample.len() >= SAMPLE_RECORDS || self.sample_bytes >= SAMPLE_BYTES
     }
 
     /// Passes the remaining rows to `take`, and returns the columns of all rows.
@@ -86,21 +91,33 @@ impl<'a> Rows<'a> {
         &mut self,
         take: &mut impl FnMut(&Row<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
+        let Some(Tally {
+            mut typed,
+            mut plain,
+        }) = self.mapper.columns.tally
+        else {
+            return Ok(());
+        };
+        let needed = if self.is_sample_full() {
+            1
+        } else {
+            SAMPLE_RECORDS
+        };
         let sample = std::mem::take(&mut self.sample);
         self.sample_bytes = 0;
         let inputs = sample.iter();
         let inputs = inputs.map(|(partition, record)| Input::of_owned(*partition, record));
-        let (mut typed, mut plain) = (0, 0);
         for input in inputs.clone() {
             match (self.mapper.decode_value(&input)?, input.value) {
                 (Decoded::Typed(..), _) => typed += 1,
                 (Decoded::Plain, Some(_)) => plain += 1,
                 // A plain long usually looks like an unknown id.
-                (Decoded::Failed(_), Some(value)) if value.len() == size_of::<i64>() => plain += 1,
+                (Decoded::Failed { .. }, Some(it)) if it.len() == size_of::<i64>() => plain += 1,
                 _ => {}
             }
         }
-        self.mapper.columns.has_plain_values |= plain > typed;
+        self.mapper.columns.has_plain_values = plain > typed;
+        self.mapper.columns.tally = (typed + plain < needed).then_some(Tally { typed, plain });
         for input in inputs {
             self.map(&input, take)?;
         }

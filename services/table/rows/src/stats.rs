@@ -30,15 +30,13 @@ fn of_column(
     let (mut lowers, mut uppers) = (Vec::new(), Vec::new());
     // Iceberg's implementations disagree about the order of UUIDs.
     let mut has_bounds = column.logical_type_ref() != Some(&LogicalType::Uuid);
-    let is_real = matches!(column.physical_type(), Type::FLOAT | Type::DOUBLE);
     for chunk in file.row_groups().iter().map(|group| group.column(index)) {
         let stats = chunk.statistics()?;
         let (count, null_count) = (chunk.num_values() as u64, stats.null_count_opt()?);
         (values, nulls) = (values + count, nulls + null_count);
         if count > null_count {
             let bounds = stats.min_bytes_opt().zip(stats.max_bytes_opt());
-            // Engines sort NaN above all numbers, and would skip the file if it had bounds.
-            has_bounds &= bounds.is_some() && (!is_real || stats.nan_count_opt() == Some(0));
+            has_bounds &= bounds.is_some();
             lowers.extend(bounds.map(|(lower, _)| lower));
             uppers.extend(bounds.map(|(_, upper)| upper));
         }
@@ -80,15 +78,7 @@ fn integer(column: &ColumnDescriptor, bytes: &[u8]) -> Option<i128> {
 }
 
 fn compare(column: &ColumnDescriptor, a: &[u8], b: &[u8]) -> Ordering {
-    let real = |bytes: &[u8]| match column.physical_type() {
-        Type::FLOAT => Some(f64::from(f32::from_le_bytes(*bytes.first_chunk()?))),
-        Type::DOUBLE => Some(f64::from_le_bytes(*bytes.first_chunk()?)),
-        _ => None,
-    };
-    match real(a).zip(real(b)) {
-        Some((a, b)) => a.total_cmp(&b),
-        None => (integer(column, a), a).cmp(&(integer(column, b), b)),
-    }
+    (integer(column, a), a).cmp(&(integer(column, b), b))
 }
 
 /// Iceberg serializes a value as Parquet does, except for a decimal, which has the fewest bytes

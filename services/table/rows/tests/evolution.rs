@@ -92,6 +92,28 @@ fn one_stray_record_does_not_decide_the_columns() {
 }
 
 #[test]
+fn a_stray_record_that_is_committed_alone_does_not_decide_for_good() {
+    for (is_typed, commit_records) in [(true, 120), (true, 7), (false, 120), (false, 7)] {
+        let mut table = Table::new();
+        let id = table.avro(json!([field("a", "int")]));
+        let (typed, plain) = (table.typed(id, json!({"a": 1})), value("text"));
+        let (usual, stray) = match is_typed {
+            true => (typed, plain.clone()),
+            false => (plain.clone(), typed),
+        };
+        table.write(std::slice::from_ref(&stray));
+        for commit in vec![usual; 120].chunks(commit_records) {
+            table.write(commit);
+        }
+        assert!(table.files.iter().all(|file| !file.is_errors));
+        // Later records change nothing, even if they are the majority.
+        table.write(&vec![stray; 200]);
+        let is_error = table.write(&[plain])[0].get("reason").is_some();
+        assert_eq!(is_error, is_typed);
+    }
+}
+
+#[test]
 fn a_table_gains_schemas_and_its_older_rows_stay_faithful() {
     let mut table = Table::new();
     let early = value(framed(1, b"\x02")).keyed(framed(1, b"\x04"));

@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ottla_rows::{Checker, ColumnStats, Columns, DataFile, Writer, concatenate, position_deletes};
 use ottla_rows::{read_position_deletes, read_positions, row_hashes};
 use ottla_state::Offsets;
+use parquet::file::reader::{FileReader, SerializedFileReader};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
-use crate::fixture::{Message, Table, hex, offsets_in, rows_of, value};
+use crate::fixture::{Message, Registry, Table, hex, offsets_in, rows_of, value};
 
 fn random_values(count: usize) -> Vec<Message> {
     let mut random = StdRng::seed_from_u64(1);
@@ -60,11 +61,7 @@ fn bounds_cover_all_row_groups_in_the_serialization_of_iceberg() {
     assert_eq!(bounds("n"), ["0x80ffffff", "0x58020000"]);
     assert_eq!(bounds("small"), ["0x80", "0x0258"]);
     assert_eq!(bounds("wide"), ["0x80", "0x0258"]);
-    assert_eq!(
-        bounds("x"),
-        [-128.0, 600.0_f64].map(|it| hex(&it.to_le_bytes()))
-    );
-    assert_eq!([bounds("nan"), bounds("none")], [["", ""], ["", ""]]);
+    assert_eq!(bounds("none"), ["", ""]);
     let start = format!("a{}", "ü".repeat(30));
     let texts = ['ü', 'ý'].map(|last| hex(format!("{start}{last}").as_bytes()));
     assert_eq!(bounds("text"), texts);
@@ -73,7 +70,27 @@ fn bounds_cover_all_row_groups_in_the_serialization_of_iceberg() {
         counts.map(|it| (it.values, it.nulls)),
         [(729, 1), (729, 729)]
     );
-    assert_eq!(file.stats.len(), 10, "the headers are a list");
+    assert_eq!(file.stats.len(), 8, "the headers and the reals have none");
+}
+
+#[test]
+fn reals_have_no_bounds_that_would_hide_a_nan() {
+    let mut table = Table::new();
+    let id = table.avro(json!([
+        {"name": "x", "type": "double"},
+        {"name": "list", "type": {"type": "array", "items": "float"}},
+    ]));
+    let rows = [json!(1), json!("NaN")].map(|x| table.typed(id, json!({"x": x, "list": [x]})));
+    table.write(&rows);
+    let written = table.files[0].bytes.clone();
+    let merged = concatenate(std::slice::from_ref(&written)).unwrap();
+    for bytes in [written, merged.unwrap().bytes] {
+        let reader = SerializedFileReader::new(bytes).unwrap();
+        let chunks = reader.metadata().row_group(0).columns().iter();
+        let bare = chunks.filter(|chunk| chunk.statistics().is_none());
+        let names = Vec::from_iter(bare.map(|chunk| chunk.column_path().string()));
+        assert_eq!(names, ["x", "list.list.element"]);
+    }
 }
 
 #[test]
@@ -191,10 +208,40 @@ fn a_row_matches_no_other_record() {
         let visit = |_, offset, hash| {
             for (index, message) in (0..).zip(&messages) {
                 let matches = message.at(offset, |it| checker.matches(0, it, hash, file.is_errors));
-                assert_eq!(matches.unwrap(), index == offset, "{index} for {offset}");
+                assert_eq!(matches, Ok(Some(index == offset)), "{index} for {offset}");
             }
         };
         row_hashes(file.bytes.clone(), visit).unwrap();
+    }
+}
+
+#[test]
+fn a_row_whose_schema_is_gone_cannot_be_compared() {
+    let mut table = Table::new();
+    table.options.unwrap_debezium = true;
+    let id = table.avro(json!([{"name": "name", "type": "string"}]));
+    let typed = table.encoded(id, json!({"name": "abc"}));
+    let messages = [value("a"), value("b").keyed(typed.clone()), value(typed)];
+    table.write(&messages[..1]);
+    let plain = table.columns.clone();
+    table.write(&messages[1..]);
+    let (mut empty, mut verdicts) = (Registry::default(), Vec::new());
+    let mut checker = Checker::new(table.columns, table.options, &mut empty);
+    for file in &table.files {
+        let visit = |_, offset: i64, hash| {
+            let message = &messages[offset as usize];
+            verdicts.push(message.at(offset, |it| checker.matches(0, it, hash, false).unwrap()));
+        };
+        row_hashes(file.bytes.clone(), visit).unwrap();
+    }
+    assert_eq!(verdicts, [Some(true), None, None]);
+    assert_eq!(messages[2].at(2, |it| checker.has_no_row(it)), Ok(None));
+
+    // In a table that has never had a schema, bytes that look like an id excuse no difference.
+    let mut checker = Checker::new(plain, table.options, &mut empty);
+    for message in &messages {
+        let matches = message.at(0, |it| checker.matches(0, it, 0, false));
+        assert_eq!(matches, Ok(Some(false)));
     }
 }
 

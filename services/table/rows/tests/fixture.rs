@@ -155,13 +155,14 @@ impl Table {
                 let message = &self.log[offset as usize];
                 let check =
                     |it: &RecordRef<'_>| checker.matches(partition, it, hash, file.is_errors);
-                assert!(message.at(offset, check).unwrap(), "{offset}: {message:?}");
+                let matches = message.at(offset, check).unwrap();
+                assert_eq!(matches, Some(true), "{offset}: {message:?}");
             };
             row_hashes(file.bytes.clone(), visit).unwrap();
         }
         for (message, count) in self.log.iter().zip(rows) {
             let has_no_row = message.at(0, |record| checker.has_no_row(record)).unwrap();
-            assert_eq!(count, i32::from(!has_no_row), "{message:?}");
+            assert_eq!(count, i32::from(has_no_row != Some(true)), "{message:?}");
         }
     }
 

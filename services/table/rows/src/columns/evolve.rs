@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use ottla_schema::typed::{Identity, Member, Primitive, Shape};
 
-use super::{Column, Columns, Fields, Kind, PARTITION_ID, names};
+use super::{Column, Columns, Fields, Kind, PARTITION_ID, Tally, names};
 
 /// The limit counts nested columns too.
 const MAX_COLUMNS: i32 = 2_000;
@@ -49,6 +49,8 @@ impl Columns {
             version: 0,
             has_typed_values: false,
             has_plain_values: false,
+            has_typed_keys: false,
+            tally: Some(Tally::default()),
         }
     }
 
