@@ -112,6 +112,14 @@ impl Host for BrokerHost {
         topics
     }
 
+    fn marker(&self) -> Option<String> {
+        match self.broker.upgrade() {
+            Some(broker) => broker.live_config().table.id.clone(),
+            // No marker has this name, so a thread that outlives its broker trusts no store.
+            None => Some("stopped".to_owned()),
+        }
+    }
+
     fn scratch(&self) -> PathBuf {
         let broker = self.broker.upgrade();
         let mut dirs = broker.iter().flat_map(|broker| &broker.config.log_dirs);

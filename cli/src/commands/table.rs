@@ -95,7 +95,7 @@ fn url_of(cluster: &mut Cluster) -> Outcome<String> {
     let fault = |what: String| Fault::new(Reason::NoTable.id(), Exit::Usage, what);
     match url.unwrap_or_default() {
         url if url.is_empty() => Err(fault("the cluster reports no ottla.table.url".to_owned())
-            .hint("set it on the brokers; if they have it, pass it with --url")),
+            .hint("set it on the brokers; if you may not read their configuration, use --url")),
         url if url.starts_with("s3:") => Err(fault(format!("the tables are in a bucket: {url:?}"))
             .why("your credentials are sent only to a bucket that you specify explicitly")
             .hint("pass it with --url, or set OTTLA_TABLES")),
@@ -205,6 +205,7 @@ fn verdict(snapshot: &Snapshot, report: &Report) -> Table {
         "at" => snapshot.get(summary::AT),
         "verdict" => match (report.differences, report.not_compared) {
             (0, 0) => "equal",
+            (0, _) if report.rows + report.errors == 0 => "nothing compared",
             (0, _) => "equal where compared",
             _ => "different",
         },

@@ -13,6 +13,7 @@ pub const TABLE_KEY: &str = "ottla.table";
 pub struct TableConfig {
     /// `None` disables tables.
     pub url: Option<String>,
+    pub id: Option<String>,
     pub store: StoreOptions,
     pub(crate) catalog: BTreeMap<&'static str, Secret>,
 }

@@ -110,6 +110,11 @@ impl Http {
         self.app.node.schema_catalog()
     }
 
+    /// This node's copy of the schema registry, which reads with the broker's permissions.
+    pub fn registry(&self) -> Arc<ottla_registry::Registry> {
+        Arc::clone(&self.app.node.registry)
+    }
+
     /// Gives the routes access to this broker, for as long as the broker exists.
     pub fn show(&self, broker: &Arc<Broker>) {
         self.app.node.show(broker);

@@ -20,8 +20,9 @@ use crate::sweep::sweep;
 use crate::table::{Source, Table};
 use crate::tracker::Tracker;
 
-/// A sweep lists all files, so it runs only this many times within the retention of snapshots.
+/// A sweep lists all files, so it runs only this many times within the retention, or every hour.
 const SWEEPS_PER_RETENTION: u32 = 16;
+const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 
 pub struct Committer {
     store: TableStore,
@@ -31,9 +32,7 @@ pub struct Committer {
     /// The files of `head`.
     table: Option<Table>,
     tracker: Tracker,
-    has_prepared: bool,
-    /// The oldest snapshot at the last sweep, and the time of that sweep.
-    swept: Option<(i64, Instant)>,
+    swept: Option<Instant>,
 }
 
 impl Committer {
@@ -46,7 +45,6 @@ impl Committer {
             head: None,
             table: None,
             tracker: Tracker::new(scratch),
-            has_prepared: false,
             swept: None,
         }
     }
@@ -65,19 +63,27 @@ impl Committer {
         retention: Duration,
     ) -> Outcome {
         self.refresh()?;
-        let (properties, is_new) = self.properties(definition)?;
+        let (mut properties, is_new) = self.properties(definition)?;
         let cut = ResolvedCut::at(source.brokers, &self.topic, &At::Latest)?;
         if cut.topic_id != self.topic_id {
             return Err(StateError::UnknownTopic(self.topic.clone()).into());
         }
         let step = properties.position.step(source.brokers, &cut)?;
-        let is_unchanged = step.truncated.is_empty()
-            && step.to.ends_like(&properties.position)
-            && (definition.is_log() || step.to == properties.position);
-        if is_unchanged {
+        if step.truncated.is_empty() && step.to.has_offsets_of(&properties.position) {
             return self.expire(retention);
         }
         if !step.truncated.is_empty() {
+            let lost = properties
+                .position
+                .lost_partition(source.brokers, &cut, &step)?;
+            if let Some(partition) = lost.filter(|_| definition.is_log()) {
+                // The loss is stored, because retention will remove the evidence from the log.
+                properties.lost = lost;
+                let mut metadata = self.next_metadata(Parent::Head);
+                metadata.properties = properties.to_map();
+                self.commit_metadata(metadata, None, retention)?;
+                return Err(self.lost(partition));
+            }
             let (topic, from) = (&self.topic, &step.truncated);
             tracing::warn!(
                 topic,
@@ -97,6 +103,9 @@ impl Committer {
         };
         let parent = if is_new { Parent::None } else { Parent::Head };
         self.commit_snapshot(table, parent, Some(&cut), retention, |table, draft| {
+            if !step.truncated.is_empty() {
+                table.properties.truncated = draft.version;
+            }
             match values {
                 Some(values) => table.set_state(draft, source, &cut, step, values)?,
                 None => table.append(draft, source, &cut, step)?,
@@ -110,22 +119,14 @@ impl Committer {
         }
     }
 
-    /// Deletes the files that only expired snapshots used.
+    /// Deletes the files that only expired snapshots used. Fails if the newest snapshot lacks one.
     pub fn sweep(&mut self, retention: Duration) -> Outcome {
-        let Some(oldest) = self
-            .head
-            .iter()
-            .flat_map(|it| &it.metadata.snapshots)
-            .next()
-        else {
-            return Ok(());
-        };
-        let is_due = |(snapshot_id, at): (i64, Instant)| {
-            snapshot_id != oldest.snapshot_id && at.elapsed() >= retention / SWEEPS_PER_RETENTION
-        };
-        if self.swept.is_none_or(is_due) {
-            sweep(&self.store, oldest)?;
-            self.swept = Some((oldest.snapshot_id, Instant::now()));
+        let interval = (retention / SWEEPS_PER_RETENTION).min(SWEEP_INTERVAL_MAX);
+        let is_due = self.swept.is_none_or(|at| at.elapsed() >= interval);
+        if let Some(head) = self.head.as_ref().filter(|_| is_due) {
+            self.swept = None;
+            sweep(&self.store, &head.metadata.snapshots)?;
+            self.swept = Some(Instant::now());
         }
         Ok(())
     }
@@ -133,38 +134,47 @@ impl Committer {
     /// Reads the newest version, and completes its commit if its committer did not.
     fn refresh(&mut self) -> Outcome {
         let version = self.store.newest_version()?;
-        if version != self.head.as_ref().map(|head| head.version) {
+        let known = self.head.as_ref().filter(|it| Some(it.version) == version);
+        if !known.map_or(Ok(false), |head| self.store.has(head))? {
             (self.head, self.table) = (None, None);
             self.head = version.map(|it| self.store.read_head(it)).transpose()?;
         }
-        // Only the first commit creates the directory, which may be a mount that is lost later.
-        if !self.has_prepared {
-            self.store.prepare()?;
-            self.has_prepared = true;
-        }
-        self.head.iter().try_for_each(|head| {
-            self.store.check_location(head)?;
-            self.store.publish(head)
-        })
+        let Some(head) = &self.head else {
+            return self.store.check_is_new();
+        };
+        self.store.check_location(head)?;
+        self.store.publish(head)
     }
 
     /// Returns the properties from which the next commit starts, and true if it starts a new table.
     fn properties(&self, wanted: &Definition) -> Outcome<(Properties, bool)> {
         let stored = self.head.as_ref().map(|it| Properties::of(&it.metadata));
         match stored.transpose()? {
+            Some(Properties {
+                lost: Some(partition),
+                ..
+            }) => Err(self.lost(partition)),
             Some(stored) if stored.definition == *wanted => Ok((stored, false)),
             // The topic has everything that a state table has, but a log table may have more.
             Some(stored) if stored.definition.is_log() => {
-                let location = self.store.location(Part::Rows);
-                let folder = location.trim_end_matches(Part::Rows.folder());
+                let folder = self.store.folder_location();
                 let what = format!("the table was written with {}", stored.definition);
                 Err(Error::new(Reason::TableConflict, ErrorKind::Conflict, what).why(format!(
                     "it may have records that the topic no longer has, so it is not replaced; set \
-                     these values again, or remove {folder} to start a new table"
+                     these values again, or move {folder} away to start a new table"
                 )))
             }
             _ => Ok((Properties::new(wanted.clone()), true)),
         }
+    }
+
+    fn lost(&self, partition: i32) -> Error {
+        let what = format!("partition {partition} has lost its log, so the table has stopped");
+        Error::new(Reason::TableConflict, ErrorKind::Conflict, what).why(format!(
+            "it has the only copy of those records, and their offsets are used again; move {} away \
+             to start a new table",
+            self.store.folder_location()
+        ))
     }
 
     /// Commits the snapshot that `change` prepares, unless that returns false.
@@ -181,6 +191,7 @@ impl Committer {
             let mut metadata = has_changed.then(|| self.next_metadata(parent));
             if let Some(metadata) = &mut metadata {
                 table.add_snapshot(&mut draft, metadata, cut)?;
+                draft.check()?;
             }
             Ok(metadata)
         });

@@ -52,6 +52,13 @@ impl Draft {
         })
     }
 
+    /// Checks that the files exist. A mount may have been away while they were written.
+    pub(crate) fn check(&self) -> Outcome {
+        let read =
+            |(part, path): &(Part, String)| self.store.read_range(*part, path, 0..1).map(drop);
+        self.written.iter().try_for_each(read)
+    }
+
     /// Deletes the files of a commit that was never attempted. A sweep gets those that remain.
     pub(crate) fn discard(self) {
         let delete = |(part, path): &(Part, String)| self.store.delete(*part, path);

@@ -13,6 +13,7 @@ mod draft;
 mod files;
 mod key_index;
 mod manifest;
+mod marker;
 mod merging;
 pub mod metadata;
 mod position;
@@ -23,6 +24,7 @@ mod sweep;
 mod table;
 mod tracker;
 pub mod verify;
+mod watched;
 
 use ottla_client::error::{Error, ErrorKind, Reason};
 use rand::rngs::StdRng;

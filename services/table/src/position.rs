@@ -64,12 +64,40 @@ impl Position {
         Cut(self.0.iter().map(|one| one.start).collect())
     }
 
-    /// Whether both have the same committed records, apart from those that retention has deleted.
-    pub(crate) fn ends_like(&self, other: &Position) -> bool {
+    /// Whether both have the same committed offsets.
+    pub(crate) fn has_offsets_of(&self, other: &Position) -> bool {
         let is_same = |(one, other): (&PartitionPosition, &PartitionPosition)| {
-            (one.end, one.epoch, &one.undecided) == (other.end, other.epoch, &other.undecided)
+            (one.start, one.end, &one.undecided) == (other.start, other.end, &other.undecided)
         };
         self.0.len() == other.0.len() && self.0.iter().zip(&other.0).all(is_same)
+    }
+
+    /// Returns a truncated partition that has lost more than a tail: it has none of the records that it
+    /// had at this position.
+    pub(crate) fn lost_partition(
+        &self,
+        brokers: &mut dyn Brokers,
+        cut: &ResolvedCut,
+        step: &Step,
+    ) -> Outcome<Option<i32>> {
+        let firsts = Vec::from_iter(self.0.iter().map(|one| one.start.max(1)));
+        let stands = cut.stands(brokers, &firsts)?;
+        Ok(step.truncated.keys().copied().find(|partition| {
+            let at = *partition as usize;
+            let (first, Stand { bounds, epoch, .. }) = (firsts[at], &stands[at]);
+            bounds.log_start < first && (bounds.log_end < first || *epoch > self.0[at].epoch)
+        }))
+    }
+
+    /// Whether a log has been truncated below this position. `cut` only names the topic.
+    pub(crate) fn is_truncated(
+        &self,
+        brokers: &mut dyn Brokers,
+        cut: &ResolvedCut,
+    ) -> Outcome<bool> {
+        let stands = cut.stands(brokers, &Vec::from_iter(self.0.iter().map(|one| one.end)))?;
+        let mut all = self.0.iter().zip(&stands);
+        Ok(all.any(|(one, stand)| one.is_truncated(stand)))
     }
 
     pub(crate) fn step(&self, brokers: &mut dyn Brokers, cut: &ResolvedCut) -> Outcome<Step> {

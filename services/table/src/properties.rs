@@ -20,6 +20,8 @@ const COLUMNS: &str = "ottla.columns";
 const COLUMNS_SINCE: &str = "ottla.columns.since";
 const POSITION: &str = "ottla.position";
 const MISSING: &str = "ottla.missing";
+const LOST: &str = "ottla.lost";
+const TRUNCATED: &str = "ottla.truncated";
 /// Beyond this many ranges of missing records, a new one extends the partition's last.
 const MISSING_MAX: usize = 100;
 
@@ -59,6 +61,10 @@ pub struct Properties {
     pub position: Position,
     /// The partitions and offsets at which a log table may lack records.
     pub missing: Vec<(i32, Range<i64>)>,
+    /// The last version whose commit followed a truncation of the log, or 0.
+    pub(crate) truncated: i64,
+    /// A partition whose log was lost. It stops a log table, which has the only copy.
+    pub(crate) lost: Option<i32>,
 }
 
 impl Properties {
@@ -69,6 +75,8 @@ impl Properties {
             columns_since: 0,
             position: Position::default(),
             missing: Vec::new(),
+            truncated: 0,
+            lost: None,
         }
     }
 
@@ -84,6 +92,8 @@ impl Properties {
                 columns_since: get(COLUMNS_SINCE)?.parse().ok()?,
                 position: decode(&BASE64_STANDARD.decode(get(POSITION)?).ok()?).ok()?,
                 missing: serde_json::from_str(get(MISSING)?).ok()?,
+                truncated: get(TRUNCATED)?.parse().ok()?,
+                lost: serde_json::from_str(get(LOST)?).ok()?,
             })
         };
         let why = "its properties were changed, or are those of a later release";
@@ -98,6 +108,8 @@ impl Properties {
             (COLUMNS_SINCE, self.columns_since.to_string()),
             (POSITION, BASE64_STANDARD.encode(encode(&self.position, 0))),
             (MISSING, serde_json::json!(self.missing).to_string()),
+            (TRUNCATED, self.truncated.to_string()),
+            (LOST, serde_json::json!(self.lost).to_string()),
         ];
         BTreeMap::from(all.map(|(key, value)| (key.to_owned(), value)))
     }

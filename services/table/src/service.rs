@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use ottla_client::cluster::Cluster;
-use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_client::error::Outcome;
 use ottla_client::state::Remote;
 use ottla_protocol::types::TopicId;
 use ottla_rows::Schemas;
@@ -22,6 +22,7 @@ use crate::committer::Committer;
 use crate::properties::{Definition, Properties};
 use crate::store::{Head, Tables};
 use crate::table::Source;
+use crate::watched::Watched;
 
 /// With two threads, the first commit of a large topic does not stop all other tables.
 const THREADS: usize = 2;
@@ -30,8 +31,8 @@ const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// Fewer failures in a row are not reported, because every change of leader may cause one.
 const FAILURES_TO_REPORT: u32 = 3;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a broker that does not commit waits for a table before it reports that it finds none.
-const FIRST_COMMIT_WAIT: Duration = Duration::from_secs(3600);
+/// A request that waits for ten commit intervals is reported, within these limits.
+const WAIT_REPORTED: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(60)];
 
 /// The interface to the broker in which the service runs.
 pub trait Host: Send + Sync + 'static {
@@ -39,6 +40,8 @@ pub trait Host: Send + Sync + 'static {
     fn schemas(&self, topic: &str) -> Box<dyn Schemas>;
     /// Returns the topics with tables of which this broker has a replica.
     fn topics(&self) -> Vec<Topic>;
+    /// Returns the value of `ottla.table.id`.
+    fn marker(&self) -> Option<String>;
     /// Returns a folder for temporary files.
     fn scratch(&self) -> PathBuf;
     /// Allows retention and compaction to remove the records below these offsets.
@@ -65,6 +68,8 @@ struct Shared {
     host: Box<dyn Host>,
     tables: Tables,
     catalog: Option<Catalog>,
+    /// The id of the marker that this broker writes if the cluster has none.
+    new_marker: String,
     /// A job is `None` while a thread works on it.
     jobs: Mutex<BTreeMap<TopicId, Option<Job>>>,
     stopping: AtomicBool,
@@ -73,7 +78,6 @@ struct Shared {
 struct Job {
     topic: Topic,
     due: Instant,
-    started: Instant,
     committer: Option<Committer>,
     /// The newest version that was reported to the broker, and to the catalog.
     released: Option<i64>,
@@ -84,10 +88,12 @@ struct Job {
 
 impl Service {
     pub fn start(tables: Tables, catalog: Option<Catalog>, host: impl Host) -> io::Result<Service> {
+        let store = Arc::new(Watched::new(tables.objects));
         let service = Service(Arc::new(Shared {
             host: Box::new(host),
-            tables,
+            tables: Tables::new(store.clone(), &tables.location),
             catalog,
+            new_marker: crate::random_uuid().to_string(),
             jobs: Mutex::default(),
             stopping: AtomicBool::new(false),
         }));
@@ -96,6 +102,9 @@ impl Service {
             let builder = thread::Builder::new().name("tables".to_owned());
             builder.spawn(move || shared.work())?;
         }
+        let shared = Arc::clone(&service.0);
+        let builder = thread::Builder::new().name("tables-watch".to_owned());
+        builder.spawn(move || shared.report_waits(&store))?;
         Ok(service)
     }
 }
@@ -129,6 +138,29 @@ impl Shared {
         }
     }
 
+    /// Reports a store that hangs. The threads that wait for it cannot.
+    fn report_waits(&self, store: &Watched) {
+        let mut reported = Vec::new();
+        while self.is_running() {
+            thread::sleep(Duration::from_secs(1));
+            let wait = store.longest_wait();
+            let [least, most] = WAIT_REPORTED;
+            if wait < least {
+                reported.drain(..).for_each(|id| self.host.report(id, None));
+                continue;
+            }
+            let mut topics = self.host.topics();
+            topics.retain(|topic| wait >= (topic.interval * 10).min(most));
+            let why = format!("the store has not answered for {} s", wait.as_secs());
+            for topic in topics {
+                self.host.report(topic.id, Some(why.clone()));
+                if !reported.contains(&topic.id) {
+                    reported.push(topic.id);
+                }
+            }
+        }
+    }
+
     /// Updates the jobs from the broker's metadata, and takes the one that is most overdue.
     fn take_due_job(&self) -> Option<Job> {
         let mut jobs = self.jobs.lock();
@@ -154,7 +186,6 @@ impl Job {
         Job {
             topic,
             due: now,
-            started: now,
             committer: None,
             released: None,
             cataloged: None,
@@ -168,6 +199,14 @@ impl Job {
         let new = || Committer::new(&shared.tables, name, *id, &shared.host.scratch());
         let committer = self.committer.get_or_insert_with(new);
         let mut cluster = shared.host.connect()?;
+        let marker = match shared.host.marker() {
+            Some(marker) => marker,
+            None => {
+                shared.tables.mark(&shared.new_marker, &mut cluster)?;
+                shared.new_marker.clone()
+            }
+        };
+        shared.tables.check_marker(&marker)?;
         let mut source = Source {
             brokers: &mut Remote::new(&mut cluster).watched_by(|_, _| shared.is_running()),
             schemas: &mut *shared.host.schemas(name),
@@ -176,7 +215,11 @@ impl Job {
         let Some(head) = committer.head() else {
             return committed;
         };
-        release(shared, *id, head)?;
+        if let Err(error) = release(shared, &marker, *id, head) {
+            // The head may be one that the real store does not have.
+            self.committer = None;
+            return Err(error);
+        }
         self.released = Some(head.version);
         // The catalog must have dropped the expired snapshots before their files are deleted.
         if let Some(catalog) = &shared.catalog
@@ -193,19 +236,15 @@ impl Job {
 
     fn watch(&mut self, shared: &Shared) -> Outcome {
         self.committer = None;
+        let Some(marker) = shared.host.marker() else {
+            return Ok(());
+        };
+        shared.tables.check_marker(&marker)?;
         let store = shared.tables.of(&self.topic.name, self.topic.id);
-        match store.newest_version()? {
-            Some(version) if self.released != Some(version) => {
-                release(shared, self.topic.id, &store.read_head(version)?)?;
-                self.released = Some(version);
-            }
-            None if self.started.elapsed() > FIRST_COMMIT_WAIT => {
-                let what = "this broker finds no table, so it keeps all records";
-                let why = "the first commit is still running, or the brokers do not share the \
-                           directory in ottla.table.url";
-                return Err(Error::new(Reason::NoTable, ErrorKind::NotFound, what).why(why));
-            }
-            _ => {}
+        let newest = store.newest_version()?;
+        if let Some(version) = newest.filter(|_| newest != self.released) {
+            release(shared, &marker, self.topic.id, &store.read_head(version)?)?;
+            self.released = newest;
         }
         Ok(())
     }
@@ -236,7 +275,9 @@ impl Job {
     }
 }
 
-fn release(shared: &Shared, topic: TopicId, head: &Head) -> Outcome {
+/// The marker is checked again, because a mount may have gone while the head was read or written.
+fn release(shared: &Shared, marker: &str, topic: TopicId, head: &Head) -> Outcome {
+    shared.tables.check_marker(marker)?;
     let position = Properties::of(&head.metadata)?.position;
     shared.host.release(topic, position.resume());
     Ok(())

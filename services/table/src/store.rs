@@ -76,8 +76,8 @@ impl Part {
 /// The tables at one `ottla.table.url`. All calls block.
 #[derive(Clone)]
 pub struct Tables {
-    objects: Arc<dyn Objects>,
-    location: Arc<str>,
+    pub(crate) objects: Arc<dyn Objects>,
+    pub(crate) location: Arc<str>,
 }
 
 impl Tables {
@@ -144,8 +144,11 @@ impl Head {
 impl TableStore {
     /// Returns the location of a table, as engines name it.
     pub fn location(&self, part: Part) -> String {
-        let root = &self.tables.location;
-        format!("{root}/{}/{}", self.folder, part.folder())
+        format!("{}/{}", self.folder_location(), part.folder())
+    }
+
+    pub(crate) fn folder_location(&self) -> String {
+        format!("{}/{}", self.tables.location, self.folder)
     }
 
     /// Returns the newest version, or `None` before the first commit.
@@ -166,6 +169,28 @@ impl TableStore {
             return Err(self.damaged(Part::Rows, &path, "it has no current snapshot"));
         }
         Ok(Head { version, metadata })
+    }
+
+    /// Returns whether the store has this version of this table, and not of one that replaced it.
+    pub(crate) fn has(&self, head: &Head) -> Outcome<bool> {
+        // The id is at the beginning of the file.
+        let start = self.read_range(Part::Rows, &metadata_path(head.version), 0..128)?;
+        let id = head.metadata.table_uuid.to_string();
+        Ok(String::from_utf8_lossy(&start).contains(&id))
+    }
+
+    /// Fails if a table without a version has had one. A new table would delete its files.
+    pub(crate) fn check_is_new(&self) -> Outcome {
+        let is_later = |name: &String| version_of(name) > Some(1);
+        for part in Part::ALL {
+            let has_hint = self.objects().get(&self.path(part, HINT), 0..1)?.is_some();
+            if has_hint || self.list(part, "data")?.iter().any(is_later) {
+                let why = "the table's versions are missing, but other files of it exist; put them \
+                           back, or move the topic's folder away to start a new table";
+                return Err(self.damaged(Part::Rows, "metadata", why));
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the table's files name another location, where engines would look for new files.
@@ -215,10 +240,6 @@ impl TableStore {
         };
         let names = self.list(part, "metadata")?;
         Ok(names.iter().filter_map(version).collect())
-    }
-
-    pub(crate) fn prepare(&self) -> Outcome {
-        self.objects().prepare()
     }
 
     pub(crate) fn read(&self, part: Part, path: &str) -> Outcome<Bytes> {

@@ -12,23 +12,41 @@ use crate::files::Listing;
 use crate::metadata::Snapshot;
 use crate::store::{Part, TableStore, relative, version_of};
 
-pub(crate) fn sweep(store: &TableStore, oldest: &Snapshot) -> Outcome {
+const FOLDERS: [&str; 2] = ["data", "manifests"];
+
+/// Sweeps, after checking that the newest snapshot has all its files.
+pub(crate) fn sweep(store: &TableStore, snapshots: &[Snapshot]) -> Outcome {
+    let Some((oldest, newest)) = snapshots.first().zip(snapshots.last()) else {
+        return Ok(());
+    };
     for part in Part::ALL {
-        let listing = Listing::read(store, part, oldest)?;
-        let mut used = BTreeSet::from([relative(&oldest.manifest_list)]);
-        for (manifest, entries) in &listing.0 {
-            used.insert(relative(&manifest.location));
-            used.extend(entries.iter().map(|entry| relative(&entry.location)));
+        let mut stored = BTreeSet::new();
+        for folder in FOLDERS {
+            let names = store.list(part, folder)?.into_iter();
+            stored.extend(names.map(|name| format!("{folder}/{name}")));
         }
-        for folder in ["data", "manifests"] {
-            for name in store.list(part, folder)? {
-                let path = format!("{folder}/{name}");
-                let is_old = version_of(&name).is_some_and(|it| it <= oldest.sequence_number);
-                if is_old && !used.contains(&path[..]) {
-                    store.delete(part, &path)?;
-                }
+        let mut used = paths(store, part, newest)?;
+        if let Some(missing) = used.difference(&stored).next() {
+            return Err(store.damaged(part, missing, "the file does not exist"));
+        }
+        if snapshots.len() > 1 {
+            used = paths(store, part, oldest)?;
+        }
+        for path in stored.difference(&used) {
+            let version = path.split_once('/').and_then(|(_, name)| version_of(name));
+            if version.is_some_and(|it| it <= oldest.sequence_number) {
+                store.delete(part, path)?;
             }
         }
     }
     Ok(())
+}
+
+fn paths(store: &TableStore, part: Part, snapshot: &Snapshot) -> Outcome<BTreeSet<String>> {
+    let mut locations = vec![snapshot.manifest_list.clone()];
+    for (manifest, entries) in Listing::read(store, part, snapshot)?.0 {
+        locations.push(manifest.location);
+        locations.extend(entries.into_iter().map(|entry| entry.location));
+    }
+    Ok(locations.iter().map(|it| relative(it).to_owned()).collect())
 }

@@ -3,7 +3,7 @@
 //! The brokers rebuild the state at the snapshot's cut, without anything that the committer keeps.
 //! Every row is read from its Parquet file, and compared with what its record converts to.
 
-use ottla_client::error::{Error, Outcome};
+use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_rows::{self as rows, Checker};
 use ottla_state::topic::{Pages, RecordPosition, ResolvedCut};
 use ottla_state::{At, Brokers, Cut, Offsets, StateError};
@@ -64,6 +64,14 @@ pub fn verify(
     let unreadable = |why| damaged(&head.metadata.location, why);
     let at: At = ottla_client::cut::parse(snapshot.get(summary::AT)).map_err(unreadable)?;
     let cut = ResolvedCut::partial_at(brokers, topic, &at)?;
+    if snapshot.sequence_number < properties.truncated
+        || properties.position.is_truncated(brokers, &cut)?
+    {
+        let what = format!("snapshot {} cannot be compared", snapshot.snapshot_id);
+        return Err(Error::new(Reason::CutOutsideWindow, ErrorKind::NotFound, what)
+            .why("the topic's log was truncated after it, and may have other records at its offsets")
+            .hint("verify a snapshot that was committed after the truncation"));
+    }
     let count = cut.bases().len();
     let expected = if is_log {
         let committed = cut.committed(brokers, &[])?.into_iter();

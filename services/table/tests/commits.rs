@@ -302,3 +302,23 @@ fn two_committers_of_a_state_double_and_lose_no_row() -> Result<()> {
 fn two_committers_of_a_log_double_and_lose_no_row() -> Result<()> {
     two_committers("log")
 }
+
+#[test]
+fn a_committer_notices_that_another_table_has_the_version_that_it_knows() -> Result<()> {
+    let (world, _broker, _folder) = World::start("log")?;
+    world.change()?;
+    world.commit(&mut world.healthy()?, FOREVER)?;
+    let (real, away) = (
+        reader::folder(&world.tables)?,
+        world.tables.join("away/real"),
+    );
+    std::fs::create_dir(world.tables.join("away"))?;
+    std::fs::rename(&real, &away)?;
+    let mut committer = world.healthy()?;
+    world.commit(&mut committer, FOREVER)?;
+    std::fs::remove_dir_all(&real)?;
+    std::fs::rename(&away, &real)?;
+    world.change()?;
+    world.commit(&mut committer, FOREVER)?;
+    world.check()
+}

@@ -78,14 +78,14 @@ impl Node {
         })
     }
 
-    /// Puts a file in the place of the tables' directory while `work` runs.
+    /// Leaves an empty directory for the tables while `work` runs, as a lost mount does.
     fn without_store(&self, work: impl FnOnce() -> Result<()>) -> Result<()> {
         let (tables, away) = (self.tables(), self.folder.path().join("away"));
         std::fs::rename(&tables, &away)?;
-        std::fs::write(&tables, "")?;
-        self.is_failing(Some("Not a directory"))?;
+        std::fs::create_dir(&tables)?;
+        self.is_failing(Some("a mount is gone"))?;
         work()?;
-        std::fs::remove_file(&tables)?;
+        std::fs::remove_dir_all(&tables)?;
         std::fs::rename(&away, &tables)?;
         self.is_failing(None)
     }
@@ -218,12 +218,27 @@ fn the_rows_of_truncated_records_are_replaced() -> Result<()> {
         let one_batch = [("linger.ms", "1000"), ("batch.num.messages", "2")];
         client::produce(node.broker.bootstrap(), "t", 0, &records, &one_batch)?;
         node.has(before)?;
+        let old = reader::metadata(&node.tables())?["current-snapshot-id"].take();
         node.configure("ottla.table", "none")?;
         let node = node.lose_last_batch()?;
         // The log grows back to the same end before the table sees it.
         node.change(0, "c=5 a=6")?;
+        let verify_old = || {
+            let output = ottla(
+                node.broker.bootstrap(),
+                &format!("table verify t --snapshot {old}"),
+            )?;
+            ensure!(
+                output.all().contains("truncated after it"),
+                "{}",
+                output.all()
+            );
+            Ok(())
+        };
+        verify_old()?;
         node.configure(kind.0, kind.1)?;
         node.has(after)?;
+        verify_old()?;
     }
     Ok(())
 }
@@ -277,7 +292,10 @@ fn another_kind_replaces_a_state_table_but_not_a_log_table() -> Result<()> {
     node.configure(STATE.0, STATE.1)?;
     node.is_failing(Some("it is not replaced"))?;
     node.has("1 2")?;
-    std::fs::remove_dir_all(reader::folder(&node.tables())?)?;
+    std::fs::rename(
+        reader::folder(&node.tables())?,
+        node.folder.path().join("old"),
+    )?;
     node.has("2")?;
     node.is_failing(None)
 }
@@ -317,4 +335,72 @@ fn verify_finds_a_changed_value_a_lost_delete_and_a_missing_file() -> Result<()>
 
     std::fs::remove_file(&data[0])?;
     fails(&data[0])
+}
+
+#[test]
+fn a_log_table_that_loses_its_metadata_or_a_data_file_is_reported_and_not_replaced() -> Result<()> {
+    let node = Node::start(&[LOG, ("ottla.table.snapshot.retention.ms", "1000")])?;
+    node.change(0, "a=1 b=2")?;
+    node.has("1 2")?;
+    node.run("topic trim t:0 --before 2 --yes")?;
+    let rows = reader::folder(&node.tables())?.join("rows");
+    let away = node.folder.path().join("away");
+    let data_file = files(&rows, "parquet").remove(0);
+    for (lost, cause) in [
+        (data_file, "does not exist"),
+        (rows.join("metadata"), "versions are missing"),
+    ] {
+        // An expiry must not write into the folder while it is moved.
+        eventually(|| {
+            ensure!(reader::snapshots(&node.tables())?.len() == 1);
+            Ok(())
+        })?;
+        std::fs::rename(&lost, &away)?;
+        node.is_failing(Some(cause))?;
+        std::fs::rename(&away, &lost)?;
+        node.is_failing(None)?;
+        node.has("1 2")?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_store_that_hangs_is_reported_and_delays_no_producer_and_no_shutdown() -> Result<()> {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let url = format!("s3://b/t?endpoint=http://{}", silent.local_addr()?);
+    let folder = tempfile::tempdir()?;
+    let settings = Settings::new(folder.path())?
+        .with("ottla.table.url", url)
+        .with("ottla.table.access.key.id", "a")
+        .with("ottla.table.secret.access.key", "b");
+    let broker = Broker::start(settings)?;
+    let configs = [LOG, ("ottla.table.commit.interval.ms", "100")];
+    client::create_topic(broker.bootstrap(), "t", 1, &configs)?;
+    let node = Node { broker, folder };
+    node.is_failing(Some("the store has not answered for"))?;
+    node.change(0, "a=1")?;
+    node.broker.stop().map(drop)
+}
+
+#[test]
+fn a_log_table_stops_and_keeps_its_rows_when_a_partition_loses_its_whole_log() -> Result<()> {
+    for trimmed in [0, 2] {
+        let node = Node::start(&[LOG])?;
+        node.change(0, "a=1 b=2 c=3")?;
+        node.has("1 2 3")?;
+        node.run(&format!("topic trim t:0 --before {trimmed} --yes"))?;
+        let settings = node.broker.stop()?;
+        std::fs::remove_dir_all(settings.data().join("t-0"))?;
+        let broker = Broker::start(settings)?;
+        let node = Node { broker, ..node };
+        node.is_failing(Some("has lost its log"))?;
+        // This removes every sign of the loss from the log.
+        node.change(0, "d=4 e=5 f=6 g=7 h=8")?;
+        node.run("topic trim t:0 --before 4 --yes")?;
+        let broker = Broker::start(node.broker.stop()?)?;
+        let node = Node { broker, ..node };
+        node.is_failing(Some("has lost its log"))?;
+        ensure!(reader::current_rows(&node.tables())?.len() == 3);
+    }
+    Ok(())
 }

@@ -1,10 +1,17 @@
-//! The brokers' keys for tables. They are read-only, so that permission to alter configurations is
-//! not enough to send topics elsewhere.
+//! The brokers' keys for tables. The location is read-only, so that permission to alter
+//! configurations is not enough to send topics elsewhere.
 
 use ottla_security::Secret;
 
 use super::archive::non_empty;
-use crate::key::{Key, password, text};
+use crate::key::{GrammarError, Key, password, text};
+
+fn check_id(text: &str) -> Result<(), GrammarError> {
+    let is_plain = text.len() <= 64 && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+    is_plain
+        .then_some(())
+        .ok_or(GrammarError("an id that the brokers generated earlier"))
+}
 
 pub(super) const KEYS: &[Key] = &[
     password(
@@ -12,6 +19,15 @@ pub(super) const KEYS: &[Key] = &[
         "Access key for the S3 store of the tables. If not set, AWS_ACCESS_KEY_ID is used.",
     )
     .sets(|c, v| c.table.store.access_key_id = non_empty(v).map(Secret::new)),
+    text(
+        "ottla.table.id",
+        "",
+        "Set by the brokers before the first commit: the name of a marker that every broker must \
+         find in ottla.table.url. Delete this key to start new tables in a different location.",
+    )
+    .grammar(check_id)
+    .cluster_wide()
+    .sets(|c, v| c.table.id = non_empty(v)),
     password(
         "ottla.table.options",
         "Options for the object store of the tables, as in ottla.archive.options.",

@@ -213,6 +213,7 @@ impl Plan {
                 _ if key.starts_with("ottla.archive.") => {
                     "an archive can belong to only one cluster"
                 }
+                _ if key == "ottla.table.id" => "it names the location of another cluster's tables",
                 Some(_) => "the cluster already has a different value",
                 None if has_others && key.starts_with("log.") => "it would affect other topics",
                 None if key == MIN_INSYNC && value.parse().ok() > Some(target.brokers) => {

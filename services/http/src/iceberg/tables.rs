@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use ottla_broker::broker::Broker;
 use ottla_client::cluster::name_of;
+use ottla_client::error::{Error, ErrorKind};
 use ottla_protocol::types::TopicId;
 use ottla_replica::assignments::topic_config;
 use ottla_security::acl::{Operation, ResourceType};
@@ -54,7 +55,15 @@ pub(super) async fn load(node: UserSession, path: TablePath) -> Reply<Response> 
     let tables = tables.ok_or_else(|| no_table("This node has no ottla.table.url".to_owned()))?;
     let store = tables.of(&topic, id);
     let read = run_blocking(&node.table_reads, move || {
-        Ok(store.head()?.map(|head| {
+        // A damaged table is a fault of the store, and not of the request.
+        let of_store = |error: Error| match error.kind {
+            ErrorKind::Corrupt => Error {
+                kind: ErrorKind::Other,
+                ..error
+            },
+            _ => error,
+        };
+        Ok(store.head().map_err(of_store)?.map(|head| {
             let (location, metadata) = head.table(part);
             let answer = json!({"metadata-location": location, "metadata": metadata, "config": {}});
             Json(answer).into_response()
