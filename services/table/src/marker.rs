@@ -1,8 +1,8 @@
 //! Verifies that the store at the URL is the one that has this cluster's tables.
 //!
-//! An unmounted mount point, or a directory that is local to each broker, looks like a store without
-//! tables. The first committer therefore writes a marker file, and records its name in the cluster
-//! metadata. Brokers neither write to nor trust a store without that marker.
+//! An unmounted mount point, or a directory that is local to each broker, looks like a store
+//! without tables. The first committer therefore writes a marker file, and records its name in the
+//! cluster metadata. Brokers neither write to nor trust a store without that marker.
 
 use bytes::Bytes;
 use ottla_client::cluster::Cluster;

@@ -72,8 +72,8 @@ impl Position {
         self.0.len() == other.0.len() && self.0.iter().zip(&other.0).all(is_same)
     }
 
-    /// Returns a truncated partition that has lost more than a tail: it has none of the records that it
-    /// had at this position.
+    /// Returns a truncated partition that has lost more than a tail: it has none of the records that
+    /// it had at this position.
     pub(crate) fn lost_partition(
         &self,
         brokers: &mut dyn Brokers,
