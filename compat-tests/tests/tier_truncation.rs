@@ -6,11 +6,11 @@ use ottla_compat_tests::rust_client::{self as client, Record, value_record};
 use ottla_compat_tests::tier::{files, releases, with_tier};
 use ottla_compat_tests::upgrade::{ottla, ottla_ok};
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
-use ottla_testkit::process::run;
+use ottla_testkit::process::{run, run_ok};
 use ottla_testkit::wait::{eventually, until_true};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 const TIERED: &[(&str, &str)] = &[
@@ -86,6 +86,29 @@ impl Source {
 
     fn restart(self) -> Result<Source> {
         let broker = Broker::start(self.broker.stop()?)?;
+        Ok(Source { broker, ..self })
+    }
+
+    /// Restarts the broker, and returns a copy of its data directory.
+    fn snapshot(self) -> Result<(Source, TempDir)> {
+        let (settings, copy) = (self.broker.stop()?, tempfile::tempdir()?);
+        let mut cp = Command::new("cp");
+        run_ok(
+            cp.arg("-a")
+                .arg(settings.data())
+                .arg(copy.path().join("data")),
+            b"",
+        )?;
+        let broker = Broker::start(settings)?;
+        Ok((Source { broker, ..self }, copy))
+    }
+
+    /// Starts the broker from a snapshot, which acts as a replica that has missed all since.
+    fn return_to(self, copy: &TempDir) -> Result<Source> {
+        let settings = self.broker.stop()?;
+        std::fs::remove_dir_all(settings.data())?;
+        std::fs::rename(copy.path().join("data"), settings.data())?;
+        let broker = Broker::start(settings)?;
         Ok(Source { broker, ..self })
     }
 
@@ -414,6 +437,126 @@ fn verify_reports_what_only_a_tiered_log_needs() -> Result<()> {
             text.contains("is missing, and the tiered log needs it"),
             "{text}"
         );
+    }
+    Ok(())
+}
+
+#[test]
+fn a_truncation_during_the_copy_leaves_the_topic_out_and_a_restart_does_not() -> Result<()> {
+    for truncates in [true, false] {
+        let source = Source::start(&[])?;
+        client::create_topic(source.broker.bootstrap(), "a", 1, &[])?;
+        client::produce(
+            source.broker.bootstrap(),
+            "a",
+            0,
+            &[value_record(b"a")],
+            &[],
+        )?;
+        source.produce("a", 0..40)?;
+        let create = Command::new(ottla_binary()?)
+            .args("backup create --topics a|t --rate 4KiB --timeout 60s -b".split(' '))
+            .arg(source.broker.bootstrap())
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()?;
+        let signal = |name| {
+            run_ok(
+                Command::new("kill").arg(name).arg(create.id().to_string()),
+                b"",
+            )
+        };
+        // The small topic is stored first, and the rate leaves seconds for the other one.
+        until_true("the copy has begun", || Ok(!source.objects().is_empty()))?;
+        signal("-STOP")?;
+        let source = if truncates {
+            source.truncate(38)
+        } else {
+            source.restart()
+        };
+        let source = source.and_then(|it| it.produce("b", 0..5).map(|()| it));
+        signal("-CONT")?;
+        let (source, output) = (source?, create.wait_with_output()?);
+        let text = String::from_utf8_lossy(&output.stderr);
+        if truncates {
+            ensure!(output.status.code() == Some(7), "{text}");
+            ensure!(text.contains("t-0 has diverged"), "{text}");
+            source.restores(&source.back_up()?)?;
+        } else {
+            ensure!(output.status.success(), "{text}");
+            ensure!(source.restored("")? == source.read("t")?[..40]);
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_log_start_that_moves_back_into_a_hole_begins_a_generation() -> Result<()> {
+    for (has_manifest, is_continuous, end) in [
+        (true, false, 14),
+        (true, false, 7),
+        (true, true, 7),
+        (false, false, 14),
+    ] {
+        let source = Source::start(&[])?;
+        source.produce("a", 0..5)?;
+        let first = source.back_up()?;
+        let (source, replica) = source.snapshot()?;
+        source.produce("b", 5..10)?;
+        source.run("topic trim t --before 10 --yes")?;
+        let manifests = || files(&source.archive.path().join("manifests"), "json");
+        let kept = manifests();
+        source.back_up()?;
+        let mut newer = manifests()
+            .into_iter()
+            .filter(|it| !has_manifest && !kept.contains(it));
+        newer.try_for_each(std::fs::remove_file)?;
+        // The second start gives the log a leader epoch that it has not had yet.
+        let source = source.return_to(&replica)?.restart()?;
+        source.produce("c", 5..end)?;
+        if is_continuous {
+            source.archive_continuously()?;
+            source.backed_up()?;
+        } else {
+            source.back_up()?;
+        }
+        let newest = source.restored("")?;
+        ensure!(newest == source.read("t")?, "{newest:?}");
+        source.restores(&first)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_times_of_a_divergence_are_refused_after_the_old_log_returns() -> Result<()> {
+    for (end, is_continuous) in [(20, false), (15, true)] {
+        let source = Source::start(&[])?;
+        client::create_topic(source.broker.bootstrap(), "other", 1, &[])?;
+        source.produce("a", 0..20)?;
+        let first = source.back_up()?;
+        let (source, replica) = source.snapshot()?;
+        let source = source.truncate(10)?;
+        source.produce("b", 10..end)?;
+        let diverged = source.seen()?;
+        if is_continuous {
+            source.archive_continuously()?;
+            eventually(|| source.run("backup list --topics other"))?;
+        } else {
+            source.fails(7, "backup create")?;
+        }
+        source.run("backup create --topics other")?;
+        let source = source.return_to(&replica)?;
+        source.produce("a", 20..25)?;
+        let second = source.back_up()?;
+        source.refuses(&diverged, [&first, &second])?;
+        // The finding ends with that backup.
+        let source = source.restart()?;
+        let quiet = source.seen()?;
+        source.back_up()?;
+        for seen in [&first, &second, &quiet] {
+            source.restores(seen)?;
+        }
     }
     Ok(())
 }

@@ -162,7 +162,7 @@ pub fn create(
                 ),
             );
         }
-        goal.confirm_generations(cluster)?;
+        goal.confirm_logs(cluster)?;
         (created.manifest, created.errors) = (goal.manifest, goal.errors);
         if !is_overtaken {
             break;

@@ -82,11 +82,11 @@ impl Archive {
         let manifest = Manifest {
             time_ms,
             topics: Vec::from_iter(offsets.map(|offsets| topic(time_ms, offsets))),
-            lacks: Vec::new(),
             settings: Settings {
                 is_whole: true,
                 ..Settings::default()
             },
+            ..Manifest::default()
         };
         self.catalog.publish(manifest).unwrap();
     }

@@ -55,9 +55,7 @@ impl ManifestWriter {
         if pending.must_wait(view, location, last)? {
             return Ok(None);
         }
-        if !pending.goal.renewed.is_empty() {
-            pending.goal.confirm_generations(&mut host.connect()?)?;
-        }
+        pending.goal.confirm_logs(&mut host.connect()?)?;
         let manifest = &pending.goal.manifest;
         location.check()?;
         location.catalog.publish(manifest.clone())?;

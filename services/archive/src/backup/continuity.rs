@@ -15,8 +15,8 @@ use ottla_protocol::messages::offset_for_leader_epoch_request::{
 };
 
 use super::goal::leader_epochs;
-use super::{Copied, Copier, Goal, Task, unfinished};
-use crate::catalog::Catalog;
+use super::{Copied, Copier, Goal, Task, diverged, unfinished};
+use crate::catalog::{Catalog, Cause, Part, arrange};
 use crate::format::{Kind, PartitionOffsets};
 use crate::settings::is_tiered;
 
@@ -30,24 +30,53 @@ impl Goal {
         checks_all: bool,
     ) -> Outcome {
         let last = catalog.last_intact(self.manifest.time_ms)?;
+        let had_diverged = last.diverged.clone();
         let (last, now) = (last.partition_offsets(), self.manifest.partition_offsets());
         let before = |task: &Task| last.get(&task.of()).copied().unwrap_or_default();
+        let has_new_epoch = |task: &Task| before(task).leader_epoch != now[&task.of()].leader_epoch;
+        let starts_earlier = |task: &Task| now[&task.of()].start < before(task).start;
         let mut tasks = self.tasks.clone();
-        tasks.retain(|task| {
-            // A shorter log is refused anyway, unless it is tiered.
-            (task.end >= before(task).end || self.is_tiered(task))
-                && (checks_all || before(task).leader_epoch != now[&task.of()].leader_epoch)
-        });
+        tasks.retain(|task| checks_all || has_new_epoch(task) || starts_earlier(task));
+        // A shorter log is left out later, unless it can begin a generation.
+        let is_shorter = |task: &mut Task| {
+            let may_renew = self.is_tiered(task) || has_new_epoch(task) && starts_earlier(task);
+            task.end < before(task).end && !may_renew
+        };
+        for task in Vec::from_iter(tasks.extract_if(.., is_shorter)) {
+            let before = before(&task);
+            if has_new_epoch(&task)
+                && let Some(epoch) = before.leader_epoch
+                && is_truncated_below(cluster, &task, epoch, before.end)
+            {
+                self.manifest.diverged.insert(task.topic_id);
+            }
+        }
         let results = Copier::compare(catalog, cluster, &tasks, before)?;
         for (task, compared) in tasks.iter().zip(results) {
             if !self.tasks.iter().any(|one| one.topic_id == task.topic_id) {
                 continue;
             }
-            let before = before(task);
-            match self.generation(cluster, catalog, task, compared, before, now[&task.of()]) {
-                Ok(generation) if generation == before.generation => {}
-                Ok(generation) => drop(self.renewed.insert(task.of(), generation)),
-                Err(error) => self.fail(task.topic_id, error),
+            let (before, now) = (before(task), now[&task.of()]);
+            let newest = compared.generation;
+            let mut generation =
+                match self.generation(cluster, catalog, task, compared, before, now) {
+                    Ok(generation) => generation,
+                    Err(error) => {
+                        self.fail(task.topic_id, error);
+                        continue;
+                    }
+                };
+            // The log may end as the archive does, and yet have had other records in between.
+            let was_other = starts_earlier(task)
+                || has_new_epoch(task) && had_diverged.contains(&task.topic_id);
+            if generation == newest
+                && (was_other && newest == before.generation
+                    || starts_before_hole(catalog, task, newest, now)?)
+            {
+                generation = newest.saturating_add(1);
+            }
+            if generation != before.generation {
+                self.renewed.insert(task.of(), generation);
             }
         }
         Ok(())
@@ -95,24 +124,54 @@ impl Goal {
         settings.is_some_and(|it| is_tiered(&it.configs))
     }
 
-    /// Leaves out the topics whose new generation may be of a log that was truncated after the
-    /// backup time. Call it when the copy is complete.
-    pub(crate) fn confirm_generations(&mut self, cluster: &mut Cluster) -> Outcome {
-        if self.renewed.is_empty() {
-            return Ok(());
-        }
+    /// Leaves out the topics whose objects may be of a log that was truncated after the backup
+    /// time. Call it when the copy is complete.
+    pub(crate) fn confirm_logs(&mut self, cluster: &mut Cluster) -> Outcome {
         let epochs = leader_epochs(&cluster.metadata(None, false)?.topics);
         let marks = self.manifest.partition_offsets();
-        let is_doubtful = |task: &&Task| {
-            let of = task.of();
-            self.renewed.contains_key(&of) && marks[&of].leader_epoch != epochs.get(&of).copied()
-        };
-        for task in Vec::from_iter(self.tasks.iter().filter(is_doubtful).cloned()) {
-            let why = "its leader changed while it was copied again";
-            self.fail(task.topic_id, unfinished(&task, why));
+        for task in self.tasks.clone() {
+            let (of, topic_id) = (task.of(), task.topic_id);
+            let now = epochs.get(&of).copied();
+            if marks[&of].leader_epoch == now
+                || !self.tasks.iter().any(|one| one.topic_id == topic_id)
+            {
+                continue;
+            }
+            if let Some(&epoch) = self.end_epochs.get(&of)
+                && now.is_some_and(|now| now != epoch)
+                && is_truncated_below(cluster, &task, epoch, task.end)
+            {
+                self.fail(
+                    topic_id,
+                    diverged(&task, "records were lost during the copy"),
+                );
+            } else if self.renewed.contains_key(&of) {
+                let why = "its leader changed while it was copied again";
+                self.fail(topic_id, unfinished(&task, why));
+            }
         }
         Ok(())
     }
+}
+
+/// Returns whether the log starts before the end of a range that the generation records as removed.
+/// No copy fills such a hole.
+fn starts_before_hole(
+    catalog: &Catalog,
+    task: &Task,
+    generation: u32,
+    now: PartitionOffsets,
+) -> Outcome<bool> {
+    let names = catalog.names(task.of(), Some((generation, now.start)))?;
+    let parts = arrange(task.of(), &names, generation, now.start..now.start);
+    let is_removed = |part: &Part| matches!(part, Part::Hole(it) if it.cause == Cause::Removed);
+    Ok(parts.iter().any(is_removed))
+}
+
+/// Returns whether the leader reports that `epoch` ends below `end`. A partition that is between
+/// two leaders reports nothing, and that is no sign of a truncation.
+fn is_truncated_below(cluster: &mut Cluster, task: &Task, epoch: i32, end: i64) -> bool {
+    end_of_epoch(cluster, task, epoch).is_ok_and(|found| (0..end).contains(&found))
 }
 
 /// Returns whether the log has dropped the offset after the last backup before anybody copied it.

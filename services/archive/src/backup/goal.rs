@@ -34,6 +34,9 @@ pub struct Goal {
     pub(crate) renewed: BTreeMap<(TopicId, i32), u32>,
     /// The offset below which each log may have been compacted.
     pub(super) compacted_to: BTreeMap<(TopicId, i32), i64>,
+    /// The leader epochs just after the end offsets were read. No record of the backup is of a
+    /// later epoch.
+    pub(super) end_epochs: BTreeMap<(TopicId, i32), i32>,
 }
 
 impl Goal {
@@ -87,6 +90,7 @@ impl Goal {
         goal.manifest.time_ms = horizon
             .time_ms
             .unwrap_or_else(|| epoch_ms(SystemTime::now()));
+        goal.end_epochs = leader_epochs(&cluster.metadata(None, false)?.topics);
         // The epochs are older than the end offsets, so the next backup sees any later election.
         let epochs = leader_epochs(&topics);
         for (layout, bounds) in &horizon.topics {
@@ -181,6 +185,9 @@ impl Goal {
     }
 
     pub(super) fn fail(&mut self, topic_id: TopicId, error: Error) {
+        if error.reason == Reason::LogTruncatedBelowArchive {
+            self.manifest.diverged.insert(topic_id);
+        }
         self.leave_out(topic_id, &error.what);
         self.errors.push(error);
     }

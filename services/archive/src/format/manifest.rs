@@ -1,6 +1,6 @@
 //! The manifest of a backup: the offsets of each partition and the settings at one point in time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ottla_protocol::types::{Offset, TopicId};
@@ -20,6 +20,10 @@ pub struct Manifest {
     pub topics: Vec<Topic>,
     /// One sentence for each topic that was selected but left out.
     pub lacks: Vec<String>,
+    /// The topics whose log was found truncated since their last backup. Such a log may agree with
+    /// the archive again after another election.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub diverged: BTreeSet<TopicId>,
     pub settings: Settings,
 }
 
@@ -179,6 +183,15 @@ impl Manifest {
             known.since_ms = since_ms;
         }
         self.topics = all.into_values().collect();
-        self.topics != before
+        let count = self.diverged.len();
+        let open = self
+            .topics
+            .iter()
+            .filter(|it| it.until_ms <= earlier.time_ms);
+        let open = open
+            .map(|it| it.id)
+            .filter(|id| earlier.diverged.contains(id));
+        self.diverged.extend(open);
+        self.topics != before || self.diverged.len() != count
     }
 }
