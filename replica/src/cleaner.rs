@@ -99,6 +99,9 @@ impl Cleaner {
         let hosted = self.partitions.topic(topic).filter(|it| !it.is_hidden());
         let hosted = hosted.ok_or(CompactRefused::UnknownTopic)?;
         let partitions: Vec<_> = hosted.partitions.iter().flatten().collect();
+        if partitions.is_empty() {
+            return Err(CompactRefused::UnknownTopic);
+        }
         let compacted = |partition: &&Arc<Partition>| partition.config().cleanup_policy.compact;
         if !partitions.iter().any(compacted) {
             return Err(CompactRefused::NotCompacted);

@@ -56,7 +56,7 @@ pub(crate) fn run(command: &TableCommand, client: &ClientArgs) -> Outcome {
         TableCommand::Describe(args) => {
             let (store, head) = args.open(&mut cluster)?;
             describe(&store, &head)?.print(client.output);
-            print_missing(&head)
+            report_losses(&head)
         }
         TableCommand::Snapshots(args) => {
             snapshots(&args.open(&mut cluster)?.1).print(client.output);
@@ -135,8 +135,16 @@ fn snapshots(head: &Head) -> Table {
     }
 }
 
-fn print_missing(head: &Head) -> Outcome {
-    for (partition, offsets) in Properties::of(&head.metadata)?.missing {
+fn report_losses(head: &Head) -> Outcome {
+    let properties = Properties::of(&head.metadata)?;
+    if let Some(partition) = properties.lost {
+        let what = format!("the table has stopped, because partition {partition} lost records");
+        return Err(
+            Fault::new(Reason::TableConflict.id(), Exit::Unhealthy, what)
+                .hint("the table can still be read; move its folder away to start a new one"),
+        );
+    }
+    for (partition, offsets) in properties.missing {
         notice!(
             "the table may lack records of partition {partition} from offset {} to {}: the topic \
              lost them before they were committed",
@@ -161,6 +169,7 @@ fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> 
         return Err(Fault::new(Reason::NoTable.id(), Exit::NotFound, what)
             .hint("`ottla table snapshots TOPIC` lists those that have not expired"));
     };
+    report_losses(&head)?;
     let meter = Meter::new();
     let watcher = |done, total| {
         meter.show("verifying", done, total);
@@ -185,7 +194,6 @@ fn run_verify(args: &VerifyArgs, cluster: &mut Cluster, client: &ClientArgs) -> 
             record.offset
         );
     }
-    print_missing(&head)?;
     if report.differences > 0 {
         let count = counted(report.differences, "record");
         let what = format!("the table differs from \"{topic}\" in {count}");

@@ -232,13 +232,17 @@ impl Term {
     fn is_met_by(&self, text: &str) -> bool {
         let operand = &*self.operand;
         let numeric = || Some(Number::parse(text)?.compare(&Number::parse(operand)?));
+        let instant = |text: &str| text.parse::<jiff::Timestamp>().ok();
+        let by_time = || instant(operand).and_then(|operand| Some(instant(text)?.cmp(&operand)));
         match self.operator {
             Operator::Contains => text.contains(operand),
-            Operator::Is | Operator::IsNot => text == operand || numeric() == Some(Ordering::Equal),
+            Operator::Is | Operator::IsNot => {
+                text == operand || numeric().or_else(by_time) == Some(Ordering::Equal)
+            }
             Operator::Orders(one, other) => {
                 let ordering = match Number::parse(operand) {
                     Some(_) => numeric(),
-                    None => (text != "null").then(|| text.cmp(operand)),
+                    None => by_time().or_else(|| (text != "null").then(|| text.cmp(operand))),
                 };
                 ordering.is_some_and(|ordering| [one, other].contains(&ordering))
             }

@@ -169,7 +169,9 @@ impl Committer {
     }
 
     fn lost(&self, partition: i32) -> Error {
-        let what = format!("partition {partition} has lost its log, so the table has stopped");
+        let what = format!(
+            "partition {partition} has lost its log or a compacted part of it, so the table has stopped"
+        );
         Error::new(Reason::TableConflict, ErrorKind::Conflict, what).why(format!(
             "it has the only copy of those records, and their offsets are used again; move {} away \
              to start a new table",

@@ -19,6 +19,8 @@ struct PartitionPosition {
     end: i64,
     /// The leader epoch of the record before `end`.
     epoch: i32,
+    /// Compaction may have removed records below this offset.
+    compacted_to: i64,
     /// The records below `end` that only a later cut can commit.
     undecided: Offsets,
 }
@@ -44,7 +46,8 @@ impl PartitionPosition {
     /// has been replaced may only lack some, and has an older epoch.
     fn is_truncated(&self, stand: &Stand) -> bool {
         let bounds = &stand.bounds;
-        if self.end <= bounds.log_start {
+        // A replica does not know the epochs of records that were removed before it was created.
+        if self.end <= bounds.log_start || self.end < bounds.compacted_to {
             false
         } else if self.end <= bounds.high_watermark {
             stand.epoch != self.epoch
@@ -64,29 +67,36 @@ impl Position {
         Cut(self.0.iter().map(|one| one.start).collect())
     }
 
-    /// Whether both have the same committed offsets.
+    /// Whether both have the same committed offsets, and the log has removed none in between.
     pub(crate) fn has_offsets_of(&self, other: &Position) -> bool {
         let is_same = |(one, other): (&PartitionPosition, &PartitionPosition)| {
-            (one.start, one.end, &one.undecided) == (other.start, other.end, &other.undecided)
+            (one.start, one.compacted_to, one.end) == (other.start, other.compacted_to, other.end)
+                && one.undecided == other.undecided
         };
         self.0.len() == other.0.len() && self.0.iter().zip(&other.0).all(is_same)
     }
 
-    /// Returns a truncated partition that has lost more than a tail: it has none of the records that
-    /// it had at this position.
+    /// Returns a partition whose truncation voids records that retention or compaction had removed
+    /// before it, or all records.
     pub(crate) fn lost_partition(
         &self,
         brokers: &mut dyn Brokers,
         cut: &ResolvedCut,
         step: &Step,
     ) -> Outcome<Option<i32>> {
-        let firsts = Vec::from_iter(self.0.iter().map(|one| one.start.max(1)));
-        let stands = cut.stands(brokers, &firsts)?;
-        Ok(step.truncated.keys().copied().find(|partition| {
-            let at = *partition as usize;
-            let (first, Stand { bounds, epoch, .. }) = (firsts[at], &stands[at]);
-            bounds.log_start < first && (bounds.log_end < first || *epoch > self.0[at].epoch)
-        }))
+        let floors = self
+            .0
+            .iter()
+            .map(|one| one.start.max(one.compacted_to).max(1));
+        let floors = Vec::from_iter(floors);
+        let stands = cut.stands(brokers, &floors)?;
+        let lost = step.truncated.iter().find(|(partition, from)| {
+            let at = **partition as usize;
+            let (floor, Stand { bounds, epoch, .. }) = (floors[at], &stands[at]);
+            // The log has every record from `from` on, so it knows their epochs.
+            **from < floor && (bounds.log_end < floor || *epoch > self.0[at].epoch)
+        });
+        Ok(lost.map(|(partition, _)| *partition))
     }
 
     /// Whether a log has been truncated below this position. `cut` only names the topic.
@@ -113,6 +123,7 @@ impl Position {
             if old.is_truncated(&stand) {
                 let whole_from = stand.bounds.log_start.max(stand.bounds.compacted_to);
                 (old.end, old.undecided) = (whole_from.min(old.resume()), Offsets::default());
+                old.compacted_to = old.compacted_to.min(old.end);
                 truncated.insert(partition, old.end);
             }
         }
@@ -142,6 +153,10 @@ impl Position {
                 start: basis.start,
                 end: basis.end,
                 epoch: basis.epoch,
+                compacted_to: old
+                    .compacted_to
+                    .max(stands[at].bounds.compacted_to)
+                    .min(basis.end),
                 undecided: committed.undecided,
             });
         }

@@ -64,7 +64,7 @@ pub struct Properties {
     /// The last version whose commit followed a truncation of the log, or 0.
     pub(crate) truncated: i64,
     /// A partition whose log was lost. It stops a log table, which has the only copy.
-    pub(crate) lost: Option<i32>,
+    pub lost: Option<i32>,
 }
 
 impl Properties {

@@ -69,7 +69,9 @@ impl Table {
         let (mut removed, mut added) = (Vec::new(), Vec::new());
         for ((partition, before), after) in (0..).zip(&self.values).zip(&values) {
             // After a truncation, an offset may belong to another record than its row has.
-            let is_truncated = step.truncated.contains_key(&partition);
+            // Compaction that has passed the table hides a truncation.
+            let is_truncated = step.truncated.contains_key(&partition)
+                || step.missing.iter().any(|missing| missing.0 == partition);
             let kept = if is_truncated {
                 Offsets::default()
             } else {

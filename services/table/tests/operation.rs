@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
+use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, TIMEOUT};
 use ottla_compat_tests::tier::{files, releases, with_tier};
 use ottla_compat_tests::upgrade::{ottla, ottla_ok};
@@ -403,4 +404,46 @@ fn a_log_table_stops_and_keeps_its_rows_when_a_partition_loses_its_whole_log() -
         ensure!(reader::current_rows(&node.tables())?.len() == 3);
     }
     Ok(())
+}
+
+#[test]
+fn a_replica_that_is_newer_than_a_compaction_does_not_stop_a_log_table() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let tables = folder.path().join("tables");
+    let with_url = |it: Settings| Ok(it.with("ottla.table.url", tables.display()));
+    let mut cluster = Cluster::planned_on(folder.path(), 3, with_url)?;
+    (1..=3).try_for_each(|number| cluster.begin(number))?;
+    cluster.wait_until_ready()?;
+    let bootstrap = &cluster.bootstrap;
+    let run = |arguments: &str| eventually(|| ottla_ok(bootstrap, arguments));
+    run(
+        "topic create t -p 1 -r 1 -c cleanup.policy=compact -c segment.ms=100 \
+         -c ottla.table.commit.interval.ms=100",
+    )?;
+    let has_rows = |count: usize| {
+        eventually(|| {
+            ensure!(reader::current_rows(&tables)?.len() == count);
+            Ok(())
+        })
+    };
+    run("topic move t -p 0 --to 1 --wait")?;
+    run("topic config t --set ottla.table=log")?;
+    client::change(bootstrap, "t", 0, "a=1 a=2")?;
+    has_rows(2)?;
+    run("topic config t --set ottla.table=none")?;
+    run("topic move t -p 0 --to 2 --wait")?;
+    client::change(bootstrap, "t", 0, "a=3")?;
+    eventually(|| {
+        let compact = |number| -> Result<_> {
+            let address = cluster.broker(number)?.http_address();
+            Ok(ottla(bootstrap, &format!("topic compact t --http {address}"))?.all())
+        };
+        ensure!(compact(1)?.contains("no such topic on this broker"));
+        compact(2)?;
+        ensure!(client::read_to_end(bootstrap, "t", 0, &[])?.len() == 1);
+        Ok(())
+    })?;
+    run("topic move t -p 0 --to 3 --wait")?;
+    run("topic config t --set ottla.table=log")?;
+    has_rows(3)
 }

@@ -139,3 +139,18 @@ fn any_quoted_text_is_found_in_its_field_and_nothing_panics() {
         }
     }
 }
+
+#[test]
+fn times_with_zones_are_compared_as_instants() {
+    let record = Record::new(None, Some(br#"{"at": "2026-01-01T00:00:00.500Z"}"#.into()));
+    for (condition, holds) in [
+        ("at>2026-01-01T00:00:00Z", true),
+        ("at<2026-01-01T00:00:00Z", false),
+        ("at=2026-01-01T01:00:00.5+01:00", true),
+        ("at>=2026-01-01T00:30:00+01:00", true),
+        ("at>=2026-01-02", false),
+    ] {
+        let filter = Filter::of_conditions(&[condition.to_owned()]).unwrap();
+        assert_eq!(filter.passes(&record), holds, "{condition}");
+    }
+}

@@ -141,6 +141,31 @@ fn only_an_unreachable_registry_stops_a_writer_and_raw_tables_never_ask_it() {
 }
 
 #[test]
+fn a_renamed_field_keeps_its_column_when_its_alias_is_gone_and_its_old_name_is_reused() {
+    for (skipped, of_net, of_price) in [(0, "price", "price_2"), (1, "net", "price")] {
+        let mut table = Table::new();
+        let (net, price) = (field("net", "int"), field("price", "int"));
+        let renamed = json!({"name": "net", "type": "int", "aliases": ["price"]});
+        let versions = [
+            (json!([price]), json!({"price": 100})),
+            (json!([renamed]), json!({"net": 100})),
+            (json!([price, net]), json!({"net": 100, "price": 125})),
+            (json!([net, price]), json!({"net": 100, "price": 125})),
+        ];
+        let records = Vec::from_iter(versions.into_iter().skip(skipped).map(|(fields, value)| {
+            let id = table.avro(fields);
+            table.typed(id, value)
+        }));
+        let rows = table.write(&records);
+        let both = json!({of_net: 100, of_price: 125});
+        assert_eq!(
+            rows.as_array().unwrap()[2 - skipped..],
+            [both.clone(), both]
+        );
+    }
+}
+
+#[test]
 fn avro_versions_interleave_with_promotions_aliases_and_forbidden_changes() {
     let mut table = Table::new();
     let old = table.avro(json!([

@@ -1,6 +1,7 @@
 //! Finds the column of each field, and adds or promotes columns within Iceberg's rules. No column
 //! is ever removed or renamed.
 
+use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use ottla_schema::typed::{Identity, Member, Primitive, Shape};
@@ -80,9 +81,14 @@ impl Fields {
     pub(crate) fn resolve(&self, members: &[Member]) -> Vec<Option<i32>> {
         let mut ids = vec![None; members.len()];
         let mut taken = HashSet::new();
-        // A renamed field keeps its column even if a new field has taken over its old name.
+        // A renamed field keeps its column even if a new field has taken over its old name, and
+        // even if its alias is gone. The link of its new name follows that of the old one.
+        let first_link = |member: &Member| self.links.iter().position(|it| it.0 == member.identity);
         let mut order = Vec::from_iter(0..members.len());
-        order.sort_by_key(|index| members[*index].aliases.is_empty());
+        order.sort_by_cached_key(|index| {
+            let member = &members[*index];
+            (member.aliases.is_empty(), Reverse(first_link(member)))
+        });
         for index in order {
             let member = &members[index];
             let mut linked = self.linked(&member.identity, &member.shape);
@@ -114,6 +120,15 @@ impl Fields {
         let link = (identity.clone(), id);
         if !self.links.contains(&link) {
             self.links.push(link);
+        }
+    }
+
+    /// Links an old name. If no record has had that name, its link comes before the new name's.
+    fn link_alias(&mut self, alias: &Identity, current: &Identity, id: i32) {
+        let place = |identity: &Identity| self.links.iter().position(|it| it.0 == *identity);
+        match (place(alias), place(current)) {
+            (None, Some(place)) => self.links.insert(place, (alias.clone(), id)),
+            _ => self.link(alias, id),
         }
     }
 
@@ -236,7 +251,7 @@ impl Growth {
         }
         for (member, id) in members.iter().zip(ids.into_iter().flatten()) {
             for alias in member.aliases.iter().take(MAX_ALIASES) {
-                fields.link(alias, id);
+                fields.link_alias(alias, &member.identity, id);
             }
             match fields.columns.iter_mut().find(|column| column.id == id) {
                 Some(column) if id > known => column.kind = self.kind(&member.shape),
