@@ -142,7 +142,11 @@ impl Position {
             if newly_undecided.unwrap_or(basis.end) < old.end {
                 return Err(leader_is_behind(cut));
             }
-            let removed = old.resume()..basis.start.max(stands[at].bounds.compacted_to);
+            let mut removed = old.resume()..basis.start.max(stands[at].bounds.compacted_to);
+            // With another epoch, the removal may hide a truncation anywhere in the old log.
+            if old.end < removed.end && stands[at].epoch != old.epoch && basis.start < old.end {
+                removed.start = removed.start.min(old.start.max(old.compacted_to));
+            }
             if !self.0.is_empty() && !removed.is_empty() {
                 step.missing.push((at as i32, removed));
             }

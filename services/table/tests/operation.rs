@@ -447,3 +447,24 @@ fn a_replica_that_is_newer_than_a_compaction_does_not_stop_a_log_table() -> Resu
     run("topic config t --set ottla.table=log")?;
     has_rows(3)
 }
+
+#[test]
+fn a_truncation_that_compaction_hides_is_within_the_offsets_that_a_log_table_names() -> Result<()> {
+    let node = Node::start(&[LOG])?;
+    node.change(0, "a=1")?;
+    node.change(0, "a=2")?;
+    node.has("1 2")?;
+    node.configure("ottla.table", "none")?;
+    let node = node.lose_last_batch()?;
+    node.change(0, "a=3 a=4 b=5")?;
+    node.configure("cleanup.policy", "compact")?;
+    eventually(|| {
+        node.run("topic compact t")?;
+        ensure!(client::read_to_end(node.broker.bootstrap(), "t", 0, &[])?.len() == 2);
+        Ok(())
+    })?;
+    node.configure(LOG.0, LOG.1)?;
+    let verified = node.has("1 2 4 5")?;
+    ensure!(verified.contains("from offset 0 to 3"), "{verified}");
+    Ok(())
+}
