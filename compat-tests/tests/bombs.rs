@@ -10,8 +10,9 @@ use std::io::Write as _;
 
 /// The maximum batch size, minus the header and a small margin.
 const BATCH_BYTES: usize = (1 << 20) - 100;
-/// The limit on the broker's resident memory while it handles all the bombs.
-const RESIDENT_BYTES_MAX: u64 = 100 << 20;
+/// The limit on the growth of the broker's resident memory while it handles all the bombs. It is
+/// half of the window that one of them requests. The idle memory depends on the size of the binary.
+const GROWTH_BYTES_MAX: u64 = 64 << 20;
 const SENDERS: usize = 4;
 
 /// Returns the start of a record that claims nearly the maximum value length.
@@ -156,7 +157,7 @@ fn bombs_of_every_codec_are_refused_in_bounded_memory() -> Result<()> {
             idle >> 20
         );
         ensure!(
-            peak < RESIDENT_BYTES_MAX,
+            peak < idle + GROWTH_BYTES_MAX,
             "codec {codec}: {} MiB",
             peak >> 20
         );
