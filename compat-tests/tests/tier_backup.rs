@@ -78,10 +78,10 @@ impl Source {
         Ok(Source { broker, ..self })
     }
 
-    /// Damages the first local segment at this position, and truncates the log there.
-    fn lose_tail(self, position: usize) -> Result<Source> {
+    /// Damages the local segment with this base offset at this position, and truncates the log there.
+    fn lose_tail(self, base_offset: i64, position: usize) -> Result<Source> {
         let settings = self.broker.stop()?;
-        let segment = &files(&settings.data().join("t-0"), "log")[0];
+        let segment = &settings.data().join(format!("t-0/{base_offset:020}.log"));
         let mut bytes = std::fs::read(segment)?;
         bytes[position] ^= 1;
         std::fs::write(segment, bytes)?;
@@ -314,7 +314,7 @@ fn regrows_to(new_end: i64) -> Result<()> {
     let source = Source::with_configs(true, &[("remote.storage.enable", "true")])?;
     source.produce(0..100)?;
     let before = source.backed_up()?;
-    let source = source.lose_tail(25_000)?;
+    let source = source.lose_tail(0, 25_000)?;
     let end = client::watermarks(source.broker.bootstrap(), "t", 0)?.1;
     ensure!((1..80).contains(&end), "{end}");
     source.configure(TIERED)?;
@@ -361,6 +361,13 @@ fn the_tier_of_a_compacted_log_hides_no_record_from_its_earlier_backups() -> Res
 
 #[test]
 fn tiered_transactions_keep_their_outcomes_when_the_log_loses_their_markers() -> Result<()> {
+    const MARKER_BYTES: usize = 78;
+    loses_markers(0, 100).context("the log ends within the tier")?;
+    loses_markers(40, MARKER_BYTES - 1).context("the log ends at the end of the tier")?;
+    loses_markers(40, 2 * MARKER_BYTES - 1).context("the log ends between the markers")
+}
+
+fn loses_markers(base_offset: i64, position: usize) -> Result<()> {
     let source = Source::start(false)?;
     let bootstrap = source.broker.bootstrap().to_owned();
     let write = |id: &str, numbers: Range<i64>| -> Result<_> {
@@ -386,7 +393,7 @@ fn tiered_transactions_keep_their_outcomes_when_the_log_loses_their_markers() ->
     drop((committed, aborted));
     until_true("the tier has both", || Ok(source.remote_bytes()? > 20_000))?;
 
-    let source = source.lose_tail(100)?;
+    let source = source.lose_tail(base_offset, position)?;
     source.produce(42..50)?;
     source.exclude("none")?;
     source.backed_up()?;

@@ -281,8 +281,10 @@ struct Inner {
     owes_aborts: bool,
     /// The newest state of the remote tier that this replica has seen in the metadata.
     tier: Option<Arc<TierState>>,
-    /// Whether this replica is the leader, but its log disagrees with the tier.
+    /// Whether this replica is the leader, but its log lacks tiered records or their markers.
     is_behind_tier: bool,
+    /// The leader epoch in which this replica has last caught up with the tier.
+    caught_up_in: LeaderEpoch,
     /// Set while an operation holds the lock. The next holder finds it set only after a panic.
     busy: bool,
 }
@@ -373,6 +375,7 @@ impl Partition {
             owes_aborts: false,
             tier: None,
             is_behind_tier: false,
+            caught_up_in: LeaderEpoch::NONE,
             busy: false,
         };
         inner.look_for_foreign_transactions();

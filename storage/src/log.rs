@@ -98,7 +98,7 @@ pub use report::{Damage, DamageKind, RecoveryReport};
 pub use retain::{Expired, OldFiles, Reason, Retention};
 pub use scrub::{DamagedRange, ScrubWork, Scrubbed};
 pub use tail::TailBudget;
-pub use tiered::{TailSize, TierBoundary};
+pub use tiered::{TailSize, TierBoundary, TieredTransaction};
 pub use youngest::AgeCheck;
 pub use zeros::ZEROS_FROM_BYTES;
 

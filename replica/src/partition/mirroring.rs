@@ -171,7 +171,8 @@ impl Partition {
     pub fn abort_foreign_transactions(&self, times: (Instant, i64)) -> Replicated {
         let mut done = Replicated::default();
         let aborted = self.with_lock_timeout(|inner, effects| {
-            if !inner.owes_aborts {
+            // The tier may know that some of the transactions are committed.
+            if !inner.owes_aborts || inner.is_behind_tier {
                 effects.found_nothing = true;
                 return Ok(());
             }

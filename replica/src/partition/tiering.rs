@@ -4,7 +4,8 @@
 //!
 //! The tier is a prefix of every leader's log. A leader whose log disagrees with it, after an
 //! unclean election or a loss of unsynced records, serves nothing until its log has been restarted
-//! at the end of the tier.
+//! at the end of the tier. Nor does one that has lost the marker of a tiered transaction, until it
+//! has written that marker again.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use ottla_storage::archive::Piece;
 use ottla_storage::disk::RecordData;
 use ottla_storage::log::{
     AbortedTransaction, AppendTimeMetadata, BadBatchRange, EpochHistory, Log, LogError, Marker,
-    Retention, TailSize, TierBoundary,
+    Retention, TailSize, TierBoundary, TieredTransaction,
 };
 
 use super::retaining::retention_of;
@@ -51,7 +52,7 @@ pub struct TierView {
     pub marks: Watermarks,
     pub local_start: Offset,
     pub is_leader: bool,
-    /// Whether this leader's log must be restarted at the end of the tier.
+    /// Whether this leader's log lacks tiered records or their markers.
     pub is_behind: bool,
     /// The limits of the whole log.
     pub retention: Retention,
@@ -96,6 +97,19 @@ fn agrees(log: &Log, state: &TierState) -> bool {
         && (!is_compared || last_epoch().is_none_or(|epoch| Some(epoch) == state.index.last_epoch))
 }
 
+/// Returns the markers of the tiered transactions that are still open in the log.
+fn lost_markers(log: &Log, state: &TierState, tiered: &[TieredTransaction]) -> Vec<Marker> {
+    let open = log.producers().open_below(state.index.end);
+    let lost = open.filter_map(|(id, entry)| {
+        let mut marker = tiered.iter().find(|it| it.marker.producer_id == id)?.marker;
+        if entry.is_foreign() || entry.coordinator_epoch > marker.coordinator_epoch {
+            marker.coordinator_epoch = entry.coordinator_epoch;
+        }
+        Some(marker)
+    });
+    lost.collect()
+}
+
 /// Returns the first local offset whose record is not the one in the tier.
 fn divergence(log: &Log, tier: &TierBoundary) -> Option<Offset> {
     let own = log.leader_epochs();
@@ -135,7 +149,7 @@ impl Partition {
             return;
         };
         let is_leader = inner.state.is_led_here();
-        let is_behind = is_leader && !agrees(log, &state);
+        let is_behind = is_leader && (!agrees(log, &state) || inner.lacks_markers(log, &state));
         let local_start = log.log_start_offset();
         let mut start = match is_leader && !is_behind {
             true => state.start,
@@ -180,7 +194,7 @@ impl Partition {
         view.ok().flatten()
     }
 
-    /// Whether this replica is a leader that serves nothing until its log has been restarted.
+    /// Whether this replica is a leader that serves nothing until it has caught up with the tier.
     pub fn is_behind_tier(&self) -> bool {
         let inner = self.inner.try_lock();
         inner.is_some_and(|inner| inner.is_behind_tier)
@@ -380,14 +394,16 @@ impl Partition {
         })
     }
 
-    /// Restarts the log of a leader that disagrees with its tier at the end of the tier, whose
-    /// index has `version` and `epochs`. Records that differ from the tier's are moved to the
-    /// quarantine, whose folder is returned. `markers` end the transactions whose markers the log
-    /// has lost and the tier lacks. Blocks on the disk.
-    pub fn lead_from_tier_end(
+    /// Makes a leader that is behind its tier serve again. The tier's index has `version` and
+    /// `epochs`, and lists the transactions `open`.
+    ///
+    /// A log that disagrees with the tier is restarted at the end of the tier. Records that differ
+    /// from the tier's are moved to the quarantine, whose folder is returned. Then the markers that
+    /// the log lacks are appended. Blocks on the disk.
+    pub fn catch_up_with_tier(
         &self,
         version: u64,
-        (epochs, markers): (EpochHistory, &[Marker]),
+        (epochs, open): (EpochHistory, &[TieredTransaction]),
         times @ (_, now_ms): (Instant, i64),
     ) -> Result<(Option<String>, Replicated), PartitionError> {
         let mut done = Replicated::default();
@@ -400,35 +416,31 @@ impl Partition {
             if !inner.is_behind_tier {
                 return Ok(None);
             }
-            let epoch = inner.state.leader_epoch();
-            let log = inner.log_mut()?;
-            let offset = state.covered_to();
-            let boundary = TierBoundary {
-                log_start: state.start,
-                local_start: offset,
-                epochs,
-                producers: Vec::new(),
+            let mut kept = None;
+            if !agrees(inner.log()?, &state) {
+                kept = inner.restart_at_tier_end(&state, (epochs, open), now_ms)?;
+                self.note_deletion(inner);
+            }
+            // A mirror gets the markers from its source again, at their own offsets.
+            let markers = match inner.is_mirror() {
+                true => Vec::new(),
+                false => lost_markers(inner.log()?, &state, open),
             };
-            let differs_from = divergence(log, &boundary).filter(|_| state.has_records());
-            let kept = differs_from.map(|from| log.quarantine_from(from, now_ms));
-            let kept = kept.transpose()?;
-            log.restart_at_boundary(boundary)?;
-            log.assign_leader_epoch(epoch);
-            inner.state.restarted_as_leader(offset);
-            inner.is_behind_tier = false;
-            inner.owes_aborts = false;
-            self.note_deletion(inner);
-            self.announce_change(effects);
+            let (epoch, from) = (inner.state.leader_epoch(), inner.log()?.log_end_offset());
             let mut batches = Vec::new();
-            for (marker, at) in markers.iter().zip(offset.0..) {
+            for (marker, at) in markers.iter().zip(from.0..) {
                 let mut batch = marker.batch(now_ms).map_err(BadBatchRange::from)?;
                 batch.stamp(Offset(at), epoch);
                 batches.push(batch);
             }
             if !batches.is_empty() {
                 self.append_copies_as_leader(inner, effects, batches, times, &mut done)?;
-                inner.log_mut()?.note_appended(offset, now_ms);
+                inner.log_mut()?.note_appended(from, now_ms);
             }
+            (inner.is_behind_tier, inner.caught_up_in) = (false, epoch);
+            inner.look_for_foreign_transactions();
+            self.apply_tier(inner, None, effects);
+            self.announce_change(effects);
             Ok(kept)
         })?;
         if quarantine.is_some() {
@@ -444,6 +456,42 @@ impl Partition {
 }
 
 impl Inner {
+    /// Whether this leader has lost a marker that the tier may know. The tier has only records
+    /// whose transactions had ended, so no transaction that begins in it can still be open.
+    fn lacks_markers(&self, log: &Log, state: &TierState) -> bool {
+        let mut open = log.producers().open_below(state.index.end);
+        let may_write = self.caught_up_in != self.state.leader_epoch() && !self.is_mirror();
+        may_write && state.has_records() && open.next().is_some()
+    }
+
+    /// Empties a leader's log and begins it at the end of the tier. Returns the folder in the
+    /// quarantine, if the log had other records than the tier.
+    fn restart_at_tier_end(
+        &mut self,
+        state: &TierState,
+        (epochs, open): (EpochHistory, &[TieredTransaction]),
+        now_ms: i64,
+    ) -> Result<Option<String>, PartitionError> {
+        let (epoch, offset) = (self.state.leader_epoch(), state.covered_to());
+        // Every replica that begins here knows the open transactions, so a later leader notices if
+        // their markers are lost once more.
+        let producers = TierBoundary::snapshot_of(open, self.is_mirror());
+        let log = self.log_mut()?;
+        let boundary = TierBoundary {
+            log_start: state.start,
+            local_start: offset,
+            epochs,
+            producers,
+        };
+        let differs_from = divergence(log, &boundary).filter(|_| state.has_records());
+        let kept = differs_from.map(|from| log.quarantine_from(from, now_ms));
+        let kept = kept.transpose()?;
+        log.restart_at_boundary(boundary)?;
+        log.assign_leader_epoch(epoch);
+        self.state.restarted_as_leader(offset);
+        Ok(kept)
+    }
+
     fn tier_covered_to(&self) -> Offset {
         let state = self.tier.as_ref();
         state.map_or(Offset::ZERO, |state| state.covered_to())

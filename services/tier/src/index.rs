@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};
 use ottla_storage::archive::{IndexName, Kind, Name, Seal, checksum};
 use ottla_storage::checkpoint::EpochEntry;
-use ottla_storage::log::{AbortedTransaction, EpochHistory};
+use ottla_storage::log::{AbortedTransaction, EpochHistory, Marker, TieredTransaction};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -132,6 +132,16 @@ pub(crate) struct Page {
     pub(crate) entries: Vec<Entry>,
 }
 
+/// A transaction whose marker the tier does not have yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Open {
+    pub(crate) producer_epoch: i16,
+    pub(crate) is_committed: bool,
+    /// Its first offset in the tier.
+    #[serde(default)]
+    pub(crate) first_offset: i64,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Root {
     pub(crate) nonce: u64,
@@ -148,10 +158,9 @@ pub(crate) struct Root {
     pub(crate) objects: u64,
     /// Each leader epoch with its first offset.
     pub(crate) epochs: Vec<(i32, i64)>,
-    /// The transactions whose markers lie beyond `end`, by producer id: the producer's epoch, and
-    /// whether the transaction is committed.
+    /// The transactions whose markers lie beyond `end`, by producer id.
     #[serde(default)]
-    pub(crate) open: BTreeMap<i64, (i16, bool)>,
+    pub(crate) open: BTreeMap<i64, Open>,
     pub(crate) pages: Vec<PageRef>,
     /// The entries after those of the pages.
     pub(crate) recent: Vec<Entry>,
@@ -221,6 +230,20 @@ impl Root {
     pub(crate) fn set_epoch_history(&mut self, epochs: &EpochHistory) {
         let entries = epochs.entries().iter();
         self.epochs = entries.map(|it| (it.epoch.0, it.start_offset.0)).collect();
+    }
+
+    pub(crate) fn open_transactions(&self) -> Vec<TieredTransaction> {
+        let transaction = |(&id, open): (&i64, &Open)| TieredTransaction {
+            first_offset: Offset(open.first_offset),
+            marker: Marker {
+                producer_id: ProducerId(id),
+                producer_epoch: open.producer_epoch,
+                committed: open.is_committed,
+                coordinator_epoch: 0,
+                stamp_ms: None,
+            },
+        };
+        self.open.iter().map(transaction).collect()
     }
 
     /// Adds an entry among the recent ones.

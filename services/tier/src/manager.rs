@@ -291,7 +291,7 @@ impl Tier {
             leader.adopt_newest_index().await?;
         }
         if view.is_behind {
-            return leader.restart_log().await.map(|()| false);
+            return leader.catch_up().await.map(|()| false);
         }
         if Leader::has_new_start(view) {
             leader.commit_start().await?;

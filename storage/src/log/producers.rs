@@ -112,7 +112,7 @@ impl ProducerEntry {
         &self.ring[..usize::from(self.ring_len)]
     }
 
-    pub(crate) fn is_foreign(&self) -> bool {
+    pub fn is_foreign(&self) -> bool {
         self.coordinator_epoch == FOREIGN
     }
 
@@ -202,6 +202,12 @@ impl Producers {
         self.entries
             .iter()
             .map(|(&id, entry)| (ProducerId(id), &**entry))
+    }
+
+    /// The producers whose open transactions begin below `offset`.
+    pub fn open_below(&self, offset: Offset) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
+        let open = self.ongoing.range(..offset).map(|(_, id)| ProducerId(*id));
+        open.filter_map(|id| Some((id, self.get(id)?)))
     }
 
     /// The foreign producers, by the first offset of their open transactions.
@@ -450,6 +456,16 @@ impl Producers {
 
     pub(crate) fn clear(&mut self) {
         *self = Producers::default();
+    }
+
+    /// Adds a producer of which nothing is known but its epoch and its open transaction.
+    pub(super) fn add_open(&mut self, id: ProducerId, epoch: i16, first: Offset, is_foreign: bool) {
+        let mut entry = ProducerEntry::new(epoch);
+        entry.current_transaction_first_offset = Some(first);
+        if is_foreign {
+            entry.coordinator_epoch = FOREIGN;
+        }
+        self.restore(id.0, entry);
     }
 
     /// Inserts an entry from a snapshot. Returns `None` if its producer id or open transaction is

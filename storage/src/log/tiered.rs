@@ -12,7 +12,7 @@ use ottla_protocol::types::Offset;
 use super::error::{AtPath, LogError};
 use super::producers::snapshot;
 use super::segment::path;
-use super::{EpochHistory, Log, Retention};
+use super::{EpochHistory, Log, Marker, Producers, Retention};
 use crate::checkpoint::{LEADER_EPOCHS, format_leader_epochs};
 use crate::disk::{parent, write_file_atomically};
 use crate::layout::SegmentFile;
@@ -28,6 +28,25 @@ pub struct TierBoundary {
     pub epochs: EpochHistory,
     /// The producer snapshot at `local_start`. It is empty if the producers are unknown.
     pub producers: Vec<u8>,
+}
+
+/// A transaction that has records in the tier, and whose marker lies beyond the tier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TieredTransaction {
+    pub first_offset: Offset,
+    pub marker: Marker,
+}
+
+impl TierBoundary {
+    /// Returns a producer snapshot in which only these transactions are known, and are open.
+    pub fn snapshot_of(open: &[TieredTransaction], is_mirror: bool) -> Vec<u8> {
+        let mut producers = Producers::default();
+        for one in open {
+            let (id, epoch) = (one.marker.producer_id, one.marker.producer_epoch);
+            producers.add_open(id, epoch, one.first_offset, is_mirror);
+        }
+        snapshot::encode(&producers)
+    }
 }
 
 /// The size of the end of a log.

@@ -2,7 +2,7 @@
 //! object with the next records, that object is compared with the log and used instead.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use ottla_storage::log::AbortedTransaction;
 use super::{Edit, Leader};
 use crate::TierError;
 use crate::garbage::Garbage;
-use crate::index::{Entry, ObjectName, Root};
+use crate::index::{Entry, ObjectName, Open, Root};
 use crate::jobs::until;
 use crate::memory::{Purpose, Reservation};
 use crate::store::Call;
@@ -34,8 +34,10 @@ pub(super) struct Builder {
     youngest_ms: i64,
     appended_ms: i64,
     aborted: Vec<(i64, i64, i64)>,
-    /// The last transaction of each producer, as in [`Root::open`]. It is `None` after its marker.
-    transactions: BTreeMap<i64, Option<(i16, bool)>>,
+    /// The producers that have a marker in the object.
+    ended: BTreeSet<i64>,
+    /// The transactions that have records in the object, but no marker.
+    open: BTreeMap<i64, Open>,
 }
 
 impl Builder {
@@ -46,7 +48,8 @@ impl Builder {
             youngest_ms: -1,
             appended_ms: -1,
             aborted: Vec::new(),
-            transactions: BTreeMap::new(),
+            ended: BTreeSet::new(),
+            open: BTreeMap::new(),
         }
     }
 
@@ -76,11 +79,9 @@ impl Builder {
 
     /// Updates the open transactions of a root whose next object this is.
     fn note_transactions(&self, root: &mut Root) {
-        for (&producer_id, &transaction) in &self.transactions {
-            match transaction {
-                Some(open) => root.open.insert(producer_id, open),
-                None => root.open.remove(&producer_id),
-            };
+        root.open.retain(|id, _| !self.ended.contains(id));
+        for (&producer_id, &open) in &self.open {
+            root.open.entry(producer_id).or_insert(open);
         }
     }
 
@@ -313,14 +314,20 @@ impl<'a> Leader<'a> {
                 largest = largest.max(batch.header().max_timestamp);
             }
             let header = batch.header();
-            if header.is_transactional() {
+            let producer_id = header.producer_id.0;
+            if header.is_transactional() && header.is_control() {
+                builder.open.remove(&producer_id);
+                builder.ended.insert(producer_id);
+            } else if header.is_transactional() {
                 let covers = |it: &AbortedTransaction| {
                     it.producer_id == header.producer_id
                         && (it.first_offset..=it.last_offset).contains(&header.base_offset)
                 };
-                let open = || (header.producer_epoch, !aborted.iter().any(covers));
-                let transaction = (!header.is_control()).then(open);
-                (builder.transactions).insert(header.producer_id.0, transaction);
+                builder.open.entry(producer_id).or_insert_with(|| Open {
+                    producer_epoch: header.producer_epoch,
+                    is_committed: !aborted.iter().any(covers),
+                    first_offset: header.base_offset.0,
+                });
             }
         }
         if largest < written_ms.saturating_sub(HEADER_AGE_TRUSTED_MS) {

@@ -2,33 +2,24 @@
 
 use std::sync::Arc;
 
-use ottla_protocol::types::{Offset, ProducerId};
+use ottla_protocol::types::Offset;
 use ottla_replica::partition::TierView;
 use ottla_storage::archive::{IndexName, index_folder};
-use ottla_storage::log::Marker;
 
 use super::Leader;
 use crate::TierError;
 
 impl Leader<'_> {
-    /// Restarts a log that disagrees with the tier at the end of the tier.
-    pub(crate) async fn restart_log(&mut self) -> Result<(), TierError> {
+    /// Gives the log the tier's end and the markers of the tier's transactions, if it lacks them.
+    pub(crate) async fn catch_up(&mut self) -> Result<(), TierError> {
         let mut root = Arc::default();
         if self.state.has_records() {
             root = self.tier.root(self.of, &self.state).await?;
         }
-        let marker = |(&id, &(producer_epoch, committed)): (&i64, &(i16, bool))| Marker {
-            producer_id: ProducerId(id),
-            producer_epoch,
-            committed,
-            coordinator_epoch: 0,
-            stamp_ms: None,
-        };
-        let markers = Vec::from_iter(root.open.iter().map(marker));
         let (partition, clock) = (self.partition, &self.tier.clock);
-        let (quarantine, appended) = partition.lead_from_tier_end(
+        let (quarantine, appended) = partition.catch_up_with_tier(
             self.state.index.version,
-            (root.epoch_history(), &markers),
+            (root.epoch_history(), &root.open_transactions()),
             (clock.now(), clock.wall_ms()),
         )?;
         self.tier.flush.arrange_replicated(partition, appended);
@@ -36,7 +27,7 @@ impl Leader<'_> {
             ?partition,
             offset = %self.state.covered_to(),
             quarantine,
-            "the new leader's log lacked records that the tier has, and now continues after them"
+            "the new leader's log lacked tiered records or their markers, and has caught up"
         );
         self.tier.complete_window_unless_damaged(partition).await?;
         self.refresh()

@@ -82,6 +82,9 @@ pub(super) struct Log {
     /// The latest epoch whose leader has lacked records that the tier has.
     pub(super) behind_in: Option<LeaderEpoch>,
     pub(super) is_deleted: bool,
+    /// The tiered transactions whose markers were lost, by producer ID: their last tiered batch's
+    /// offset, and whether they are committed. The producer's next batch must be that marker.
+    pub(super) lost_markers: BTreeMap<i64, (i64, bool)>,
     batches: BTreeMap<i64, Batch>,
     /// The offsets of the open transactions' batches, by producer ID.
     open: BTreeMap<i64, Vec<i64>>,
@@ -106,6 +109,7 @@ impl Log {
             acknowledged: BTreeMap::new(),
             behind_in: None,
             is_deleted: false,
+            lost_markers: BTreeMap::new(),
             batches: BTreeMap::new(),
             open: BTreeMap::new(),
             sequences: BTreeMap::new(),
@@ -169,6 +173,8 @@ impl Log {
             return Ok(());
         };
         let start = marks.log_start_offset;
+        self.lost_markers
+            .retain(|_, (offset, _)| *offset >= start.0);
         let differs = |batch: &Batch| {
             let offset = batch.header.base_offset.max(start);
             (epochs.epoch_of(offset) != Some(batch.header.leader_epoch)).then_some(offset)
@@ -183,10 +189,17 @@ impl Log {
             return wrong(self, what);
         }
         self.batches.retain(|_, it| it.header.last_offset().0 < cut);
-        for batch in self.batches.values_mut() {
-            if batch.marker.is_some_and(|marker| marker >= cut) {
-                batch.outcome = Outcome::Unknown;
+        for (&offset, batch) in &mut self.batches {
+            if batch.marker.take_if(|marker| *marker >= cut).is_none() {
+                continue;
             }
+            if (start.0..self.tiered_to).contains(&offset) {
+                let producer = batch.header.producer_id.0;
+                let commits = batch.outcome == Outcome::Committed;
+                self.lost_markers.insert(producer, (offset, commits));
+                self.open.entry(producer).or_default().push(offset);
+            }
+            batch.outcome = Outcome::Unknown;
         }
         for offsets in self.open.values_mut() {
             offsets.retain(|offset| self.batches.contains_key(offset));
@@ -220,6 +233,12 @@ impl Log {
         let header = *view.header();
         let (offset, producer) = (header.base_offset.0, header.producer_id.0);
         let mut outcome = Outcome::Committed;
+        if let Some((_, commits)) = self.lost_markers.remove(&producer)
+            && ended_transaction(view) != Some(commits)
+        {
+            let what = format!("lacks the marker of a tiered transaction at {offset}");
+            return wrong(self, what);
+        }
         if let Some(commits) = ended_transaction(view) {
             for open in self.open.remove(&producer).unwrap_or_default() {
                 let batch = self.batches.get_mut(&open).expect("open batches exist");

@@ -75,6 +75,9 @@ impl Run {
                 "the tier does not follow its configuration: {state:?}"
             ));
         }
+        if let Some(producer) = log.lost_markers.keys().next() {
+            return Some(format!("the marker of producer {producer} is missing"));
+        }
         let (start, end) = (state.start.0, log.bounds.end);
         let mut is_stable = true;
         for &id in &partition.replicas {
@@ -85,7 +88,7 @@ impl Run {
             let Some(marks) = marks.filter(|it| it.high_watermark.0 == end) else {
                 return Some(format!("broker {id} is not in sync: {marks:?}"));
             };
-            // A transaction stays open if an unclean election has lost its marker.
+            // An untiered transaction stays open if an unclean election has lost its marker.
             is_stable &= marks.last_stable_offset.0 == end || log.bounds.losses == 0;
             let segments = segments(&replica, log);
             if is_on && is_stable && segments != [end] {

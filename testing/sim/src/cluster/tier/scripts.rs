@@ -110,6 +110,11 @@ impl Run {
         answer
     }
 
+    fn stop(&mut self, at: usize, duration: Duration) {
+        self.world.crash(at, Crash::Process);
+        self.world.machines[at].off_until = self.world.clock.elapsed() + duration;
+    }
+
     fn change_leader(&mut self) {
         let epoch = self.logs[0].epoch;
         self.world.crash(self.leader_at(), Crash::Process);
@@ -313,6 +318,59 @@ fn an_aborted_transaction_is_reported_without_reading_on_to_its_marker() {
         is_read(&objects[0]) && !objects[4..].iter().any(is_read),
         "{downloads}"
     );
+}
+
+#[test]
+fn an_unclean_leader_that_has_all_tiered_records_writes_their_lost_marker_again() {
+    for (commit_chance, outcome) in [(0.0, Outcome::Aborted), (1.0, Outcome::Committed)] {
+        let rules = Rules {
+            is_unclean: true,
+            ..Rules::default()
+        };
+        // With a lag, only sealed segments are copied.
+        let lag = [("remote.copy.lag.ms", "1"), ("remote.copy.lag.bytes", "1")];
+        let mut run = with_topic(rules, &lag);
+        // With this leader, the follower is not the transaction's coordinator.
+        run.change_leader();
+        let transactions = Transactions {
+            id: "long",
+            batches: 120..=120,
+            commit_chance,
+        };
+        run.writers.push(Writer::new(vec![0], Some(transactions)));
+        let has = |records: i64| move |run: &Run| run.logs[0].bounds.end > records;
+        run.run_until("sealed segments", has(70)).unwrap();
+        let no_roll = [("local.retention.ms", "-2"), ("segment.ms", "3600000")];
+        run.configure(0, &no_roll);
+        run.run_until("an active segment", has(200)).unwrap();
+        // The writer pauses, because a timeout would make it abort.
+        let writers = std::mem::take(&mut run.writers);
+        run.pass(200);
+        let leader = run.leader_at();
+        let replicas = &run.world.known["t"][0].replicas;
+        let mut positions = replicas.iter().map(|id| id.0 as usize - 1);
+        let follower = positions.find(|at| *at != leader).unwrap();
+        assert_eq!(run.view().marks.last_stable_offset.0, 0);
+        run.stop(follower, WAIT_MAX);
+        let is_alone = |run: &Run| run.world.known["t"][0].isr.len() == 1;
+        run.run_until("the smaller ISR", is_alone).unwrap();
+        run.writers = writers;
+        run.retire_writers().unwrap();
+        let is_tiered = |run: &Run| run.logs[0].tiered_to > 0;
+        run.run_until("the upload", is_tiered).unwrap();
+        assert_eq!(run.logs[0].batch(0).unwrap().outcome, outcome);
+
+        run.world.machines[follower].off_until = Duration::ZERO;
+        run.stop(leader, Duration::from_secs(20));
+        run.run_until("the election", |run| run.logs[0].bounds.losses > 0)
+            .unwrap();
+        assert_eq!(run.view().local_start.0, 0, "the log was restarted");
+        run.configure(0, &SMALL);
+        run.settle().unwrap();
+        assert_eq!(run.logs[0].batch(0).unwrap().outcome, outcome);
+        let marks = run.view().marks;
+        assert_eq!(marks.last_stable_offset, marks.log_end_offset);
+    }
 }
 
 /// Returns the offset of the first record from `offset` on, as a consumer finds it.
