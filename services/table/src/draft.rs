@@ -5,7 +5,7 @@ use ottla_client::error::Outcome;
 use ottla_rows::DataFile;
 
 use crate::manifest::{Content, Entry, Status, encode_stats};
-use crate::store::{Part, TableStore, new_path};
+use crate::store::{Part, TableStore, new_data_path, new_path};
 
 pub(crate) struct Draft {
     pub(crate) store: TableStore,
@@ -39,7 +39,10 @@ impl Draft {
         content: Content,
         file: &DataFile,
     ) -> Outcome<Entry> {
-        let path = new_path("data", self.version, "parquet");
+        let path = match content {
+            Content::Data => new_data_path(self.version, &file.bytes),
+            Content::PositionDeletes => new_path("data", self.version, "parquet"),
+        };
         Ok(Entry {
             status: Status::Added,
             snapshot_id: self.snapshot_id,

@@ -207,7 +207,11 @@ impl Files {
         if chosen.is_empty() {
             return Ok(false);
         }
-        let read = |location: &String| draft.store.read(self.part, relative(location));
+        let read = |location: &String| {
+            let (store, path) = (&draft.store, relative(location));
+            let file = store.read(self.part, path)?;
+            store.check_data(self.part, path, &file).map(|()| file)
+        };
         let small = chosen.iter().map(read).collect::<Outcome<Vec<_>>>()?;
         let Some(file) = rows::concatenate(&small).map_err(unconvertible)? else {
             return Ok(false);

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_archive::store::Store;
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_protocol::batch::checksum;
 use ottla_protocol::types::TopicId;
 
 use crate::metadata::{Metadata, VERSIONS_KEPT};
@@ -246,6 +247,16 @@ impl TableStore {
         self.read_range(part, path, 0..FILE_BYTES_MAX)
     }
 
+    /// Fails if a file of rows has changed since it was written.
+    pub(crate) fn check_data(&self, part: Part, path: &str, file: &[u8]) -> Outcome {
+        let named = path.split('.').nth(1);
+        let named = named.and_then(|digits| u32::from_str_radix(digits, 16).ok());
+        match named.is_none_or(|named| named == checksum(file)) {
+            true => Ok(()),
+            false => Err(self.damaged(part, path, "its checksum is not the one in its name")),
+        }
+    }
+
     pub(crate) fn read_range(&self, part: Part, path: &str, range: Range<u64>) -> Outcome<Bytes> {
         let bytes = self.objects().get(&self.path(part, path), range)?;
         bytes.ok_or_else(|| self.damaged(part, path, "the file does not exist"))
@@ -283,6 +294,12 @@ pub(crate) fn metadata_path(version: i64) -> String {
 /// Returns the path for a new file, which only the commit of `version` may use.
 pub(crate) fn new_path(folder: &str, version: i64, extension: &str) -> String {
     format!("{folder}/{version:010}-{}.{extension}", random_uuid())
+}
+
+/// Like [`new_path`], for a file of rows. Its name has its CRC-32C, because Iceberg's manifests
+/// have no checksums, and a log table may have the only copy of its rows.
+pub(crate) fn new_data_path(version: i64, file: &[u8]) -> String {
+    new_path("data", version, &format!("{:08x}.parquet", checksum(file)))
 }
 
 /// Returns the version for which a file was written, or `None` if the name is not one of ours.

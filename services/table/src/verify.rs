@@ -112,6 +112,7 @@ impl Comparison<'_> {
         let path = relative(&data.entry.location);
         let file = store.read(part, path)?;
         let size_bytes = file.len() as u64;
+        let (checked, differences) = (store.check_data(part, path, &file), self.report.differences);
         let (mut position, mut hashes) = (0, Vec::new());
         let visit = |partition, offset, hash| {
             if !data.deleted.contains(position) && self.admit(partition, offset) {
@@ -153,7 +154,11 @@ impl Comparison<'_> {
                 Ok::<_, Error>(())
             })?;
         }
-        Ok(())
+        // The rows that differ tell more about a damaged file than its checksum does.
+        match self.report.differences > differences {
+            true => Ok(()),
+            false => checked,
+        }
     }
 
     /// Notes a live row. Returns true if it is expected, so that its values must be compared.

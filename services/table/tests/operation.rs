@@ -339,6 +339,32 @@ fn verify_finds_a_changed_value_a_lost_delete_and_a_missing_file() -> Result<()>
 }
 
 #[test]
+fn a_changed_file_whose_records_are_gone_fails_verify_and_is_not_merged() -> Result<()> {
+    let node = Node::start(&[LOG])?;
+    node.change(0, "a=first")?;
+    node.has("first")?;
+    node.change(0, "b=second")?;
+    node.has("first second")?;
+    node.run("topic trim t:0 --before 2 --yes")?;
+    let file = files(&node.tables(), "parquet").remove(1);
+    let sound = std::fs::read(&file)?;
+    let at = sound.windows(6).position(|it| it == b"second").unwrap();
+    flip_byte(&file, |_| at)?;
+    let output = ottla(node.broker.bootstrap(), "table verify t")?;
+    let has_failed = !output.status.success() && output.all().contains("checksum");
+    ensure!(has_failed, "{}", output.all());
+    eventually(|| {
+        node.change(0, "c=third")?;
+        let health = ottla(node.broker.bootstrap(), "cluster health")?.all();
+        ensure!(health.contains("checksum"), "{health}");
+        Ok(())
+    })?;
+    std::fs::write(&file, &sound)?;
+    node.is_failing(None)?;
+    node.run("table verify t").map(drop)
+}
+
+#[test]
 fn a_log_table_that_loses_its_metadata_or_a_data_file_is_reported_and_not_replaced() -> Result<()> {
     let node = Node::start(&[LOG, ("ottla.table.snapshot.retention.ms", "1000")])?;
     node.change(0, "a=1 b=2")?;
