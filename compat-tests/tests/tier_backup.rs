@@ -78,7 +78,7 @@ impl Source {
         Ok(Source { broker, ..self })
     }
 
-    /// Damages the local segment with this base offset at this position, and truncates the log there.
+    /// Damages a local segment at this position, and truncates the log there.
     fn lose_tail(self, base_offset: i64, position: usize) -> Result<Source> {
         let settings = self.broker.stop()?;
         let segment = &settings.data().join(format!("t-0/{base_offset:020}.log"));

@@ -32,8 +32,8 @@ pub(crate) enum TransactionCommand {
     ///
     /// Aborting by transactional id also fences the producer with that id. Use this for a producer
     /// that has stopped. Aborting by partition and producer id is for a hanging transaction, which
-    /// no coordinator knows and which blocks read_committed consumers. `ottla topic describe` and
-    /// `kafka-transactions.sh find-hanging` show such transactions.
+    /// no coordinator knows and which blocks read_committed consumers.
+    /// `kafka-transactions.sh find-hanging` shows such transactions.
     Abort(AbortArgs),
 }
 
