@@ -16,6 +16,7 @@ mod density;
 mod descriptors;
 mod group_tool;
 mod health;
+mod holds;
 mod hostile;
 mod hostile_groups;
 mod http;

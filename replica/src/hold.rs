@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
 use ottla_metrics::ArchiveSample;
-use ottla_protocol::types::{Offset, TopicId};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use parking_lot::Mutex;
 
 use crate::clock::Clock;
@@ -25,11 +25,15 @@ use ottla_controller::MetadataImage;
 
 const LOG_EVERY_MS: i64 = 60_000;
 
+/// The end offset of a partition in a backup, and the partition's leader epoch at that time.
+/// Backups of release 46b5426 have no epoch.
+pub type BackupEnd = (Offset, Option<LeaderEpoch>);
+
 /// The time and extent of a topic's newest backup.
 struct Archived {
     time_ms: i64,
     /// The backup's end offsets, indexed by partition.
-    ends: Vec<Offset>,
+    ends: Vec<BackupEnd>,
 }
 
 pub struct Hold {
@@ -56,7 +60,7 @@ impl Hold {
     }
 
     /// Replaces the known backups with the time and end offsets of each topic's newest backup.
-    pub fn release(&self, backups: impl Iterator<Item = (TopicId, i64, Vec<Offset>)>) {
+    pub fn release(&self, backups: impl Iterator<Item = (TopicId, i64, Vec<BackupEnd>)>) {
         let archived = backups.map(|(id, time_ms, ends)| (id, Archived { time_ms, ends }));
         self.archived.store(Arc::new(archived.collect()));
     }
@@ -68,20 +72,33 @@ impl Hold {
 
     /// Returns the end offset of the partition's newest backup, if one is known.
     pub fn archived_end(&self, partition: &Partition) -> Option<Offset> {
+        self.backup_end(partition).map(|(end, _)| end)
+    }
+
+    fn backup_end(&self, partition: &Partition) -> Option<BackupEnd> {
         let archived = self.archived.load();
         let ends = &archived.get(&partition.topic_id)?.ends;
         ends.get(usize::try_from(partition.index).ok()?).copied()
     }
 
-    /// Returns the first offset that the archive lacks, or `None` if the topic is not archived.
-    fn lacks_from(&self, partition: &Partition) -> Option<Offset> {
+    fn is_archived(&self, partition: &Partition) -> bool {
         let archive = &self.live_config.get().archive;
         // A hidden topic is not copied, so its records wait for its undeletion or its purge.
-        let is_archived = match hidden_id(&partition.topic) {
+        match hidden_id(&partition.topic) {
             Some(_) => archive.url.is_some(),
             None => archive.includes(&partition.topic),
+        }
+    }
+
+    /// Returns the first offset that the archive lacks, or `None` if the topic is not archived.
+    fn lacks_from(&self, partition: &Partition) -> Option<Offset> {
+        // After a truncation, records of a later epoch have offsets below the backup's end.
+        let from = || match self.backup_end(partition)? {
+            (end, Some(epoch)) => Some(end.min(partition.end_of_epoch(epoch)?.1)),
+            (end, None) => Some(end),
         };
-        is_archived.then(|| self.archived_end(partition).unwrap_or(Offset::ZERO))
+        self.is_archived(partition)
+            .then(|| from().unwrap_or(Offset::ZERO))
     }
 
     /// Returns the offset from which records must not be removed because the archive or the table
@@ -98,10 +115,10 @@ impl Hold {
     /// Notes that retention or compaction has removed records below `end`, and logs an error if the
     /// archive may lack them.
     pub(crate) fn note_removal(&self, partition: &Partition, end: Offset) {
-        let from = self.lacks_from(partition);
-        let Some(from) = from.filter(|from| *from < end) else {
+        let from = self.archived_end(partition).unwrap_or(Offset::ZERO);
+        if from >= end || !self.is_archived(partition) {
             return;
-        };
+        }
         self.count(|counted| counted.overruns += 1);
         let now_ms = self.clock.wall_ms();
         if now_ms.saturating_sub(self.logged_ms.load(Ordering::Relaxed)) >= LOG_EVERY_MS {

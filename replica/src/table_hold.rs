@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_protocol::types::{Offset, TopicId};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use parking_lot::Mutex;
 
 use crate::live_config::LiveConfig;
@@ -15,8 +15,9 @@ use crate::partition::Partition;
 
 #[derive(Default)]
 struct Progress {
-    /// The first offset that the table lacks, indexed by partition.
-    lacks_from: Vec<i64>,
+    /// For each partition, the first offset that the table lacks, and the leader epoch of the last
+    /// record that it has read.
+    lacks_from: Vec<(Offset, LeaderEpoch)>,
     failure: Option<String>,
 }
 
@@ -33,7 +34,7 @@ impl TableHold {
         }
     }
 
-    pub fn release(&self, topic: TopicId, offsets: Vec<i64>) {
+    pub fn release(&self, topic: TopicId, offsets: Vec<(Offset, LeaderEpoch)>) {
         self.tables.lock().entry(topic).or_default().lacks_from = offsets;
     }
 
@@ -57,9 +58,17 @@ impl TableHold {
     pub fn lacks_from(&self, partition: &Partition) -> Option<Offset> {
         self.live_config.get().table.url.as_ref()?;
         partition.config().table.kind.as_ref()?;
+        // After a truncation, the log has other records than the table at the same offsets.
+        let from = self.released(partition).and_then(|(from, epoch)| {
+            let (found, end) = partition.end_of_epoch(epoch)?;
+            (found == epoch).then_some(from.min(end))
+        });
+        Some(from.unwrap_or(Offset::ZERO))
+    }
+
+    fn released(&self, partition: &Partition) -> Option<(Offset, LeaderEpoch)> {
         let tables = self.tables.lock();
-        let table = tables.get(&partition.topic_id);
-        let from = table.and_then(|table| table.lacks_from.get(partition.index as usize));
-        Some(Offset(from.copied().unwrap_or(0)))
+        let offsets = &tables.get(&partition.topic_id)?.lacks_from;
+        offsets.get(partition.index as usize).copied()
     }
 }

@@ -12,7 +12,7 @@ use ottla_archive::store::Store;
 use ottla_broker::broker::Broker;
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::{Error, ErrorKind, Reason};
-use ottla_protocol::types::{BrokerId, Offset};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -118,7 +118,8 @@ impl Host for BrokerHost {
     fn release(&self, archived: &[Topic]) {
         if let Some(broker) = self.broker.upgrade() {
             broker.replicas.hold.release(archived.iter().map(|topic| {
-                let ends = topic.partitions.iter().map(|marks| Offset(marks.end));
+                let all = topic.partitions.iter();
+                let ends = all.map(|it| (Offset(it.end), it.leader_epoch.map(LeaderEpoch)));
                 (topic.id, topic.until_ms, ends.collect())
             }));
         }

@@ -12,7 +12,7 @@ use ottla_config::Config;
 use ottla_config::table::TABLE_KEY;
 use ottla_controller::record::ConfigResource;
 use ottla_protocol::schema_id::SchemaId;
-use ottla_protocol::types::TopicId;
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_registry::Registry;
 use ottla_registry::bodies::Deleted;
 use ottla_registry::codec::{Missing, Source};
@@ -127,7 +127,7 @@ impl Host for BrokerHost {
         existing.cloned().unwrap_or_else(std::env::temp_dir)
     }
 
-    fn release(&self, topic: TopicId, offsets: Vec<i64>) {
+    fn release(&self, topic: TopicId, offsets: Vec<(Offset, LeaderEpoch)>) {
         if let Some(broker) = self.broker.upgrade() {
             broker.replicas.hold.tables.release(topic, offsets);
         }

@@ -6,7 +6,7 @@
 //! `crate::retention`, and DeleteRecords is handled elsewhere.
 
 use ottla_config::TopicConfig;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::log::{AgeCheck, Expired, Log, LogError, OldFiles, Retention};
 
 use super::{Partition, PartitionError};
@@ -66,6 +66,18 @@ fn guarded(
 }
 
 impl Partition {
+    /// Returns the newest leader epoch of this replica's log that is not above `epoch`, and the end
+    /// of its records. Returns `None` if the log is unavailable or knows no epoch.
+    pub(crate) fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        let found = self.with_lock_timeout(|inner, effects| {
+            effects.found_nothing = true;
+            let log = inner.log()?;
+            let latest = log.leader_epochs().latest();
+            Ok(latest.and_then(|latest| log.end_offset_for_epoch(epoch.min(latest))))
+        });
+        found.ok().flatten()
+    }
+
     /// Finds the expired segments, and requests a log start offset after them. From `cleared_to`
     /// on, a tombstone may hide a value in another partition.
     pub fn expire(

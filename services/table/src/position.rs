@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
+use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_state::query::Stand;
 use ottla_state::topic::ResolvedCut;
 use ottla_state::{Brokers, Cut, Offsets};
@@ -61,6 +62,12 @@ impl Position {
     /// Returns the offsets from which the records are still needed.
     pub fn resume(&self) -> Vec<i64> {
         self.0.iter().map(PartitionPosition::resume).collect()
+    }
+
+    /// Like [`Position::resume`], with the leader epoch of each partition's last record.
+    pub(crate) fn needed_from(&self) -> Vec<(Offset, LeaderEpoch)> {
+        let of = |one: &PartitionPosition| (Offset(one.resume()), LeaderEpoch(one.epoch));
+        self.0.iter().map(of).collect()
     }
 
     pub(crate) fn starts(&self) -> Cut {

@@ -13,7 +13,7 @@ use std::{io, thread};
 use ottla_client::cluster::Cluster;
 use ottla_client::error::Outcome;
 use ottla_client::state::Remote;
-use ottla_protocol::types::TopicId;
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_rows::Schemas;
 use parking_lot::Mutex;
 
@@ -44,8 +44,9 @@ pub trait Host: Send + Sync + 'static {
     fn marker(&self) -> Option<String>;
     /// Returns a folder for temporary files.
     fn scratch(&self) -> PathBuf;
-    /// Allows retention and compaction to remove the records below these offsets.
-    fn release(&self, topic: TopicId, offsets: Vec<i64>);
+    /// Allows retention and compaction to remove the records below these offsets, in logs that
+    /// have records of these epochs.
+    fn release(&self, topic: TopicId, offsets: Vec<(Offset, LeaderEpoch)>);
     /// Sets or clears the reason why a topic's table makes no progress.
     fn report(&self, topic: TopicId, failure: Option<String>);
 }
@@ -279,6 +280,6 @@ impl Job {
 fn release(shared: &Shared, marker: &str, topic: TopicId, head: &Head) -> Outcome {
     shared.tables.check_marker(marker)?;
     let position = Properties::of(&head.metadata)?.position;
-    shared.host.release(topic, position.resume());
+    shared.host.release(topic, position.needed_from());
     Ok(())
 }
