@@ -48,6 +48,7 @@ mod three_brokers;
 mod tier;
 mod tier_backup;
 mod tier_observe;
+mod tier_outcomes;
 mod tier_readers;
 mod tier_truncation;
 mod tls;

@@ -16,12 +16,12 @@ use bytes::Bytes;
 use ottla_config::TopicConfig;
 use ottla_controller::tier::TierState;
 use ottla_protocol::batch::BatchHeader;
-use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_storage::archive::Piece;
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};
+use ottla_storage::archive::{Piece, batches};
 use ottla_storage::disk::RecordData;
 use ottla_storage::log::{
     AbortedTransaction, AppendTimeMetadata, BadBatchRange, EpochHistory, Log, LogError, Marker,
-    Retention, TailSize, TierBoundary, TieredTransaction,
+    Retention, TailSize, TierBoundary, TieredTransaction, ended_transaction,
 };
 
 use super::retaining::retention_of;
@@ -32,6 +32,7 @@ use super::{
 /// The log may change during a read that does not hold the partition's lock. After this many
 /// attempts the read takes the lock.
 const ATTEMPTS_MAX: usize = 8;
+const SEARCH_STEP_BYTES: u32 = 256 << 10;
 
 /// The context of a read of offsets that only the tier has.
 #[derive(Debug)]
@@ -335,18 +336,48 @@ impl Partition {
     /// Returns the header of the first local batch that ends at or after `offset`, even if it is
     /// not stable yet. Blocks on the disk.
     pub fn batch_at(&self, offset: Offset) -> Result<Option<BatchHeader>, PartitionError> {
+        let bytes = self.read_all_from(offset, 1)?.0;
+        Ok(BatchHeader::parse(&bytes).ok())
+    }
+
+    /// Returns whether a producer's first marker from `offset` on is a commit, or `None` if the log
+    /// has none. Blocks on the disk.
+    pub fn next_outcome(
+        &self,
+        producer_id: ProducerId,
+        mut offset: Offset,
+    ) -> Result<Option<bool>, PartitionError> {
+        let end = self.marks()?.log_end_offset;
+        while offset < end {
+            let (bytes, next_offset) = self.read_all_from(offset, SEARCH_STEP_BYTES)?;
+            let mut own = batches(&bytes).filter(|it| it.header().producer_id == producer_id);
+            let outcome = own.find_map(ended_transaction);
+            if outcome.is_some() || next_offset <= offset {
+                return Ok(outcome);
+            }
+            offset = next_offset;
+        }
+        Ok(None)
+    }
+
+    /// Reads at least one batch, even if it is not stable, and returns the next offset too.
+    fn read_all_from(
+        &self,
+        offset: Offset,
+        max_bytes: u32,
+    ) -> Result<(Vec<u8>, Offset), PartitionError> {
         let read = self.read(&ReadFrom {
             offset,
-            max_bytes: 1,
+            max_bytes,
             at_least_one: true,
             isolation: Isolation::All,
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
             allows_follower: false,
         })?;
-        let first = read.data.into_iter().next().map(|it| self.bytes_of(it));
-        let first = first.transpose()?;
-        Ok(first.and_then(|bytes| BatchHeader::parse(&bytes).ok()))
+        let bytes = |data| self.bytes_of(data);
+        let parts: Vec<Bytes> = read.data.into_iter().map(bytes).collect::<Result<_, _>>()?;
+        Ok((parts.concat(), read.next_offset))
     }
 
     fn bytes_of(&self, data: RecordData) -> Result<Bytes, LogError> {

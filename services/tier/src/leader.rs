@@ -9,6 +9,7 @@ mod copy;
 mod expire;
 mod generation;
 mod merge;
+mod outcomes;
 mod recover;
 mod sweep;
 
@@ -156,6 +157,17 @@ impl<'a> Leader<'a> {
             root: Root::clone(&root),
             garbage: Vec::new(),
         })
+    }
+
+    /// Moves the entries that end after `from` out of their pages, so that they can be changed.
+    async fn dissolve_pages(&self, edit: &mut Edit, from: i64) -> Result<(), TierError> {
+        while let Some(page) = edit.root.pages.pop_if(|page| page.end > from) {
+            let entries = &self.tier.page(self.of, &page).await?.entries;
+            let live = index::after(entries, edit.root.start).iter().cloned();
+            edit.root.recent.splice(..0, live);
+            edit.garbage.push(Garbage::Index(page.name));
+        }
+        Ok(())
     }
 
     /// Reads the last byte of an object that the store has acknowledged.

@@ -33,6 +33,8 @@ struct Upkeep {
     trash: Trash,
     /// The leader epoch for which the sweeps were scheduled.
     led_in: Option<LeaderEpoch>,
+    /// Whether the index is known to have the log's outcomes of transactions in that epoch.
+    has_outcomes: bool,
     sweep: Option<Sweep>,
     next_sweep: Option<Instant>,
     /// The time after which the requests of the last failed attempt should have ended.
@@ -259,6 +261,7 @@ impl Tier {
         let epoch = Some(view.marks.leader_epoch);
         let is_new = std::mem::replace(&mut upkeep.led_in, epoch) != epoch;
         if is_new {
+            upkeep.has_outcomes = false;
             (upkeep.sweep, upkeep.next_sweep) = (None, None);
             // The requests of the previous leader may still be under way.
             upkeep.last_sweep_after = Some(self.clock.now() + timeout * 2);
@@ -300,7 +303,11 @@ impl Tier {
             leader.create_index().await?;
         }
         let expired = leader.expire().await;
-        let copied = leader.copy(upkeep.sealed_to).await;
+        let copied = async {
+            upkeep.has_outcomes = upkeep.has_outcomes || leader.correct_outcomes().await?;
+            leader.copy(upkeep.sealed_to).await
+        };
+        let copied = copied.await;
         // A damaged index is replaced once its records have been deleted.
         let is_damaged = |it: &Result<bool, TierError>| matches!(it, Err(TierError::Damaged(_)));
         if (is_damaged(&expired) || is_damaged(&copied))

@@ -196,14 +196,7 @@ impl<'a> Leader<'a> {
             return Ok(false);
         }
         let mut edit = self.edit().await?;
-        while let Some(page) = edit.root.pages.pop_if(|page| page.end > offsets.start) {
-            let entries = &self.tier.page(self.of, &page).await?.entries;
-            let live = crate::index::after(entries, edit.root.start)
-                .iter()
-                .cloned();
-            edit.root.recent.splice(..0, live);
-            edit.garbage.push(Garbage::Index(page.name));
-        }
+        self.dissolve_pages(&mut edit, offsets.start).await?;
         let object_bytes = self.tier.config().tier.object_bytes;
         let replaced = edit.root.remove(&offsets);
         let (mut uploads, mut next) = (VecDeque::new(), from);
