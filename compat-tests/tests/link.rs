@@ -527,7 +527,7 @@ fn the_way_back_is_open_after_retention_and_a_copy_keeps_its_own_past() -> Resul
     soon_says(b, "consume u -e", "1")?;
     ottla(
         b,
-        "topic config u --set retention.ms=-1 --set ottla.state.index=true",
+        "topic config u --set retention.ms=-1 --set ottla.state.index=true --set ottla.table=log",
     )?;
     ottla(a, "topic config t --set retention.ms=123456789")?;
     ottla(
@@ -541,6 +541,7 @@ fn the_way_back_is_open_after_retention_and_a_copy_keeps_its_own_past() -> Resul
         !settings.contains("123456789") && settings.contains("ottla.state.index"),
         "{settings}"
     );
+    ensure!(settings.contains("ottla.table"), "{settings}");
     ottla(a, "topic trim u --before end --yes; produce u -k b 2")?;
     soon_says(b, "consume u -e", "1\n2")?;
     ottla(b, "link promote east; produce t -k a 3")?;

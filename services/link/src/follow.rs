@@ -41,9 +41,10 @@ pub fn is_followed(key: &str, is_set_on_topic: bool) -> bool {
 }
 
 /// Returns whether a copy may override this setting. These settings control how much history a
-/// topic keeps.
+/// topic keeps, and its table.
 fn may_be_overridden(key: &str) -> bool {
-    key.starts_with("ottla.state.") || key.starts_with("retention.")
+    let prefixes = ["ottla.state.", "ottla.table", "retention."];
+    prefixes.iter().any(|prefix| key.starts_with(prefix))
 }
 
 /// Serializes the source's values of the settings that a copy may override. A local value that

@@ -188,7 +188,7 @@ impl Goal {
         if error.reason == Reason::LogTruncatedBelowArchive {
             self.manifest.diverged.insert(topic_id);
         }
-        self.leave_out(topic_id, &error.what);
+        self.leave_out(topic_id, &error.summary());
         self.errors.push(error);
     }
 
