@@ -148,7 +148,10 @@ impl<'a> Leader<'a> {
             edit.root.open.clear();
         }
         let others = self.choose_generation(&mut edit.root, from.0).await?;
-        edit.root.complete_from = edit.root.complete_from.max(self.view.compacted_to.0);
+        // A log that began at the tier's boundary counts as compacted up to there.
+        if self.view.compacted_to > self.view.local_start {
+            edit.root.complete_from = edit.root.complete_from.max(self.view.compacted_to.0);
+        }
         let mut uploads = VecDeque::new();
         for _ in 0..STEP_OBJECTS {
             let next = Leader::next_copy(&self.view, (from, left_bytes), sealed_to, object_bytes);
