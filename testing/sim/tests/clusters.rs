@@ -305,6 +305,12 @@ fn a_seed_of_a_share_group_repeats_exactly() {
     assert_eq!(run(), run());
 }
 
+/// In this seed, an unclean leader copies records of an older epoch to a tier that was trimmed.
+#[test]
+fn a_trimmed_tier_forgets_the_epochs_of_its_records() {
+    tier::run(35, None).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn tiered_topics_keep_every_record_and_leak_no_object_under_faults() {
     let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(8, 100));

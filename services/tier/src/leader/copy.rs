@@ -147,6 +147,10 @@ impl<'a> Leader<'a> {
         if from.0 > edit.root.end {
             edit.root.open.clear();
         }
+        if !self.state.has_records() {
+            // After an unclean election, the next records may have older epochs than the last ones.
+            edit.root.epochs.clear();
+        }
         let others = self.choose_generation(&mut edit.root, from.0).await?;
         // A log that began at the tier's boundary counts as compacted up to there.
         if self.view.compacted_to > self.view.local_start {

@@ -233,7 +233,9 @@ impl Log {
         let header = *view.header();
         let (offset, producer) = (header.base_offset.0, header.producer_id.0);
         let mut outcome = Outcome::Committed;
+        // A second unclean election may bring back a log in which the transaction continues.
         if let Some((_, commits)) = self.lost_markers.remove(&producer)
+            && self.bounds.losses == 1
             && ended_transaction(view) != Some(commits)
         {
             let what = format!("lacks the marker of a tiered transaction at {offset}");
