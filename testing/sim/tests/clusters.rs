@@ -312,6 +312,11 @@ fn a_trimmed_tier_forgets_the_epochs_of_its_records() {
 }
 
 #[test]
+fn a_new_leader_does_not_take_the_tiers_youngest_record_for_that_of_the_log() {
+    tier::run(67, None).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
 fn tiered_topics_keep_every_record_and_leak_no_object_under_faults() {
     let (met, seeds) = (Mutex::new(Counts::new()), quick_or_long(8, 100));
     in_parallel(seeds, |seed| {

@@ -298,7 +298,11 @@ fn find_by_time(
     // As without a tier, there is no result while the youngest record is not visible yet.
     if let (ByTime::Youngest, None, Some(older)) = (by, local, older) {
         let younger = ByTime::AtLeast(older.timestamp.saturating_add(1));
-        if partition.find_by_time(younger, isolation)?.is_some() {
+        // A new leader's high watermark may still be below younger records that are committed.
+        let marks = partition.marks()?;
+        if marks.high_watermark < marks.epoch_start_offset
+            || partition.find_by_time(younger, isolation)?.is_some()
+        {
             return Ok(None);
         }
     }
