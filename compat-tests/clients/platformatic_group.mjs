@@ -4,12 +4,15 @@
 // compat-tests/src/clients/transactions.rs says.
 
 import { createRequire } from 'node:module'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { obey, options, say, sayError } from './agent.mjs'
 
 const resolve = createRequire(`${process.env.NODE_PATH}/`).resolve
 const platformatic = await import(pathToFileURL(resolve('@platformatic/kafka')))
 const { Admin, Consumer, FetchIsolationLevels, Producer } = platformatic
+
+const COMMIT_INTERVAL_MS = 100
 
 const { bootstrap, topic, group } = options
 const client = { clientId: 'ottla-compat', bootstrapBrokers: [bootstrap], retryDelay: 100 }
@@ -47,6 +50,18 @@ async function commit(partitions) {
   if (!wanted.length) return
   await consumer.commit({ offsets: wanted })
   say('commit', { offsets: Object.fromEntries(wanted.map((o) => [o.partition, o.offset])) })
+}
+
+// The client's `autocommit` also sends commits while the member joins. They have the old
+// generation, so the client joins again for each, and each join of the leader starts a rebalance.
+async function commitBetweenRebalances() {
+  let joining = false
+  consumer.on('consumer:group:rebalance', () => (joining = true))
+  consumer.on('consumer:group:join', () => (joining = false))
+  while (!consumer.closed) {
+    if (!joining) await commit(owned().filter((it) => position.has(it))).catch(sayError)
+    await sleep(COMMIT_INTERVAL_MS)
+  }
 }
 
 // The next ten messages after what is committed.
@@ -121,10 +136,11 @@ const start = options.seek_ms
   ? { mode: 'manual', offsets: await offsetsAt(options.seek_ms) }
   : { mode: 'committed', fallbackMode: options.reset === 'none' ? 'fail' : options.reset }
 // One commit per record would be slower than the records come.
-const autocommit = options.commit === 'batch' ? 100 : false
+const autocommit = options.commit === 'batch' && !classic ? COMMIT_INTERVAL_MS : false
 const stream = await consumer.consume({ topics: [topic], autocommit, ...start })
 stream.on('autocommit', (error) => (error ? sayError(error) : say('sent')))
 stream.on('error', sayError)
+if (options.commit === 'batch' && classic) commitBetweenRebalances()
 // The new protocol changes assignments without an event of its own.
 setInterval(() => JSON.stringify(owned()) !== last && sayAssignment(), 20)
 stream.on('data', ({ partition, offset, value }) => {
