@@ -1,13 +1,22 @@
-//! The holds for tables and for the archive, after an unclean election has reused offsets.
+//! The holds for tables and for the archive: after an unclean election has reused offsets, and on
+//! a linked topic.
 
 use anyhow::{Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::upgrade::ottla_ok;
-use ottla_testkit::broker::Settings;
+use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::wait::eventually;
 
 /// `copy` is the word for the table or the archive in the names of keys and metrics.
+fn wait_until_copied(broker: &Broker, copy: &str) -> Result<()> {
+    eventually(|| {
+        let metrics = broker.http_get("/metrics")?.1;
+        ensure!(metrics.contains(&format!("\nottla_{copy}_lag_records 0")));
+        Ok(())
+    })
+}
+
 fn keeps_the_records_that_took_lost_offsets(copy: &str, table: &str) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let settings = |it: Settings| {
@@ -33,11 +42,7 @@ fn keeps_the_records_that_took_lost_offsets(copy: &str, table: &str) -> Result<(
     client::change(bootstrap, "t", 1, "a=1 b=2")?;
     cluster.take(2)?.stop()?;
     client::change(bootstrap, "t", 1, "a=lost b=lost c=lost")?;
-    eventually(|| {
-        let metrics = cluster.broker(1)?.http_get("/metrics")?.1;
-        ensure!(metrics.contains(&format!("\nottla_{copy}_lag_records 0")));
-        Ok(())
-    })?;
+    wait_until_copied(cluster.broker(1)?, copy)?;
     run("topic config t --set ottla.table.commit.interval.ms=1h")?;
     cluster.take(1)?.stop()?;
     cluster.begin(2)?;
@@ -65,4 +70,51 @@ fn retention_waits_for_a_table_that_has_other_records_at_the_same_offsets() -> R
 #[test]
 fn retention_waits_for_an_archive_that_has_other_records_at_the_same_offsets() -> Result<()> {
     keeps_the_records_that_took_lost_offsets("archive", "none")
+}
+
+fn delays_the_deletions_of_a_links_source(copy: &str, table: &str) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (store, unmounted) = (folder.path().join(copy), folder.path().join("unmounted"));
+    let source = Broker::start_ours(|it| it)?;
+    let destination = Broker::start_ours(|it| {
+        it.with(&format!("ottla.{copy}.url"), store.display())
+            .with("ottla.archive.interval.ms", 300)
+    })?;
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let wait_for_offsets = |expected| {
+        eventually(|| {
+            let marks = client::watermarks(to, "t", 0)?;
+            ensure!(marks == expected, "{marks:?} instead of {expected:?}");
+            Ok(())
+        })
+    };
+    let keys = format!("-c ottla.table={table} -c ottla.table.commit.interval.ms=100");
+    ottla_ok(from, &format!("topic create t -p 1 {keys}"))?;
+    client::change(from, "t", 0, "a=0 b=1")?;
+    ottla_ok(from, "topic trim t --before 1 --yes")?;
+    ottla_ok(to, &format!("link create l --from {from} --topics t"))?;
+    // The hold does not cover the offsets that the copy never had.
+    wait_for_offsets((1, 2))?;
+    wait_until_copied(&destination, copy)?;
+
+    std::fs::rename(&store, &unmounted)?;
+    client::change(from, "t", 0, "c=2 d=3")?;
+    wait_for_offsets((1, 4))?;
+    ottla_ok(from, "topic trim t --before 4 --yes")?;
+    client::change(from, "t", 0, "e=4")?;
+    wait_for_offsets((2, 5))?;
+
+    // The deletion arrives although nothing more happens at the source.
+    std::fs::rename(&unmounted, &store)?;
+    wait_for_offsets((4, 5))
+}
+
+#[test]
+fn a_link_deletes_only_records_that_the_table_has() -> Result<()> {
+    delays_the_deletions_of_a_links_source("table", "log")
+}
+
+#[test]
+fn a_link_deletes_only_records_that_the_archive_has() -> Result<()> {
+    delays_the_deletions_of_a_links_source("archive", "none")
 }

@@ -18,6 +18,7 @@ use ottla_link::definition::{Keys, Link, link_of};
 use ottla_link::layout::LocalTopic;
 use ottla_link::report::Progress;
 use ottla_link::run::{Links, Node};
+use ottla_protocol::types::TopicId;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -123,6 +124,12 @@ impl Node for Host {
 
     fn has_topic(&self, name: &str) -> bool {
         self.read(|image| image.topics.by_name(name).is_some())
+    }
+
+    fn held_from(&self, topic: TopicId, partition: i32) -> Option<i64> {
+        let replicas = &self.broker()?.replicas;
+        let topic = replicas.partitions.topic_by_id(topic)?;
+        Some(replicas.hold.on(topic.partition(partition)?)?.0)
     }
 
     fn accepts_config(&self, key: &str, value: &str) -> bool {

@@ -18,6 +18,7 @@ use ottla_client::cluster::offsets::At;
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_client::values::epoch_ms;
+use ottla_protocol::types::TopicId;
 use parking_lot::{Condvar, Mutex};
 
 use crate::definition::{Link, State};
@@ -38,6 +39,9 @@ pub trait Node: Send + Sync {
     /// Returns the topics whose `ottla.mirror.of` names this link.
     fn copies(&self, link: &str) -> Vec<LocalTopic>;
     fn has_topic(&self, name: &str) -> bool;
+    /// Returns the offset from which a local partition keeps its records, because its archive or
+    /// its table lacks them.
+    fn held_from(&self, topic: TopicId, partition: i32) -> Option<i64>;
     /// Returns whether this is a valid topic setting in this cluster.
     fn accepts_config(&self, key: &str, value: &str) -> bool;
     /// Connects to this cluster with the broker's own permissions.

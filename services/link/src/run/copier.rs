@@ -37,7 +37,7 @@ pub(super) type Share = BTreeMap<At, Arc<LocalTopic>>;
 struct FetchState {
     topic_id: TopicId,
     end: i64,
-    /// The source's log start offset and high watermark.
+    /// The log start offset that was last written to the copy, and the source's high watermark.
     marks: Option<(i64, i64)>,
     /// The source leader and epoch under which the source's log was verified to continue the copy.
     checked: Option<Leader>,
@@ -122,7 +122,8 @@ impl<'a> Copier<'a> {
         self.asked_ms = now_ms();
         let fetched = self.fetch(link);
         let is_quiet = |at: &At, range: &BatchRange| {
-            let marks = (range.log_start_offset, range.high_watermark);
+            let start = self.start_of_copy(link, &share[at], at, range);
+            let marks = (start, range.high_watermark);
             range.is_empty() && self.states[at].marks == Some(marks)
         };
         let (quiet, changed): (BTreeMap<_, _>, _) = fetched
@@ -200,19 +201,39 @@ impl<'a> Copier<'a> {
         self.source.fetch_ranges(&brokers, &ends.collect(), limits)
     }
 
+    /// Returns the log start offset that the copy should have. A link cannot tell the source's
+    /// retention from DeleteRecords, so both wait for the copy's archive and table. After a gap the
+    /// copy always starts where the source does, because the older records would give false states.
+    fn start_of_copy(&self, link: &Link, topic: &LocalTopic, at: &At, range: &BatchRange) -> i64 {
+        let start = range.log_start_offset;
+        let is_there = self.states[at].marks.is_some_and(|marks| marks.0 == start);
+        if range.is_lost || is_there {
+            return start;
+        }
+        if has_own_retention(link, topic) {
+            return 0;
+        }
+        let held_from = self.run.node.held_from(topic.id, at.1);
+        held_from.map_or(start, |from| from.min(start))
+    }
+
     fn write(&mut self, link: &Link, share: &Share, ranges: &BTreeMap<At, BatchRange>) {
         let run = self.run;
         let leaders = all_on(run.node.id(), ranges.keys());
         let mut to_write = ranges.clone();
         for (at, range) in &mut to_write {
-            if !range.is_lost && has_own_retention(link, &share[at]) {
-                range.log_start_offset = 0;
-            }
+            range.log_start_offset = self.start_of_copy(link, &share[at], at, range);
         }
         let write = || {
             for (at, written) in self.here.write_ranges(&leaders, &to_write) {
                 match written {
-                    Ok(()) => self.advance(&at, &ranges[&at]),
+                    Ok(()) => {
+                        let range = &to_write[&at];
+                        if let Some(state) = self.states.get_mut(&at) {
+                            state.marks = Some((range.log_start_offset, range.high_watermark));
+                        }
+                        self.advance(&at, range);
+                    }
                     Err(error) => self.back_off(&at, Health::Retrying, &sentence(&error)),
                 }
             }
@@ -238,7 +259,7 @@ impl<'a> Copier<'a> {
             ..
         } = *range;
         if let Some(state) = self.states.get_mut(at) {
-            (state.end, state.marks) = (end, Some((range.log_start_offset, high_watermark)));
+            state.end = end;
         }
         let stamp_ms = range.headers().last().map(|header| header.max_timestamp);
         self.run.note(at, |progress| {
