@@ -101,3 +101,57 @@ fn a_partition_without_an_earlier_commit_goes_back_only_if_it_was_empty() {
         "had committed no offset there",
     );
 }
+
+#[test]
+fn a_group_skips_the_later_records_of_its_own_topic_in_which_it_never_committed() {
+    require!(JQ);
+    let sh = Shell::new();
+    sh.run(
+        "for topic in in store own app-{x,empty,v2-x}-repartition; do create $topic -p 1; done
+        put app-x-repartition unread=1; put app-v2-x-repartition theirs=1
+        ottla group seek app -t in --to 0; ottla group seek app-v2 -t in --to 0; now >good
+        put app-x-repartition bad=1; put own bad=1",
+    );
+    let revert = "ottla state revert store -g app --at $(<good) -y --intermediate";
+    sh.tells(2, &format!("{revert} missing"), "none of the groups reads");
+    sh.tells(
+        0,
+        &format!("{revert} own"),
+        "\"app-v2-x-repartition\" is left out",
+    );
+    sh.prints(OFFSETS, "app-x-repartition:0=2 in:0=0 own:0=1");
+    sh.prints(
+        "ottla consume app-x-repartition -g app -e -o ndjson | pairs
+        ottla consume app-v2-x-repartition -e -o ndjson | pairs",
+        "unread=1\ntheirs=1",
+    );
+}
+
+#[test]
+fn a_group_does_not_go_back_to_records_that_compaction_has_removed() {
+    require!(JQ);
+    let sh = Shell::new();
+    sh.run(
+        "create store -p 1; create in -p 1 -c segment.ms=1 -c min.cleanable.dirty.ratio=0
+        put in first=1 a=1 a=2; ottla group seek app -t in --to 1; now >good
+        ottla topic config in --set cleanup.policy=compact
+        await 'put in b$RANDOM=1; ! ottla consume in -e -f %o, | grep ^0,1,'
+        ottla group seek app --to end; put store a=1; ottla consume store@offsets.0-1 -g app -n 1
+        now >later; put in c=1",
+    );
+    let revert = "ottla state revert store -g app -y --at";
+    sh.tells(3, &format!("{revert} $(<good)"), "compaction has");
+    sh.tells(0, &format!("{revert} $(<later)"), "1 group put back");
+}
+
+#[test]
+fn a_revert_names_the_stores_that_it_cannot_put_back_exactly() {
+    require!(JQ);
+    let sh = with_application();
+    let revert = "ottla state revert app-w-changelog -g app --at";
+    sh.run("create app-w-changelog -p 1 -c cleanup.policy=compact,delete");
+    let refused = sh.ends(3, &format!("{revert} $(<good)")).concat();
+    assert!(!refused.contains("--partial"), "{refused}");
+    sh.run("now >later; put app-w-changelog window=1");
+    sh.tells(0, &format!("{revert} $(<later)"), "windowed store");
+}

@@ -8,6 +8,7 @@ use ottla_admin::revert::{self, TRANSACTION_MS, Undo, check_partitions};
 use ottla_admin::writer::Writer;
 use ottla_client::cluster::transactions::Transactions;
 use ottla_client::cut;
+use ottla_client::error::Reason;
 use ottla_client::producer::Producer;
 use ottla_client::record::brief::brief;
 use ottla_state::At;
@@ -70,7 +71,7 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
         return rewind::run(args, &at, client);
     };
     let mut session = Session::reading(&args.archive, client)?;
-    let then = session.moment(topic, &at)?;
+    let then = earlier_cut(&mut session, topic, &at)?;
     let wanted = session.state(&then, &prefix)?;
     let id = revert::transactional_id(topic);
     let begin = || -> Outcome<_> {
@@ -118,6 +119,17 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
     // that the next command sees the reverted state.
     Transactions::start(session.cluster(client)?, &id, TRANSACTION_MS)?;
     report_concurrent_writes(client, &latest, &prefix, writer.stored)
+}
+
+/// Resolves the cut to go back to. The usual hint for a cut outside the window suggests
+/// `--partial`, which a revert refuses.
+pub(super) fn earlier_cut(session: &mut Session, topic: &str, at: &At) -> Outcome<ResolvedCut> {
+    session.moment(topic, at).map_err(|fault| {
+        if fault.id != Reason::CutOutsideWindow.id() {
+            return fault;
+        }
+        fault.hint("`ottla state window TOPIC` shows the range of available cuts")
+    })
 }
 
 pub(super) fn report_concurrent_writes(

@@ -13,7 +13,7 @@ use ottla_client::producer::Producer;
 use ottla_state::topic::{Diff, RecordPosition, ResolvedCut, State};
 use ottla_state::{At, time_text};
 
-use super::revert::{RevertArgs, report_concurrent_writes, warn};
+use super::revert::{RevertArgs, earlier_cut, report_concurrent_writes, warn};
 use super::session::{Session, print_skipped};
 use crate::arguments::ClientArgs;
 use crate::commands::produce::counted;
@@ -120,6 +120,7 @@ impl TopicChanges {
         let keys = diff.added + diff.changed + diff.removed;
         if keys > 0 {
             warn(session, topic, client)?;
+            warn_of_windows(session.cluster(client)?, topic);
         }
         print_skipped(&latest);
         Ok(TopicChanges { latest, diff, keys })
@@ -137,7 +138,7 @@ impl TopicChanges {
 
 /// Resolves a cut by time, and fails if the brokers had to choose an earlier time.
 fn exactly_at(session: &mut Session, topic: &str, time_ms: i64) -> Outcome<ResolvedCut> {
-    let cut = session.moment(topic, &At::Time(time_ms))?;
+    let cut = earlier_cut(session, topic, &At::Time(time_ms))?;
     let Some(earlier_ms) = cut.time_ms.filter(|it| *it != time_ms) else {
         return Ok(cut);
     };
@@ -172,6 +173,21 @@ fn warn_of_changelogs(
         }
     }
     Ok(())
+}
+
+/// Kafka Streams gives the changelog of a windowed store both cleanup policies. It restores the
+/// store's time from the latest window in the changelog, even if that window is deleted.
+fn warn_of_windows(cluster: &mut Cluster, topic: &str) {
+    let has_both = |policy: String| policy.contains("compact") && policy.contains("delete");
+    if topic.ends_with("-changelog")
+        && (cluster.topic_config(topic, "cleanup.policy")).is_some_and(has_both)
+    {
+        notice!(
+            "warning: \"{topic}\" seems to be a windowed store, whose time does not go back. \
+             Raise the store's retention by the event time that the application will process \
+             again, or Kafka Streams drops updates of those windows"
+        );
+    }
 }
 
 /// Whether a topic is named like an internal topic of the Kafka Streams application `group`.

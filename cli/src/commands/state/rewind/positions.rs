@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ottla_admin::writer::Writer;
-use ottla_client::cluster::Cluster;
 use ottla_client::cluster::offsets::{At as PartitionKey, EARLIEST, LATEST};
+use ottla_client::cluster::{Cluster, name_of};
 use ottla_client::consumer::reader::{Reader, ReaderOptions, Span};
 use ottla_client::error::Reason;
 use ottla_client::group::refused;
@@ -18,7 +18,7 @@ use ottla_client::group::view::GroupView;
 use ottla_client::producer::Producer;
 use ottla_client::record::Record;
 use ottla_protocol::types::TopicId;
-use ottla_state::topic::State;
+use ottla_state::topic::{ResolvedCut, State};
 use ottla_state::{At, time_text};
 
 use super::{Session, exactly_at, is_of, settled_state};
@@ -29,6 +29,7 @@ use crate::output::notice;
 
 const NON_EMPTY_GROUP: i16 = 68;
 const UNKNOWN_TOPIC: i16 = 3;
+const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
 pub(super) struct Move {
     pub(super) from: Option<i64>,
@@ -89,6 +90,7 @@ impl Positions {
         client: &ClientArgs,
     ) -> Outcome<Positions> {
         let mut positions = Positions::default();
+        let mut all = Vec::new();
         for &group in groups {
             let cluster = session.cluster(client)?;
             let cut = past::moment(cluster, &At::Time(time_ms))?;
@@ -112,7 +114,9 @@ impl Positions {
                     intermediate.contains(name) || is_of(name, group, "-repartition");
                 positions.add(session, &offsets, &topic, is_intermediate, client)?;
             }
+            all.push(offsets);
         }
+        positions.add_unread(session, &all, intermediate, client)?;
         match intermediate
             .iter()
             .find(|it| !positions.is_intermediate(it))
@@ -122,6 +126,51 @@ impl Positions {
             ))),
             None => Ok(positions),
         }
+    }
+
+    /// Adds the intermediate topics in which no group has committed an offset. An application that
+    /// failed at the first record of such a topic would otherwise read the faulty records.
+    fn add_unread(
+        &mut self,
+        session: &mut Session,
+        all: &[Offsets<'_>],
+        intermediate: &[String],
+        client: &ClientArgs,
+    ) -> Outcome {
+        for found in session.cluster(client)?.metadata(None, false)?.topics {
+            let name = name_of(&found);
+            let is_named = intermediate.iter().any(|it| it == name);
+            let fits = |group: &str| is_of(name, group, "-repartition");
+            let is_reader = |it: &&Offsets<'_>| fits(it.group) || is_named && all.len() == 1;
+            let readers = all.iter().filter(is_reader);
+            let reader = readers.max_by_key(|it| it.group.len());
+            let Some(offsets) = reader.filter(|_| !self.is_intermediate(name)) else {
+                continue;
+            };
+            let cluster = session.cluster(client)?;
+            let Some(topic) = Topic::read(cluster, name)? else {
+                continue;
+            };
+            if !is_named {
+                if topic.logs.iter().all(Range::is_empty) {
+                    continue;
+                }
+                // The topics of the application `app-v2` are also named like those of `app`.
+                let mut others = cluster.list_groups(&[], &[])?.into_iter();
+                if let Some(other) = others.find(|it| it.group != offsets.group && fits(&it.group))
+                {
+                    notice!(
+                        "warning: \"{name}\" is left out, because it may belong to \"{}\". If \
+                         \"{}\" reads it, name it with --intermediate",
+                        other.group,
+                        offsets.group
+                    );
+                    continue;
+                }
+            }
+            self.add(session, offsets, &topic, true, client)?;
+        }
+        Ok(())
     }
 
     fn add(
@@ -191,6 +240,10 @@ impl<'a> Topic<'a> {
         let Some(found) = found.filter(|it| it.error_code != UNKNOWN_TOPIC) else {
             return Ok(None);
         };
+        if found.error_code == TOPIC_AUTHORIZATION_FAILED {
+            let doing = format!("reading the offsets of \"{name}\"");
+            return Err(Fault::broker(&doing, found.error_code, None));
+        }
         let leaders = cluster.leaders(&[name.to_owned()].into())?;
         let indexes = 0..found.partitions.len() as i32;
         let places = BTreeSet::from_iter(indexes.map(|index| (name.to_owned(), index)));
@@ -254,7 +307,33 @@ impl Offsets<'_> {
             };
             moves.insert(partition, it);
         }
+        self.require_uncompacted(session, topic.name, &moves)?;
         Ok(moves)
+    }
+
+    /// Fails if compaction may have removed records that the group has to read again.
+    fn require_uncompacted(
+        &self,
+        session: &mut Session,
+        topic: &str,
+        moves: &BTreeMap<i32, Move>,
+    ) -> Outcome {
+        // A view does not change, and has no cuts of its own.
+        if topic.contains('@') {
+            return Ok(());
+        }
+        let stands = session.ask(|brokers| {
+            let now = ResolvedCut::at(brokers, topic, &At::Latest)?;
+            now.stands(brokers, &now.cut().0)
+        })?;
+        for (partition, stand) in (0..).zip(stands) {
+            let end = stand.bounds.compacted_to;
+            if let Some(Move { to, .. }) = moves.get(&partition).filter(|it| it.to < end) {
+                let why = format!("the position was {to}, and compaction has reached offset {end}");
+                return Err(self.lost(&(topic.to_owned(), partition), &why));
+            }
+        }
+        Ok(())
     }
 
     fn lost(&self, (topic, partition): &PartitionKey, why: &str) -> Fault {
