@@ -72,6 +72,14 @@ fn retention_waits_for_an_archive_that_has_other_records_at_the_same_offsets() -
     keeps_the_records_that_took_lost_offsets("archive", "none")
 }
 
+fn wait_for_offsets(bootstrap: &str, topic: &str, expected: (i64, i64)) -> Result<()> {
+    eventually(|| {
+        let marks = client::watermarks(bootstrap, topic, 0)?;
+        ensure!(marks == expected, "{topic} has {marks:?}, not {expected:?}");
+        Ok(())
+    })
+}
+
 fn delays_the_deletions_of_a_links_source(copy: &str, table: &str) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (store, unmounted) = (folder.path().join(copy), folder.path().join("unmounted"));
@@ -81,32 +89,25 @@ fn delays_the_deletions_of_a_links_source(copy: &str, table: &str) -> Result<()>
             .with("ottla.archive.interval.ms", 300)
     })?;
     let (from, to) = (source.bootstrap(), destination.bootstrap());
-    let wait_for_offsets = |expected| {
-        eventually(|| {
-            let marks = client::watermarks(to, "t", 0)?;
-            ensure!(marks == expected, "{marks:?} instead of {expected:?}");
-            Ok(())
-        })
-    };
     let keys = format!("-c ottla.table={table} -c ottla.table.commit.interval.ms=100");
     ottla_ok(from, &format!("topic create t -p 1 {keys}"))?;
     client::change(from, "t", 0, "a=0 b=1")?;
     ottla_ok(from, "topic trim t --before 1 --yes")?;
     ottla_ok(to, &format!("link create l --from {from} --topics t"))?;
     // The hold does not cover the offsets that the copy never had.
-    wait_for_offsets((1, 2))?;
+    wait_for_offsets(to, "t", (1, 2))?;
     wait_until_copied(&destination, copy)?;
 
     std::fs::rename(&store, &unmounted)?;
     client::change(from, "t", 0, "c=2 d=3")?;
-    wait_for_offsets((1, 4))?;
+    wait_for_offsets(to, "t", (1, 4))?;
     ottla_ok(from, "topic trim t --before 4 --yes")?;
     client::change(from, "t", 0, "e=4")?;
-    wait_for_offsets((2, 5))?;
+    wait_for_offsets(to, "t", (2, 5))?;
 
     // The deletion arrives although nothing more happens at the source.
     std::fs::rename(&unmounted, &store)?;
-    wait_for_offsets((4, 5))
+    wait_for_offsets(to, "t", (4, 5))
 }
 
 #[test]
@@ -117,4 +118,39 @@ fn a_link_deletes_only_records_that_the_table_has() -> Result<()> {
 #[test]
 fn a_link_deletes_only_records_that_the_archive_has() -> Result<()> {
     delays_the_deletions_of_a_links_source("archive", "none")
+}
+
+#[test]
+fn a_disk_that_is_low_on_space_reports_what_a_link_deletes_and_spares_tiered_topics() -> Result<()>
+{
+    let folder = tempfile::tempdir()?;
+    let store = folder.path().join("archive");
+    let source = Broker::start_ours(|it| it)?;
+    let destination = Broker::start_ours(|it| {
+        it.with("ottla.archive.url", store.display())
+            .with("ottla.archive.interval.ms", 300)
+            .with("remote.log.storage.system.enable", true)
+            .with("ottla.disk.warning.free.bytes", 1_u64 << 60)
+    })?;
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    ottla_ok(from, "topic create plain tiered -p 1")?;
+    ottla_ok(to, &format!("link create l --from {from} --topics .*"))?;
+    eventually(|| ottla_ok(to, "topic config tiered --set remote.storage.enable=true"))?;
+    for topic in ["plain", "tiered"] {
+        client::change(from, topic, 0, "a=0")?;
+        wait_for_offsets(to, topic, (0, 1))?;
+    }
+    wait_until_copied(&destination, "archive")?;
+
+    std::fs::rename(&store, folder.path().join("unmounted"))?;
+    for (topic, start) in [("plain", 2), ("tiered", 1)] {
+        client::change(from, topic, 0, "b=1")?;
+        wait_for_offsets(to, topic, (0, 2))?;
+        ottla_ok(from, &format!("topic trim {topic} --before 2 --yes"))?;
+        client::change(from, topic, 0, "c=2")?;
+        wait_for_offsets(to, topic, (start, 3))?;
+    }
+    let metrics = destination.http_get("/metrics")?.1;
+    ensure!(metrics.contains("\nottla_archive_overruns_total 1\n"));
+    Ok(())
 }

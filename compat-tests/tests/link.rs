@@ -544,6 +544,13 @@ fn the_way_back_is_open_after_retention_and_a_copy_keeps_its_own_past() -> Resul
     ensure!(settings.contains("ottla.table"), "{settings}");
     ottla(a, "topic trim u --before end --yes; produce u -k b 2")?;
     soon_says(b, "consume u -e", "1\n2")?;
+    // The copy also keeps its past when the link has missed records, here a part of a batch.
+    ottla(b, "link pause east")?;
+    ottla(a, "produce u -k b 3 4; topic trim u --before 3 --yes")?;
+    ottla(b, "link resume east")?;
+    soon_says(b, "consume u -e", "4")?;
+    assert_eq!(values(b, "u")?, "1 2 4");
+    soon_says(b, "link status east", "removed offsets 2 to 2")?;
     ottla(b, "link promote east; produce t -k a 3")?;
     ottla(a, &format!("link create west --from {b} --topics t"))?;
     soon_says(a, "consume t -e", "2\n3")

@@ -102,19 +102,21 @@ impl Hold {
     }
 
     /// Returns the offset from which records must not be removed because the archive or the table
-    /// lacks them. Returns `None` if the topic has neither, or the disk is low on space.
+    /// lacks them. Returns `None` if the topic has neither, or if the disk is low on space and the
+    /// topic is not tiered.
     pub fn on(&self, partition: &Partition) -> Option<Offset> {
         let holds = [
             self.lacks_from(partition),
             self.tables.lacks_from(partition),
         ];
         let from = holds.into_iter().flatten().min()?;
-        (!partition.log_dir().space.room().is_short()).then_some(from)
+        let is_short = partition.log_dir().space.room().is_short();
+        (!is_short || partition.config().tiering.copies()).then_some(from)
     }
 
-    /// Notes that retention or compaction has removed records below `end`, and logs an error if the
-    /// archive may lack them.
-    pub(crate) fn note_removal(&self, partition: &Partition, end: Offset) {
+    /// Notes that retention, compaction or a link has removed records below `end`, and logs an
+    /// error if the archive may lack them.
+    pub fn note_removal(&self, partition: &Partition, end: Offset) {
         let from = self.archived_end(partition).unwrap_or(Offset::ZERO);
         if from >= end || !self.is_archived(partition) {
             return;

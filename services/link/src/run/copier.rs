@@ -202,18 +202,19 @@ impl<'a> Copier<'a> {
     }
 
     /// Returns the log start offset that the copy should have. A link cannot tell the source's
-    /// retention from DeleteRecords, so both wait for the copy's archive and table. After a gap the
-    /// copy always starts where the source does, because the older records would give false states.
+    /// retention from DeleteRecords, so both wait for the copy's archive and table. They do not
+    /// wait after a gap, so that the archive and the table name the offsets that they lack.
     fn start_of_copy(&self, link: &Link, topic: &LocalTopic, at: &At, range: &BatchRange) -> i64 {
         let start = range.log_start_offset;
         let is_there = self.states[at].marks.is_some_and(|marks| marks.0 == start);
-        if range.is_lost || is_there {
+        if is_there || range.is_lost && range.from == 0 {
             return start;
         }
         if has_own_retention(link, topic) {
             return 0;
         }
         let held_from = self.run.node.held_from(topic.id, at.1);
+        let held_from = held_from.filter(|_| !range.is_lost);
         held_from.map_or(start, |from| from.min(start))
     }
 
