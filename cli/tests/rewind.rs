@@ -70,6 +70,7 @@ fn a_revert_that_cannot_be_exact_changes_nothing() {
     let revert = "ottla state revert store out -g app -y --at $(<good)";
     sh.tells(2, "ottla state revert store out --at 0:1", "needs a time");
     sh.tells(3, &format!("{revert} -g other"), "E1209");
+    sh.tells(2, &format!("{revert} in"), "is read by one of the groups");
     let with_member = "ottla consume in -g app >/dev/null &
         await 'ottla group describe app | grep -i stable'";
     sh.tells(4, &format!("{with_member}\n{revert}"), "E1210");
@@ -109,14 +110,14 @@ fn a_group_skips_the_later_records_of_its_own_topic_in_which_it_never_committed(
     sh.run(
         "for topic in in store own app-{x,empty,v2-x}-repartition; do create $topic -p 1; done
         put app-x-repartition unread=1; put app-v2-x-repartition theirs=1
-        ottla group seek app -t in --to 0; ottla group seek app-v2 -t in --to 0; now >good
+        ottla group seek app -t in --to 0; now >good
         put app-x-repartition bad=1; put own bad=1",
     );
     let revert = "ottla state revert store -g app --at $(<good) -y --intermediate";
     sh.tells(2, &format!("{revert} missing"), "none of the groups reads");
     sh.tells(
         0,
-        &format!("{revert} own"),
+        &format!("{revert} own --intermediate app-x-repartition"),
         "\"app-v2-x-repartition\" is left out",
     );
     sh.prints(OFFSETS, "app-x-repartition:0=2 in:0=0 own:0=1");

@@ -551,6 +551,15 @@ fn the_way_back_is_open_after_retention_and_a_copy_keeps_its_own_past() -> Resul
     soon_says(b, "consume u -e", "4")?;
     assert_eq!(values(b, "u")?, "1 2 4");
     soon_says(b, "link status east", "removed offsets 2 to 2")?;
+    // A new link compares that part with the source's batch, and does not know yet which of the
+    // copy's settings are its own.
+    ottla(
+        b,
+        &format!("link delete east; link create east --from {a} --topics t|u"),
+    )?;
+    ottla(a, "produce u -k b 5")?;
+    soon_says(b, "consume u -e", "4\n5")?;
+    assert_eq!(values(b, "u")?, "1 2 4 5");
     ottla(b, "link promote east; produce t -k a 3")?;
     ottla(a, &format!("link create west --from {b} --topics t"))?;
     soon_says(a, "consume t -e", "2\n3")

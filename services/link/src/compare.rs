@@ -46,15 +46,11 @@ impl Batch {
         if self.end() <= other.start() || other.end() <= self.start() {
             return None;
         }
-        // The header fields that compaction does not change.
+        // The header fields that compaction does not change. The base offset is not among them,
+        // because a copy has only the end of a batch whose first records it has missed.
         let origin = |one: &Batch| {
             let header = &one.header;
-            (
-                one.start(),
-                one.end(),
-                header.producer_id,
-                header.base_sequence,
-            )
+            (one.end(), header.producer_id, header.base_sequence)
         };
         if origin(self) != origin(other) {
             return Some(false);

@@ -56,9 +56,10 @@ pub(super) fn run(args: &RevertArgs, at: &At, client: &ClientArgs) -> Outcome {
         changes.push(TopicChanges::find(&mut session, topic, time_ms, client)?);
     }
     let positions = Positions::find(&mut session, &groups, &args.intermediate, time_ms, client)?;
-    if let Some(topic) = topics.iter().find(|it| positions.is_intermediate(it)) {
-        let what = format!("\"{topic}\" is an intermediate topic, so its state cannot be reverted");
-        return Err(Fault::usage(what).hint("leave it out: the group skips its later records"));
+    if let Some(topic) = topics.iter().find(|it| positions.reads(it)) {
+        let what = format!("\"{topic}\" is read by one of the groups, so it cannot be reverted");
+        let hint = "leave it out, and name it with --intermediate if the application writes it";
+        return Err(Fault::usage(what).hint(hint));
     }
     warn_of_changelogs(session.cluster(client)?, &topics, &groups)?;
     print_plan(&changes, &positions, client);

@@ -93,12 +93,11 @@ fn all_on<'a>(broker: i32, partitions: impl IntoIterator<Item = &'a At>) -> Lead
 }
 
 /// Returns whether the copy overrides retention. If so, its log start offset does not follow the
-/// source's.
+/// source's. Until a new link has recorded the source's settings, every setting counts as the
+/// copy's own.
 fn has_own_retention(link: &Link, topic: &LocalTopic) -> bool {
-    let record = link.followed.get(&topic.name);
-    record.is_some_and(|record| {
-        follow::own(&topic.settings, record).any(|(key, _)| key.starts_with("retention."))
-    })
+    let record = link.followed.get(&topic.name).map_or("", String::as_str);
+    follow::own(&topic.settings, record).any(|(key, _)| key.starts_with("retention."))
 }
 
 impl<'a> Copier<'a> {

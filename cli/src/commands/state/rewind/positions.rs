@@ -128,8 +128,9 @@ impl Positions {
         }
     }
 
-    /// Adds the intermediate topics in which no group has committed an offset. An application that
-    /// failed at the first record of such a topic would otherwise read the faulty records.
+    /// Adds the intermediate topics in which no group has committed an offset, as when the
+    /// application failed at the first record. The name alone is not enough to append to such a
+    /// topic, because the topics of the application `app-v2` are also named like those of `app`.
     fn add_unread(
         &mut self,
         session: &mut Session,
@@ -140,35 +141,24 @@ impl Positions {
         for found in session.cluster(client)?.metadata(None, false)?.topics {
             let name = name_of(&found);
             let is_named = intermediate.iter().any(|it| it == name);
-            let fits = |group: &str| is_of(name, group, "-repartition");
-            let is_reader = |it: &&Offsets<'_>| fits(it.group) || is_named && all.len() == 1;
-            let readers = all.iter().filter(is_reader);
+            let fits = |group| is_of(name, group, "-repartition") || is_named && all.len() == 1;
+            let readers = all.iter().filter(|it| fits(it.group));
             let reader = readers.max_by_key(|it| it.group.len());
-            let Some(offsets) = reader.filter(|_| !self.is_intermediate(name)) else {
+            let Some(offsets) = reader.filter(|_| !self.reads(name)) else {
                 continue;
             };
-            let cluster = session.cluster(client)?;
-            let Some(topic) = Topic::read(cluster, name)? else {
+            let Some(topic) = Topic::read(session.cluster(client)?, name)? else {
                 continue;
             };
-            if !is_named {
-                if topic.logs.iter().all(Range::is_empty) {
-                    continue;
-                }
-                // The topics of the application `app-v2` are also named like those of `app`.
-                let mut others = cluster.list_groups(&[], &[])?.into_iter();
-                if let Some(other) = others.find(|it| it.group != offsets.group && fits(&it.group))
-                {
-                    notice!(
-                        "warning: \"{name}\" is left out, because it may belong to \"{}\". If \
-                         \"{}\" reads it, name it with --intermediate",
-                        other.group,
-                        offsets.group
-                    );
-                    continue;
-                }
+            if is_named {
+                self.add(session, offsets, &topic, true, client)?;
+            } else if !topic.logs.iter().all(Range::is_empty) {
+                notice!(
+                    "warning: \"{name}\" is left out, because \"{}\" has no offsets in it. If it \
+                     belongs to this application, name it with --intermediate",
+                    offsets.group
+                );
             }
-            self.add(session, offsets, &topic, true, client)?;
         }
         Ok(())
     }
@@ -208,7 +198,13 @@ impl Positions {
         Ok(())
     }
 
-    pub(super) fn is_intermediate(&self, topic: &str) -> bool {
+    /// Whether the topic is an input or an intermediate topic of one of the groups.
+    pub(super) fn reads(&self, topic: &str) -> bool {
+        let mut places = self.groups.values().flat_map(BTreeMap::keys);
+        places.any(|(name, _)| name == topic)
+    }
+
+    fn is_intermediate(&self, topic: &str) -> bool {
         self.intermediate.contains(topic)
     }
 
