@@ -33,7 +33,7 @@ pub(crate) struct RevertArgs {
     #[arg(short, long)]
     pub(super) group: Vec<String>,
     /// A topic that the application both writes and reads; may be repeated. The repartition topics
-    /// of Kafka Streams need not be named
+    /// of Kafka Streams need not be named if the group has offsets in them
     #[arg(long, value_name = "TOPIC", requires = "group")]
     pub(super) intermediate: Vec<String>,
     /// The state to restore: a time (2026-12-18T03:00:00Z; UTC if no zone is given), an age (15m),
