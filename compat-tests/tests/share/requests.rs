@@ -59,11 +59,20 @@ fn carry_out(side: &str) -> Result<Vec<String>> {
     Ok(printed)
 }
 
+/// On a busy machine, Kafka sometimes does not count the delivery to a member that disconnects. It
+/// therefore gets a second attempt, which a wrong script fails too. Ottla gets only one.
+fn carry_out_on_kafka() -> Result<Vec<String>> {
+    carry_out("kafka").or_else(|error| {
+        eprintln!("the first attempt failed: {error:#}");
+        carry_out("kafka")
+    })
+}
+
 #[test]
 fn requests_and_tools_get_the_same_answers_as_from_apache_kafka() -> Result<()> {
     require!(JAVA, GO_CLIENTS);
     let (ours, kafkas) = std::thread::scope(|scope| {
-        let kafka = scope.spawn(|| carry_out("kafka"));
+        let kafka = scope.spawn(carry_out_on_kafka);
         (carry_out("ottla"), kafka.join().expect("no panic"))
     });
     let (kafkas, ours) = (kafkas?, ours?);
