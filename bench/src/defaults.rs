@@ -43,7 +43,7 @@ pub struct Plan {
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
     /// Directory of the results and their page, where rows that are not measured again are kept
-    /// [default: docs/benchmarks; with --only, --rows, --brokers, --sides or --set the data
+    /// [default: docs/contributing/benchmarks; with --only, --rows, --brokers, --sides or --set the data
     /// directory, where no rows are kept]
     #[arg(long)]
     out: Option<PathBuf>,
@@ -59,7 +59,7 @@ fn seconds(text: &str) -> Result<f64> {
 }
 
 pub fn run(plan: &Plan) -> Result<()> {
-    let (places, manual) = (plan.common.places()?, in_clone("docs/benchmarks"));
+    let (places, manual) = (plan.common.places()?, in_clone("docs/contributing/benchmarks"));
     let out = match &plan.out {
         Some(out) => out,
         None if plan.is_whole() => &manual,

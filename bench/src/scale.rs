@@ -26,7 +26,7 @@ type Part = fn(&Places) -> Result<String>;
 
 /// Runs all measurements. The results page is rewritten only if all of them succeed.
 pub fn run(places: &Places) -> Result<()> {
-    let page = in_clone("docs/benchmarks/scale.md");
+    let page = in_clone("docs/contributing/benchmarks/scale.md");
     let mut text = fs::read_to_string(&page).with_context(|| page.display().to_string())?;
     process::allow_all_descriptors()?;
     // Run the parts that need tools and privileges first, so that a missing one fails early.

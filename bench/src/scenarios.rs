@@ -50,7 +50,7 @@ pub struct Choice {
     /// Scale factor for bytes and durations; below 0.1 it also reduces partitions and members
     #[arg(long, default_value_t = 1.0, value_parser = factor)]
     scale: f64,
-    /// Directory of the results and their page [default: docs/benchmarks; with --only, --against or
+    /// Directory of the results and their page [default: docs/contributing/benchmarks; with --only, --against or
     /// --bootstrap the data directory]
     #[arg(long)]
     out: Option<PathBuf>,
@@ -246,7 +246,7 @@ impl Plan {
         let out = match &self.choice.out {
             Some(out) => out.clone(),
             None if aside => places.data.clone(),
-            None => in_clone("docs/benchmarks"),
+            None => in_clone("docs/contributing/benchmarks"),
         };
         let mut results = Results::open(book, &out)?;
         if self.choice.render {

@@ -30,7 +30,7 @@ use crate::{publisher, schemas, validation_pool};
 /// need.
 pub struct TaskSpec<C> {
     pub name: &'static str,
-    /// One sentence for `docs/internals/tasks.md`.
+    /// One sentence for `docs/contributing/tasks.md`.
     pub duty: &'static str,
     pub kind: Kind,
     /// Builds one task for each thread of the row, or none if this node does not need the task.

@@ -55,7 +55,7 @@ fn the_fuzz_targets_are_the_apis_that_are_served() {
 #[test]
 fn every_test_named_by_the_client_rules_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let page = fs::read_to_string(root.join("docs/reference/client-rules.md")).expect("the page");
+    let page = fs::read_to_string(root.join("docs/contributing/client-rules.md")).expect("the page");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| "));
     let rows: Vec<&str> = rows.filter(|row| !row.starts_with("rule ")).collect();
     assert!(rows.len() > 30, "the page has lost its rules");
@@ -97,7 +97,7 @@ fn all_sources(root: &Path) -> String {
 #[test]
 fn every_promise_about_durability_has_a_test() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let page = fs::read_to_string(root.join("docs/durability.md")).expect("the page");
+    let page = fs::read_to_string(root.join("docs/operate/durability.md")).expect("the page");
     let (promises, rest) = page.split_once("## Measured").expect("figures");
     let (_, tests) = rest.split_once("## Tests").expect("the tests come last");
     let promised = first_cells(promises);

@@ -103,7 +103,7 @@ fn decisions_are_numbered_without_repetition() {
     let mut seen = Vec::new();
     let mut wrong = Vec::new();
     for file in files(&[".md"]) {
-        let name = file.path.strip_prefix("docs/adr/");
+        let name = file.path.strip_prefix("docs/contributing/adr/");
         let Some(name) = name.filter(|name| *name != "README.md") else {
             continue;
         };
@@ -114,7 +114,7 @@ fn decisions_are_numbered_without_repetition() {
         }
         seen.push(number);
     }
-    assert!(!seen.is_empty(), "the decisions are in docs/adr");
+    assert!(!seen.is_empty(), "the decisions are in docs/contributing/adr");
     expect_none(
         &wrong,
         "A decision has a number of its own, also in its title",
@@ -265,7 +265,7 @@ fn no_page_or_comment_names_a_place_of_one_machine() {
 
 #[test]
 fn every_private_tag_is_listed_with_its_level() {
-    let page = fs::read_to_string(root().join("docs/formats.md")).expect("the page is there");
+    let page = fs::read_to_string(root().join("docs/contributing/feature-levels.md")).expect("the page is there");
     let mut unlisted = Vec::new();
     for tag in private_tags::ALL {
         let cells = format!("| {} | {} |", tag.number, tag.level);
@@ -279,7 +279,7 @@ fn every_private_tag_is_listed_with_its_level() {
             }
         }
     }
-    expect_none(&unlisted, "Add a row to docs/formats.md");
+    expect_none(&unlisted, "Add a row to docs/contributing/feature-levels.md");
 }
 
 /// Kafka's own tags are small numbers. Ottla's private tags start at 10,000.
@@ -310,7 +310,7 @@ fn private_tags_are_declared_only_in_their_table() {
 fn crates_depend_only_downwards() {
     expect_none(
         &layers::wrong_dependencies(&root()),
-        "See docs/architecture.md for the arrows",
+        "See docs/contributing/architecture.md for the arrows",
     );
 }
 

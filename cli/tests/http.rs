@@ -36,7 +36,7 @@ fn with_broker(work: impl FnOnce(&dyn Fn(&str) -> String)) {
 fn every_example_prints_what_its_page_shows() {
     require!(CURL, JQ);
     for page in [
-        "docs/http.md",
+        "docs/use/http.md",
         "docs/reference/http.md",
         "docs/reference/schema-registry.md",
     ] {

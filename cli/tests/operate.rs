@@ -1,5 +1,5 @@
 //! Tests the edge cases of topics files, `doctor`, copies, bundles, profiles and script links.
-//! `docs/command-line.md` covers their main paths.
+//! `docs/use/command-line.md` covers their main paths.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

@@ -15,7 +15,7 @@ const HEAD: &str = "# Command line
 `ottla dev` and `ottla server` run a broker. Most other commands are clients that work with any
 Kafka cluster. Data goes to standard output, and messages go to standard error. With `-o json`,
 data and errors are printed as JSON. This page is generated from the binary.
-[command-line.md](../command-line.md) has examples.
+[command-line.md](../use/command-line.md) has examples.
 
 | exit code | meaning |
 |---|---|

@@ -1,5 +1,5 @@
 //! Tests `ottla consume --share`, and `ottla group` on share and streams groups, against a real
-//! broker. `docs/queues.md` covers the main path.
+//! broker. `docs/use/queues.md` covers the main path.
 
 mod consumer;
 mod streams;

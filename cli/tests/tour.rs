@@ -1,5 +1,5 @@
-//! The first ten minutes of the README and the examples of `docs/command-line.md` and
-//! `docs/state.md`, executed as they are written there.
+//! The first ten minutes of the README and the examples of `docs/use/command-line.md` and
+//! `docs/use/state.md`, executed as they are written there.
 //!
 //! Lines that begin with `$ ` are run by one shell against a fresh `ottla dev`; the lines below
 //! them must come out, where `...` is any text. Another block is a file whose name its first line
@@ -21,23 +21,23 @@ use ottla_testkit::dev::Broker;
 use crate::{OTTLA, free_port};
 
 const README: &str = include_str!("../../README.md");
-const EXAMPLES: &str = include_str!("../../docs/command-line.md");
+const EXAMPLES: &str = include_str!("../../docs/use/command-line.md");
 /// `compat-tests/tests/operations.rs` runs this page on a cluster.
-const OPERATIONS: &str = include_str!("../../docs/operations.md");
-const STATE: &str = include_str!("../../docs/state.md");
-const FOLDS: &str = include_str!("../../docs/folds.md");
-const REWIND: &str = include_str!("../../docs/rewind.md");
-const COLUMNS: &str = include_str!("../../docs/columns.md");
-const TABLES: &str = include_str!("../../docs/tables.md");
-const BACKUP: &str = include_str!("../../docs/backup.md");
-const RESTORE: &str = include_str!("../../docs/backup/restore.md");
-const QUEUES: &str = include_str!("../../docs/queues.md");
-const LINKS: &str = include_str!("../../docs/links.md");
-const SCHEMAS: &str = include_str!("../../docs/schemas/tools.md");
-const SECURED: &str = include_str!("../../docs/security/start.md");
+const OPERATIONS: &str = include_str!("../../docs/operate/operations.md");
+const STATE: &str = include_str!("../../docs/use/state.md");
+const FOLDS: &str = include_str!("../../docs/use/folds.md");
+const REWIND: &str = include_str!("../../docs/use/rewind.md");
+const COLUMNS: &str = include_str!("../../docs/reference/columns.md");
+const TABLES: &str = include_str!("../../docs/use/tables.md");
+const BACKUP: &str = include_str!("../../docs/operate/backup.md");
+const RESTORE: &str = include_str!("../../docs/operate/restore.md");
+const QUEUES: &str = include_str!("../../docs/use/queues.md");
+const LINKS: &str = include_str!("../../docs/operate/links.md");
+const SCHEMAS: &str = include_str!("../../docs/use/schema-tools.md");
+const SECURED: &str = include_str!("../../docs/operate/security/start.md");
 const SECURITY: &str = concat!(
-    include_str!("../../docs/security/users.md"),
-    include_str!("../../docs/security/quotas.md")
+    include_str!("../../docs/operate/security/users.md"),
+    include_str!("../../docs/operate/security/quotas.md")
 );
 
 enum Step {
@@ -188,7 +188,7 @@ fn every_command_has_an_example() {
     }
     assert!(
         commands.is_empty(),
-        "not in docs/command-line.md: {commands:?}"
+        "not in docs/use/command-line.md: {commands:?}"
     );
 }
 

@@ -190,7 +190,7 @@ const KNOWN_FAULTS: &str = "
   while it joins, and joins again for each refused commit. The group can then rebalance until a
   member's stream ends, with Apache Kafka, too. The tests commit only between rebalances.
 
-Flink is checked by [a recipe of its own](../flink.md).
+Flink is checked by [a recipe of its own](../use/flink.md).
 ";
 
 #[cfg(test)]

@@ -58,9 +58,9 @@ pub fn expect_refusal(bootstrap: &str, node: i32) -> Result<()> {
     Ok(())
 }
 
-/// Fails unless `docs/formats.md` lists every file of a log directory at `level` or below.
+/// Fails unless `docs/contributing/feature-levels.md` lists every file of a log directory at `level` or below.
 pub fn check_file_levels(data: &Path, level: i64) -> Result<()> {
-    let page = std::fs::read_to_string(root().join("docs/formats.md"))?;
+    let page = std::fs::read_to_string(root().join("docs/contributing/feature-levels.md"))?;
     let (_, table) = page.split_once("## Files").context("the table of files")?;
     let mut patterns = Vec::new();
     for row in table.lines() {
@@ -81,7 +81,7 @@ pub fn check_file_levels(data: &Path, level: i64) -> Result<()> {
     let unlisted = process::run_ok(&mut find, b"")?.stdout;
     ensure!(
         unlisted.is_empty(),
-        "docs/formats.md does not list these files at level {level}:\n{unlisted}"
+        "docs/contributing/feature-levels.md does not list these files at level {level}:\n{unlisted}"
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Checks that ten thousand partitions on one broker cost what `docs/benchmarks.md` states. Memory,
+//! Checks that ten thousand partitions on one broker cost what `docs/reference/benchmarks.md` states. Memory,
 //! descriptors, memory maps, threads and wake-ups must stay low after creation, after a write to
 //! each partition, and after a restart.
 //!

@@ -289,7 +289,7 @@ fn every_alert_fires_when_it_should_and_has_its_line_in_the_runbook() -> Result<
         b"",
     )?;
     let (page, tested) = (
-        read("docs/monitoring.md")?,
+        read("docs/operate/monitoring.md")?,
         read("docker/prometheus/alerts.test.yml")?,
     );
     for rule in read("docker/prometheus/alerts.yml")?

@@ -1,4 +1,4 @@
-//! Runs the examples of `docs/operations.md` against real nodes, while a producer writes with
+//! Runs the examples of `docs/operate/operations.md` against real nodes, while a producer writes with
 //! `acks=all`. Three nodes become five, every original one is replaced, five become three, and the
 //! quorum is lost and recovered.
 //!
@@ -20,7 +20,7 @@ use ottla_testkit::ports::free_port;
 use ottla_testkit::process;
 use ottla_testkit::wait::until_true;
 
-const PAGE: &str = include_str!("../../docs/operations.md");
+const PAGE: &str = include_str!("../../docs/operate/operations.md");
 const NODES: i32 = 10;
 /// The page loses the quorum in this section. No producer can go on through that.
 const LOST_QUORUM: &str = "## Recover from the loss of the quorum";

@@ -1,4 +1,4 @@
-//! Tests the guarantees of the durability classes (`docs/durability.md`) with real clients, under
+//! Tests the guarantees of the durability classes (`docs/operate/durability.md`) with real clients, under
 //! power failures on a real file system and with failing syncs.
 
 use anyhow::{Context as _, Result, ensure};

@@ -2,7 +2,7 @@
 //!
 //! A node that does not announce the feature runs level 0. Anything that such a node could not read
 //! is used only after the level that introduced it has been finalised. Records and commands name
-//! their levels here and `raft/versions.rs` enforces them; `docs/formats.md` lists the levels of
+//! their levels here and `raft/versions.rs` enforces them; `docs/contributing/feature-levels.md` lists the levels of
 //! private tags and files.
 
 use std::fmt;

@@ -376,7 +376,7 @@ mod tests {
 
     #[test]
     fn every_kind_is_in_the_manual() {
-        let page = include_str!("../../docs/monitoring.md");
+        let page = include_str!("../../docs/operate/monitoring.md");
         for kind in NODE_KINDS.iter().chain(CLIENT_KINDS) {
             assert!(page.contains(&format!("`{}`", kind.id)), "{}", kind.id);
         }

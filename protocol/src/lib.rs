@@ -2,7 +2,7 @@
 //! no clock.
 //!
 //! Bytes from a peer or a disk are untrusted throughout: no input causes a panic, and memory use is
-//! bounded by the size of the frame. `docs/architecture.md` has an overview.
+//! bounded by the size of the frame. `docs/contributing/architecture.md` has an overview.
 #![cfg_attr(
     test,
     allow(

@@ -1,5 +1,5 @@
 //! Ottla's protocol extensions for mirrors: topics that hold copies of another log's batches. See
-//! `docs/adr/0025-a-mirror-has-leader-epochs-of-its-own.md` for the design.
+//! `docs/contributing/adr/0025-a-mirror-has-leader-epochs-of-its-own.md` for the design.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

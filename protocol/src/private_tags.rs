@@ -1,7 +1,7 @@
 //! Ottla's private tagged fields in Kafka's messages.
 //!
 //! Kafka's own tags are small numbers, and ours begin at 10,000. A receiver skips a tag that it
-//! does not know. Every tag also has a row in `docs/formats.md`.
+//! does not know. Every tag also has a row in `docs/contributing/feature-levels.md`.
 //!
 //! A tag is a `u32` if this crate's own parsers match on it. Otherwise it is an `i32`, the key type
 //! of `unknown_tagged_fields`.

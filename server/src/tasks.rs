@@ -175,7 +175,7 @@ fn certificates(context: &ServerContext) -> Tasks {
     })
 }
 
-/// Renders the page `docs/internals/tasks.md`.
+/// Renders the page `docs/contributing/tasks.md`.
 pub fn document() -> String {
     fn table<C>(page: &mut String, title: &str, rows: &[TaskSpec<C>]) {
         let _ = writeln!(

@@ -3,7 +3,7 @@
 #[test]
 fn the_page_of_tasks_is_current() {
     let root = std::env::var("CARGO_MANIFEST_DIR").unwrap();
-    let path = format!("{root}/../docs/internals/tasks.md");
+    let path = format!("{root}/../docs/contributing/tasks.md");
     let page = ottla_server::tasks::document();
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, &page).unwrap();

@@ -1,5 +1,5 @@
 //! The names and bytes of the objects that hold records in an archive, without I/O:
-//! `docs/internals/formats.md`. Backups and tiered storage write and read the same objects.
+//! `docs/contributing/formats.md`. Backups and tiered storage write and read the same objects.
 //!
 //! Data that is read is untrusted. It is validated, takes memory in proportion to its length, and
 //! no string in it becomes part of a path. Each error is a sentence fragment that the caller

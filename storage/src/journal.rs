@@ -4,7 +4,7 @@
 //! yet into one block of the journal, together with those of other logs, and syncs only that. Two
 //! files take turns. When one is full it is sealed, the segments that it covers are synced, and it
 //! is recycled. After a crash [`replay`] writes back what the segments lack, before any log is
-//! opened. Design: `docs/adr/0031-one-journal-for-each-log-directory.md`.
+//! opened. Design: `docs/contributing/adr/0031-one-journal-for-each-log-directory.md`.
 //!
 //! Invariants:
 //! - One block is written at a time, and no page of a synced block is written again. So only the

@@ -1,5 +1,5 @@
-//! Renders `docs/benchmarks/defaults.md`, which compares Ottla and Kafka with default settings, and
-//! its summary for the README and `docs/benchmarks.md`.
+//! Renders `docs/contributing/benchmarks/defaults.md`, which compares Ottla and Kafka with default settings, and
+//! its summary for the README and `docs/reference/benchmarks.md`.
 
 use anyhow::{Context as _, Result};
 
@@ -126,7 +126,7 @@ fn peak(side: Side, figures: &Figures) -> Vec<String> {
 }
 
 pub(super) fn write_summaries(rows: &Rows) -> Result<()> {
-    for (path, shows_starved) in [("docs/benchmarks.md", true), ("README.md", false)] {
+    for (path, shows_starved) in [("docs/reference/benchmarks.md", true), ("README.md", false)] {
         let file = in_clone(path);
         let page = std::fs::read_to_string(&file).context(path)?;
         let page = pages::with_part(&page, "defaults", &summary(rows, shows_starved));

@@ -16,12 +16,12 @@ closes the connection, except that an unsupported version of ApiVersions is answ
 From the *flexible* version on, headers and bodies carry tagged fields.
 
 APIs that Ottla does not implement are not in the table. GetTelemetrySubscriptions and
-PushTelemetry are advertised only while a [subscription](../monitoring.md#metrics-of-clients)
+PushTelemetry are advertised only while a [subscription](../operate/monitoring.md#metrics-of-clients)
 exists.
 
 This page is generated from the table in `broker/src/api.rs`.
 
-| key | API | versions | flexible from | [rights](../security/permissions.md) required |
+| key | API | versions | flexible from | [rights](permissions.md) required |
 |--:|---|---|--:|---|
 ";
 

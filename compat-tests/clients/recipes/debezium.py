@@ -3,7 +3,7 @@
 For each converter: a snapshot of a row with all common column types, an insert, an update, a
 delete, and two changes of the table. A second table is flattened, as for a sink. The records are
 read back with `ottla consume`, which decodes them with the schemas that the converter registered.
-Then the page docs/debezium.md is run with the first converter.
+Then the page docs/use/debezium.md is run with the first converter.
 """
 
 import base64

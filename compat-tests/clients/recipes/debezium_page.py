@@ -1,4 +1,4 @@
-"""Runs docs/debezium.md as it is written, with this run's ports and converter.
+"""Runs docs/use/debezium.md as it is written, with this run's ports and converter.
 
 A query is repeated until it gives the table that follows it. The recipe cannot wait for a day, so
 in a query `now()` becomes 24 hours after the moment before the last changes in PostgreSQL.
@@ -17,7 +17,7 @@ from services import Broker, expect, until
 sys.path.append(str(Path(__file__).parent.parent / "tables"))
 from read_table import connect_to_duckdb
 
-PAGE = Path(__file__).parents[3] / "docs/debezium.md"
+PAGE = Path(__file__).parents[3] / "docs/use/debezium.md"
 STEP = re.compile(r"^```(\w+)\n(.*?)^```\n(?:\n((?:\|[^\n]*\n)+))?", re.MULTILINE | re.DOTALL)
 
 

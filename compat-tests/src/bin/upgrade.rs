@@ -74,7 +74,7 @@ fn start(cluster: &mut Cluster, node: i32, old: Option<&Release>) -> Result<()> 
     cluster.begin(node)
 }
 
-/// Restarts one node with another binary, as in `docs/upgrade.md`. Afterwards every broker must
+/// Restarts one node with another binary, as in `docs/operate/upgrade.md`. Afterwards every broker must
 /// still forward commands to the quorum leader.
 fn replace(cluster: &mut Cluster, node: i32, old: Option<&Release>) -> Result<()> {
     succeeds(&cluster.bootstrap, &format!("cluster can-stop {node}"))?;

@@ -1,4 +1,4 @@
-//! The names and bytes of an archive, without I/O: `docs/internals/formats.md`.
+//! The names and bytes of an archive, without I/O: `docs/contributing/formats.md`.
 //!
 //! Data that is read is untrusted. It is validated, takes memory in proportion to its length, and
 //! no string in it becomes part of a path. Each error is a sentence fragment that the caller

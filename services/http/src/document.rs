@@ -13,12 +13,12 @@ use crate::{openapi, registry};
 const INTRODUCTION: &str = "\
 # HTTP routes
 
-This page lists every route with an example. [http.md](../http.md) describes the rules and limits.
+This page lists every route with an example. [http.md](../use/http.md) describes the rules and limits.
 The examples build on each other and run unchanged against a new `ottla dev`; `...` marks omitted
 text. A broker serves the schema of each response at `/docs` and `/openapi.json`. The page is
 generated from the table in `services/http/src/table.rs`.
 
-A route with the input `dry_run` takes [all its inputs](../http.md#changes-and-dry-runs) from the
+A route with the input `dry_run` takes [all its inputs](../use/http.md#changes-and-dry-runs) from the
 query or from the body. The tables name the usual place.
 
 Any route may also return these responses:
@@ -28,7 +28,7 @@ Any route may also return these responses:
 const OF_REGISTRY: &str = "\
 # Routes of the schema registry
 
-This page lists every route with an example. [The REST API](../schemas/rest.md) describes the
+This page lists every route with an example. [The REST API](schemas/rest.md) describes the
 addresses, permissions and error codes. The examples build on each other and run unchanged against
 a new `ottla dev`; `...` marks omitted text. The page is generated from the table in
 `services/http/src/registry/table.rs`.

@@ -1,5 +1,5 @@
 //! Tiered storage: the archive's objects as the cold part of a log. The design is in
-//! `docs/adr/0034-the-tier-is-a-prefix-of-every-leaders-log.md`.
+//! `docs/contributing/adr/0034-the-tier-is-a-prefix-of-every-leaders-log.md`.
 //!
 //! A partition's leader copies stable records to objects, lists them in an index (`index.rs`) and
 //! commits the name of that index to the metadata (`leader.rs`). Each replica then releases its own

@@ -1,4 +1,4 @@
-//! The journal's file format: blocks of records, as described in `docs/internals/formats.md`.
+//! The journal's file format: blocks of records, as described in `docs/contributing/formats.md`.
 
 use bytes::{Buf, BufMut};
 use ottla_protocol::batch::{RecordBatchView, checksum};

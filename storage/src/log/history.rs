@@ -1,7 +1,7 @@
 //! A log's history: when its batches were appended, and its window. A cut is a point in the log's
 //! past, and the window is the range of cuts at which the state of the log's keys can still be
-//! rebuilt exactly. Formats: `docs/internals/formats.md`. Reasons:
-//! `docs/adr/0022-append-times-and-the-window.md`.
+//! rebuilt exactly. Formats: `docs/contributing/formats.md`. Reasons:
+//! `docs/contributing/adr/0022-append-times-and-the-window.md`.
 //!
 //! Invariants:
 //! - Append times never decrease with offsets. A time is exact or absent: lost times leave a gap.

@@ -1,4 +1,4 @@
-//! Tests of protocol behaviour that particular clients depend on. `docs/reference/client-rules.md`
+//! Tests of protocol behaviour that particular clients depend on. `docs/contributing/client-rules.md`
 //! lists each rule with its test.
 
 use ottla_protocol::batch::Compression;
