@@ -59,7 +59,10 @@ fn seconds(text: &str) -> Result<f64> {
 }
 
 pub fn run(plan: &Plan) -> Result<()> {
-    let (places, manual) = (plan.common.places()?, in_clone("docs/contributing/benchmarks"));
+    let (places, manual) = (
+        plan.common.places()?,
+        in_clone("docs/contributing/benchmarks"),
+    );
     let out = match &plan.out {
         Some(out) => out,
         None if plan.is_whole() => &manual,

@@ -55,7 +55,8 @@ fn the_fuzz_targets_are_the_apis_that_are_served() {
 #[test]
 fn every_test_named_by_the_client_rules_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let page = fs::read_to_string(root.join("docs/contributing/client-rules.md")).expect("the page");
+    let page =
+        fs::read_to_string(root.join("docs/contributing/client-rules.md")).expect("the page");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| "));
     let rows: Vec<&str> = rows.filter(|row| !row.starts_with("rule ")).collect();
     assert!(rows.len() > 30, "the page has lost its rules");

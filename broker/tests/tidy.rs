@@ -114,7 +114,10 @@ fn decisions_are_numbered_without_repetition() {
         }
         seen.push(number);
     }
-    assert!(!seen.is_empty(), "the decisions are in docs/contributing/adr");
+    assert!(
+        !seen.is_empty(),
+        "the decisions are in docs/contributing/adr"
+    );
     expect_none(
         &wrong,
         "A decision has a number of its own, also in its title",
@@ -265,7 +268,8 @@ fn no_page_or_comment_names_a_place_of_one_machine() {
 
 #[test]
 fn every_private_tag_is_listed_with_its_level() {
-    let page = fs::read_to_string(root().join("docs/contributing/feature-levels.md")).expect("the page is there");
+    let page = fs::read_to_string(root().join("docs/contributing/feature-levels.md"))
+        .expect("the page is there");
     let mut unlisted = Vec::new();
     for tag in private_tags::ALL {
         let cells = format!("| {} | {} |", tag.number, tag.level);
@@ -279,7 +283,10 @@ fn every_private_tag_is_listed_with_its_level() {
             }
         }
     }
-    expect_none(&unlisted, "Add a row to docs/contributing/feature-levels.md");
+    expect_none(
+        &unlisted,
+        "Add a row to docs/contributing/feature-levels.md",
+    );
 }
 
 /// Kafka's own tags are small numbers. Ottla's private tags start at 10,000.

@@ -129,7 +129,7 @@ impl Server {
             ));
             command
                 .args([".", &port, &controller, &config])
-                .env("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1")
+                .envs([ottla_testkit::broker::KAFKA_JVM_OPTIONS])
                 .stdout(Stdio::null())
                 .stderr(Stdio::null());
         } else {

@@ -3,13 +3,14 @@
 use anyhow::{Result, ensure};
 use ottla_compat_tests::tools::Tools;
 use ottla_testkit::broker::Broker;
+use ottla_testkit::recorded::{Answers, compare_with_kafka, settled_answer};
 use ottla_testkit::require;
 
 const OF_ONE: &str = "--entity-type brokers --entity-name 1";
 const OF_ALL: &str = "--entity-type brokers --entity-default";
 
 /// Returns a tool's output, without the lines about features that only Apache Kafka has.
-fn said(tools: &mut Tools, tool: &str, arguments: &str) -> Result<Vec<String>> {
+fn said(tools: &mut Tools, tool: &str, arguments: &str) -> Result<String> {
     let text = tools.call(tool, arguments)?;
     let kafkas_alone = [
         // Kafka sets this key when eligible leader replicas are enabled.
@@ -26,11 +27,11 @@ fn said(tools: &mut Tools, tool: &str, arguments: &str) -> Result<Vec<String>> {
     let lines = lines.map(|line| line.split("Epoch:").next().unwrap_or_default().trim());
     let mut lines: Vec<String> = lines.map(str::to_owned).collect();
     lines.sort();
-    Ok(lines)
+    Ok(lines.join("\n"))
 }
 
-/// Runs the same sequence of calls against either broker.
-fn carry_out(bootstrap: &str) -> Result<Vec<(String, Vec<String>)>> {
+/// Runs the same sequence of calls against either broker. Only a run against Kafka gets `ours`.
+fn carry_out(bootstrap: &str, ours: Option<&Answers>) -> Result<Answers> {
     let mut tools = Tools::start(bootstrap)?;
     let unknown = "a.plugins.key=secret,retention.ms=5";
     let calls = [
@@ -53,27 +54,30 @@ fn carry_out(bootstrap: &str) -> Result<Vec<(String, Vec<String>)>> {
         ),
         ("configs", format!("{OF_ONE} --describe")),
     ];
-    let calls = calls.into_iter().map(|(tool, arguments)| {
-        let lines = said(&mut tools, tool, &arguments)?;
-        Ok((format!("{tool} {arguments}"), lines))
-    });
+    let calls = calls
+        .into_iter()
+        .enumerate()
+        .map(|(at, (tool, arguments))| {
+            let mut call = || said(&mut tools, tool, &arguments);
+            let lines = match ours.filter(|_| arguments.contains("describe")) {
+                Some(ours) => settled_answer(&ours[at].1, call)?,
+                None => call()?,
+            };
+            Ok((format!("{tool} {arguments}"), lines))
+        });
     calls.collect()
 }
 
 #[test]
 fn features_are_upgraded_and_unknown_keys_of_brokers_kept_as_by_apache_kafka() -> Result<()> {
     require!(JAVA);
-    let kafka = Broker::shared_apache_kafka()?;
-    let kafkas = carry_out(kafka.bootstrap())?;
-    drop(kafka);
     let ours = Broker::start_ours(|settings| settings)?;
-    let told = carry_out(ours.bootstrap())?;
-    for (ours, kafkas) in told.iter().zip(&kafkas) {
-        ensure!(ours == kafkas, "{ours:#?}\nnot\n{kafkas:#?}");
-    }
-    let released = told[2].1.join("\n");
-    ensure!(released.matches("FinalizedVersionLevel: 4.4").count() == 1);
-    ensure!(!told[5].1.join("\n").contains("secret,"));
+    let told = carry_out(ours.bootstrap(), None)?;
+    compare_with_kafka("admin-tools", &told, || {
+        carry_out(Broker::start_apache_kafka(&[])?.bootstrap(), Some(&told))
+    })?;
+    ensure!(told[2].1.matches("FinalizedVersionLevel: 4.4").count() == 1);
+    ensure!(!told[5].1.contains("secret,"));
     Ok(())
 }
 
@@ -87,11 +91,7 @@ fn keys_that_a_broker_does_not_know_are_still_there_when_it_starts_again() -> Re
     said(&mut tools, "configs", &alter)?;
     let describe = format!("{OF_ONE} --describe");
     let before = said(&mut tools, "configs", &describe)?;
-    ensure!(
-        before
-            .join("\n")
-            .contains("a.plugins.key=null sensitive=true")
-    );
+    ensure!(before.contains("a.plugins.key=null sensitive=true"));
     let again = Broker::start(broker.kill()?)?;
     let mut tools = Tools::start(again.bootstrap())?;
     ensure!(said(&mut tools, "configs", &describe)? == before);

@@ -11,23 +11,26 @@
 //!
 //! Needs Java and Kafka's jars (`scripts/kafka-jars`), and reports when they are missing.
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, Producer, Record};
 use ottla_compat_tests::wire::{Raw, header};
 use ottla_compat_tests::workers;
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::process::{Output, run, run_ok};
 use ottla_testkit::require;
+use ottla_testkit::wait::until_true;
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::{Offset, TopicPartitionList};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(30);
-const COMMITTED: [(&str, &str); 1] = [("isolation.level", "read_committed")];
+/// A consumer learns of the end of a partition only from a fetch that has waited in vain.
+const SHORT_WAIT: (&str, &str) = ("fetch.wait.max.ms", "10");
+const COMMITTED: [(&str, &str); 2] = [("isolation.level", "read_committed"), SHORT_WAIT];
 const GROUP: &str = "readers";
 /// Topic and partition of everything that is compared.
 const PARTITIONS: [(&str, i32); 5] = [
@@ -52,7 +55,10 @@ fn look(bootstrap: &str, partitions: &[(&'static str, i32)]) -> Result<Seen> {
     for &(topic, partition) in partitions {
         let at = (topic, partition);
         watermarks.insert(at, client::watermarks(bootstrap, topic, partition)?);
-        records.insert(at, client::read_to_end(bootstrap, topic, partition, &[])?);
+        records.insert(
+            at,
+            client::read_to_end(bootstrap, topic, partition, &[SHORT_WAIT])?,
+        );
     }
     let has_transactions = partitions.contains(&("tx", 0));
     let committed = match has_transactions {
@@ -159,18 +165,9 @@ fn fill_compacted(bootstrap: &str, compact: impl Fn() -> Result<()>) -> Result<(
     let idempotent = [("enable.idempotence", "true"), ("batch.size", "20000")];
     produce(bootstrap, ("keyed", 0), &idempotent, (0..4_000).map(keyed))?;
     compact()?;
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let left = client::read_to_end(bootstrap, "keyed", 0, &[])?.len();
-        if left < 2_500 {
-            return Ok(());
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "{left} records are not compacted"
-        );
-        std::thread::sleep(Duration::from_millis(300));
-    }
+    until_true("the records are compacted", || {
+        Ok(client::read_to_end(bootstrap, "keyed", 0, &[SHORT_WAIT])?.len() < 2_500)
+    })
 }
 
 fn fill_transactions(bootstrap: &str) -> Result<()> {
@@ -510,18 +507,6 @@ fn a_directory_that_kafka_left_cleanly_is_adopted_with_everything_in_it() -> Res
     hand_over(false, &[])
 }
 
-#[test]
-fn a_directory_of_a_kafka_that_was_killed_is_adopted_with_everything_in_it() -> Result<()> {
-    require!(JAVA);
-    hand_over(true, &[])
-}
-
-#[test]
-fn a_node_of_two_log_directories_is_adopted_with_both() -> Result<()> {
-    require!(JAVA);
-    hand_over(false, &["second"])
-}
-
 /// `tests/data/kafka-4.3.tar.xz`: a node of Kafka 4.3.0 that was stopped, with 50 records in either
 /// partition of `orders`, committed offsets, and settings of topics, a group and the broker.
 #[test]
@@ -558,11 +543,27 @@ fn partitions_that_we_wrote_are_served_by_kafka() -> Result<()> {
     serve_by_kafka(false)
 }
 
-#[test]
-fn partitions_of_a_broker_of_ours_that_was_killed_are_recovered_and_served_by_kafka() -> Result<()>
-{
-    require!(JAVA);
-    serve_by_kafka(true)
+mod long {
+    use super::*;
+
+    #[test]
+    fn a_directory_of_a_kafka_that_was_killed_is_adopted_with_everything_in_it() -> Result<()> {
+        require!(JAVA);
+        hand_over(true, &[])
+    }
+
+    #[test]
+    fn a_node_of_two_log_directories_is_adopted_with_both() -> Result<()> {
+        require!(JAVA);
+        hand_over(false, &["second"])
+    }
+
+    #[test]
+    fn partitions_of_a_broker_of_ours_that_was_killed_are_recovered_and_served_by_kafka()
+    -> Result<()> {
+        require!(JAVA);
+        serve_by_kafka(true)
+    }
 }
 
 /// Returns the number of trailing zero bytes of a file.
@@ -587,10 +588,14 @@ fn serve_by_kafka(killed: bool) -> Result<()> {
         Ok(())
     })?;
     // Produce records one at a time, so that zeros are written ahead of their syncs.
+    let producer = Producer::new(ours.bootstrap(), &[])?;
     for number in 0..30 {
-        let one = std::iter::once(record(number, 5_000));
-        produce(ours.bootstrap(), ("codecs", 0), &[], one)?;
+        producer.send("codecs", 0, &record(number, 5_000))?;
+        producer.flush(LIMIT)?;
     }
+    let error = producer.deliveries.first_error();
+    ensure!(error.is_none(), "{error:?}");
+    drop(producer);
     let mut before = look(ours.bootstrap(), &partitions)?;
     let source = tempfile::tempdir()?;
     let from = source.path().join("ours");
@@ -602,7 +607,8 @@ fn serve_by_kafka(killed: bool) -> Result<()> {
     match killed {
         false => {
             terminate(pid)?;
-            wait_for_marker(&data)?;
+            let marker = data.join(".kafka_cleanshutdown");
+            until_true("a clean shutdown", || Ok(marker.exists()))?;
             ensure!(zeros_at_the_end(&data.join(last))? < 100);
         }
         true => {
@@ -664,17 +670,6 @@ fn post(broker: &Broker, path: &str) -> Result<(u16, String)> {
 fn terminate(pid: u32) -> Result<()> {
     let said = run(Command::new("kill").arg(pid.to_string()), b"")?;
     ensure!(said.status.success(), "{}", said.all());
-    Ok(())
-}
-
-fn wait_for_marker(data: &Path) -> Result<()> {
-    let deadline = Instant::now() + LIMIT;
-    while !data.join(".kafka_cleanshutdown").exists() {
-        if Instant::now() > deadline {
-            bail!("no clean shutdown");
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
     Ok(())
 }
 

@@ -1,18 +1,19 @@
 //! Checks that `kafka-consumer-groups`, and Kafka's own formatters for `__consumer_offsets`, print
 //! the same against this broker as against Apache Kafka.
 //!
-//! One script of tool calls and client actions runs against both brokers, and the output is
-//! compared call by call. Member IDs, ports and column padding are removed first. The lines of each
-//! call are sorted, because the tool prints them in hash map order.
+//! One script of tool calls and client actions runs, and the output is compared call by call with
+//! Kafka's recorded output. Member IDs, ports and column padding are removed first. The lines of
+//! each call are sorted, because the tool prints them in hash map order.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use ottla_compat_tests::groups::clients::{GROUP_CLIENTS, GroupClient};
 use ottla_compat_tests::groups::{Kind, Stage};
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::tools::Tools;
 use ottla_testkit::broker::Broker;
+use ottla_testkit::recorded::{Answers, compare_with_kafka};
 use ottla_testkit::require;
-use std::time::{Duration, Instant};
+use ottla_testkit::wait::eventually;
 
 /// The timestamp of the first record, far in the past. Records are one second apart.
 const BASE_MS: i64 = 1_700_000_000_000;
@@ -24,7 +25,7 @@ struct Tool {
     tools: Tools,
     port: String,
     /// Every call with its output.
-    said: Vec<(String, Vec<String>)>,
+    said: Answers,
 }
 
 impl Tool {
@@ -47,8 +48,7 @@ impl Tool {
             .filter(|line| !line.is_empty())
             .collect();
         lines.sort();
-        let arguments = arguments.replace(&std::process::id().to_string(), "PID");
-        self.said.push((arguments, lines));
+        self.said.push((arguments.to_owned(), lines.join("\n")));
         Ok(())
     }
 }
@@ -84,10 +84,11 @@ fn ids_that_a_client_made_up_are_taken_out_whatever_they_are_made_of() {
 }
 
 /// Records the output of Kafka's `__consumer_offsets` formatters for the script's groups.
-fn records(tool: &mut Tool) -> Result<()> {
+fn records(tool: &mut Tool, bootstrap: &str) -> Result<()> {
+    let count = client::read_to_end(bootstrap, "__consumer_offsets", 0, &[])?.len();
     for formatter in ["OffsetsMessageFormatter", "GroupMetadataMessageFormatter"] {
         let arguments = format!(
-            "--topic __consumer_offsets --from-beginning --timeout-ms 4000 \
+            "--topic __consumer_offsets --partition 0 --offset earliest --max-messages {count} \
              --formatter org.apache.kafka.tools.consumer.{formatter}"
         );
         let text = tool.tools.call("console", &arguments)?;
@@ -101,7 +102,7 @@ fn records(tool: &mut Tool) -> Result<()> {
         let mut lines: Vec<String> = objects.map(without_chance).collect();
         ensure!(!lines.is_empty(), "{formatter} sees nothing:\n{text}");
         lines.sort();
-        tool.said.push((formatter.to_owned(), lines));
+        tool.said.push((formatter.to_owned(), lines.join("\n")));
     }
     Ok(())
 }
@@ -110,8 +111,8 @@ fn records(tool: &mut Tool) -> Result<()> {
 /// Base64 encodings.
 fn without_chance(object: &str) -> String {
     let object = object.split('\n').next().unwrap_or_default();
-    // The console consumer's timeout message follows on the same line.
-    let object = object.split("[main] ").next().unwrap_or_default();
+    // The console consumer's last message follows on the same line.
+    let object = object.split("Processed a total").next().unwrap_or_default();
     let by_chance = [
         "\"commitTimestamp\":",
         "\"currentStateTimestamp\":",
@@ -136,12 +137,7 @@ fn client_of(name: &str) -> &'static GroupClient {
 
 /// Creates a topic whose three partitions have 10, 20 and 30 records, and a second topic.
 fn fill(bootstrap: &str) -> Result<()> {
-    // Apache Kafka accepts requests shortly before it can create topics.
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while let Err(error) = client::create_topic(bootstrap, "orders", 3, &KEPT) {
-        ensure!(Instant::now() < deadline, "{error:#}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    client::create_topic(bootstrap, "orders", 3, &KEPT)?;
     client::create_topic(bootstrap, "other", 1, &KEPT)?;
     for partition in 0..3 {
         let records: Vec<_> = (0..10 * (i64::from(partition) + 1))
@@ -251,7 +247,7 @@ const DELETE: &[&str] = &[
 ];
 
 /// Runs the whole script against one broker.
-fn carry_out(bootstrap: &str) -> Result<Vec<(String, Vec<String>)>> {
+fn carry_out(bootstrap: &str) -> Result<Answers> {
     fill(bootstrap)?;
     let mut tool = Tool::start(bootstrap)?;
     tool.call("--list")?;
@@ -310,8 +306,7 @@ fn carry_out(bootstrap: &str) -> Result<Vec<(String, Vec<String>)>> {
     // A static member stays in the group until its session ends.
     tool.call("--describe --group active --members")?;
     tool.call("--delete --group active")?;
-    // Do this last, because the console consumer creates a group of its own.
-    records(&mut tool)?;
+    records(&mut tool, bootstrap)?;
     Ok(std::mem::take(&mut tool.said))
 }
 
@@ -334,7 +329,7 @@ fn from_file(tool: &mut Tool) -> Result<()> {
             let mut lines: Vec<String> = printed.lines().map(normal).collect();
             lines.sort();
             tool.said
-                .push((format!("{groups} --from-file {mode}"), lines));
+                .push((format!("{groups} --from-file {mode}"), lines.join("\n")));
         }
         tool.call("--describe --group idle --group nobody")?;
     }
@@ -344,38 +339,15 @@ fn from_file(tool: &mut Tool) -> Result<()> {
 #[test]
 fn kafka_consumer_groups_prints_the_same_as_against_apache_kafka() -> Result<()> {
     require!(JAVA);
-    let (ours, kafkas) = std::thread::scope(|scope| {
-        let kafka = scope.spawn(|| {
-            let broker = Broker::shared_apache_kafka()?;
-            carry_out(broker.bootstrap()).context("against Apache Kafka")
-        });
-        let ours =
-            Broker::start_ours(|settings| settings.with("group.initial.rebalance.delay.ms", 0))
-                .and_then(|broker| carry_out(broker.bootstrap()).context("against Ottla"));
-        (ours, kafka.join().expect("no panic"))
-    });
-    let (ours, kafkas) = (ours?, kafkas?);
-    if std::env::var_os("OTTLA_SHOW").is_some() {
-        for (call, lines) in &kafkas {
-            println!("$ {call}\n{}", lines.join("\n"));
-        }
-    }
-    let mut differences = Vec::new();
-    for ((call, ours), (same_call, kafkas)) in ours.iter().zip(&kafkas) {
-        ensure!(call == same_call, "{call} is not {same_call}");
-        if ours != kafkas {
-            let (ours, kafkas) = (ours.join("\n    "), kafkas.join("\n    "));
-            differences.push(format!(
-                "{call}\n  Ottla:\n    {ours}\n  Kafka:\n    {kafkas}"
-            ));
-        }
-    }
-    ensure!(
-        differences.is_empty(),
-        "{} of {} calls differ:\n{}",
-        differences.len(),
-        ours.len(),
-        differences.join("\n")
-    );
-    Ok(())
+    let (key, one) = ("offsets.topic.num.partitions", "1");
+    let broker = Broker::start_ours(|it| {
+        it.with("group.initial.rebalance.delay.ms", 0)
+            .with(key, one)
+    })?;
+    compare_with_kafka("group-tool", &carry_out(broker.bootstrap())?, || {
+        let kafka = Broker::start_apache_kafka(&[(key.into(), one.into())])?;
+        // Apache Kafka accepts requests shortly before it can create topics.
+        eventually(|| client::create_topic(kafka.bootstrap(), "probe", 1, &[]))?;
+        carry_out(kafka.bootstrap())
+    })
 }

@@ -569,96 +569,6 @@ fn the_way_back_is_open_after_retention_and_a_copy_keeps_its_own_past() -> Resul
     soon_says(a, "consume t -e", "2\n3")
 }
 
-/// Apache Kafka gives each marker of a transaction a timestamp of its own.
-#[test]
-fn a_copy_of_apache_kafka_has_whole_transactions_at_every_time_also_in_a_backup() -> Result<()> {
-    require!(JAVA);
-    let one = [("transaction.state.log.num.partitions".into(), "1".into())];
-    let (kafka, ours) = (
-        Broker::start_apache_kafka(&one)?,
-        Broker::start_ours(quick)?,
-    );
-    let (a, b, folder) = (kafka.bootstrap(), ours.bootstrap(), tempfile::tempdir()?);
-    client::create_topic(a, "accounts", 3, &[("cleanup.policy", "compact")])?;
-    ottla(b, &format!("link create prod --from {a} --topics accounts"))?;
-    soon_says(b, "topic list", "accounts")?;
-    ottla(b, "topic config accounts --set ottla.state.window.ms=7d")?;
-    let producer: BaseProducer = client::config(a, &[("transactional.id", "t")]).create()?;
-    producer.init_transactions(TIMEOUT)?;
-    for n in 1..=20 {
-        producer.begin_transaction()?;
-        for (partition, key, value) in [(0, "a", -n), (1, "b", n)] {
-            let value = value.to_string();
-            let record = BaseRecord::to("accounts")
-                .partition(partition)
-                .key(key)
-                .payload(&value);
-            producer.send(record).map_err(|(error, _)| error)?;
-        }
-        producer.flush(TIMEOUT)?;
-        producer.commit_transaction(TIMEOUT)?;
-    }
-    // The third partition stays empty.
-    soon_says(b, "state get accounts b --raw --at 1ms", "20")?;
-    let vault = folder.path().display();
-    ottla(b, &format!("backup create {vault}"))?;
-    let history = ottla(b, "state history accounts a -o ndjson")?
-        + &ottla(b, "state history accounts b -o ndjson")?;
-    let mut seen = std::collections::BTreeSet::new();
-    for row in history.lines() {
-        let since = &serde_json::from_str::<Value>(row)?["since"];
-        for from in [String::new(), format!("--archive {vault}")] {
-            let mut balances = Vec::new();
-            for line in ottla(
-                b,
-                &format!("state dump accounts -o ndjson --at {since} {from}"),
-            )?
-            .lines()
-            {
-                let value = &serde_json::from_str::<Value>(line)?["value"];
-                balances.push(value.as_str().unwrap_or_default().parse::<i64>()?);
-            }
-            ensure!(
-                balances.iter().sum::<i64>() == 0,
-                "{balances:?} at {since} {from}"
-            );
-            seen.insert(balances);
-        }
-    }
-    ensure!(seen.len() > 5, "{seen:?}");
-    a_restore_may_end_inside_a_batch(a, b, &vault.to_string())
-}
-
-fn a_restore_may_end_inside_a_batch(a: &str, b: &str, vault: &str) -> Result<()> {
-    let producer: BaseProducer = client::config(a, &[("linger.ms", "1000")]).create()?;
-    let now_ms = std::time::UNIX_EPOCH.elapsed()?.as_millis() as i64;
-    for (key, time_ms) in [("early", now_ms), ("late", now_ms + 100)] {
-        let record = BaseRecord::to("accounts")
-            .partition(2)
-            .key(key)
-            .payload(key);
-        producer
-            .send(record.timestamp(time_ms))
-            .map_err(|(error, _)| error)?;
-    }
-    producer.flush(TIMEOUT)?;
-    soon_says(
-        b,
-        &format!("state get accounts late --at {}", now_ms + 200),
-        "PARTITION",
-    )?;
-    ottla(b, &format!("backup create {vault}"))?;
-    ottla(
-        b,
-        &format!(
-            "backup restore {vault} --rename accounts=then --at {}",
-            now_ms + 50
-        ),
-    )?;
-    assert_eq!(ottla(b, "consume then -p 2 -e")?, "early\n");
-    Ok(())
-}
-
 #[test]
 fn a_promotion_names_what_was_left_out_or_missed_long_before() -> Result<()> {
     let folder = tempfile::tempdir()?;
@@ -864,4 +774,99 @@ fn replacing_the_settings_of_a_mirror_does_not_release_it() -> Result<()> {
     assert!(tokio::runtime::Runtime::new()?.block_on(altered)?[0].is_ok());
     refused(at, "produce t value", "is a mirror")?;
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    /// Apache Kafka gives each marker of a transaction a timestamp of its own.
+    #[test]
+    fn a_copy_of_apache_kafka_has_whole_transactions_at_every_time_also_in_a_backup() -> Result<()>
+    {
+        require!(JAVA);
+        let one = [("transaction.state.log.num.partitions".into(), "1".into())];
+        let (kafka, ours) = (
+            Broker::start_apache_kafka(&one)?,
+            Broker::start_ours(quick)?,
+        );
+        let (a, b, folder) = (kafka.bootstrap(), ours.bootstrap(), tempfile::tempdir()?);
+        client::create_topic(a, "accounts", 3, &[("cleanup.policy", "compact")])?;
+        ottla(b, &format!("link create prod --from {a} --topics accounts"))?;
+        soon_says(b, "topic list", "accounts")?;
+        ottla(b, "topic config accounts --set ottla.state.window.ms=7d")?;
+        let producer: BaseProducer = client::config(a, &[("transactional.id", "t")]).create()?;
+        producer.init_transactions(TIMEOUT)?;
+        for n in 1..=20 {
+            producer.begin_transaction()?;
+            for (partition, key, value) in [(0, "a", -n), (1, "b", n)] {
+                let value = value.to_string();
+                let record = BaseRecord::to("accounts")
+                    .partition(partition)
+                    .key(key)
+                    .payload(&value);
+                producer.send(record).map_err(|(error, _)| error)?;
+            }
+            producer.flush(TIMEOUT)?;
+            producer.commit_transaction(TIMEOUT)?;
+        }
+        // The third partition stays empty.
+        soon_says(b, "state get accounts b --raw --at 1ms", "20")?;
+        let vault = folder.path().display();
+        ottla(b, &format!("backup create {vault}"))?;
+        let history = ottla(b, "state history accounts a -o ndjson")?
+            + &ottla(b, "state history accounts b -o ndjson")?;
+        let mut seen = std::collections::BTreeSet::new();
+        for row in history.lines() {
+            let since = &serde_json::from_str::<Value>(row)?["since"];
+            for from in [String::new(), format!("--archive {vault}")] {
+                let mut balances = Vec::new();
+                for line in ottla(
+                    b,
+                    &format!("state dump accounts -o ndjson --at {since} {from}"),
+                )?
+                .lines()
+                {
+                    let value = &serde_json::from_str::<Value>(line)?["value"];
+                    balances.push(value.as_str().unwrap_or_default().parse::<i64>()?);
+                }
+                ensure!(
+                    balances.iter().sum::<i64>() == 0,
+                    "{balances:?} at {since} {from}"
+                );
+                seen.insert(balances);
+            }
+        }
+        ensure!(seen.len() > 5, "{seen:?}");
+        a_restore_may_end_inside_a_batch(a, b, &vault.to_string())
+    }
+
+    fn a_restore_may_end_inside_a_batch(a: &str, b: &str, vault: &str) -> Result<()> {
+        let producer: BaseProducer = client::config(a, &[("linger.ms", "1000")]).create()?;
+        let now_ms = std::time::UNIX_EPOCH.elapsed()?.as_millis() as i64;
+        for (key, time_ms) in [("early", now_ms), ("late", now_ms + 100)] {
+            let record = BaseRecord::to("accounts")
+                .partition(2)
+                .key(key)
+                .payload(key);
+            producer
+                .send(record.timestamp(time_ms))
+                .map_err(|(error, _)| error)?;
+        }
+        producer.flush(TIMEOUT)?;
+        soon_says(
+            b,
+            &format!("state get accounts late --at {}", now_ms + 200),
+            "PARTITION",
+        )?;
+        ottla(b, &format!("backup create {vault}"))?;
+        ottla(
+            b,
+            &format!(
+                "backup restore {vault} --rename accounts=then --at {}",
+                now_ms + 50
+            ),
+        )?;
+        assert_eq!(ottla(b, "consume then -p 2 -e")?, "early\n");
+        Ok(())
+    }
 }

@@ -1,13 +1,15 @@
-//! Tests topics with their own `compression.type`. The same batches go to Ottla and to Apache
-//! Kafka, and the stored batches are compared field by field. Also tests batches that must be
-//! rejected.
+//! Tests topics with their own `compression.type`. The batches that Ottla stores are compared
+//! field by field with those that Apache Kafka stored. Also tests batches that must be rejected.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::batch::{self, Batch, CODECS, Produced, Rec};
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{Bytes, Raw};
 use ottla_testkit::broker::Broker;
+use ottla_testkit::recorded::{Answers, JAVA_IF_LIVE, compare_with_kafka};
 use ottla_testkit::require;
+use ottla_testkit::wait::eventually;
+use std::time::UNIX_EPOCH;
 
 /// The compression levels that each get a test topic.
 const LEVELS: [(&str, &str, &str); 6] = [
@@ -20,48 +22,61 @@ const LEVELS: [(&str, &str, &str); 6] = [
 ];
 
 const LOG_APPEND_TIME: i16 = 1 << 3;
-/// The tolerance between the append times of two brokers that are called in sequence on a busy
-/// machine.
-const CLOCKS_MS: i64 = 120_000;
 
 struct Side {
-    name: &'static str,
+    is_kafka: bool,
     broker: Broker,
     connection: Raw,
+    /// The base timestamp of the batches. The answers give times relative to it.
+    base_ms: i64,
 }
 
 impl Side {
-    fn new(name: &'static str, broker: Broker) -> Result<Side> {
-        let connection = Raw::connect(broker.bootstrap())?;
+    fn start(is_kafka: bool) -> Result<Side> {
+        let broker = match is_kafka {
+            true => Broker::start_apache_kafka(&[])?,
+            false => Broker::start_ours(|settings| settings)?,
+        };
         Ok(Side {
-            name,
+            is_kafka,
+            connection: Raw::connect(broker.bootstrap())?,
             broker,
-            connection,
+            base_ms: client::an_hour_ago_ms(),
         })
     }
 
-    fn create(&self, topic: &str, settings: &[(&str, &str)]) -> Result<()> {
-        client::create_topic(self.broker.bootstrap(), topic, 1, settings)?;
-        client::wait_for_topic(self.broker.bootstrap(), topic)
+    /// Creates a topic. Kafka does not get Ottla's own settings.
+    fn create(&mut self, topic: &str, settings: &[(&str, &str)]) -> Result<()> {
+        let mut settings = settings.to_vec();
+        settings.retain(|(key, _)| !self.is_kafka || !key.starts_with("ottla."));
+        client::create_topic(self.broker.bootstrap(), topic, 1, &settings)?;
+        if self.is_kafka {
+            // Kafka confirms the creation before the partition has a leader.
+            eventually(|| batch::fetch(&mut self.connection, topic, 0))?;
+        }
+        Ok(())
     }
 
     fn produce(&mut self, topic: &str, bytes: &[u8]) -> Result<Produced> {
-        // Retry until the partition has a leader.
-        for _ in 0..50 {
-            let produced = batch::produce(&mut self.connection, topic, bytes)?;
-            if ![3, 5, 6].contains(&produced.error) {
-                return Ok(produced);
-            }
-            std::thread::sleep(std::time::Duration::from_millis(100));
-        }
-        anyhow::bail!("{}: {topic} has no leader", self.name)
+        batch::produce(&mut self.connection, topic, bytes)
+    }
+
+    /// Describes a timestamp independently of the time of the run. The producer's timestamps are an
+    /// hour old, so a time since the start of this side comes from the broker's clock.
+    fn time(&self, time_ms: i64) -> Result<String> {
+        let now_ms = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
+        Ok(match time_ms {
+            -1 => "none".to_owned(),
+            _ if (self.base_ms + HOUR_MS..=now_ms).contains(&time_ms) => "now".to_owned(),
+            _ => format!("{:+}", time_ms - self.base_ms),
+        })
     }
 }
 
-fn both() -> Result<[Side; 2]> {
-    let ours = Broker::start_ours(|settings| settings)?;
-    let kafka = Broker::shared_apache_kafka()?;
-    Ok([Side::new("ottla", ours)?, Side::new("kafka", kafka)?])
+/// Fails unless `ask` gets the same answers from Ottla as from Kafka.
+fn compare(recording: &str, ask: fn(&mut Side) -> Result<Answers>) -> Result<()> {
+    let ours = ask(&mut Side::start(false)?)?;
+    compare_with_kafka(recording, &ours, || ask(&mut Side::start(true)?))
 }
 
 fn record(index: i64) -> Rec {
@@ -74,7 +89,13 @@ fn record(index: i64) -> Rec {
 }
 
 /// Returns batches that both brokers must accept, each with a description of its special case.
-fn accepted(codec: i16) -> Result<Vec<(String, Batch)>> {
+fn accepted(codec: i16, base_ms: i64) -> Result<Vec<(String, Batch)>> {
+    let new = |records: &[Rec]| -> Result<Batch> {
+        let mut batch = Batch::new(codec, records)?;
+        batch.max_timestamp += base_ms - batch.base_timestamp;
+        batch.base_timestamp = base_ms;
+        Ok(batch)
+    };
     let ordinary: Vec<Rec> = (0..50).map(record).collect();
     let mut odd = vec![record(0), record(-5_000), record(30), record(7)];
     odd[1].key = None;
@@ -85,35 +106,32 @@ fn accepted(codec: i16) -> Result<Vec<(String, Batch)>> {
         (b"same".to_vec(), None),
         (Vec::new(), Some(Vec::new())),
     ];
-    let mut based = Batch::new(codec, &(3..9).map(record).collect::<Vec<_>>())?;
+    let mut based = new(&(3..9).map(record).collect::<Vec<_>>())?;
     // The first record is not at the base timestamp, and the header's maximum timestamp is wrong.
     based.max_timestamp += 12_345;
     // A sequence number without a producer ID, as aiokafka sends.
-    let mut sequenced = Batch::new(codec, &ordinary[..2])?;
+    let mut sequenced = new(&ordinary[..2])?;
     sequenced.base_sequence = 0;
-    let mut idempotent = Batch::new(codec, &ordinary[..5])?;
-    (idempotent.producer_id, idempotent.producer_epoch) = (4_711, 0);
+    let mut idempotent = new(&ordinary[..5])?;
+    (idempotent.producer_id, idempotent.producer_epoch) = (4_711 + i64::from(codec), 0);
     idempotent.base_sequence = 0;
-    let mut later = Batch::new(codec, &ordinary[5..9])?;
-    (later.producer_id, later.producer_epoch) = (4_711, 0);
+    let mut later = new(&ordinary[5..9])?;
+    (later.producer_id, later.producer_epoch) = (4_711 + i64::from(codec), 0);
     later.base_sequence = 5;
-    let mut timeless = Batch::new(codec, &[Rec::default(), Rec::default()])?;
+    let mut timeless = new(&[Rec::default(), Rec::default()])?;
     (timeless.base_timestamp, timeless.max_timestamp) = (-1, -1);
     let large: Vec<Rec> = (0..3_000).map(record).collect();
     let named = [
-        ("ordinary", Batch::new(codec, &ordinary)?),
-        ("one record", Batch::new(codec, &[Rec::default()])?),
-        (
-            "nulls, headers, times that go back",
-            Batch::new(codec, &odd)?,
-        ),
+        ("ordinary", new(&ordinary)?),
+        ("one record", new(&[Rec::default()])?),
+        ("nulls, headers, times that go back", new(&odd)?),
         ("another base, a wrong maximum", based),
         ("a sequence without a producer", sequenced),
         ("a producer", idempotent.clone()),
         ("its next batch", later),
         ("its first batch again", idempotent),
         ("no timestamps", timeless),
-        ("large", Batch::new(codec, &large)?),
+        ("large", new(&large)?),
     ];
     Ok(named.map(|(name, batch)| (name.to_owned(), batch)).into())
 }
@@ -142,111 +160,95 @@ fn topics() -> Vec<(String, Vec<(&'static str, &'static str)>)> {
     topics
 }
 
-/// Checks that both brokers stored the same batch, byte for byte where the codec is deterministic.
-fn compare(topic: &str, ours: &Batch, kafkas: &Batch) -> Result<()> {
-    let (mut left, mut right) = (ours.clone(), kafkas.clone());
-    // The brokers' leader epochs are unrelated.
-    (left.leader_epoch, right.leader_epoch) = (0, 0);
-    if left.attributes & LOG_APPEND_TIME != 0 {
-        let apart = (left.max_timestamp - right.max_timestamp).abs();
-        ensure!(apart < CLOCKS_MS, "{topic}: append times {apart} ms apart");
-        (left.max_timestamp, right.max_timestamp) = (0, 0);
+/// Describes every field of a stored batch but the leader epoch, which is each broker's own.
+fn describe(side: &Side, batch: &Batch) -> Result<String> {
+    // Different compressors produce different bytes for the same records, so only a consumer
+    // compares the records of a compressed batch.
+    let records = match batch.attributes & 7 {
+        0 => format!("{:08x}", crc32c::crc32c(&batch.records)),
+        _ => "-".to_owned(),
+    };
+    Ok(format!(
+        "{}+{} {} v{} {} {}..{} {}/{}/{} {records}",
+        batch.base_offset,
+        batch.last_offset_delta,
+        batch.count,
+        batch.magic,
+        batch.attributes,
+        side.time(batch.base_timestamp)?,
+        side.time(batch.max_timestamp)?,
+        batch.producer_id,
+        batch.producer_epoch,
+        batch.base_sequence,
+    ))
+}
+
+/// Produces the batches, and returns the base offset and the append time of each response.
+fn produce_all(side: &mut Side, topic: &str, batches: &[(String, Batch)]) -> Result<String> {
+    let mut responses = Vec::new();
+    for (name, batch) in batches {
+        let produced = side.produce(topic, &batch.bytes())?;
+        ensure!(produced.error == 0, "{name} to {topic}: {produced:?}");
+        // For a duplicate batch Kafka returns the batch's timestamp on every topic. Ottla returns a
+        // time only on LogAppendTime topics, as for any other batch.
+        let time = match name == "its first batch again" {
+            true => "any".to_owned(),
+            false => side.time(produced.log_append_time_ms)?,
+        };
+        responses.push(format!("{} {time}", produced.base_offset));
     }
-    if left.attributes & 7 != 0 {
-        // Different compressors produce different bytes for the same records, so a consumer
-        // compares the records instead.
-        (left.records, right.records) = (Vec::new(), Vec::new());
+    Ok(responses.join(", "))
+}
+
+/// Returns the number of records that a consumer reads, and a checksum of all their fields.
+fn consume_all(side: &Side, topic: &str) -> Result<String> {
+    let records = client::read_all(side.broker.bootstrap(), topic, 0)?;
+    let mut checksum = 0;
+    for record in &records {
+        let time = side.time(record.timestamp_ms.unwrap_or(-1))?;
+        let lengths = [&record.key, &record.value].map(|bytes| bytes.as_ref().map(Vec::len));
+        let fields = format!("{} {time} {lengths:?} {:?}", record.offset, record.headers);
+        let parts = [record.key.as_deref(), record.value.as_deref()];
+        for part in parts.into_iter().flatten().chain([fields.as_bytes()]) {
+            checksum = crc32c::crc32c_append(checksum, part);
+        }
     }
-    ensure!(
-        left == right,
-        "{topic} at {}:\n ottla {left:?}\n kafka {right:?}",
-        ours.base_offset
-    );
-    Ok(())
+    Ok(format!("{} records, {checksum:08x}", records.len()))
+}
+
+/// Sends the batches of every codec to every topic, and reads them back.
+fn stored(side: &mut Side) -> Result<Answers> {
+    let sources = CODECS.map(|(codec, _)| accepted(codec, side.base_ms));
+    let sources = sources.into_iter().collect::<Result<Vec<_>>>()?;
+    let mut answers = Answers::new();
+    for (topic, settings) in topics() {
+        side.create(&topic, &settings)?;
+        let produced = sources.iter().map(|it| produce_all(side, &topic, it));
+        let produced = produced.collect::<Result<Vec<_>>>()?;
+        let question = format!("produce to {topic}, a line for each codec: offset, append time");
+        answers.push((question, produced.join("\n")));
+
+        let (_, end) = client::watermarks(side.broker.bootstrap(), &topic, 0)?;
+        let (mut lines, mut next) = (Vec::new(), 0);
+        while next < end {
+            let batches = Batch::parse_all(&batch::fetch(&mut side.connection, &topic, next)?)?;
+            let last = batches.last().context("no batch before the end")?;
+            next = last.base_offset + i64::from(last.last_offset_delta) + 1;
+            for batch in &batches {
+                lines.push(describe(side, batch)?);
+            }
+        }
+        let fields = "offsets, count, magic, attributes, times, producer/epoch/sequence, checksum";
+        answers.push((format!("fetch {topic}: {fields}"), lines.join("\n")));
+        answers.push((format!("consume {topic}"), consume_all(side, &topic)?));
+    }
+    Ok(answers)
 }
 
 #[test]
 fn what_is_stored_after_recompression_equals_what_apache_kafka_stores() -> Result<()> {
-    require!(JAVA);
-    let mut sides = both()?;
-    let (mut answers, mut batches) = (0, 0);
-    let mut sources = Vec::new();
-    for (codec, _) in CODECS {
-        sources.push((codec, accepted(codec)?));
-    }
-    for (topic, settings) in topics() {
-        for side in &sides {
-            let own = settings
-                .iter()
-                .filter(|(key, _)| !key.starts_with("ottla."));
-            match side.name {
-                "ottla" => side.create(&topic, &settings)?,
-                _ => side.create(&topic, &own.copied().collect::<Vec<_>>())?,
-            }
-        }
-        for (source, accepted) in sources.clone() {
-            for (name, mut batch) in accepted {
-                if batch.producer_id >= 0 {
-                    batch.producer_id += i64::from(source);
-                }
-                let mut results = Vec::new();
-                for side in &mut sides {
-                    results.push(side.produce(&topic, &batch.bytes())?);
-                }
-                let what = format!("{name} in codec {source} to {topic}: {results:?}");
-                ensure!(results[0].error == 0 && results[1].error == 0, "{what}");
-                ensure!(results[0].base_offset == results[1].base_offset, "{what}");
-                // For a duplicate batch Kafka returns the batch's timestamp on every topic. Ottla
-                // returns a time only on LogAppendTime topics, as for any other batch.
-                if name == "its first batch again" {
-                    continue;
-                }
-                let timed = results.iter().map(|result| result.log_append_time_ms >= 0);
-                let timed: Vec<bool> = timed.collect();
-                ensure!(timed[0] == timed[1], "{what}");
-                answers += 1;
-            }
-        }
-        let mut stored = Vec::new();
-        for side in &mut sides {
-            let mut all = Vec::new();
-            let mut next = 0;
-            loop {
-                let bytes = batch::fetch(&mut side.connection, &topic, next)?;
-                let found = Batch::parse_all(&bytes)?;
-                let Some(last) = found.last() else { break };
-                next = last.base_offset + i64::from(last.last_offset_delta) + 1;
-                all.extend(found);
-            }
-            let records = client::read_all(side.broker.bootstrap(), &topic, 0)?;
-            stored.push((all, records));
-        }
-        let [(ours, our_records), (kafkas, kafka_records)] = &stored[..] else {
-            anyhow::bail!("two sides");
-        };
-        ensure!(
-            ours.len() == kafkas.len(),
-            "{topic}: another number of batches"
-        );
-        for (ours, kafkas) in ours.iter().zip(kafkas) {
-            compare(&topic, ours, kafkas)?;
-            batches += 1;
-        }
-        ensure!(
-            our_records.len() == kafka_records.len(),
-            "{topic}: another number of records"
-        );
-        let by_broker = topic.ends_with("LogAppendTime");
-        for (ours, kafkas) in our_records.iter().zip(kafka_records) {
-            let (mut ours, mut kafkas) = (ours.clone(), kafkas.clone());
-            if by_broker {
-                (ours.timestamp_ms, kafkas.timestamp_ms) = (None, None);
-            }
-            ensure!(ours == kafkas, "{topic}: {ours:?} and {kafkas:?}");
-        }
-    }
-    println!("{answers} batches sent to each, {batches} stored batches compared");
-    Ok(())
+    require!(JAVA_IF_LIVE);
+    compare("recompression-stored", stored)
 }
 
 /// Builds a message in the legacy format that preceded record batches, with its own checksum.
@@ -388,51 +390,47 @@ fn refused() -> Result<Vec<(&'static str, &'static str, Vec<u8>)>> {
     Ok(rows)
 }
 
+/// Returns the error and the named records for each batch that must be rejected.
+fn refusals(side: &mut Side) -> Result<Answers> {
+    let small = [
+        ("compression.type", "uncompressed"),
+        ("max.message.bytes", "1000"),
+    ];
+    for (topic, settings) in [
+        ("plain", &[][..]),
+        ("lz4", &[("compression.type", "lz4")]),
+        ("compact", &[("cleanup.policy", "compact")]),
+        (
+            "append-time",
+            &[("message.timestamp.type", "LogAppendTime")],
+        ),
+        ("small", &small),
+        ("bounded", &BOUNDS),
+    ] {
+        side.create(
+            topic,
+            &[settings, &[("ottla.validation", "strict")]].concat(),
+        )?;
+    }
+    // On this topic Ottla validates only the batch headers.
+    side.create("bounded-by-header", &BOUNDS)?;
+    let mut answers = Answers::new();
+    for (name, topic, bytes) in refused()? {
+        let (question, told) = (format!("{name} to {topic}"), side.produce(topic, &bytes)?);
+        ensure!(
+            told.error != 0 && (side.is_kafka || told.base_offset == -1),
+            "{question}: {told:?}"
+        );
+        let answer = format!("error {}, records {:?}", told.error, told.bad_records);
+        answers.push((question, answer));
+    }
+    let told = limits_of_headers(side)?;
+    ensure!(told == [32, 32, 0, 32, 32, 0], "{told:?}");
+    Ok(answers)
+}
+
 #[test]
 fn what_is_refused_has_apache_kafkas_error_and_names_the_same_records() -> Result<()> {
-    require!(JAVA);
-    let mut sides = both()?;
-    for side in &sides {
-        let strict = |settings: &[(&'static str, &'static str)]| {
-            let mut settings = settings.to_vec();
-            if side.name == "ottla" {
-                settings.push(("ottla.validation", "strict"));
-            }
-            settings
-        };
-        side.create("plain", &strict(&[]))?;
-        side.create("lz4", &strict(&[("compression.type", "lz4")]))?;
-        side.create("compact", &strict(&[("cleanup.policy", "compact")]))?;
-        let own_time = [("message.timestamp.type", "LogAppendTime")];
-        side.create("append-time", &strict(&own_time))?;
-        let small = [
-            ("compression.type", "uncompressed"),
-            ("max.message.bytes", "1000"),
-        ];
-        side.create("small", &strict(&small))?;
-        side.create("bounded", &strict(&BOUNDS))?;
-        // On this topic Ottla validates only the batch headers.
-        side.create("bounded-by-header", &BOUNDS)?;
-    }
-    let mut differences = Vec::new();
-    for (name, topic, bytes) in refused()? {
-        let ours = sides[0].produce(topic, &bytes)?;
-        let kafkas = sides[1].produce(topic, &bytes)?;
-        println!(
-            "{name} to {topic}: {}, {:?}",
-            kafkas.error, kafkas.bad_records
-        );
-        let same = ours.error == kafkas.error && ours.bad_records == kafkas.bad_records;
-        if !same || ours.error == 0 || ours.base_offset != -1 {
-            differences.push(format!(
-                "{name} to {topic}:\n ottla {ours:?}\n kafka {kafkas:?}"
-            ));
-        }
-    }
-    ensure!(differences.is_empty(), "{}", differences.join("\n"));
-    for side in &mut sides {
-        let told = limits_of_headers(side)?;
-        ensure!(told == [32, 32, 0, 32, 32, 0], "{}: {told:?}", side.name);
-    }
-    Ok(())
+    require!(JAVA_IF_LIVE);
+    compare("recompression-refused", refusals)
 }

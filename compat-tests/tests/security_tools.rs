@@ -1,18 +1,17 @@
 //! Compares `kafka-acls`, `kafka-configs` and `kafka-delegation-tokens` call by call on this broker
-//! and on Apache Kafka. Then adopts Kafka's directory, and checks that everything the tools created
-//! is still there.
+//! and on Apache Kafka. The long tier also adopts Kafka's directory, and checks that everything the
+//! tools created is still there.
 
 mod stand_ins;
 
 use ottla_testkit::ports::free_port;
+use ottla_testkit::recorded::{Answers, compare_with_kafka, settled_answer};
 use ottla_testkit::require;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::tools::Tools;
-use ottla_testkit::broker::{Broker, Settings, ottla_binary};
+use ottla_testkit::broker::{Broker, Settings};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
@@ -187,56 +186,80 @@ impl Side {
         lines.sort();
         Ok(lines.join("\n"))
     }
-}
 
-fn compare(ours: &mut Side, kafkas: &mut Side, line: &str) -> Result<()> {
-    let (told, mut wanted) = (ours.comparable(line)?, kafkas.comparable(line)?);
-    // Kafka's broker applies a change shortly after it has responded.
-    let deadline = Instant::now() + Duration::from_secs(10);
-    let only_reads = line.contains("--list") || line.contains("--describe");
-    while told != wanted && only_reads && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(100));
-        wanted = kafkas.comparable(line)?;
+    /// Makes the calls of a script, and checks each output for its fragment.
+    fn play(&mut self, script: &str) -> Result<Answers> {
+        let answer = |line: &str| {
+            let (call, fragment) = line.split_once(" =>").context("what it prints")?;
+            let told = self.comparable(line)?;
+            ensure!(told.contains(fragment.trim()), "{line}\n{told}");
+            Ok((call.to_owned(), told))
+        };
+        script.lines().map(answer).collect()
     }
-    ensure!(told == wanted, "{line}\n{told}\nKafka:\n{wanted}");
-    let (_, part) = line.split_once("=>").context("what it prints")?;
-    ensure!(told.contains(part.trim()), "{line}\n{told}");
-    Ok(())
+
+    /// Makes the calls that gave Ottla's answers `ours` against a live Kafka.
+    fn replay(&mut self, ours: &[(String, String)]) -> Result<Answers> {
+        let answer = |(call, expected): &(String, String)| {
+            let told = match call.contains("--list") || call.contains("--describe") {
+                true => settled_answer(expected, || self.comparable(call))?,
+                false => self.comparable(call)?,
+            };
+            Ok((call.clone(), told))
+        };
+        ours.iter().map(answer).collect()
+    }
 }
 
-fn compare_all(ours: &mut Side, kafkas: &mut Side, script: &str) -> Result<()> {
-    let differences = script
-        .lines()
-        .filter_map(|line| compare(ours, kafkas, line).err());
-    let differences = Vec::from_iter(differences.map(|error| error.to_string()));
-    ensure!(differences.is_empty(), "{}", differences.join("\n\n"));
-    Ok(())
+/// Returns Ottla's answers to `SCRIPT`, and those to `LEFT` after a kill.
+fn answers_of_ottla() -> Result<[Answers; 2]> {
+    let folder = tempfile::tempdir()?;
+    let (settings, address) = secured(folder.path())?;
+    let broker = Broker::start(settings)?;
+    let mut side = Side::new(&address, folder.path())?;
+    let made = side.play(SCRIPT)?;
+    let _broker = Broker::start(broker.kill()?)?;
+    Ok([made, side.play(LEFT)?])
 }
 
 #[test]
-fn kafkas_tools_print_the_same_and_what_they_made_survives_a_kill_and_an_adoption() -> Result<()> {
+fn kafkas_tools_print_the_same_and_what_they_made_survives_a_kill() -> Result<()> {
     require!(JAVA);
-    let (here, there) = (tempfile::tempdir()?, tempfile::tempdir()?);
-    let (settings, address) = secured(here.path())?;
-    let (broker, mut ours) = (Broker::start(settings)?, Side::new(&address, here.path())?);
-    let (settings, address) = secured(there.path())?;
-    let kafka = start_kafka(settings)?;
-    let mut kafkas = Side::new(&address, there.path())?;
-    compare_all(&mut ours, &mut kafkas, SCRIPT)?;
-    let _broker = Broker::start(broker.kill()?)?;
-    compare_all(&mut ours, &mut kafkas, LEFT)?;
+    let ours = answers_of_ottla()?.concat();
+    compare_with_kafka("security-tools", &ours, || {
+        let folder = tempfile::tempdir()?;
+        let (settings, address) = secured(folder.path())?;
+        let _kafka = start_kafka(settings)?;
+        Side::new(&address, folder.path())?.replay(&ours)
+    })
+}
 
-    let with_times = kafkas.call("admin tokens --describe --owner-principal User:app")?;
-    let settings = kafka.kill()?;
-    let adoption = Command::new(ottla_binary()?)
-        .args(["storage", "adopt"])
-        .arg(settings.data())
-        .output()?;
-    ensure!(adoption.status.success(), "{adoption:?}");
-    let _adopted = Broker::start(settings)?;
-    compare_all(&mut ours, &mut kafkas, LEFT)?;
-    ensure!(kafkas.call("admin tokens --describe --owner-principal User:app")? == with_times);
-    Ok(())
+mod long {
+    use super::*;
+    use ottla_testkit::broker::ottla_binary;
+    use ottla_testkit::process::run_ok;
+    use std::process::Command;
+
+    #[test]
+    fn what_kafkas_tools_made_in_kafka_survives_an_adoption() -> Result<()> {
+        require!(JAVA);
+        let [made, left] = answers_of_ottla()?;
+        let folder = tempfile::tempdir()?;
+        let (settings, address) = secured(folder.path())?;
+        let kafka = start_kafka(settings)?;
+        let mut side = Side::new(&address, folder.path())?;
+        assert_eq!(side.replay(&made)?, made);
+        assert_eq!(side.replay(&left)?, left);
+        let tokens = "admin tokens --describe --owner-principal User:app";
+        let with_times = side.call(tokens)?;
+        let settings = kafka.kill()?;
+        let mut adopt = Command::new(ottla_binary()?);
+        run_ok(adopt.args(["storage", "adopt"]).arg(settings.data()), b"")?;
+        let _adopted = Broker::start(settings)?;
+        assert_eq!(side.play(LEFT)?, left);
+        assert_eq!(side.call(tokens)?, with_times);
+        Ok(())
+    }
 }
 
 #[test]

@@ -3,23 +3,21 @@
 //! `kafka-groups` print. Kafka's own codecs encode the requests and decode the responses.
 //!
 //! Error messages, status texts and endpoint epochs are each broker's own, and are not compared.
-//! The test has a Kafka of its own, because other tests list all groups of the shared one.
-//! `OTTLA_SHOW=1` prints Kafka's side.
 
 mod script;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::tools::Tools;
 use ottla_testkit::broker::Broker;
+use ottla_testkit::recorded::{Answers, compare_with_kafka};
 use ottla_testkit::require;
+use ottla_testkit::wait::until_true;
 use serde_json::{Value, json};
 
 const HEARTBEAT: i16 = 88;
-const LIMIT: Duration = Duration::from_secs(90);
 
 /// Nothing in the script waits for a delay, and no member times out.
 const SETTINGS: [(&str, &str); 7] = [
@@ -38,7 +36,7 @@ struct Session {
     tools: Tools,
     /// The endpoint epoch that each member received last.
     endpoint_epochs: BTreeMap<String, Value>,
-    said: Vec<(String, String)>,
+    said: Answers,
 }
 
 impl Session {
@@ -54,18 +52,16 @@ impl Session {
         request: &Value,
         is_reached: impl Fn(&Value) -> bool,
     ) -> Result<Value> {
-        let deadline = Instant::now() + LIMIT;
         let is_busy = regex::Regex::new(r#""errorCode":(14|15|16|51)\b"#)?;
-        loop {
-            let arguments = format!("{key} {version} {request}");
+        let arguments = format!("{key} {version} {request}");
+        let mut response = Value::Null;
+        let waited = until_true(&arguments, || {
             let text = self.tools.call("request", &arguments)?;
-            let response = serde_json::from_str(&text).context(format!("{arguments}: {text}"))?;
-            if !is_busy.is_match(&text) && is_reached(&response) {
-                return Ok(response);
-            }
-            ensure!(Instant::now() < deadline, "{arguments}: {text}");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            response = serde_json::from_str(&text).context(format!("{arguments}: {text}"))?;
+            Ok(!is_busy.is_match(&text) && is_reached(&response))
+        });
+        waited.with_context(|| format!("the last response: {response}"))?;
+        Ok(response)
     }
 
     /// Sends a request and keeps its response for the comparison.
@@ -104,7 +100,7 @@ impl Session {
         let mut lines: Vec<String> = lines.filter(|line| !line.is_empty()).collect();
         lines.sort();
         self.said
-            .push((format!("{tool} {arguments}"), lines.join("\n    ")));
+            .push((format!("{tool} {arguments}"), lines.join("\n")));
         Ok(())
     }
 
@@ -130,7 +126,7 @@ impl Session {
         ensure!(lines.len() > 20, "only {} records", lines.len());
         lines.sort();
         self.said
-            .push((format!("records of {group}"), lines.join("\n    ")));
+            .push((format!("records of {group}"), lines.join("\n")));
         Ok(())
     }
 }
@@ -152,7 +148,7 @@ fn normalize(value: &mut Value) {
     }
 }
 
-fn carry_out(broker: &Broker) -> Result<Vec<(String, String)>> {
+fn carry_out(broker: &Broker) -> Result<Answers> {
     let mut session = Session {
         bootstrap: broker.bootstrap().to_owned(),
         tools: Tools::start(broker.bootstrap())?,
@@ -166,37 +162,12 @@ fn carry_out(broker: &Broker) -> Result<Vec<(String, String)>> {
 #[test]
 fn streams_groups_answer_store_and_print_the_same_as_in_apache_kafka() -> Result<()> {
     require!(JAVA);
-    let (ours, kafkas) = std::thread::scope(|scope| {
-        let kafka = scope.spawn(|| {
-            let settings = SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned()));
-            carry_out(&Broker::start_apache_kafka(&settings)?).context("against Apache Kafka")
-        });
-        let ours = Broker::start_ours(|settings| {
-            let each = SETTINGS.into_iter();
-            each.fold(settings, |settings, (key, value)| settings.with(key, value))
-        });
-        let ours = ours.and_then(|broker| carry_out(&broker).context("against Ottla"));
-        (ours, kafka.join().expect("no panic"))
-    });
-    let (kafkas, ours) = (kafkas?, ours?);
-    let mut differences = Vec::new();
-    for ((call, ours), (_, kafkas)) in ours.iter().zip(&kafkas) {
-        if std::env::var_os("OTTLA_SHOW").is_some() {
-            println!("$ {call}\n    {kafkas}");
-        }
-        if ours != kafkas {
-            differences.push(format!(
-                "{call}\n  Ottla:\n    {ours}\n  Kafka:\n    {kafkas}"
-            ));
-        }
-    }
-    ensure!(
-        differences.is_empty(),
-        "{} of {} calls differ:\n{}",
-        differences.len(),
-        ours.len(),
-        differences.join("\n")
-    );
-    println!("{} calls are alike", ours.len());
-    Ok(())
+    let broker = Broker::start_ours(|settings| {
+        let each = SETTINGS.into_iter();
+        each.fold(settings, |settings, (key, value)| settings.with(key, value))
+    })?;
+    compare_with_kafka("streams-groups", &carry_out(&broker)?, || {
+        let settings = SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        carry_out(&Broker::start_apache_kafka(&settings)?)
+    })
 }

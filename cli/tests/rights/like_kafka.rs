@@ -1,6 +1,7 @@
 //! Sends the same requests under the same ACLs to Ottla and to Apache Kafka. Compares the
 //! authorization errors, the authorized operations, and the names that each response reveals.
 
+use ottla_testkit::recorded::{Answers, JAVA_IF_LIVE, compare_with_kafka};
 use ottla_testkit::require;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -65,13 +66,15 @@ fn users() -> Vec<(String, Vec<String>)> {
     users
 }
 
+/// The responses by API and request, and then by version and user.
+type Responses = BTreeMap<(&'static str, String), BTreeMap<(i16, String), String>>;
+
 struct Asking<'a> {
     client: Client,
     user: &'a str,
     in_every_version: bool,
     ids: [Uuid; 2],
-    /// The responses, keyed by API and by request number, version, user and requested names.
-    answers: &'a mut BTreeMap<(&'static str, String), Vec<String>>,
+    responses: &'a mut Responses,
 }
 
 /// The version and the resource of a request.
@@ -113,7 +116,9 @@ impl Asking<'_> {
                     Vec::from_iter(TOLD.find_iter(&response).map(|it| it.as_str().to_owned()));
                 told.sort();
                 told.dedup_by(|a, b| a == b && a.starts_with('"'));
-                self.answers.insert((row.name, case), told);
+                let request = (row.name, format!("request {number}, {count} names"));
+                let responses = self.responses.entry(request).or_default();
+                responses.insert((version, self.user.to_owned()), told.join(" "));
             }
         }
     }
@@ -321,50 +326,76 @@ fn of_the_cluster(asking: &mut Asking<'_>) {
     }
 }
 
-#[test]
-fn every_api_refuses_what_apache_kafka_refuses() {
-    require!(JAVA);
+/// Starts a broker, and sends it every request as every user.
+fn responses(is_kafka: bool) -> Responses {
     let users = users();
     let names = Vec::from_iter(users.iter().map(|(name, _)| name.as_str()));
-    let servers = [false, true].map(|is_kafka| Server::begin(is_kafka, &names, ""));
-    let [ours, kafkas] = servers.map(|mut server| {
-        server.wait();
-        for (user, rules) in &users {
-            rules.iter().for_each(|rule| server.add_acl(user, rule));
+    let mut server = Server::begin(is_kafka, &names, "");
+    server.wait();
+    for (user, rules) in &users {
+        rules.iter().for_each(|rule| server.add_acl(user, rule));
+    }
+    // The ACLs were created before the topics, so a broker that knows the topics also knows the
+    // ACLs.
+    let (ids, mut responses) = (server.fill(), Responses::new());
+    super::hidden::check_refusals(&server, "describe_clus");
+    for (at, user) in names.iter().enumerate() {
+        let mut asking = Asking {
+            client: server.user(user),
+            user,
+            in_every_version: at < 2,
+            ids,
+            responses: &mut responses,
+        };
+        for ask in [
+            of_records,
+            of_topics,
+            of_groups,
+            of_share_groups,
+            of_transactions,
+            of_the_cluster,
+        ] {
+            ask(&mut asking);
         }
-        // The ACLs were created before the topics, so a broker that knows the topics also knows the
-        // ACLs.
-        let (ids, mut answers) = (server.fill(), BTreeMap::new());
-        super::hidden::check_refusals(&server, "describe_clus");
-        for (at, user) in names.iter().enumerate() {
-            let (client, answers) = (server.user(user), &mut answers);
-            let mut asking = Asking {
-                client,
-                user,
-                in_every_version: at < 2,
-                ids,
-                answers,
-            };
-            for ask in [
-                of_records,
-                of_topics,
-                of_groups,
-                of_share_groups,
-                of_transactions,
-                of_the_cluster,
-            ] {
-                ask(&mut asking);
-            }
+    }
+    responses
+}
+
+/// Lists each distinct response to a request once, with the users who got it. A user without a
+/// version sent the newest one. The users who got the most frequent response are only counted.
+fn summarise(responses: &Responses) -> Answers {
+    let describe = |(name, rules): &(String, Vec<String>)| format!("{name} {rules:?}");
+    let users = Vec::from_iter(users().iter().map(describe)).join(", ");
+    let mut answers = vec![(format!("the users: {users}"), String::new())];
+    for ((api, request), responses) in responses {
+        let versions = Vec::from_iter(responses.keys().map(|(version, _)| *version));
+        let (oldest, newest) = (versions[0], versions[versions.len() - 1]);
+        let mut by_response = BTreeMap::<&str, Vec<String>>::new();
+        for ((version, user), response) in responses {
+            let users = by_response.entry(response).or_default();
+            users.push(match *version == newest {
+                true => user.clone(),
+                false => format!("{user}/v{version}"),
+            });
         }
-        answers
-    });
-    let different = ours.iter().filter(|(case, told)| kafkas[*case] != **told);
-    let different =
-        different.map(|(case, told)| format!("{case:?}: {told:?}, Kafka {:?}\n", kafkas[case]));
-    let different = String::from_iter(different);
-    assert!(different.is_empty(), "{different}");
+        if let Some(most) = by_response.values_mut().max_by_key(|users| users.len()) {
+            *most = vec![format!("the other {}", most.len())];
+        }
+        let lines = by_response.iter();
+        let lines = lines.map(|(response, users)| format!("[{response}] {}", users.join(" ")));
+        let question = format!("{api} v{oldest} to v{newest}, {request}");
+        answers.push((question, Vec::from_iter(lines).join("\n")));
+    }
+    answers
+}
+
+#[test]
+fn every_api_refuses_what_apache_kafka_refuses() {
+    require!(JAVA_IF_LIVE);
+    let ours = responses(false);
+    let ask_kafka = || Ok(summarise(&responses(true)));
+    compare_with_kafka("acls", &summarise(&ours), ask_kafka).unwrap();
     let asked = BTreeSet::from_iter(ours.keys().map(|(name, _)| *name));
-    println!("{} answers of {} APIs are alike", ours.len(), asked.len());
     let for_anybody = Regex::new("Sasl|ApiVersions|Telemetry|(Renew|Expire)Delegation").unwrap();
     for row in APIS {
         assert!(

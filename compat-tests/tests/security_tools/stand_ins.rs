@@ -8,9 +8,10 @@ use anyhow::{Result, ensure};
 use ottla_compat_tests::tools::Tools;
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::process::{Output, cache, run};
+use ottla_testkit::recorded::{Answers, compare_with_kafka};
 use ottla_testkit::require;
 
-use super::{Side, compare_all, secured};
+use super::{Side, secured};
 
 /// A call that begins with `!` is expected to fail.
 const ACL_CALLS: &str = "\
@@ -152,36 +153,52 @@ fn storage_tool() -> Command {
     java
 }
 
+/// Formats the directory of `settings` with each wrong user, and then with the right ones. Returns
+/// which calls succeeded. `check_refusal` gets the output for each wrong user.
+fn format_all(
+    tool: impl Fn() -> Command,
+    settings: &Settings,
+    check_refusal: impl Fn(&Output) -> Result<()>,
+) -> Result<Answers> {
+    let mut answers = Answers::new();
+    for users in WRONG_USERS.chunks(1).chain([&USERS[..]]) {
+        let output = format(tool(), settings, users)?;
+        let is_right = users == USERS;
+        ensure!(output.status.success() == is_right, "{}", output.all());
+        if !is_right {
+            check_refusal(&output)?;
+        }
+        let call = format!("format --add-scram {}", users.join(" "));
+        let outcome = if is_right { "accepted" } else { "refused" };
+        answers.push((call, outcome.to_owned()));
+    }
+    Ok(answers)
+}
+
 #[test]
 fn users_of_add_scram_log_in_as_with_kafka_and_one_that_is_deleted_stays_so() -> Result<()> {
     require!(JAVA);
-    let (here, there, binary) = (tempfile::tempdir()?, tempfile::tempdir()?, ottla_binary()?);
+    let (here, binary) = (tempfile::tempdir()?, ottla_binary()?);
     let (settings, address) = secured(here.path())?;
-    let (kafka_settings, kafka_address) = secured(there.path())?;
-    for user in WRONG_USERS {
-        let ours = format(storage_stand_in(&binary), &settings, &[user])?;
+    let check_refusal = |output: &Output| {
+        let said = output.all();
         ensure!(
-            ours.stderr.contains("invalid --add-scram value"),
-            "{}",
-            ours.all()
+            output.stderr.contains("invalid --add-scram value"),
+            "{said}"
         );
-        ensure!(!ours.all().contains("hidden") && !settings.data().exists());
-        let kafkas = format(storage_tool(), &kafka_settings, &[user])?;
-        ensure!(!ours.status.success() && !kafkas.status.success(), "{user}");
-    }
-    for formatted in [
-        format(storage_stand_in(&binary), &settings, &USERS)?,
-        format(storage_tool(), &kafka_settings, &USERS)?,
-    ] {
-        ensure!(formatted.status.success(), "{}", formatted.all());
-    }
+        ensure!(!said.contains("hidden") && !settings.data().exists());
+        Ok(())
+    };
+    let formats = format_all(|| storage_stand_in(&binary), &settings, check_refusal)?;
     let (broker, mut ours) = (Broker::start(settings)?, Side::new(&address, here.path())?);
-    let _kafka = super::start_kafka(kafka_settings)?;
-    compare_all(
-        &mut ours,
-        &mut Side::new(&kafka_address, there.path())?,
-        LOGINS,
-    )?;
+    let logins = ours.play(LOGINS)?;
+    compare_with_kafka("add-scram", &[&formats[..], &logins].concat(), || {
+        let there = tempfile::tempdir()?;
+        let (settings, address) = secured(there.path())?;
+        let formats = format_all(storage_tool, &settings, |_| Ok(()))?;
+        let _kafka = super::start_kafka(settings)?;
+        Ok([formats, Side::new(&address, there.path())?.replay(&logins)?].concat())
+    })?;
 
     let _broker = Broker::start(broker.kill()?)?;
     let left = ours.call("admin configs --entity-type users --describe")?;

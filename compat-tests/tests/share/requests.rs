@@ -2,11 +2,12 @@
 //!
 //! The scripts in `compat-tests/clients/share` state the answer to each request, and both brokers
 //! must give it. Where Ottla differs on purpose, a script has a line for each broker and says why.
-//! The test starts a Kafka of its own, because it needs short locks and an authorizer.
+//! The recording has a checksum of each script, so a changed script must be played to Kafka again.
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::ports::free_port;
+use ottla_testkit::recorded::{Answers, compare_with_kafka};
 use ottla_testkit::require;
 
 use super::{SECURED, Target, patient, script, tools, with_all};
@@ -20,8 +21,8 @@ const SCRIPTS: [&str; 6] = [
     "rights",
 ];
 
-/// Starts a broker, plays all scripts, and returns what the tools then print.
-fn carry_out(side: &str) -> Result<Vec<String>> {
+/// Starts a broker, plays all scripts, and returns what the tools print and which scripts passed.
+fn carry_out(side: &str) -> Result<Answers> {
     let folder = tempfile::tempdir()?;
     let settings = Settings::new(folder.path())?;
     let sasl_address = format!("127.0.0.1:{}", free_port()?);
@@ -47,7 +48,7 @@ fn carry_out(side: &str) -> Result<Vec<String>> {
         sasl_address: &sasl_address,
     };
     // The tools list all groups, so they run first.
-    let printed = tools::transcript(target)?;
+    let mut answers = tools::transcript(target)?;
     let failures = std::thread::scope(|scope| {
         let play = |name| move || target.play(&script(name)?).context(name);
         let threads = SCRIPTS.map(|name| scope.spawn(play(name)));
@@ -56,12 +57,19 @@ fn carry_out(side: &str) -> Result<Vec<String>> {
         Vec::from_iter(errors.map(|error| format!("{error:#}")))
     });
     ensure!(failures.is_empty(), "{side}:\n{}", failures.join("\n"));
-    Ok(printed)
+    for name in SCRIPTS {
+        let text = script(name)?;
+        let steps = Vec::from_iter(text.lines().filter(|line| !line.starts_with('#')));
+        let checksum = crc32c::crc32c(steps.join("\n").as_bytes());
+        let question = format!("the script {name}.txt with the checksum {checksum:08x}");
+        answers.push((question, "every answer is as stated".to_owned()));
+    }
+    Ok(answers)
 }
 
 /// On a busy machine, Kafka sometimes does not count the delivery to a member that disconnects. It
 /// therefore gets a second attempt, which a wrong script fails too. Ottla gets only one.
-fn carry_out_on_kafka() -> Result<Vec<String>> {
+fn carry_out_on_kafka() -> Result<Answers> {
     carry_out("kafka").or_else(|error| {
         eprintln!("the first attempt failed: {error:#}");
         carry_out("kafka")
@@ -71,19 +79,7 @@ fn carry_out_on_kafka() -> Result<Vec<String>> {
 #[test]
 fn requests_and_tools_get_the_same_answers_as_from_apache_kafka() -> Result<()> {
     require!(JAVA, GO_CLIENTS);
-    let (ours, kafkas) = std::thread::scope(|scope| {
-        let kafka = scope.spawn(carry_out_on_kafka);
-        (carry_out("ottla"), kafka.join().expect("no panic"))
-    });
-    let (kafkas, ours) = (kafkas?, ours?);
-    if std::env::var_os("OTTLA_SHOW").is_some() {
-        println!("{}", kafkas.join("\n"));
-    }
-    let different = ours.iter().zip(&kafkas).filter(|(ours, its)| ours != its);
-    let different = different.map(|(ours, its)| format!("Ottla: {ours}\nKafka: {its}\n"));
-    let different = String::from_iter(different);
-    ensure!(different.is_empty(), "{different}");
-    Ok(())
+    compare_with_kafka("share-groups", &carry_out("ottla")?, carry_out_on_kafka)
 }
 
 #[test]

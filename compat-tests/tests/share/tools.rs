@@ -2,12 +2,13 @@
 
 use anyhow::{Result, ensure};
 use ottla_compat_tests::tools::Tools;
+use ottla_testkit::recorded::Answers;
 
 use super::Target;
 
 /// Returns each call of `tools.txt` with its output. Ports, stack traces and column padding are
 /// removed, and the lines are sorted, because the tools print some in hash map order.
-pub(super) fn transcript(target: &Target<'_>) -> Result<Vec<String>> {
+pub(super) fn transcript(target: &Target<'_>) -> Result<Answers> {
     target.play(&super::script("tools-setup")?)?;
     let folder = tempfile::tempdir()?;
     let plan = folder.path().join("plan.csv");
@@ -25,9 +26,9 @@ pub(super) fn transcript(target: &Target<'_>) -> Result<Vec<String>> {
         let lines = lines.map(|line| Vec::from_iter(line.split_whitespace()).join(" "));
         let mut lines = Vec::from_iter(lines.filter(|line| !line.is_empty()));
         lines.sort();
-        let text = lines.join("\n    ").replace(port, "PORT");
+        let text = lines.join("\n").replace(port, "PORT");
         ensure!(text.contains(fragment), "{}: {line}\n{text}", target.side);
-        printed.push(format!("{call}\n    {text}"));
+        printed.push((call.to_owned(), text));
     }
     Ok(printed)
 }

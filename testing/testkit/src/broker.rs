@@ -19,8 +19,13 @@ use std::time::{Duration, Instant};
 /// Apache Kafka from its jars.
 pub const OTHER_BROKER: &str = "OTTLA_COMPAT_BROKER";
 
-/// The `host:port` of the Apache Kafka that `scripts/test` starts.
-const SHARED_KAFKA: &str = "OTTLA_SHARED_KAFKA";
+/// The JVM options of Apache Kafka in tests. It runs for only seconds, so the optimising compiler,
+/// a concurrent collector and the verification of its classes would cost more than they are worth.
+pub const KAFKA_JVM_OPTIONS: (&str, &str) = (
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -XX:+UnlockDiagnosticVMOptions \
+     -XX:-BytecodeVerificationRemote",
+);
 
 /// Returns the path of the binary: `OTTLA_BIN` if set, else the binary that cargo built for this
 /// test. Otherwise builds it now.
@@ -204,18 +209,6 @@ impl Broker {
         })
     }
 
-    /// Connects to the Apache Kafka broker, with default configuration, that all tests of this run
-    /// share. The caller must use unique topic names, and must change nothing that affects other
-    /// tests.
-    pub fn shared_apache_kafka() -> Result<Broker> {
-        let Ok(bootstrap) = std::env::var(SHARED_KAFKA) else {
-            return Broker::start_apache_kafka(&[]);
-        };
-        let mut broker = Broker::external(bootstrap)?;
-        broker.wait_until(|broker| broker.ping().is_ok())?;
-        Ok(broker)
-    }
-
     /// Sends an ApiVersions request and waits for the first bytes of the answer.
     fn ping(&self) -> std::io::Result<()> {
         let mut stream = TcpStream::connect(&self.bootstrap)?;
@@ -293,8 +286,7 @@ impl Broker {
             .append(true)
             .open(settings.log_path())?;
         let mut command = Command::new(root().join("scripts/kafka-server"));
-        // The JVM runs for only seconds, so the optimising compiler would cost more than it saves.
-        command.env("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1");
+        command.envs([KAFKA_JVM_OPTIONS]);
         command.arg(&settings.folder).arg(settings.port.to_string());
         command.arg(settings.http_port.to_string());
         command.args(

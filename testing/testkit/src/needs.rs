@@ -40,15 +40,15 @@ programs! {
 
 pub const JAVA: Need = Need {
     if_missing: "Apache Kafka's jars are not installed (scripts/clients, with a JDK and Maven)",
-    is_met: || is_installed("java") && is_cached("clients/java/installed"),
+    is_met: || has_java() && is_cached("clients/java/installed"),
 };
 pub const JAVA_2_8: Need = Need {
     if_missing: "the Java client 2.8 is not installed (scripts/clients, with a JDK and Maven)",
-    is_met: || is_installed("java") && is_cached("clients/java-2.8/installed"),
+    is_met: || has_java() && is_cached("clients/java-2.8/installed"),
 };
 pub const MIRROR_MAKER: Need = Need {
     if_missing: "MirrorMaker is not installed (scripts/clients, with a JDK and Maven)",
-    is_met: || is_installed("java") && is_cached("kafka/mirror"),
+    is_met: || has_java() && is_cached("kafka/mirror"),
 };
 pub const PYTHON_CLIENTS: Need = Need {
     if_missing: "the Python clients are not installed (scripts/clients, with python3-venv)",
@@ -85,9 +85,7 @@ pub const TABLE_READERS_PYTHON: Need = Need {
 pub const TABLE_READERS: Need = Need {
     if_missing: "the readers of tables are not installed (scripts/clients, with a JDK and Maven)",
     is_met: || {
-        (TABLE_READERS_PYTHON.is_met)()
-            && is_installed("java")
-            && is_cached("clients/tables/java.installed")
+        (TABLE_READERS_PYTHON.is_met)() && has_java() && is_cached("clients/tables/java.installed")
     },
 };
 pub const PROMETHEUS: Need = Need {
@@ -129,6 +127,18 @@ pub const NAMESPACES: Need = Need {
     is_met: || succeeds("unshare", &["--mount", "--net", "--pid", "--fork", "true"]),
 };
 
+/// Returns whether Java is installed. Panics if cargo-nextest runs the calling test outside the
+/// group that limits the number of JVMs.
+fn has_java() -> bool {
+    if let Ok(group) = std::env::var("NEXTEST_TEST_GROUP") {
+        assert!(
+            group == "jvm",
+            "this test starts a JVM: add it to the group `jvm` in .config/nextest.toml"
+        );
+    }
+    is_installed("java")
+}
+
 fn is_cached(path: &str) -> bool {
     cache().join(path).exists()
 }
@@ -161,7 +171,7 @@ pub fn not_checked(why: &str) {
     report(&test_name(), why);
 }
 
-fn test_name() -> String {
+pub(crate) fn test_name() -> String {
     let thread = std::thread::current();
     let name = std::env::var("NEXTEST_TEST_NAME");
     name.unwrap_or_else(|_| thread.name().unwrap_or("a test").to_owned())
