@@ -18,22 +18,33 @@ const RESERVED_MAX: usize = 256;
 /// The port is below the kernel's ephemeral port range. A UDP socket with the same number reserves
 /// it against other test processes while no server listens on it.
 pub fn free_port() -> Result<u16> {
+    free_ports(&[0])
+}
+
+/// Returns a number whose sums with all `offsets` are reserved like a [`free_port`].
+pub fn free_ports(offsets: &[u16]) -> Result<u16> {
     static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")?;
     let ephemeral = range.split_whitespace().next().context("a range")?;
     // If the ephemeral range covers nearly all ports, choose from all ports.
     let end = Some(ephemeral.parse::<u16>()?).filter(|first| *first > LOWEST + 1_000);
+    let end = end.unwrap_or(u16::MAX) - offsets.iter().max().context("no offsets")?;
+    let reserve_all = |first: u16| -> Option<Vec<_>> {
+        offsets
+            .iter()
+            .map(|offset| reserve(first + offset))
+            .collect()
+    };
     let mut rng = StdRng::from_os_rng();
-    let (port, reservation) = (0..1_000)
-        .map(|_| rng.random_range(LOWEST..end.unwrap_or(u16::MAX)))
-        .find_map(|port| Some((port, reserve(port)?)))
+    let (first, reservations) = (0..1_000)
+        .map(|_| rng.random_range(LOWEST..end))
+        .find_map(|first| Some((first, reserve_all(first)?)))
         .context("no free port")?;
     let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
-    if reserved.len() == RESERVED_MAX {
-        reserved.pop_front();
-    }
-    reserved.push_back(reservation);
-    Ok(port)
+    reserved.extend(reservations);
+    let excess = reserved.len().saturating_sub(RESERVED_MAX);
+    reserved.drain(..excess);
+    Ok(first)
 }
 
 fn reserve(port: u16) -> Option<UdpSocket> {
@@ -51,5 +62,6 @@ mod tests {
         let port = free_port().unwrap();
         assert!(reserve(port).is_none());
         TcpListener::bind(("127.0.0.1", port)).unwrap();
+        assert!(reserve(free_ports(&[0, 100]).unwrap() + 100).is_none());
     }
 }

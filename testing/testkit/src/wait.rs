@@ -1,7 +1,7 @@
 //! Polling helpers that wait for another process or thread.
 //!
 //! The single timeout only ends a test that would otherwise hang. It is not an assertion about
-//! speed.
+//! speed. Tests do not call `thread::sleep`: they poll, or use [`pace`] or [`let_pass`].
 
 use anyhow::{Result, ensure};
 use std::time::{Duration, Instant};
@@ -44,4 +44,15 @@ pub fn until_true(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Result
 /// Retries `attempt` until it succeeds. Returns its last error on timeout.
 pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     poll(|| attempt().ok()).map_or_else(attempt, Ok)
+}
+
+/// Pauses between two steps of a load or two measurements. No check may depend on the pause.
+pub fn pace(pause: Duration) {
+    std::thread::sleep(pause);
+}
+
+/// Lets at least `time` pass where time itself is the subject: two timestamps must differ, a fault
+/// has a duration, or a kill comes at a seeded moment. It shows nothing about other processes.
+pub fn let_pass(time: Duration) {
+    std::thread::sleep(time);
 }
