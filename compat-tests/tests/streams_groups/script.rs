@@ -309,7 +309,9 @@ fn other_protocols(session: &mut Session) -> Result<()> {
         session.beat(beat("both", "a", -1))?;
         let joined = session.send(JOIN_GROUP, 3, &classic("both"))?;
         session.beat(join("both", "a", reading("in")))?;
-        session.ask(LEAVE_GROUP, 2, &leave("both", &joined["memberId"]))?;
+        // The member id is random, so it is no part of the recorded question.
+        let left = session.send(LEAVE_GROUP, 2, &leave("both", &joined["memberId"]))?;
+        session.keep("the classic member leaves".to_owned(), left);
     }
     session.ask(
         LIST_GROUPS,
