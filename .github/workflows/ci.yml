@@ -47,7 +47,10 @@ jobs:
             ~/.cache/ottla/rocksdb
             ~/.cache/ottla/kafka
             ~/.cache/ottla/released
-          key: ottla-${{ hashFiles('storage/rocksdb-sys/**', 'scripts/kafka-jars') }}
+          # A cache is written only once, and only the long tier builds the releases.
+          key: >-
+            ottla-${{ github.event_name == 'schedule' && 'long' || 'normal' }}-${{
+            hashFiles('storage/rocksdb-sys/**', 'scripts/kafka-jars', 'scripts/upgrade-test') }}
       - run: rustup component add clippy rustfmt
       # The clone belongs to the runner's user, the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -6,8 +6,7 @@ use std::collections::VecDeque;
 use std::net::{TcpListener, UdpSocket};
 use std::sync::{Mutex, PoisonError};
 
-/// The lowest port that is handed out. `scripts/test` uses the ports below it, and browsers refuse
-/// port 10080.
+/// The lowest port that is handed out. Browsers refuse port 10080.
 const LOWEST: u16 = 10_081;
 /// The maximum number of ports that stay reserved. Each reservation holds a file descriptor, and
 /// `cargo test` runs many tests in one process.
