@@ -21,6 +21,10 @@ const LEVELS: [(&str, &str, &str); 6] = [
     ("zstd", "compression.zstd.level", "22"),
 ];
 
+/// At this level a broker fills hundreds of megabytes of tables for each batch, so the normal tier
+/// sends the topic only uncompressed batches.
+const COSTLY_TOPIC: &str = "zstd-level22";
+
 const LOG_APPEND_TIME: i16 = 1 << 3;
 
 struct Side {
@@ -216,12 +220,17 @@ fn consume_all(side: &Side, topic: &str) -> Result<String> {
     Ok(format!("{} records, {checksum:08x}", records.len()))
 }
 
-/// Sends the batches of every codec to every topic, and reads them back.
-fn stored(side: &mut Side) -> Result<Answers> {
+/// Sends batches to the topics, and reads them back. `codecs` gives the number of codecs in which a
+/// topic gets the batches.
+fn stored(side: &mut Side, codecs: fn(&str) -> usize) -> Result<Answers> {
     let sources = CODECS.map(|(codec, _)| accepted(codec, side.base_ms));
     let sources = sources.into_iter().collect::<Result<Vec<_>>>()?;
     let mut answers = Answers::new();
     for (topic, settings) in topics() {
+        let sources = &sources[..codecs(&topic)];
+        if sources.is_empty() {
+            continue;
+        }
         side.create(&topic, &settings)?;
         let produced = sources.iter().map(|it| produce_all(side, &topic, it));
         let produced = produced.collect::<Result<Vec<_>>>()?;
@@ -248,7 +257,33 @@ fn stored(side: &mut Side) -> Result<Answers> {
 #[test]
 fn what_is_stored_after_recompression_equals_what_apache_kafka_stores() -> Result<()> {
     require!(JAVA_IF_LIVE);
-    compare("recompression-stored", stored)
+    compare("recompression-stored", |side| {
+        stored(side, |topic| {
+            if topic == COSTLY_TOPIC {
+                1
+            } else {
+                CODECS.len()
+            }
+        })
+    })
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn every_codec_is_stored_at_zstds_highest_level_as_by_apache_kafka() -> Result<()> {
+        require!(JAVA_IF_LIVE);
+        compare("recompression-zstd-22", |side| {
+            stored(side, |topic| {
+                if topic == COSTLY_TOPIC {
+                    CODECS.len()
+                } else {
+                    0
+                }
+            })
+        })
+    }
 }
 
 /// Builds a message in the legacy format that preceded record batches, with its own checksum.
