@@ -10,7 +10,7 @@ use ottla_testkit::broker::Broker;
 use ottla_testkit::ports::free_port;
 use ottla_testkit::process::cache;
 use ottla_testkit::require;
-use ottla_testkit::wait::eventually;
+use ottla_testkit::wait::{eventually, pace};
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use serde_json::Value;
@@ -128,7 +128,7 @@ impl Program {
                 let tail = lines[lines.len().saturating_sub(60)..].join("\n");
                 anyhow::bail!("too slow, or ended ({ended:?}):\n{tail}");
             }
-            std::thread::sleep(Duration::from_millis(50));
+            pace(Duration::from_millis(50));
         }
         Ok(())
     }
