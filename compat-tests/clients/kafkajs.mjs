@@ -133,7 +133,7 @@ const scenarios = {
     await rejects('INVALID_PARTITIONS', () => admin.createPartitions(fewer))
     await deleteTopic(topic)
     for (let tries = 0; (await admin.listTopics()).includes(topic); tries += 1) {
-      assert.ok(tries < 100, 'the deleted topic is still listed')
+      assert.ok(tries < 1200, 'the deleted topic is still listed')
       await new Promise((resolve) => setTimeout(resolve, 100))
     }
   },

@@ -192,7 +192,17 @@ pub struct Produced {
 
 /// Produces arbitrary bytes to partition 0 with acks=all.
 pub fn produce(connection: &mut Raw, topic: &str, batch: &[u8]) -> Result<Produced> {
-    let request = header(0, 8, 1).i16(-1).i16(-1).i32(30_000);
+    produce_within(connection, topic, batch, 30_000)
+}
+
+/// Like [`produce`], with this timeout in the request.
+pub fn produce_within(
+    connection: &mut Raw,
+    topic: &str,
+    batch: &[u8],
+    timeout_ms: i32,
+) -> Result<Produced> {
+    let request = header(0, 8, 1).i16(-1).i16(-1).i32(timeout_ms);
     let request = request.i32(1).string(topic).i32(1).i32(0);
     let request = request.i32(batch.len() as i32).raw(batch).framed();
     let answer = connection.call(&request)?;

@@ -4,13 +4,12 @@ use crate::rust_client as client;
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::ports::free_port;
+use ottla_testkit::wait::eventually;
 use rdkafka::consumer::Consumer as _;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-const METADATA_MAX: Duration = Duration::from_secs(10);
-/// The timeout for all replicas to get back in sync.
-const HEAL_MAX: Duration = Duration::from_secs(60);
+const METADATA_MAX: Duration = Duration::from_secs(30);
 
 /// The brokers of a cluster. A broker that is not running is `None`.
 pub struct Cluster {
@@ -134,32 +133,37 @@ impl Cluster {
     }
 
     pub fn places(&self, topic: &str) -> Result<Vec<Place>> {
-        let consumer = client::consumer(&self.bootstrap, &[])?;
-        let metadata = consumer.fetch_metadata(Some(topic), METADATA_MAX)?;
-        let topic = metadata.topics().first().context("the topic")?;
-        let place = |partition: &rdkafka::metadata::MetadataPartition| Place {
-            leader: partition.leader(),
-            in_sync: partition.isr().to_vec(),
-        };
-        Ok(topic.partitions().iter().map(place).collect())
+        places_at(&self.bootstrap, topic)
     }
 
     /// Waits until all brokers are in the ISR of every partition of the topic.
     pub fn wait_until_whole(&self, topic: &str) -> Result<()> {
-        let give_up_at = Instant::now() + HEAL_MAX;
-        loop {
-            let places = self.places(topic)?;
-            let is_whole = |place: &Place| place.in_sync.len() == self.brokers.len();
-            if !places.is_empty() && places.iter().all(is_whole) {
-                return Ok(());
-            }
+        let is_whole = |place: &Place| place.in_sync.len() == self.brokers.len();
+        self.wait_for_places(&self.bootstrap, topic, is_whole)
+    }
+
+    /// Waits until the topic's partitions are led by other brokers, and have ISRs without this one.
+    pub fn wait_until_replaced(&self, number: i32, topic: &str) -> Result<()> {
+        // The broker may be frozen, and would then accept a connection and never answer.
+        let other = self.settings(number % self.brokers.len() as i32 + 1);
+        let is_replaced = |place: &Place| place.leader > 0 && !place.in_sync.contains(&number);
+        self.wait_for_places(
+            &format!("{}:{}", other.host, other.port),
+            topic,
+            is_replaced,
+        )
+    }
+
+    fn wait_for_places(&self, at: &str, topic: &str, holds: impl Fn(&Place) -> bool) -> Result<()> {
+        let all_hold = || {
+            let places = places_at(at, topic)?;
             ensure!(
-                Instant::now() < give_up_at,
-                "{places:?}\n{}",
-                self.log_tails()
+                !places.is_empty() && places.iter().all(&holds),
+                "{places:?}"
             );
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            Ok(())
+        };
+        eventually(all_hold).with_context(|| self.log_tails())
     }
 
     pub fn log_tails(&self) -> String {
@@ -195,6 +199,17 @@ impl Cluster {
         }
         Ok(())
     }
+}
+
+fn places_at(bootstrap: &str, topic: &str) -> Result<Vec<Place>> {
+    let consumer = client::consumer(bootstrap, &[])?;
+    let metadata = consumer.fetch_metadata(Some(topic), METADATA_MAX)?;
+    let topic = metadata.topics().first().context("the topic")?;
+    let place = |partition: &rdkafka::metadata::MetadataPartition| Place {
+        leader: partition.leader(),
+        in_sync: partition.isr().to_vec(),
+    };
+    Ok(topic.partitions().iter().map(place).collect())
 }
 
 /// Returns all segments concatenated, without the preallocated space at the end.

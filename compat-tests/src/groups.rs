@@ -18,6 +18,7 @@ use crate::rust_client as client;
 use anyhow::{Context as _, Result, bail};
 use clients::GroupClient;
 use ottla_testkit::process;
+use ottla_testkit::wait::eventually;
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::ops::RangeInclusive;
@@ -25,9 +26,8 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The timeout for an expected event. A rebalance on a healthy broker takes a fraction of this,
-/// even on a busy machine.
-pub const LIMIT: Duration = Duration::from_secs(60);
+/// The timeout for an expected event, which only ends a test that would hang.
+pub const LIMIT: Duration = ottla_testkit::wait::TIMEOUT;
 
 /// The session timeout for scenarios in which no member dies permanently. It is longer than a JVM
 /// takes to restart on a busy machine.
@@ -158,16 +158,11 @@ impl<'a> Stage<'a> {
     }
 
     fn wait_committed_in(&self, offsets: RangeInclusive<i64>) -> Result<String> {
-        let deadline = std::time::Instant::now() + LIMIT;
-        loop {
-            match self.committed()?.get(&0) {
-                Some((found, metadata)) if offsets.contains(found) => return Ok(metadata.clone()),
-                found if std::time::Instant::now() > deadline => {
-                    bail!("committed {found:?}, not {offsets:?}:\n{}", self.log.tail())
-                }
-                _ => std::thread::sleep(Duration::from_millis(50)),
-            }
-        }
+        let committed = eventually(|| match self.committed()?.get(&0) {
+            Some((found, metadata)) if offsets.contains(found) => Ok(metadata.clone()),
+            found => bail!("committed {found:?}, not {offsets:?}"),
+        });
+        committed.with_context(|| self.log.tail())
     }
 
     /// Appends `count` records to partition 0.

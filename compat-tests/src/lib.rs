@@ -14,6 +14,7 @@ pub mod groups;
 pub mod harness;
 pub mod hosts;
 pub mod issuer;
+pub mod jvm;
 pub mod matrix;
 pub mod numbers;
 pub mod power;

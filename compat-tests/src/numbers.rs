@@ -3,6 +3,7 @@
 
 use crate::rust_client::{self as client, Delivery, Producer};
 use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::wait::{pace, until_true};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -16,10 +17,18 @@ pub fn send(producer: &Producer, next: &AtomicU64, stop: &AtomicBool) -> Result<
         let partition = (number % PARTITIONS as u64) as i32;
         producer.send_value(TOPIC, partition, number.to_string().as_bytes())?;
         if number % 50 == 49 {
-            std::thread::sleep(Duration::from_millis(1));
+            pace(Duration::from_millis(1));
         }
     }
     Ok(())
+}
+
+/// Waits until the producer has delivered `count` more records.
+pub fn wait_for_more(producer: &Producer, count: usize) -> Result<()> {
+    let wanted = producer.deliveries.len() + count;
+    until_true("more records are delivered", || {
+        Ok(producer.deliveries.len() >= wanted)
+    })
 }
 
 /// Reads all partitions, and checks that each is in order and has no gaps or duplicates.

@@ -2,6 +2,7 @@
 //! acknowledgements, and a single-partition reader.
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use ottla_testkit::wait::{let_pass, pace, until_true};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
@@ -17,7 +18,7 @@ use std::time::{Duration, Instant};
 
 /// The timeout for client operations. An operation on a healthy broker takes a fraction of this,
 /// even on a busy machine.
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client configuration with `bootstrap` and further settings.
 pub fn config(bootstrap: &str, settings: &[(&str, &str)]) -> ClientConfig {
@@ -90,18 +91,11 @@ pub fn create_topic(
 /// CreateTopics response.
 pub fn wait_for_topic(bootstrap: &str, topic: &str) -> Result<()> {
     let consumer = consumer(bootstrap, &[])?;
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    until_true(&format!("{topic} is in the metadata"), || {
         let metadata = consumer.fetch_metadata(Some(topic), TIMEOUT)?;
         let found = metadata.topics().first();
-        if found.is_some_and(|topic| topic.error().is_none() && !topic.partitions().is_empty()) {
-            return Ok(());
-        }
-        if Instant::now() > deadline {
-            bail!("{topic} is created, and nobody is told");
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        Ok(found.is_some_and(|topic| topic.error().is_none() && !topic.partitions().is_empty()))
+    })
 }
 
 pub fn delete_topic(bootstrap: &str, topic: &str) -> Result<()> {
@@ -375,7 +369,7 @@ impl Producer {
                     if error.rdkafka_error_code() == Some(RDKafkaErrorCode::QueueFull) =>
                 {
                     message = back;
-                    std::thread::sleep(Duration::from_millis(1));
+                    pace(Duration::from_millis(1));
                 }
                 Err((error, _)) => return Err(error.into()),
             }
@@ -439,7 +433,7 @@ pub fn change(bootstrap: &str, topic: &str, partition: i32, changes: &str) -> Re
 
 /// Returns an RFC 3339 time that is strictly after all earlier events and before all later ones.
 pub fn time_between() -> String {
-    let pause = || std::thread::sleep(Duration::from_millis(5));
+    let pause = || let_pass(Duration::from_millis(5));
     pause();
     let time = humantime::format_rfc3339_millis(std::time::SystemTime::now());
     pause();

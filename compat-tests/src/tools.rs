@@ -3,9 +3,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-
-use ottla_testkit::process::cache;
+use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 
 /// The JVM, and the address of the broker that its tools connect to.
 pub struct Tools {
@@ -17,15 +15,9 @@ pub struct Tools {
 
 impl Tools {
     pub fn start(bootstrap: &str) -> Result<Tools> {
-        let folder = cache().join("clients/java");
-        let mut command = Command::new("java");
-        command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m"]);
+        let mut command = crate::jvm::current();
         // The tools parse and print times in the JVM's time zone.
         command.arg("-Duser.timezone=UTC");
-        command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
-        let jars = cache().join("kafka/cp");
-        command.arg("-cp");
-        command.arg(format!("{}:{}/*", folder.display(), jars.display()));
         let mut child = command
             .arg("ToolScript")
             .stdin(Stdio::piped())

@@ -4,14 +4,13 @@
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::broker::ottla_binary;
 use ottla_testkit::process::{self, Output, root};
+use ottla_testkit::wait::eventually;
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 /// The level of `ottla.version` that the built binary finalises.
 pub const NEWEST_LEVEL: i64 = 2;
-const STATUS_MAX: Duration = Duration::from_secs(30);
 
 /// Runs the built command line against a cluster; `arguments` are separated by spaces.
 pub fn ottla(bootstrap: &str, arguments: &str) -> Result<Output> {
@@ -29,21 +28,17 @@ pub fn ottla_ok(bootstrap: &str, arguments: &str) -> Result<String> {
 
 /// Waits until `ottla cluster upgrade` shows this finalised level and these states of the nodes.
 pub fn expect_status(bootstrap: &str, level: i64, states: &[&str]) -> Result<()> {
-    let give_up_at = Instant::now() + STATUS_MAX;
-    loop {
+    eventually(|| {
         let shown = ottla_ok(bootstrap, "cluster upgrade -o json")?;
         let status: Value = serde_json::from_str(&shown)?;
         let nodes = status["nodes"].as_array().context("nodes")?;
         let found = nodes.iter().filter_map(|node| node["status"].as_str());
-        if status["finalized_level"] == level && found.eq(states.iter().copied()) {
-            return Ok(());
-        }
         ensure!(
-            Instant::now() < give_up_at,
+            status["finalized_level"] == level && found.eq(states.iter().copied()),
             "not level {level} with {states:?}: {shown}"
         );
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        Ok(())
+    })
 }
 
 /// Fails unless `--finalize` is refused with a message that names `node`.

@@ -12,7 +12,7 @@ const METADATA: i16 = 3;
 const API_VERSIONS: i16 = 18;
 
 /// The read timeout. A live broker always responds within this time.
-pub const READ_LIMIT: Duration = Duration::from_secs(20);
+pub const READ_LIMIT: Duration = Duration::from_secs(60);
 
 /// A connection that sends and receives whole frames.
 pub struct Raw {

@@ -5,6 +5,9 @@ use crate::rust_client as client;
 use crate::wire::{self, Raw};
 use anyhow::{Context as _, Result, ensure};
 use ottla_testkit::broker::Broker;
+use ottla_testkit::wait::{eventually, pace, until, until_true};
+use std::io::ErrorKind;
+use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -51,16 +54,25 @@ pub fn assert_serves(bootstrap: &str, topic: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the broker soon serves new connections again after a connection flood has ended.
+/// Opens `count` connections, which must be more than the broker allows, and returns them once the
+/// broker has closed one.
+pub fn exhaust_connections(bootstrap: &str, count: usize) -> Result<Vec<TcpStream>> {
+    let crowd = Vec::from_iter((0..count).filter_map(|_| TcpStream::connect(bootstrap).ok()));
+    crowd.iter().try_for_each(|one| one.set_nonblocking(true))?;
+    let is_closed = |one: &TcpStream| match one.peek(&mut [0]) {
+        Ok(bytes) => bytes == 0,
+        Err(error) => error.kind() != ErrorKind::WouldBlock,
+    };
+    until_true("the broker refuses a connection", || {
+        Ok(crowd.iter().any(is_closed))
+    })?;
+    Ok(crowd)
+}
+
+/// Checks that the broker serves new connections again after a connection flood has ended.
 pub fn assert_serves_again(broker: &mut Broker, topic: &str) -> Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while let Err(error) = assert_serves(broker.bootstrap(), topic) {
-        ensure!(
-            Instant::now() < deadline,
-            "no recovery after the crowd left: {error:#}"
-        );
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    let served = eventually(|| assert_serves(broker.bootstrap(), topic));
+    served.context("no recovery after the crowd left")?;
     broker.assert_alive()
 }
 
@@ -80,7 +92,7 @@ fn neighbour(bootstrap: &str, stop: &AtomicBool, answers: &AtomicU64) -> Result<
             "another correlation id"
         );
         answers.fetch_add(1, Ordering::Relaxed);
-        std::thread::sleep(Duration::from_millis(5));
+        pace(Duration::from_millis(5));
     }
     took.sort();
     Ok(Latencies { sorted: took })
@@ -94,9 +106,7 @@ pub fn unharmed(broker: &mut Broker, attack: impl FnOnce(&str) -> Result<()>) ->
     let latencies = std::thread::scope(|scope| {
         let neighbour = scope.spawn(|| neighbour(&bootstrap, &stop, &answers));
         // Wait for the bystander's first response, so that it is connected before the attack.
-        while answers.load(Ordering::Relaxed) == 0 && !neighbour.is_finished() {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        until(|| answers.load(Ordering::Relaxed) > 0 || neighbour.is_finished());
         let attacked = attack(&bootstrap);
         stop.store(true, Ordering::Relaxed);
         let latencies = neighbour

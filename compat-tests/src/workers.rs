@@ -2,10 +2,9 @@
 //! (`compat-tests/clients/Workers.java`), for tests that move groups to another cluster.
 
 use std::ops::Range;
-use std::process::Command;
 
 use anyhow::{Result, ensure};
-use ottla_testkit::process::{cache, run};
+use ottla_testkit::process::run;
 
 use crate::group_wire::call;
 use crate::rust_client as client;
@@ -80,11 +79,8 @@ fn produce(bootstrap: &str, offsets: Range<i64>) -> Result<()> {
 
 fn work(bootstrap: &str, verdicts: &str) -> Result<Delivered> {
     let state = tempfile::tempdir()?;
-    let (classes, jars) = (cache().join("clients/java"), cache().join("kafka/cp"));
-    let mut java = Command::new("java");
-    java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m"]);
-    java.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp"]);
-    java.arg(format!("{}:{}/*", classes.display(), jars.display()));
+    let mut java = crate::jvm::current();
+    java.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
     java.args(["Workers", bootstrap]).arg(state.path());
     let output = run(java.arg(verdicts), b"")?;
     ensure!(output.status.success(), "{}", output.all());

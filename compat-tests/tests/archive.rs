@@ -11,7 +11,7 @@ use ottla_compat_tests::workers;
 use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::process::{Output, run};
 use ottla_testkit::require;
-use ottla_testkit::wait::until_true;
+use ottla_testkit::wait::{pace, until_true};
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -163,7 +163,7 @@ fn send(producer: &Producer, stop: &AtomicBool) -> Result<i64> {
             (0..3).try_for_each(|partition| producer.send(topic, partition, &record))?;
         }
         sent += 1;
-        std::thread::sleep(Duration::from_millis(40));
+        pace(Duration::from_millis(40));
     }
     producer.flush(TIMEOUT)?;
     ensure!(producer.deliveries.first_error().is_none());

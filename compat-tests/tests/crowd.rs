@@ -8,9 +8,11 @@
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{self, Raw};
-use ottla_compat_tests::witness::{assert_serves, assert_serves_again, unharmed};
+use ottla_compat_tests::witness::{
+    assert_serves, assert_serves_again, exhaust_connections, unharmed,
+};
 use ottla_testkit::broker::{Broker, resident_bytes};
-use ottla_testkit::wait::TIMEOUT;
+use ottla_testkit::wait::{TIMEOUT, pace};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -113,7 +115,7 @@ fn a_crowd_of_silent_and_slow_connections_leaves_the_others_alone() -> Result<()
                 && began.elapsed().as_secs() < 3
         }) {
             trickle(&mut crowd, &frame)?;
-            std::thread::sleep(Duration::from_millis(50));
+            pace(Duration::from_millis(50));
         }
         let grown = resident_bytes(pid)?.saturating_sub(before) / size as u64;
         println!("{size} connections, {grown} bytes resident each");
@@ -160,21 +162,17 @@ fn at_the_descriptor_limit_the_broker_waits_and_recovers() -> Result<()> {
         Ok(())
     };
     produce_everywhere("alone")?;
-    // Open more connections than the broker has descriptors. Some are refused or wait in the accept
-    // queue.
-    let crowd: Vec<_> = (0..1500)
-        .filter_map(|_| TcpStream::connect(&bootstrap).ok())
-        .collect();
-    std::thread::sleep(Duration::from_secs(1));
+    let crowd = exhaust_connections(&bootstrap, 1500)?;
     broker.assert_alive()?;
     produce_everywhere("in the crowd")?;
     drop(crowd);
     assert_serves_again(&mut broker, "t")
 }
 
-/// Returns the time until the broker closes the connection, discarding any data that it sends.
-fn time_to_close(mut stream: TcpStream) -> Result<Duration> {
+/// Returns the time until the broker closes a new connection, discarding any data that it sends.
+fn time_to_close(bootstrap: &str) -> Result<Duration> {
     let began = Instant::now();
+    let mut stream = TcpStream::connect(bootstrap)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     let mut buffer = [0; 4096];
     loop {
@@ -207,8 +205,7 @@ fn idle_slow_and_deaf_connections_are_each_cut_off_after_their_own_time() -> Res
     })?;
     client::create_topic(broker.bootstrap(), "t", 1, &[])?;
     unharmed(&mut broker, |bootstrap| {
-        let idle = TcpStream::connect(bootstrap)?;
-        let took = time_to_close(idle)?;
+        let took = time_to_close(bootstrap)?;
         ensure!(took >= Duration::from_millis(1_400), "idle: {took:?}");
         let mut slow = Raw::connect(bootstrap)?;
         let began = Instant::now();
@@ -219,7 +216,7 @@ fn idle_slow_and_deaf_connections_are_each_cut_off_after_their_own_time() -> Res
             if slow.send(&[bytes.next().unwrap_or(0)]).is_err() {
                 return Ok(());
             }
-            std::thread::sleep(Duration::from_millis(100));
+            pace(Duration::from_millis(100));
         }
         bail!("a slow sender may go on")
     })?;
@@ -236,7 +233,7 @@ fn idle_slow_and_deaf_connections_are_each_cut_off_after_their_own_time() -> Res
         match deaf.stream.write(&request[at..]) {
             Ok(count) => at = (at + count) % request.len(),
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                std::thread::sleep(Duration::from_millis(10));
+                pace(Duration::from_millis(10));
             }
             Err(_) => cut_off = true,
         }

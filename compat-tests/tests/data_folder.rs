@@ -8,7 +8,7 @@ use ottla_compat_tests::rust_client::{self as client, Producer, value_record};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::needs::not_checked;
 use ottla_testkit::process::{run, wait};
-use ottla_testkit::wait::eventually;
+use ottla_testkit::wait::{eventually, until_true};
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::{Offset, TopicPartitionList};
 use std::fs::Permissions;
@@ -16,13 +16,13 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Starts a broker that must fail to start, and returns its log output.
 fn expect_refusal(settings: &Settings) -> Result<String> {
     let before = settings.log_tail();
     let mut child = settings.spawn()?;
-    let Some(status) = wait(&mut child, Duration::from_secs(30)) else {
+    let Some(status) = wait(&mut child, client::TIMEOUT) else {
         child.kill()?;
         child.wait()?;
         bail!("it came up:\n{}", settings.log_tail());
@@ -320,19 +320,11 @@ fn changes_of_the_metadata_wait_for_room_on_its_disk_and_records_go_on() -> Resu
             std::thread::spawn(create)
         })
         .collect();
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while !broker
-        .settings()
-        .log_text()
-        .contains("metadata changes are blocked")
-    {
-        ensure!(
-            Instant::now() < deadline,
-            "the disk of the metadata is not full"
-        );
+    until_true("the disk of the metadata is full", || {
         broker.assert_alive()?;
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        let log = broker.settings().log_text();
+        Ok(log.contains("metadata changes are blocked"))
+    })?;
     client::produce(&bootstrap, "t", 0, &[value_record(b"meanwhile")], &[])?;
     ensure!(client::read_all(&bootstrap, "t", 0)?.len() == 1);
     ensure!(creating.iter().any(|create| !create.is_finished()));
@@ -379,7 +371,7 @@ fn an_ext4_that_becomes_read_only_serves_readers_and_refuses_records() -> Result
         &[("acks", "all"), ("message.timeout.ms", "2000")],
     )?;
     producer.send_value("t", 0, b"refused")?;
-    producer.flush(Duration::from_secs(30))?;
+    producer.flush(client::TIMEOUT)?;
     let refused = producer.deliveries.first_error();
     ensure!(refused.is_some(), "acknowledged on a read-only disk");
     ensure!(client::create_topic(&bootstrap, "new", 1, &[]).is_err());
@@ -437,7 +429,7 @@ fn a_disk_that_is_pulled_out_takes_only_its_partitions_along() -> Result<()> {
     )?;
     producer.send_value("t", 1, b"lost")?;
     producer.send_value("t", 0, b"kept")?;
-    producer.flush(Duration::from_secs(30))?;
+    producer.flush(client::TIMEOUT)?;
     let deliveries = producer.deliveries.all();
     let acknowledged = deliveries.iter().filter(|one| one.offset.is_ok());
     let acknowledged: Vec<_> = acknowledged.map(|one| one.value.to_vec()).collect();

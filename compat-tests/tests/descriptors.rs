@@ -7,11 +7,9 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::usage;
 use ottla_compat_tests::wire::{self, Raw};
-use ottla_compat_tests::witness::assert_serves_again;
+use ottla_compat_tests::witness::{assert_serves_again, exhaust_connections};
 use ottla_testkit::broker::{Broker, Settings};
 use std::collections::BTreeMap;
-use std::net::TcpStream;
-use std::time::Duration;
 
 const TOPIC: &str = "t";
 /// More partitions than the broker has descriptors.
@@ -73,10 +71,7 @@ fn survives(limit: u32) -> Result<()> {
     ensure!(refused == 0, "alone: {refused} were refused");
     let alone = usage::descriptors(broker.pid()?)?;
 
-    let crowd: Vec<_> = (0..CROWD)
-        .filter_map(|_| TcpStream::connect(&bootstrap).ok())
-        .collect();
-    std::thread::sleep(Duration::from_secs(1));
+    let crowd = exhaust_connections(&bootstrap, CROWD)?;
     let crowded = usage::descriptors(broker.pid()?)?;
     let refused = acknowledged.produce_everywhere(&mut known, "in the crowd")?;
     println!("limit {limit}: {alone} alone, {crowded} in the crowd, {refused} refused then");

@@ -6,11 +6,11 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{self, Bytes, Raw};
 use ottla_compat_tests::witness::{assert_serves, unharmed};
-use ottla_testkit::broker::Broker;
+use ottla_testkit::broker::{Broker, resident_bytes};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use std::io::Read as _;
-use std::time::Duration;
+use std::net::Shutdown;
 
 const UNSUPPORTED_VERSION: i16 = 35;
 const CORRUPT_MESSAGE: i16 = 2;
@@ -119,7 +119,8 @@ fn an_unknown_version_of_api_versions_is_answered_so_that_the_client_can_go_down
 #[test]
 fn a_length_that_lies_allocates_nothing() -> Result<()> {
     let (mut broker, topic) = started()?;
-    let before = broker.resident_bytes()?;
+    let (pid, before) = (broker.pid()?, broker.resident_bytes()?);
+    let mut beside_the_frames = 0;
     unharmed(&mut broker, |bootstrap| {
         for count in [i32::MAX, i32::MAX / 2, 20_000_000, 1] {
             let frame = wire::metadata_request_claiming(count);
@@ -143,10 +144,17 @@ fn a_length_that_lies_allocates_nothing() -> Result<()> {
             raw.send(&[0, 3, 0, 1])?;
             waiting.push(raw);
         }
-        std::thread::sleep(Duration::from_millis(300));
+        assert_serves(bootstrap, &topic)?;
+        beside_the_frames = resident_bytes(pid)?;
+        // The broker closes a connection only after it has read what was sent.
+        for mut raw in waiting {
+            raw.stream.shutdown(Shutdown::Write)?;
+            ensure!(raw.is_closed_by_peer(), "half a frame stays open");
+        }
         Ok(())
     })?;
-    let grown = broker.resident_bytes()?.saturating_sub(before);
+    let most = broker.resident_bytes()?.max(beside_the_frames);
+    let grown = most.saturating_sub(before);
     ensure!(grown < 100 << 20, "resident memory grew by {grown} bytes");
     assert_serves(broker.bootstrap(), &topic)
 }

@@ -12,6 +12,7 @@ use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{Bytes, Raw};
 use ottla_testkit::broker::{Broker, OTHER_BROKER};
 use ottla_testkit::require;
+use ottla_testkit::wait::until_true;
 use std::time::{Duration, Instant};
 
 const UNKNOWN_SERVER_ERROR: i16 = -1;
@@ -451,13 +452,13 @@ fn a_member_that_never_syncs_is_put_out_and_the_others_go_on() -> Result<()> {
         // The second member joins. The first rejoins, becomes leader, and then sends nothing more.
         let id = group::join_once(&mut other, &who, &wanted)?.member;
         let second = who.clone().member(&id);
+        let began = Instant::now();
         other.send(&group::join_request(&second, &wanted).framed())?;
         let rejoined = group::join_once(&mut leader, &first, &wanted)?;
         ensure!(rejoined.code == 0, "{rejoined:?}");
         let joined = group::joined(group::receive(&mut other)?)?;
         ensure!(joined.code == 0, "{joined:?}");
         let second = second.generation(joined.generation);
-        let began = Instant::now();
         let (code, _) = group::sync(&mut other, &second, &[])?;
         ensure!(
             code == REBALANCE_IN_PROGRESS,
@@ -495,10 +496,9 @@ fn workers_of_kafka_connect_share_a_group_of_their_own_type() -> Result<()> {
         let id = group::join_once(&mut two, &who, &worker("http://two"))?.member;
         let second = who.clone().member(&id);
         two.send(&group::join_request(&second, &worker("http://two")).framed())?;
-        let deadline = Instant::now() + Duration::from_secs(10);
-        while group::heartbeat(&mut one, &first)? != REBALANCE_IN_PROGRESS {
-            ensure!(Instant::now() < deadline, "the first worker hears nothing");
-        }
+        until_true("the first worker learns of the rebalance", || {
+            Ok(group::heartbeat(&mut one, &first)? == REBALANCE_IN_PROGRESS)
+        })?;
         let leads = group::join_once(&mut one, &first, &worker("http://one"))?;
         let follows = group::joined(group::receive(&mut two)?)?;
         ensure!(
@@ -538,6 +538,20 @@ fn workers_of_kafka_connect_share_a_group_of_their_own_type() -> Result<()> {
     })
 }
 
+/// Waits until the coordinator has handled its timers: one of them removes a member that is silent
+/// in a rebalance.
+fn wait_for_a_timer(bootstrap: &str, name: &str) -> Result<()> {
+    let (mut raw, who) = (Raw::connect(bootstrap)?, Who::in_group(name));
+    let wanted = Join {
+        rebalance_ms: 1_000,
+        ..Join::default()
+    };
+    ensure!(group::join(&mut raw, &who, &wanted)?.code == 0);
+    let second = group::join(&mut raw, &who, &wanted)?;
+    ensure!(second.code == 0 && second.members.len() == 1, "{second:?}");
+    Ok(())
+}
+
 /// The wall clock jumps one hour forward and two hours back. No session may depend on it.
 #[test]
 fn a_clock_that_jumps_ends_no_session() -> Result<()> {
@@ -549,6 +563,8 @@ fn a_clock_that_jumps_ends_no_session() -> Result<()> {
     let mut broker = Broker::start_ours(|settings| {
         settings
             .with("group.initial.rebalance.delay.ms", 0)
+            // All groups share one coordinator and its timers.
+            .with("offsets.topic.num.partitions", 1)
             .with_env("LD_PRELOAD", library.display())
             .with_env("FAKETIME_TIMESTAMP_FILE", offset.display())
             .with_env("FAKETIME_NO_CACHE", 1)
@@ -573,11 +589,9 @@ fn a_clock_that_jumps_ends_no_session() -> Result<()> {
                 (ahead_ms - hours * 3_600_000).abs() < 600_000,
                 "the clock did not jump: {ahead_ms} ms ahead, not {hours} hours"
             );
-            for _ in 0..10 {
-                let code = group::heartbeat(&mut raw, &member)?;
-                ensure!(code == 0, "after a jump by {text} s: {code}");
-                std::thread::sleep(Duration::from_millis(150));
-            }
+            wait_for_a_timer(bootstrap, &format!("timer-{at}"))?;
+            let code = group::heartbeat(&mut raw, &member)?;
+            ensure!(code == 0, "after a jump by {text} s: {code}");
             ensure!(group::commit(&mut raw, &member, "clock", "")? == 0);
         }
         Ok(())
@@ -624,8 +638,10 @@ fn thousands_of_pending_members_cost_little_and_go_away() -> Result<()> {
         ensure!(group::sync(&mut raw, &member, &[(&last, b"")])?.0 == 0);
         let (_, state, members) = group::describe(&mut raw, "pending")?;
         ensure!(members == 1, "{state}, {members} members");
-        // Pending member IDs expire after their requested session timeout.
-        std::thread::sleep(Duration::from_millis(7_000));
+        // The member's session began after all pending IDs were given out, and is as long as theirs.
+        until_true("the member's session ends", || {
+            Ok(group::describe(&mut raw, "pending")?.2 == 0)
+        })?;
         let first = Who::in_group("pending").member(&first.unwrap_or_default());
         let late = group::join_once(&mut raw, &first, &wanted)?;
         ensure!(late.code == UNKNOWN_MEMBER_ID, "{late:?}");

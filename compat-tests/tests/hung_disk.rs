@@ -9,8 +9,8 @@ use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_compat_tests::wire::{self, Raw};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::require;
-use ottla_testkit::wait::{eventually, until_true};
-use std::collections::BTreeMap;
+use ottla_testkit::wait::{eventually, pace, until_true};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 /// More partitions than there are network threads.
 const PARTITIONS: i32 = 16;
+/// Each of two topics has producers for eight partitions on the disk and for two elsewhere.
+const PARTITIONS_UNDER_LOAD: usize = 2 * (8 + 2);
 /// The minimum time for which the disk is frozen, several times the broker's stall timeout.
 const FROZEN: Duration = Duration::from_secs(8);
 
@@ -108,6 +110,17 @@ impl World<'_> {
         Ok(code)
     }
 
+    /// Waits until each partition under load has acknowledged another record.
+    fn wait_for_writes(&self) -> Result<()> {
+        let acknowledged = || self.acknowledged.lock().expect("nobody panics with it");
+        let known = acknowledged().len();
+        until_true("every partition under load takes a record", || {
+            let written =
+                BTreeSet::from_iter(acknowledged()[known..].iter().map(|it| (it.0, it.1)));
+            Ok(written.len() == PARTITIONS_UNDER_LOAD)
+        })
+    }
+
     /// Runs a client of a partition on a healthy disk.
     fn healthy(&self, topic: &'static str, partition: i32) -> Result<()> {
         let mut connection = Raw::connect(self.broker.bootstrap())?;
@@ -115,7 +128,7 @@ impl World<'_> {
             let produce = || self.send(&mut connection, topic, partition);
             let code = self.requests.run("a produce", produce)?;
             ensure!(code == 0, "{topic}-{partition} answered {code}");
-            thread::sleep(Duration::from_millis(2));
+            pace(Duration::from_millis(2));
         }
         Ok(())
     }
@@ -141,7 +154,7 @@ impl World<'_> {
                 56 | 6 => refused += 1,
                 code => anyhow::bail!("{topic}-{partition} answered {code}"),
             }
-            thread::sleep(Duration::from_millis(5));
+            pace(Duration::from_millis(5));
         }
         Ok(refused)
     }
@@ -160,7 +173,7 @@ impl World<'_> {
             ensure!(!rows.is_empty(), "no APIs");
             let ask = || Raw::connect(bootstrap)?.call(&wire::metadata_request(9));
             self.requests.run("Metadata", ask)?;
-            thread::sleep(Duration::from_millis(20));
+            pace(Duration::from_millis(20));
         }
         Ok(())
     }
@@ -182,7 +195,7 @@ impl World<'_> {
             ensure!(matches!(code, 0 | 56), "{topic} answered {code}");
             let delete = || client::delete_topic(bootstrap, &topic);
             self.requests.run("DeleteTopics", delete)?;
-            thread::sleep(Duration::from_millis(50));
+            pace(Duration::from_millis(50));
         }
         Ok(())
     }
@@ -274,7 +287,7 @@ fn a_disk_that_hangs_holds_only_its_own_partitions_and_loses_nothing() -> Result
 /// Freezes the disk under load, and then thaws it.
 fn frozen(world: &World<'_>, disk: &Disk, producer: &Producer) -> Result<()> {
     let (on_disk, _) = placed(disk, "commit");
-    thread::sleep(Duration::from_secs(2));
+    world.wait_for_writes()?;
     let ice = disk.freeze()?;
     let began = Instant::now();
     // Delete a topic with a partition on each disk, and recreate it before the stall is detected.
@@ -286,12 +299,11 @@ fn frozen(world: &World<'_>, disk: &Disk, producer: &Producer) -> Result<()> {
     while began.elapsed() < FROZEN {
         let number = world.next.fetch_add(1, Ordering::Relaxed);
         producer.send_value("commit", on_disk[0], number.to_string().as_bytes())?;
-        thread::sleep(Duration::from_millis(20));
+        pace(Duration::from_millis(20));
     }
     world.requests.wait_for_open()?;
     drop(ice);
-    // Let all clients keep running.
-    thread::sleep(Duration::from_secs(2));
+    world.wait_for_writes()?;
     for partition in 0..2 {
         let records = client::read_all(bootstrap, "doomed", partition)?;
         ensure!(
@@ -372,13 +384,14 @@ fn groups_whose_coordinators_are_elsewhere_go_on_while_a_disk_hangs() -> Result<
     client::create_topic(&bootstrap, "t", 1, &[])?;
     let groups: Vec<String> = (0..40).map(|n| format!("group-{n}")).collect();
     for group in &groups {
-        let deadline = Instant::now() + client::TIMEOUT;
-        while commit(&bootstrap, group)? != 0 {
-            ensure!(Instant::now() < deadline, "{group} has no coordinator");
+        until_true("the group has a coordinator", || {
+            if commit(&bootstrap, group)? == 0 {
+                return Ok(true);
+            }
             // Creates the offsets topic if it does not exist.
             let _ = client::committed(&bootstrap, group, "t");
-            thread::sleep(Duration::from_millis(20));
-        }
+            Ok(false)
+        })?;
     }
     let done = AtomicU64::new(0);
     let done = thread::scope(|scope| -> Result<u64> {

@@ -6,6 +6,7 @@ use ottla_compat_tests::numbers::{self, PARTITIONS, TOPIC};
 use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::tier::quick_or_long;
+use ottla_testkit::wait::let_pass;
 use rand::{Rng as _, SeedableRng as _};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -19,14 +20,9 @@ fn one_round(
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let sender = scope.spawn(|| numbers::send(producer, next, &stop));
-        let acknowledged = producer.deliveries.len();
-        let deadline = Instant::now() + Duration::from_secs(60);
         // The kill must interrupt producing, so wait until this broker has acknowledged a record.
-        while producer.deliveries.len() == acknowledged && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        let progressed = producer.deliveries.len() > acknowledged;
-        std::thread::sleep(run_for);
+        let progressed = numbers::wait_for_more(producer, 1).is_ok();
+        let_pass(run_for);
         let settings = broker.kill();
         stop.store(true, Ordering::Relaxed);
         sender.join().expect("the sender does not panic")?;

@@ -7,6 +7,7 @@ use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::wire::{Raw, header};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::tier::quick_or_long;
+use ottla_testkit::wait::{eventually, let_pass, pace, until_true};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
@@ -94,7 +95,7 @@ fn loner(bootstrap: &str, index: usize, promises: &Promises, stop: &AtomicBool) 
     while !stop.load(Ordering::Relaxed) {
         // The connection breaks when the broker is killed.
         let _ = commit_until_it_breaks(bootstrap, &key, &mut next, promises, stop);
-        std::thread::sleep(Duration::from_millis(2));
+        pace(Duration::from_millis(2));
     }
 }
 
@@ -182,14 +183,10 @@ fn comers(bootstrap: &str, promises: &Promises, stop: &AtomicBool) -> Result<()>
 fn check(bootstrap: &str, before: &BTreeMap<Key, i64>, promises: &Promises) -> Result<()> {
     let mut raw = Raw::connect(bootstrap)?;
     for (key, acknowledged) in before {
-        let deadline = Instant::now() + Duration::from_secs(20);
-        let found = loop {
-            match fetch(&mut raw, key)? {
-                (0, offset) => break offset,
-                (code, _) => ensure!(Instant::now() < deadline, "{key:?}: error {code}"),
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        };
+        let found = eventually(|| match fetch(&mut raw, key)? {
+            (0, offset) => Ok(offset),
+            (code, _) => anyhow::bail!("{key:?}: error {code}"),
+        })?;
         let sent = promises.sent.lock().expect("no test panics");
         let sent = sent.get(key).copied().unwrap_or(-1);
         ensure!(
@@ -243,12 +240,12 @@ fn one_round(
     run_for: Duration,
 ) -> Result<(Settings, BTreeMap<Key, i64>)> {
     // The kill must interrupt commits, so wait until this broker has acknowledged one.
-    let (before, deadline) = (promises.total(), Instant::now() + Duration::from_secs(60));
-    while promises.total() == before {
-        ensure!(Instant::now() < deadline, "nothing is acknowledged");
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    std::thread::sleep(run_for);
+    let before = promises.total();
+    until_true(
+        "a commit is acknowledged",
+        || Ok(promises.total() != before),
+    )?;
+    let_pass(run_for);
     let settings = broker.kill()?;
     Ok((settings, promises.acknowledged()))
 }

@@ -3,7 +3,7 @@
 
 use ottla_testkit::ports::free_port;
 use ottla_testkit::require;
-use ottla_testkit::wait::eventually;
+use ottla_testkit::wait::{eventually, pace};
 use std::process::Command;
 use std::time::Duration;
 
@@ -625,7 +625,7 @@ fn three_brokers_follow_three_while_one_of_each_is_killed() -> Result<()> {
     let producer = client::Producer::retrying(a)?;
     for number in 0..900 {
         producer.send_value("orders", number % 3, number.to_string().as_bytes())?;
-        std::thread::sleep(Duration::from_millis(1));
+        pace(Duration::from_millis(1));
         match number {
             300 => drop(source.take(1)?.kill()?),
             600 => drop(copy.take(1)?.kill()?),

@@ -4,18 +4,15 @@
 use anyhow::{Result, ensure};
 use ottla_compat_tests::rust_client::{self as client, value_record};
 use ottla_testkit::broker::{Broker, Settings};
-use ottla_testkit::process::{cache, run};
+use ottla_testkit::process::run;
 use ottla_testkit::require;
+use ottla_testkit::wait::eventually;
 use std::path::Path;
-use std::process::Command;
-use std::time::{Duration, Instant};
 
 /// Runs a Kafka tool against a broker and returns its output.
-fn tool(jars: &Path, class: &str, bootstrap: &str, args: &[&str]) -> Result<String> {
-    let mut java = Command::new("java");
-    java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"])
-        .arg(jars.join("*"))
-        .args([class, "--bootstrap-server", bootstrap])
+fn tool(class: &str, bootstrap: &str, args: &[&str]) -> Result<String> {
+    let mut java = ottla_compat_tests::jvm::current();
+    java.args([class, "--bootstrap-server", bootstrap])
         .args(args);
     let output = run(&mut java, b"")?;
     let said = output.stdout;
@@ -27,7 +24,6 @@ fn tool(jars: &Path, class: &str, bootstrap: &str, args: &[&str]) -> Result<Stri
 #[test]
 fn kafkas_tools_show_the_directories_move_a_partition_and_cordon_one() -> Result<()> {
     require!(JAVA);
-    let jars = cache().join("kafka/cp");
     let folder = tempfile::tempdir()?;
     let settings = Settings::new(folder.path())?;
     let (first, second) = (settings.data(), folder.path().join("second"));
@@ -39,12 +35,7 @@ fn kafkas_tools_show_the_directories_move_a_partition_and_cordon_one() -> Result
     client::produce(&bootstrap, "t", 0, &records, &[])?;
     let describe = || {
         let class = "org.apache.kafka.tools.LogDirsCommand";
-        tool(
-            &jars,
-            class,
-            &bootstrap,
-            &["--describe", "--topic-list", "t"],
-        )
+        tool(class, &bootstrap, &["--describe", "--topic-list", "t"])
     };
     let said = describe()?;
     let paths = [first.display().to_string(), second.display().to_string()];
@@ -62,36 +53,36 @@ fn kafkas_tools_show_the_directories_move_a_partition_and_cordon_one() -> Result
     let reassign = |what: &str| {
         let class = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
         let args = ["--reassignment-json-file", &plan, what];
-        tool(&jars, class, &bootstrap, &args)
+        tool(class, &bootstrap, &args)
     };
     let said = reassign("--execute")?;
     ensure!(
         said.contains("Successfully started moving log directory"),
         "{said}"
     );
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
+    eventually(|| {
         let said = reassign("--verify")?;
-        if said.contains("Reassignment of replica t-0-1 completed successfully.") {
-            break;
-        }
-        ensure!(Instant::now() < deadline, "{said}");
-    }
+        ensure!(
+            said.contains("Reassignment of replica t-0-1 completed successfully."),
+            "{said}"
+        );
+        Ok(())
+    })?;
     ensure!(!first.join("t-0").exists() && second.join("t-0").exists());
     ensure!(client::read_all(&bootstrap, "t", 0)?.len() == 100);
     let said = describe()?;
     ensure!(!said.contains("\"isFuture\":true"), "{said}");
-    cordon(&jars, &bootstrap, (&first, &second))?;
+    cordon(&bootstrap, (&first, &second))?;
     broker.stop()?;
     Ok(())
 }
 
 /// The first directory has fewer partitions, and gets no new ones while it is cordoned (KIP-1066).
-fn cordon(jars: &Path, bootstrap: &str, (first, second): (&Path, &Path)) -> Result<()> {
+fn cordon(bootstrap: &str, (first, second): (&Path, &Path)) -> Result<()> {
     let configs = |what: &[&str]| {
         let broker = ["--entity-type", "brokers", "--entity-name", "1"];
         let class = "org.apache.kafka.tools.ConfigCommand";
-        tool(jars, class, bootstrap, &[&broker, what].concat())
+        tool(class, bootstrap, &[&broker, what].concat())
     };
     let cordoned = format!("cordoned.log.dirs={}", first.display());
     let said = configs(&["--alter", "--add-config", &cordoned])?;

@@ -91,17 +91,15 @@ fn client(name: &str) -> Command {
     let (cache, program) = (cache(), |name| {
         root().join("compat-tests/clients").join(name)
     });
-    let mut command = Command::new(match name {
-        "java" | "node" => name.into(),
-        "franz" | "sarama" => cache.join("clients/go/login"),
-        _ => cache.join("clients/python/bin/python"),
-    });
+    let mut command = match name {
+        "java" => ottla_compat_tests::jvm::current(),
+        "node" => Command::new(name),
+        "franz" | "sarama" => Command::new(cache.join("clients/go/login")),
+        _ => Command::new(cache.join("clients/python/bin/python")),
+    };
     command.env("NODE_PATH", cache.join("clients/node/node_modules"));
-    command.env("CLASSPATH", cache.join("kafka/cp/*"));
     match name {
-        "java" => command
-            .arg("-XX:TieredStopAtLevel=1")
-            .arg(program("Login.java")),
+        "java" => command.arg("Login"),
         "node" => command.arg(program("login.mjs")),
         "franz" | "sarama" => command.arg(name),
         _ => command.arg(program("login.py")).arg(name),

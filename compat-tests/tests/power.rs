@@ -8,7 +8,7 @@ use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::process::{threads_of, tracer_of};
 use ottla_testkit::require;
 use ottla_testkit::tier::quick_or_long;
-use ottla_testkit::wait::{TIMEOUT, until_true};
+use ottla_testkit::wait::{TIMEOUT, let_pass, pace, until_true};
 use rand::{Rng as _, SeedableRng as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -88,16 +88,15 @@ fn commit_loses_nothing(partitions: i32, journal_bytes: u64, written: &str) -> R
                     let number = next.fetch_add(1, Ordering::Relaxed);
                     let partition = (number % partitions as u64) as i32;
                     producer.send_value("kept", partition, number.to_string().as_bytes())?;
-                    std::thread::sleep(Duration::from_micros(50));
+                    pace(Duration::from_micros(50));
                 }
                 Ok(())
             });
-            let deadline = Instant::now() + Duration::from_secs(60);
-            while producer.deliveries.len() == known && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-            std::thread::sleep(run_for);
-            let settings = cut(broker, &mut disk);
+            let progressed = until_true("a record is acknowledged", || {
+                Ok(producer.deliveries.len() > known)
+            });
+            let_pass(run_for);
+            let settings = progressed.and_then(|()| cut(broker, &mut disk));
             stop.store(true, Ordering::Relaxed);
             sender.join().expect("the sender does not panic")?;
             settings
@@ -237,7 +236,7 @@ fn produce_one_by_one(
             let answer = ottla_compat_tests::batch::produce(&mut connection, topic, &batch)?;
             ensure!(answer.error == 0, "{answer:?}");
             acknowledged += 1;
-            std::thread::sleep(Duration::from_millis(1));
+            pace(Duration::from_millis(1));
         }
         let now = metric(broker, SYNCS)?;
         if std::mem::replace(&mut counted, now) < now {
@@ -351,7 +350,7 @@ fn fast_producers_are_held_to_the_budget_of_their_disk() -> Result<()> {
             .collect();
         while !producers.iter().all(|producer| producer.is_finished()) {
             most = most.max(metric(&broker, "ottla_dirty_bytes")?);
-            std::thread::sleep(Duration::from_millis(5));
+            pace(Duration::from_millis(5));
         }
         let mut ended = producers.into_iter();
         ended.try_for_each(|producer| producer.join().expect("producers do not panic"))

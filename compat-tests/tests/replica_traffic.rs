@@ -11,6 +11,7 @@ use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::upgrade::ottla_ok;
 use ottla_testkit::broker::Settings;
 use ottla_testkit::wait::until_true;
+use rdkafka::admin::{NewTopic, TopicReplication};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::{Offset, TopicPartitionList};
 
@@ -19,6 +20,22 @@ fn start(folder: &std::path::Path, adapt: impl Fn(Settings) -> Settings) -> Resu
     (1..=3).try_for_each(|number| cluster.begin(number))?;
     cluster.wait_until_ready()?;
     Ok(cluster)
+}
+
+/// Waits until `follower` has fetched 40 times from broker 1, which is enough for 40 MiB without a
+/// throttle. Each write to the new `topic` is acknowledged only after such a fetch.
+fn wait_for_fetches(bootstrap: &str, follower: i32, topic: &str) -> Result<()> {
+    let (admin, replicas) = (client::admin(bootstrap)?, [&[1, follower][..]]);
+    let wanted = NewTopic::new(topic, 1, TopicReplication::Variable(&replicas));
+    let created = client::wait(admin.create_topics([&wanted], &client::options()))??;
+    ensure!(created[0].is_ok(), "{created:?}");
+    let one_by_one = [
+        ("acks", "all"),
+        ("batch.num.messages", "1"),
+        ("max.in.flight", "1"),
+    ];
+    let records = vec![client::value_record(b"v"); 40];
+    client::produce(bootstrap, topic, 0, &records, &one_by_one).map(drop)
 }
 
 #[test]
@@ -50,7 +67,7 @@ fn each_throttle_holds_a_move_back_until_it_is_lifted_and_never_a_replica_in_syn
         run(&format!("topic move {topic} -p 0 --to 1,3"))?;
         // These 20 MiB need broker 2, which is in sync. They take hours at the throttled rate.
         client::produce(b, topic, 0, &records, &[("acks", "all")])?;
-        std::thread::sleep(Duration::from_secs(1));
+        wait_for_fetches(b, 3, &format!("beside-{topic}"))?;
         let moves: serde_json::Value = serde_json::from_str(&run("cluster moves -o json")?)?;
         ensure!(
             moves[0]["bytes_left"].as_u64() > Some(30 << 20),
@@ -148,7 +165,7 @@ fn kafkas_tools_throttle_a_reassignment_and_change_the_voters() -> Result<()> {
         &format!("{plan} --execute --throttle 1024"),
         "Successfully started",
     )?;
-    std::thread::sleep(Duration::from_secs(2));
+    wait_for_fetches(b, 2, "beside")?;
     expect("reassign", &format!("{plan} --verify"), "still in progress")?;
     let faster = format!("{plan} --execute --additional --throttle 1000000000");
     expect("reassign", &faster, "1000000000 B/s")?;

@@ -10,12 +10,11 @@ use ottla_compat_tests::rust_client::{self as client, Producer};
 use ottla_compat_tests::wire::{Raw, header, record_batch};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::require;
+use ottla_testkit::wait::{TIMEOUT, eventually, until_true};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 const ALL: [i32; 3] = [1, 2, 3];
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// Reads a number from the environment, which long runs set, or returns the default.
 fn wanted(name: &str, otherwise: i64) -> Result<i64> {
@@ -81,21 +80,18 @@ fn under_load(
     let next = AtomicU64::new(0);
     for number in ALL.into_iter().cycle().take(rounds as usize) {
         cluster.wait_until_whole(TOPIC)?;
-        let (stop, known) = (AtomicBool::new(false), producer.deliveries.len());
+        let stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
             let sender = scope.spawn(|| numbers::send(&producer, &next, &stop));
-            let give_up_at = Instant::now() + LIMIT;
-            while producer.deliveries.len() < known + 3_000 && Instant::now() < give_up_at {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-            let struck = strike(cluster, number);
+            let struck =
+                numbers::wait_for_more(&producer, 3_000).and_then(|()| strike(cluster, number));
             stop.store(true, Ordering::Relaxed);
             sender
                 .join()
                 .expect("the sender does not panic")
                 .and(struck)
         })?;
-        producer.flush(LIMIT)?;
+        producer.flush(TIMEOUT)?;
     }
     cluster.wait_until_whole(TOPIC)?;
     let stored = numbers::read(&cluster.bootstrap)?;
@@ -175,15 +171,13 @@ fn a_leader_in_a_minority_says_why_it_takes_nothing() -> Result<()> {
     for other in ALL.into_iter().filter(|number| *number != leader) {
         cluster.take(other)?.kill()?;
     }
-    // The leader considers its followers unreachable after two seconds. An earlier request would
-    // time out instead.
-    std::thread::sleep(Duration::from_secs(4));
-    let address = format!("127.0.0.1:{}", cluster.settings(leader).port);
-    let ask = || batch::produce(&mut Raw::connect(&address)?, TOPIC, &record_batch(&[b"v"]));
-    let answer = ask()
-        .ok()
-        .filter(|answer| answer.error != 7)
-        .map_or_else(ask, Ok)?;
+    let mut connection = Raw::connect(cluster.broker(leader)?.bootstrap())?;
+    // Requests time out (error 7) until the leader considers its followers unreachable.
+    let answer = eventually(|| {
+        let answer = batch::produce_within(&mut connection, TOPIC, &record_batch(&[b"v"]), 200)?;
+        ensure!(answer.error != 7, "{answer:?}");
+        Ok(answer)
+    })?;
     let says_why = answer
         .message
         .as_ref()
@@ -210,10 +204,11 @@ fn a_coordinator_that_may_be_replaced_tells_no_offsets() -> Result<()> {
     for other in others {
         cluster.take(other)?.kill()?;
     }
-    std::thread::sleep(Duration::from_secs(2));
-    let error = error_at(cluster.settings(coordinators[0]).port)?;
-    ensure!(error == 15, "error {error}");
-    Ok(())
+    until_true("the coordinator's lease ends", || {
+        let error = error_at(cluster.settings(coordinators[0]).port)?;
+        ensure!(matches!(error, 0 | 15), "error {error}");
+        Ok(error == 15)
+    })
 }
 
 #[test]

@@ -11,6 +11,7 @@ use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client as client;
 use ottla_compat_tests::s3::{ACCESS_KEY, BUCKET, S3, SECRET};
 use ottla_testkit::broker::Broker;
+use ottla_testkit::tier::quick_or_long;
 use ottla_testkit::wait::eventually;
 use ottla_testkit::{http, require};
 use serde_json::{Value, json};
@@ -148,14 +149,20 @@ fn reads_through_catalog(orders: &Orders, address: &str) -> Result<Reads> {
     })
 }
 
+/// Keeps only the reads of current snapshots, except in the long tier.
+fn mostly_current(mut reads: Reads) -> Reads {
+    reads.retain(|(request, _)| request["snapshot"].is_null() || quick_or_long(false, true));
+    reads
+}
+
 /// Returns reads by path and through the broker's catalog. The round between them makes sure that
 /// the metadata file of the errors, which follows a commit, is written.
 fn reads_both_ways(orders: &mut Orders, address: &str) -> Result<Reads> {
-    let mut reads = reads_of(orders, |topic, part| {
+    let mut reads = mostly_current(reads_of(orders, |topic, part| {
         let loaded = Loaded::from_broker(address, &[topic, part].concat())?;
         let request = loaded.by_path();
         Ok((loaded, request))
-    })?;
+    })?);
     commit_rounds(orders, address, 1)?;
     reads.extend(reads_through_catalog(orders, address)?);
     Ok(reads)
@@ -171,12 +178,12 @@ fn readers_agree_with_a_replay_in_a_directory_and_in_another_catalog() -> Result
     let mut orders = fill(&broker)?;
     let mut reads = reads_both_ways(&mut orders, &broker.http_address())?;
     // This catalog keeps its metadata files in memory.
-    reads.extend(reads_of(&orders, |topic, part| {
+    reads.extend(mostly_current(reads_of(&orders, |topic, part| {
         let loaded = other.followed(&broker.http_address(), topic, part)?;
         let file = folder.path().join(format!("{topic}{part}.metadata.json"));
         std::fs::write(&file, loaded.0["metadata"].to_string())?;
         Ok((loaded, json!({"metadata": file})))
-    })?);
+    })?));
 
     // A reader that is given only the folder finds the newest version by its hint.
     let loaded = Loaded::from_broker(&broker.http_address(), STATE)?;
@@ -222,11 +229,11 @@ fn readers_agree_with_a_replay_in_a_bucket_and_in_another_catalog() -> Result<()
     other.followed(&address, LOG, "")?;
     other.drop_table("shop_log")?;
     let mut reads = reads_both_ways(&mut orders, &address)?;
-    reads.extend(reads_of(&orders, |topic, part| {
+    reads.extend(mostly_current(reads_of(&orders, |topic, part| {
         let loaded = other.followed(&address, topic, part)?;
         let request = loaded.by_path();
         Ok((loaded, request))
-    })?);
+    })?));
     // Reads from a bucket are slow, so the errors are read only at their current snapshots.
     reads.retain(|(it, _)| it["snapshot"].is_null() || !it.to_string().contains("errors"));
     for (request, _) in &mut reads {
@@ -252,10 +259,11 @@ fn no_row_is_lost_or_doubled_when_the_committing_broker_is_killed() -> Result<()
     let mut address = cluster.broker(1)?.http_address();
     let mut orders = Orders::new(&cluster.bootstrap, &address)?;
     commit_rounds(&mut orders, &address, 1)?;
-    for (kill, topic) in [STATE, LOG, STATE, LOG].into_iter().enumerate() {
+    let kills = quick_or_long(2, 4);
+    for (kill, topic) in TOPICS.into_iter().cycle().take(kills).enumerate() {
         let committer = cluster.places(topic)?[0].leader;
         address = cluster.broker(committer % 3 + 1)?.http_address();
-        orders.version = kill / 2;
+        orders.version = kill * 2 / kills;
         // The broker is killed while it has records to commit.
         (0..2).try_for_each(|_| orders.round())?;
         cluster.take(committer)?.kill()?;

@@ -11,7 +11,7 @@ use ottla_testkit::broker::{Broker, Settings, ottla_binary};
 use ottla_testkit::ports::free_port;
 use ottla_testkit::process::tracer_of;
 use ottla_testkit::require;
-use ottla_testkit::wait::until_true;
+use ottla_testkit::wait::{eventually, pace, until_true};
 use rdkafka::consumer::Consumer as _;
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Kill,
-    /// The process is paused for longer than a session timeout, and resumes still acting as the
+    /// The process is paused until other brokers have replaced it, and resumes still acting as the
     /// leader.
     Freeze,
     Stop,
@@ -47,7 +47,7 @@ fn strike(cluster: &mut Cluster, fault: Fault) -> Result<()> {
     match fault {
         Fault::Kill => {
             cluster.take(leader)?.kill()?;
-            std::thread::sleep(Duration::from_secs(1));
+            cluster.wait_until_replaced(leader, TOPIC)?;
         }
         Fault::Stop => {
             cluster.take(leader)?.stop()?;
@@ -55,8 +55,8 @@ fn strike(cluster: &mut Cluster, fault: Fault) -> Result<()> {
         Fault::Freeze => {
             let pid = cluster.pid(leader)?;
             signal(pid, "-STOP")?;
-            std::thread::sleep(Duration::from_secs(4));
-            return signal(pid, "-CONT");
+            let replaced = cluster.wait_until_replaced(leader, TOPIC);
+            return signal(pid, "-CONT").and(replaced);
         }
     }
     cluster.begin(leader)
@@ -77,7 +77,7 @@ fn leaders_that_die_freeze_or_stop_cost_nothing_acknowledged() -> Result<()> {
         let sender = scope.spawn(|| numbers::send(&producer, &next, &stop));
         let struck: Result<()> = (0..rounds()).try_for_each(|_| {
             for fault in [Fault::Kill, Fault::Freeze, Fault::Stop, Fault::Kill] {
-                std::thread::sleep(Duration::from_millis(500));
+                numbers::wait_for_more(&producer, 3_000)?;
                 strike(&mut cluster, fault)?;
                 cluster.wait_until_ready()?;
                 cluster.wait_until_whole(TOPIC)?;
@@ -152,7 +152,7 @@ fn one_broker_becomes_three_and_a_lost_disk_fills_itself() -> Result<()> {
     let alone = format!("127.0.0.1:{}", cluster.settings(lost).port);
     let hasty = Producer::new(&alone, &[("message.timeout.ms", "3000"), ("acks", "all")])?;
     hasty.send_value(TOPIC, 0, b"to a minority")?;
-    hasty.flush(Duration::from_secs(20))?;
+    hasty.flush(client::TIMEOUT)?;
     let refused = hasty.deliveries.first_error();
     refused.context("a minority has acknowledged a record")?;
     others
@@ -186,6 +186,8 @@ fn controllers_may_be_apart_and_a_topic_gets_more_replicas() -> Result<()> {
         Ok(Settings::new(&folder)?
             .with("node.id", id)
             .with("process.roles", role)
+            // The cluster must detect an exited process without waiting for its session to end.
+            .with("broker.session.timeout.ms", 600_000)
             .with("controller.listener.names", "CONTROLLER")
             .with(
                 "controller.quorum.bootstrap.servers",
@@ -214,11 +216,9 @@ fn controllers_may_be_apart_and_a_topic_gets_more_replicas() -> Result<()> {
     };
     ok(&["topic", "alter", "t", "--replicas", "2"])?;
     let both_have_it = || Ok::<_, anyhow::Error>(ottla(&bootstrap, &["cluster", "health"])?.0 == 0);
-    let give_up_at = std::time::Instant::now() + Duration::from_secs(20);
-    while !both_have_it()? || !ok(&["topic", "describe", "t"])?.contains("0,0") {
-        ensure!(std::time::Instant::now() < give_up_at, "no second replica");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until_true("the second replicas are in sync", || {
+        Ok(both_have_it()? && ok(&["topic", "describe", "t"])?.contains("0,0"))
+    })?;
     let digest = ok(&["topic", "digest", "t", "-o", "csv"])?;
     ensure!(
         digest.matches("SAME").count() == 4 && digest.contains(",500,"),
@@ -228,13 +228,14 @@ fn controllers_may_be_apart_and_a_topic_gets_more_replicas() -> Result<()> {
 
     let [gone, _stays] = brokers;
     gone.kill()?;
-    // The cluster detects an exited process immediately.
-    std::thread::sleep(Duration::from_millis(500));
-    let (code, said) = ottla(&bootstrap, &["cluster", "can-stop", "3"])?;
-    ensure!(
-        code == 8 && said.contains("would have no leader"),
-        "{code}: {said}"
-    );
+    eventually(|| {
+        let (code, said) = ottla(&bootstrap, &["cluster", "can-stop", "3"])?;
+        ensure!(
+            code == 8 && said.contains("would have no leader"),
+            "{code}: {said}"
+        );
+        Ok(())
+    })?;
     ensure!(client::read_all(&bootstrap, "t", 0)?.len() == 500);
     Ok(())
 }
@@ -319,7 +320,7 @@ fn slow_syncs_of_the_metadata_log_cause_no_election_and_end_no_lease() -> Result
         while !change.is_finished() {
             let (error, _) = wire::produce_result(&connection.call(&request)?, TOPIC)?;
             ensure!(error == 0, "acks=1 got error {error}");
-            std::thread::sleep(Duration::from_millis(20));
+            pace(Duration::from_millis(20));
         }
         change.join().expect("no panic")
     });

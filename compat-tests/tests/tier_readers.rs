@@ -11,6 +11,7 @@ use ottla_compat_tests::upgrade::{ottla, ottla_ok};
 use ottla_compat_tests::wire::{Raw, header};
 use ottla_testkit::broker::{Broker, Settings};
 use ottla_testkit::require;
+use ottla_testkit::tier::quick_or_long;
 use ottla_testkit::wait::{eventually, until_true};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use serde_json::Value;
@@ -253,18 +254,21 @@ fn a_replica_that_never_had_the_records_has_the_same_states() -> Result<()> {
     let mut cuts = Cuts::new();
     transact(at, "t", 0..24, &mut cuts)?;
     let some = [3, 12, 25, 47].map(|index| cuts[index].0.clone());
-    let some = [&some[0], &some[1], &some[2], &some[3], "0:700"];
-    let before = answers(at, "t", &some)?;
+    let some = [&some[0], &some[1], "0:700", &some[2], &some[3]];
+    let some = &some[..quick_or_long(3, 5)];
+    let before = answers(at, "t", some)?;
 
     client::alter_topic(at, "t", TIERED)?;
     leaves_the_disk(&leader_of(&cluster)?, "t")?;
-    are_same(&before, &answers(at, "t", &some)?)?;
+    are_same(&before, &answers(at, "t", some)?)?;
 
     keep_local(at, "t")?;
     transact(at, "t", 24..27, &mut cuts)?;
     replace_disk_of_leader(&mut cluster)?;
-    are_same(&before, &answers(at, "t", &some)?)?;
-    has_states(at, "t", &cuts)?;
+    are_same(&before, &answers(at, "t", some)?)?;
+    // Every fifth cut includes those within and after committed and aborted transactions.
+    let sample = cuts.iter().step_by(quick_or_long(5, 1)).cloned();
+    has_states(at, "t", &Vec::from_iter(sample))?;
     ottla_ok(at, "topic digest t")?;
     ottla_ok(at, "state snapshot t")?;
     ottla_ok(at, "state verify t")?;

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use ottla_compat_tests::cluster::Cluster;
 use ottla_compat_tests::rust_client::{self as client, TIMEOUT, value_record};
 use ottla_testkit::broker::{Broker, Settings};
-use ottla_testkit::process::{cache, wait};
+use ottla_testkit::process::wait;
 use ottla_testkit::require;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
@@ -32,10 +32,7 @@ fn numbers(count: usize) -> Vec<Vec<u8>> {
 
 /// Kafka's own tool: it copies a topic in transactions, and aborts some of them at random.
 fn copier(bootstrap: &str, input: &str, output: &str, by_group: bool) -> Command {
-    let mut program = Command::new("java");
-    program.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"]);
-    program.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp"]);
-    program.arg(format!("{}/*", cache().join("kafka/cp").display()));
+    let mut program = ottla_compat_tests::jvm::current();
     program.arg("org.apache.kafka.tools.TransactionalMessageCopier");
     program.args(["--broker-list", bootstrap, "--input-partition", "0"]);
     program.args(["--input-topic", input, "--output-topic", output]);
@@ -51,23 +48,23 @@ fn copier(bootstrap: &str, input: &str, output: &str, by_group: bool) -> Command
 
 #[test]
 fn copies_with_random_aborts_are_exact_whichever_broker_is_killed() -> Result<()> {
-    const COUNT: usize = 20_000;
     require!(JAVA);
+    let (count, kills_max) = ottla_testkit::tier::quick_or_long((5_000, 3), (20_000, 100));
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::start(folder.path(), 3)?;
     let bootstrap = cluster.bootstrap.clone();
     client::create_topic(&bootstrap, "input", 1, &[])?;
-    let records: Vec<_> = numbers(COUNT).iter().map(|n| value_record(n)).collect();
+    let records: Vec<_> = numbers(count).iter().map(|n| value_record(n)).collect();
     client::produce(&bootstrap, "input", 0, &records, &[("acks", "all")])?;
     for (round, by_group) in (0..rounds()).flat_map(|round| [(round, false), (round, true)]) {
         let output = format!("output-{round}-{by_group}");
         client::create_topic(&bootstrap, &output, 1, &[])?;
         let mut victims = (1..=3).cycle().skip(round);
-        let (mut kills, began) = (0, Instant::now());
+        let (mut kills, mut killed_at, began) = (0, 0, Instant::now());
         loop {
             let mut running = copier(&bootstrap, "input", &output, by_group).spawn()?;
             let ended = loop {
-                if let Some(ended) = wait(&mut running, Duration::from_millis(1_500)) {
+                if let Some(ended) = wait(&mut running, Duration::from_millis(200)) {
                     break ended;
                 }
                 if began.elapsed() > Duration::from_secs(600) {
@@ -75,13 +72,19 @@ fn copies_with_random_aborts_are_exact_whichever_broker_is_killed() -> Result<()
                     running.wait()?;
                     anyhow::bail!("{output} takes too long\n{}", cluster.log_tails());
                 }
-                if kills == ottla_testkit::tier::quick_or_long(4, 100) {
+                if kills == kills_max {
                     continue;
                 }
+                // A kill must interrupt copying, so the output must have grown since the last one.
+                let end = client::watermarks(&bootstrap, &output, 0).map_or(0, |marks| marks.1);
+                if end <= killed_at {
+                    continue;
+                }
+                killed_at = end;
                 let victim = victims.next().expect("it goes on for ever");
                 cluster.take(victim)?.kill()?;
                 kills += 1;
-                std::thread::sleep(Duration::from_millis(500));
+                cluster.wait_until_replaced(victim, &output)?;
                 cluster.begin(victim)?;
                 cluster.wait_until_ready()?;
                 cluster.wait_until_whole(&output)?;
@@ -95,8 +98,8 @@ fn copies_with_random_aborts_are_exact_whichever_broker_is_killed() -> Result<()
         println!("{output}: {kills} brokers killed in {:?}", began.elapsed());
         ensure!(kills > 0, "nothing happened");
         ensure!(
-            copied == numbers(COUNT),
-            "{output}: {} of {COUNT} records, or others",
+            copied == numbers(count),
+            "{output}: {} of {count} records, or others",
             copied.len()
         );
     }

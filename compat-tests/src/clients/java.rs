@@ -1,18 +1,13 @@
 //! Scenarios with Kafka's own command line tools, from its jars on Maven Central.
 //!
-//! Every call starts a JVM, which takes about 1.5 seconds. Some tools exit with status 0 after a
+//! Every call starts a JVM. Some tools exit with status 0 after a
 //! failure, so their output is checked too.
 
 use super::{Target, transactions};
 use crate::scenario::Scenario;
 use anyhow::{Result, ensure};
-use ottla_testkit::process::{Output, cache, run, run_ok};
-use std::path::PathBuf;
+use ottla_testkit::process::{Output, run, run_ok};
 use std::process::Command;
-
-fn jars() -> PathBuf {
-    cache().join("kafka/cp")
-}
 
 pub(super) fn run_scenario(scenario: Scenario, target: &Target<'_>) -> Result<()> {
     let topic = target.topic("java");
@@ -33,14 +28,8 @@ pub(super) fn run_scenario(scenario: Scenario, target: &Target<'_>) -> Result<()
 
 /// Builds the command for a tool's main class. `arguments` are separated by spaces.
 fn tool(target: &Target<'_>, class: &str, arguments: &str) -> Command {
-    let mut command = Command::new("java");
-    // Tune the JVM for a small footprint and a fast start: the tools run for about a second.
-    command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"]);
-    command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
-    command
-        .arg("-cp")
-        .arg(format!("{}/*", jars().display()))
-        .arg(class);
+    let mut command = crate::jvm::current();
+    command.arg(class);
     command
         .args(["--bootstrap-server", target.bootstrap])
         .args(arguments.split(' '));

@@ -8,6 +8,7 @@ use crate::rust_client::{
 };
 use crate::scenario::Scenario;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use ottla_testkit::wait::until_true;
 use rdkafka::admin::{
     AdminOptions, AlterConfig, ConfigResource, ConfigSource, NewPartitions, NewTopic,
     ResourceSpecifier, TopicReplication,
@@ -133,15 +134,9 @@ fn topic_admin(target: &Target<'_>) -> Result<()> {
         "{fewer:?}"
     );
     delete_topic(target.bootstrap, &topic)?;
-    let deadline = Instant::now() + TIMEOUT;
-    while topics(target)?.iter().any(|(name, _)| *name == topic) {
-        ensure!(
-            Instant::now() < deadline,
-            "the deleted topic is still listed"
-        );
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    Ok(())
+    until_true("the deleted topic is no longer listed", || {
+        Ok(topics(target)?.iter().all(|(name, _)| *name != topic))
+    })
 }
 
 fn produce_consume(target: &Target<'_>) -> Result<()> {

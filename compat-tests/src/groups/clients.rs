@@ -1,6 +1,7 @@
 //! The clients as group members: the rows of the second matrix, and how each is started.
 
 use super::scenarios::GroupScenario::{self, *};
+use crate::jvm;
 use ottla_testkit::needs::{
     GO_CLIENTS, JAVA, JAVA_2_8, KCAT, NODE_20, NODE_CLIENTS, Need, PYTHON_CLIENTS,
 };
@@ -120,7 +121,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         title: "Apache Kafka's Java consumer 4.4.0",
         how: "from Maven Central; `compat-tests/clients/GroupMember.java`",
         needs: &[JAVA],
-        command: |options| java("java", &cache().join("kafka/cp"), options),
+        command: |options| java(jvm::current(), options),
         ..USUAL
     },
     GroupClient {
@@ -129,7 +130,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         how: "the same program with the new protocol (KIP-848); a static member is closed, not \
               killed, because it must release its instance id",
         needs: &[JAVA],
-        command: |options| java("java", &cache().join("kafka/cp"), options),
+        command: |options| java(jvm::current(), options),
         options: NEW_PROTOCOL,
         ..USUAL
     },
@@ -138,7 +139,7 @@ pub const GROUP_CLIENTS: &[GroupClient] = &[
         title: "Apache Kafka's Java consumer 2.8.2",
         how: "the same program, compiled against and run with the client of 2021",
         needs: &[JAVA_2_8],
-        command: |options| java("java-2.8", &compiled("java-2.8"), options),
+        command: |options| java(jvm::of_client_2_8(), options),
         ..USUAL
     },
     GroupClient {
@@ -323,13 +324,7 @@ fn compiled(name: &str) -> PathBuf {
     cache().join("clients").join(name)
 }
 
-fn java(name: &str, jars: &Path, options: &Options<'_>) -> Command {
-    let mut command = Command::new("java");
-    // Tune the JVM for a small footprint and a fast start: a member runs for only seconds.
-    command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m"]);
-    command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
-    command.arg("-cp");
-    command.arg(format!("{}:{}/*", compiled(name).display(), jars.display()));
+fn java(mut command: Command, options: &Options<'_>) -> Command {
     command.arg("GroupMember");
     with_options(&mut command, options);
     command

@@ -2,6 +2,7 @@
 
 use crate::rust_client::{Producer, TIMEOUT};
 use anyhow::{Result, bail, ensure};
+use ottla_testkit::wait::{pace, until_true};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread::JoinHandle;
@@ -51,11 +52,11 @@ impl Load {
     /// Pauses the producer until `go_on`, and returns the end offsets.
     pub fn pause(&self) -> Result<Vec<i64>> {
         self.state.pause.store(true, Ordering::SeqCst);
-        while !self.state.resting.load(Ordering::SeqCst) {
+        until_true("the load pauses", || {
             let ended = self.producer.as_ref().is_none_or(JoinHandle::is_finished);
             ensure!(!ended, "the load has failed");
-            std::thread::sleep(PAUSE);
-        }
+            Ok(self.state.resting.load(Ordering::SeqCst))
+        })?;
         Ok(self.ends())
     }
 
@@ -101,7 +102,7 @@ fn produce(bootstrap: &str, topic: &str, state: &State) -> Result<()> {
             }
             rounds += 1;
         }
-        std::thread::sleep(PAUSE);
+        pace(PAUSE);
     }
     settle(rounds)
 }

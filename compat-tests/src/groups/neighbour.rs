@@ -2,12 +2,11 @@
 //! other clients.
 
 use super::clients::GROUP_CLIENTS;
-use super::log::{Kind, at_least_once, of, records};
+use super::log::{Kind, at_least_once, of, owned, records};
 use super::{Load, Stage};
 use anyhow::{Result, ensure};
 use ottla_testkit::broker::Broker;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 /// Runs `attack` alongside a bystander group. The broker must survive, and the group must neither
 /// rebalance nor miss a record.
@@ -31,10 +30,11 @@ pub fn undisturbed(broker: &mut Broker, attack: impl FnOnce(&str) -> Result<()>)
             members.iter().all(busy).then_some(())
         })
     };
-    settled(&stage, 0)?;
-    std::thread::sleep(Duration::from_millis(500));
-    let from = stage.now();
-    settled(&stage, from)?;
+    stage.wait("each neighbour has one partition", |entries| {
+        let [a, b] = members.map(|member| owned(entries, member));
+        (a.len() == 1 && b.len() == 1 && a != b).then_some(())
+    })?;
+    settled(&stage, stage.now())?;
     let from = stage.now();
     attack(&bootstrap)?;
     settled(&stage, stage.now())?;

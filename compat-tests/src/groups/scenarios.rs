@@ -4,9 +4,12 @@
 //! searches the event log for forbidden ones.
 
 use super::log::{Entry, Kind, at_least_once, first, of, owned, records};
-use super::{LIMIT, Load, Stage};
+use super::{Load, Stage};
+use crate::group_wire;
 use crate::rust_client as client;
-use anyhow::{Result, ensure};
+use crate::wire::Raw;
+use anyhow::{Context as _, Result, ensure};
+use ottla_testkit::wait::until_true;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -157,19 +160,13 @@ fn start(stage: &mut Stage<'_>) -> Result<()> {
     ensure!(offsets(stage, earliest, 10)?.into_iter().eq(0..10));
     // No event shows when the new member has resolved the end offset, so produce until it receives
     // a record.
-    let deadline = Instant::now() + LIMIT;
-    while stage
-        .log
-        .read(|entries| records(entries, latest).is_empty())
-    {
-        ensure!(
-            Instant::now() < deadline,
-            "reset=latest got nothing:\n{}",
-            stage.log.tail()
-        );
+    let has_a_record = || {
         stage.produce(1)?;
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        Ok(stage
+            .log
+            .read(|entries| !records(entries, latest).is_empty()))
+    };
+    until_true("reset=latest gets a record", has_a_record).with_context(|| stage.log.tail())?;
     let found = offsets(stage, latest, 1)?;
     ensure!(found[0] >= 10, "reset=latest began at {}", found[0]);
     ensure!(found.windows(2).all(|pair| pair[1] == pair[0] + 1));
@@ -365,6 +362,31 @@ fn changes(stage: &Stage<'_>, member: usize, from: usize) -> Vec<(Kind, Vec<i32>
     })
 }
 
+/// Waits until the group is stable, and its members have reported a new record of each partition.
+/// They have then also reported every earlier change of their assignments.
+fn wait_settled(stage: &Stage<'_>) -> Result<()> {
+    let (mut raw, from) = (Raw::connect(stage.bootstrap)?, stage.now());
+    // DescribeGroups does not know the groups of the new protocol.
+    if !stage.client.has_new_protocol() {
+        until_true("the group is stable", || {
+            Ok(group_wire::describe(&mut raw, &stage.group)?.1 == "Stable")
+        })?;
+    }
+    let producer = client::Producer::new(stage.bootstrap, &[])?;
+    (0..4).try_for_each(|partition| producer.send_value(&stage.topic, partition, b"value"))?;
+    producer.flush(client::TIMEOUT)?;
+    let sent = producer.deliveries.all();
+    stage.wait("a new record of each partition", |entries| {
+        let is_reported = |sent: &client::Delivery| {
+            entries[from..].iter().any(|(_, event)| {
+                let place = (event.partition, Ok(event.offset));
+                event.kind == Kind::Record && place == (sent.partition, sent.offset)
+            })
+        };
+        sent.iter().all(is_reported).then_some(())
+    })
+}
+
 fn static_members(stage: &mut Stage<'_>) -> Result<()> {
     let names = [[("instance", "first")], [("instance", "second")]];
     let mut leader = stage.start(&names[0])?;
@@ -373,14 +395,13 @@ fn static_members(stage: &mut Stage<'_>) -> Result<()> {
     })?;
     let mut follower = stage.start(&names[1])?;
     let [first, second] = wait_shared(stage, leader, follower)?;
+    wait_settled(stage)?;
     for (name, before) in [(&names[1], second), (&names[0], first)] {
         let (gone, stays) = if name == &names[1] {
             (follower, leader)
         } else {
             (leader, follower)
         };
-        // Let the earlier rebalance finish.
-        std::thread::sleep(Duration::from_millis(500));
         let from = stage.now();
         if stage.client.has_new_protocol() {
             // Close gracefully, which announces a temporary leave. An instance ID that was not
@@ -393,7 +414,7 @@ fn static_members(stage: &mut Stage<'_>) -> Result<()> {
         stage.wait("the static member has its partitions again", |entries| {
             (owned(entries, back) == before).then_some(())
         })?;
-        std::thread::sleep(Duration::from_millis(1000));
+        wait_settled(stage)?;
         let noticed = changes(stage, stays, from);
         let joins_twice = gone == leader && !stage.client.quiet_leader;
         ensure!(
@@ -467,20 +488,12 @@ fn killed(stage: &mut Stage<'_>) -> Result<()> {
     let b = stage.start(&options)?;
     wait_busy(stage, b, 0)?;
     wait_busy(stage, a, stage.now())?;
-    // Let the assignment settle: until then, member `a` may still deliver records of partitions
-    // that have moved to member `b`.
-    std::thread::sleep(Duration::from_millis(1000));
-    let of_a = stage.log.read(|entries| {
-        let last = records(entries, a).into_iter().rev().take(20);
-        last.map(|(partition, _)| partition)
-            .collect::<BTreeSet<_>>()
-    });
     let killed_at = Instant::now();
     stage.kill(a)?;
     let from = stage.now();
     stage.wait("the other member has all partitions", |entries| {
         let partitions = records(&entries[from..], b).into_iter().map(|(p, _)| p);
-        (partitions.collect::<BTreeSet<_>>().is_superset(&of_a)).then_some(())
+        (partitions.collect::<BTreeSet<_>>().len() == 4).then_some(())
     })?;
     let after = killed_at.elapsed();
     // The last heartbeat was up to one interval before the kill, or earlier on a busy machine.

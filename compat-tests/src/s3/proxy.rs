@@ -1,5 +1,6 @@
 //! A fault-injecting proxy in front of an S3 server. It handles one request per connection.
 
+use ottla_testkit::wait::let_pass;
 use std::collections::VecDeque;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -86,7 +87,7 @@ impl Proxy {
             Some(Mishap::LoseAnswer) => ask().map(drop),
             Some(Mishap::Stall) => io::copy(&mut client, &mut io::sink()).map(drop),
             Some(Mishap::Slow) => {
-                std::thread::sleep(Duration::from_millis(300));
+                let_pass(Duration::from_millis(300));
                 client.write_all(&ask()?)
             }
             Some(Mishap::Status(status)) => write!(
@@ -96,7 +97,7 @@ impl Proxy {
             Some(Mishap::Double) => client.write_all(&ask().and_then(|_| ask())?),
             Some(Mishap::Replay) => {
                 client.write_all(&ask()?)?;
-                std::thread::sleep(Duration::from_secs(1));
+                let_pass(Duration::from_secs(1));
                 ask().map(drop)
             }
         }

@@ -18,7 +18,7 @@ use ottla_testkit::ports::free_port;
 use ottla_testkit::process::run_ok;
 use ottla_testkit::require;
 use ottla_testkit::tier::quick_or_long;
-use ottla_testkit::wait::{TIMEOUT, eventually, until_true};
+use ottla_testkit::wait::{TIMEOUT, eventually, pace, until_true};
 
 use super::worker::{self, EXHAUSTED, Place, REJECTED, Report, Worker, value_of};
 use super::{SECURED, with_all};
@@ -80,7 +80,7 @@ fn produce(bootstrap: &str, stop: &AtomicBool) -> Result<i64> {
         }
         count += 5;
         producer.flush(TIMEOUT)?;
-        std::thread::sleep(Duration::from_millis(50));
+        pace(Duration::from_millis(50));
     }
     let error = producer.deliveries.first_error();
     ensure!(error.is_none(), "{error:?}");

@@ -48,11 +48,7 @@ pub(super) fn confluent_kafka() -> Command {
 }
 
 pub(super) fn java() -> Command {
-    let (classes, jars) = (cache().join("clients/java"), cache().join("kafka/cp"));
-    let mut java = Command::new("java");
-    java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m"]);
-    java.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp"]);
-    java.arg(format!("{}:{}/*", classes.display(), jars.display()));
+    let mut java = ottla_compat_tests::jvm::current();
     java.arg("ShareWorker");
     java
 }
