@@ -71,7 +71,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["ottla-security", "ottla-protocol", "ottla-storage"],
     ),
     (
-        "libs/admin",
+        "client/admin",
         &[
             "ottla-protocol",
             "ottla-security",
@@ -100,7 +100,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "services/tier",
+        "replica/tier",
         &[
             "ottla-protocol",
             "ottla-storage",
@@ -252,7 +252,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("libs/metrics", &["tokio", "socket2", "axum", "rustix"]),
     ("broker", &["tokio", "socket2", "axum", "rustix", "ureq"]),
     ("replica", &["tokio", "socket2", "axum"]),
-    ("services/tier", &["tokio", "socket2", "axum", "rustix"]),
+    ("replica/tier", &["tokio", "socket2", "axum", "rustix"]),
 ];
 
 pub(crate) fn wrong_dependencies(root: &Path) -> Vec<String> {
@@ -330,7 +330,7 @@ const LOGIC: &[&str] = &[
     "libs/config/src",
     "libs/metrics/src",
     "replica/src",
-    "services/tier/src",
+    "replica/tier/src",
     "broker/src",
     "testing/sim/src",
 ];
