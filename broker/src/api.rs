@@ -21,13 +21,13 @@ use ottla_protocol::produce_view::PRODUCE_KEY;
 use ottla_protocol::{api as wire, messages::decode_request_lossy, messages::encode_response};
 use ottla_replica::purgatory::ConnectionSignal;
 
-use crate::authorize::{self, Guarded, Right, right};
 use crate::broker::Broker;
-use crate::context::RequestContext;
 use crate::handlers::records::produce::coalescer::ProduceCoalescer;
 use crate::handlers::{cluster, configs, groups, records, security, share, topics, transactions};
 use crate::observe::clients::Client;
-use crate::reply::{Answer, CloseReason, Reply};
+use crate::request::context::RequestContext;
+use crate::request::reply::{Answer, CloseReason, Reply};
+use crate::security::authorize::{self, Guarded, Right, right};
 
 /// An inclusive range of request versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -34,10 +34,10 @@ use rand::rngs::StdRng;
 use uuid::Uuid;
 
 use crate::broker::{Broker, Seams};
-use crate::certificates::Certificates;
-use crate::controller_driver::{ClusterPeers, ControllerDriver, ControllerQueue};
-use crate::controller_handle::ControllerHandle as _;
-use crate::peers::formation::Founding;
+use crate::cluster::controller_driver::{ClusterPeers, ControllerDriver, ControllerQueue};
+use crate::cluster::controller_handle::ControllerHandle as _;
+use crate::cluster::peers::formation::Founding;
+use crate::security::certificates::Certificates;
 use crate::services::Services;
 
 /// Why a broker could not join its cluster.

@@ -29,32 +29,32 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::audit::Audit;
-use crate::certificates::Certificates;
-use crate::controller_handle::ControllerHandle;
+use crate::cluster::controller_handle::ControllerHandle;
+use crate::cluster::inter_broker::InterBroker;
+use crate::cluster::producer_ids::ProducerIds;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::{GroupRuntime, GroupService};
 use crate::coordinators::runtime::{CoordinatorRuntime, Resources};
 use crate::coordinators::share_state::ShareStateService;
 use crate::coordinators::transactions::TransactionService;
-use crate::fetch_session::FetchSessions;
-use crate::inter_broker::InterBroker;
-use crate::links::Runner;
-use crate::log_rate_limiter::LogRateLimiter;
-use crate::login::logins::Logins;
-use crate::memory_budget::MemoryBudget;
 use crate::observe::clients::Clients;
+use crate::observe::log_rate_limiter::LogRateLimiter;
+use crate::observe::telemetry::Subscriptions;
+use crate::observe::traces::Traces;
 use crate::observe::unread::BatchTimes;
-use crate::producer_ids::ProducerIds;
-use crate::protocol_mismatch::MismatchLog;
-use crate::schemas::Schemas;
+use crate::request::fetch_session::FetchSessions;
+use crate::request::memory_budget::MemoryBudget;
+use crate::request::protocol_mismatch::MismatchLog;
+use crate::request::validation_pool::ValidationPool;
+use crate::security::audit::Audit;
+use crate::security::certificates::Certificates;
+use crate::security::login::logins::Logins;
 use crate::services::Services;
+use crate::services::links::Runner;
+use crate::services::schemas::Schemas;
 use crate::share::{ShareContext, Shares};
 use crate::state::States;
-use crate::telemetry::Subscriptions;
-use crate::traces::Traces;
-use crate::validation_pool::ValidationPool;
-use crate::views::Views;
+use crate::state::views::Views;
 
 /// The shared state of one broker.
 pub struct Broker {

@@ -10,6 +10,7 @@ pub mod groups;
 pub(crate) mod internal_topics;
 pub mod runtime;
 pub mod share_state;
+pub(crate) mod steady_clock;
 pub mod transactions;
 
 use std::sync::Arc;

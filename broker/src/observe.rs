@@ -5,10 +5,15 @@ pub(crate) mod changes;
 pub mod clients;
 pub mod groups;
 pub mod leaders;
+pub mod log_rate_limiter;
+pub mod logging;
+pub mod panics;
 pub mod problems;
 mod shares;
 mod tables;
+pub mod telemetry;
 pub(crate) mod tier;
+pub mod traces;
 pub(crate) mod unread;
 
 use std::sync::Arc;

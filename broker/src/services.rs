@@ -1,13 +1,16 @@
 //! The optional services of a node that a broker calls. The server passes them to the broker's
 //! constructor; the simulator and unit tests have none.
 
+pub mod links;
+pub mod schemas;
+
 use std::sync::Arc;
 
 use ottla_state_engine::archive::Archive;
 use ottla_tier::store::ObjectStore;
 
-use crate::links::Runner;
-use crate::schemas::Catalog;
+use crate::services::links::Runner;
+use crate::services::schemas::Catalog;
 
 #[derive(Clone, Default)]
 pub struct Services {

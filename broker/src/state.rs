@@ -12,6 +12,7 @@ mod replica;
 mod tests;
 mod tiered;
 pub mod tombstones;
+pub mod views;
 pub(crate) mod workers;
 
 use ottla_config::memory::{Budget, Memory};
@@ -41,10 +42,10 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 
+use crate::cluster::inter_broker::InterBroker;
 use crate::coordinators::transactions::TransactionRuntime;
-use crate::inter_broker::InterBroker;
-use crate::links::Runner;
 use crate::services::Services;
+use crate::services::links::Runner;
 use client::ClusterClient;
 use indexes::Indexes;
 use jobs::Jobs;

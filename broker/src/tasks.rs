@@ -15,16 +15,18 @@ use ottla_replica::task::{self, Task};
 use ottla_tier::{ManagerTask, ReadTask};
 use parking_lot::Mutex;
 
-use crate::balancer::Balancer;
 use crate::broker::Broker;
-use crate::controller_driver::ControllerDriver;
-use crate::controller_driver::task::controller_task;
-use crate::isr_and_elections::{Parts, isr_task, preferred_election_task};
-use crate::purger::Purger;
+use crate::cluster::balancer::Balancer;
+use crate::cluster::controller_driver::ControllerDriver;
+use crate::cluster::controller_driver::task::controller_task;
+use crate::cluster::isr_and_elections::{Parts, isr_task, preferred_election_task};
+use crate::cluster::publisher;
+use crate::cluster::purger::Purger;
+use crate::request::validation_pool;
+use crate::services::schemas;
 use crate::state::jobs::Lane;
 use crate::state::keeper::{IndexMaintainer, SnapshotScheduler};
 use crate::state::{States, tombstones, workers};
-use crate::{publisher, schemas, validation_pool};
 
 /// One row of a task table. `C` is the context from which the tasks get the components that they
 /// need.
@@ -370,6 +372,7 @@ fn cold_readers(context: &TaskContext) -> Tasks {
 /// task runs again.
 fn catch_panics(mut inner: impl Task) -> impl Task {
     task::from_fn(inner.notifier(), move |executor| {
-        crate::panics::catch(|| inner.run(executor)).unwrap_or_else(|| Some(executor.now()))
+        crate::observe::panics::catch(|| inner.run(executor))
+            .unwrap_or_else(|| Some(executor.now()))
     })
 }

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use ottla_broker::api;
-use ottla_broker::quotas::stamp::stamp;
+use ottla_broker::security::quotas::stamp::stamp;
 use ottla_client::cluster::topic_name;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;

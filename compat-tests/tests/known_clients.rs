@@ -1,6 +1,6 @@
 //! Checks the batch headers that unmodified clients write for compressed records.
 //!
-//! The broker does not decompress batches from the clients listed in `broker/src/known_clients.rs`.
+//! The broker does not decompress batches from the clients listed in `broker/src/request/known_clients.rs`.
 //! Each row of that table is verified here with the real client, using mixed, old and missing
 //! timestamps: none of its batches may be decompressed, and their headers must still be correct.
 

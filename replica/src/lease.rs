@@ -3,7 +3,7 @@
 //! has acknowledged would be lost, so it stops acknowledging them. Writes with `acks=all` need no
 //! lease, because the followers would not replicate them.
 //!
-//! `broker/src/peers/heartbeats.rs` renews the lease.
+//! `broker/src/cluster/peers/heartbeats.rs` renews the lease.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! Connections to other brokers, and the transport of `ottla_broker::inter_broker`.
+//! Connections to other brokers, and the transport of `ottla_broker::cluster::inter_broker`.
 //!
 //! Requests are sent from a pool of threads that grows on demand, over connections that are kept
 //! for the next request.
@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_broker::broker::Broker;
-use ottla_broker::certificates::Certificates;
-use ottla_broker::inter_broker::{Call, Channel, InterBroker, SendError};
+use ottla_broker::cluster::inter_broker::{Call, Channel, InterBroker, SendError};
+use ottla_broker::security::certificates::Certificates;
 use ottla_client::blocking::{Access, CallError, Client};
 use ottla_config::Config;
 use ottla_protocol::types::BrokerId;

@@ -17,5 +17,5 @@ mod tables;
 pub mod tasks;
 mod tier_store;
 
-pub use ottla_broker::logging;
+pub use ottla_broker::observe::logging;
 pub use ottla_http::{HttpError, REGISTRY_KEY};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::start::{self, Starting};
 use ottla_broker::broker::Broker;
-use ottla_broker::links::{self, LinkSample, Runner};
+use ottla_broker::services::links::{self, LinkSample, Runner};
 use ottla_client::cluster::{ClientOptions, Cluster};
 use ottla_client::error::Error;
 use ottla_client::mirror::MIRROR_OF;

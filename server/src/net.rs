@@ -11,4 +11,4 @@ pub(crate) mod tls;
 
 pub use admission::{Admission, Limits};
 pub use listener::{BindError, Bound, accept, bind};
-pub(crate) use ottla_broker::certificates::Certificates;
+pub(crate) use ottla_broker::security::certificates::Certificates;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ottla_archive::archiver::Archiver;
 use ottla_archive::as_of::ServedArchive;
 use ottla_archive::store::Store;
-use ottla_broker::logging::{self, LoggingError, Output};
+use ottla_broker::observe::logging::{self, LoggingError, Output};
 use ottla_broker::services::Services;
 use ottla_client::error::Error;
 use ottla_config::Config;
@@ -70,7 +70,7 @@ pub fn init_process(loaded: Loaded, output: Output) -> Result<Config, LoggingErr
     let Loaded { config, notices } = loaded;
     let node_id = Some(config.node_id);
     logging::init(config.log_format, &config.log_level, node_id, output)?;
-    ottla_broker::panics::install_hook(ottla_schema::is_catching_panics);
+    ottla_broker::observe::panics::install_hook(ottla_schema::is_catching_panics);
     if config.memory.is_short() {
         ottla_storage::disk::map_large_allocations();
     }

@@ -29,10 +29,12 @@ use tokio::sync::{mpsc, watch};
 use uuid::Uuid;
 
 pub(crate) use authentication::PeerAuthenticator;
-use ottla_broker::controller_driver::{ControllerEvent, ControllerQueue, ForwardOutcome, Peers};
-use ottla_broker::controller_handle::ControllerHandle as _;
-use ottla_broker::peers::processes::check_takeover;
-use ottla_broker::peers::{
+use ottla_broker::cluster::controller_driver::{
+    ControllerEvent, ControllerQueue, ForwardOutcome, Peers,
+};
+use ottla_broker::cluster::controller_handle::ControllerHandle as _;
+use ottla_broker::cluster::peers::processes::check_takeover;
+use ottla_broker::cluster::peers::{
     Greeting, MembershipState, NOT_REGISTERED, PeerMessage, Rejection, Unknown, raft_frame,
 };
 

@@ -51,7 +51,7 @@ use descriptors::Descriptors;
 use directories::Directories;
 use ottla_broker::boot::{self, BootError, Environment};
 use ottla_broker::broker::Broker;
-use ottla_broker::controller_driver::ControllerQueue;
+use ottla_broker::cluster::controller_driver::ControllerQueue;
 use ottla_broker::services::Services;
 use ottla_broker::tasks::{TASKS, TaskContext};
 

@@ -11,8 +11,8 @@ use ottla_replica::task::{Executor, Task};
 use ottla_server::executor::TaskGroup;
 use rustix::process::{Resource, Rlimit, Signal, setrlimit};
 
-use ottla_broker::logging::{self, Output};
-use ottla_broker::panics::{catch, catch_async, install_hook};
+use ottla_broker::observe::logging::{self, Output};
+use ottla_broker::observe::panics::{catch, catch_async, install_hook};
 
 const CASE: &str = "OTTLA_TEST_PANIC";
 const TEST: &str = "panics::a_panic_ends_the_process_unless_it_belongs_to_one_client";

@@ -18,9 +18,9 @@ use ottla_security::{Identity, Principal};
 
 use super::input::Input;
 use crate::api::{self, Api, Caller};
-use crate::login;
-use crate::protocol_mismatch::ProtocolMismatch;
-use crate::reply::{Answer, CloseReason, Reply};
+use crate::request::protocol_mismatch::ProtocolMismatch;
+use crate::request::reply::{Answer, CloseReason, Reply};
+use crate::security::login;
 
 /// The time allowed from accepting the connection to the first successful authentication.
 const LOGIN_MAX: Duration = Duration::from_secs(10);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::{Buf, BytesMut};
 use ottla_protocol::frame::{FRAME_LEN_BYTES, FrameError, frame_len};
 
-use crate::memory_budget::{Claim, MemoryBudget};
+use crate::request::memory_budget::{Claim, MemoryBudget};
 
 /// Frames up to this size are read into the shared buffer.
 const SMALL_FRAME_BYTES_MAX: usize = 64 * 1024;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ottla_config::Config;
 
-use crate::reply::CloseReason;
+use crate::request::reply::CloseReason;
 
 /// Large requests get extra time to arrive, assuming this minimum rate in bytes per second.
 const FRAME_BYTES_PER_SECOND_MIN: usize = 16 * 1024;

@@ -38,7 +38,7 @@ use super::runtime::{
     Coordinator, CoordinatorResult, CoordinatorRuntime, Entry, LoadSummary, LogWriter, OnDamage,
     Operation, Record, Shard,
 };
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 pub use batch::Committed;
 use batch::{Batch, WrittenBatch};
 use topics::ImageTopics;

@@ -35,7 +35,7 @@ use ottla_replica::partition::map::{HostedTopic, PartitionMap};
 use ottla_storage::image::StateStoreHome;
 use parking_lot::RwLock;
 
-use crate::steady_clock::SteadyClock;
+use crate::coordinators::steady_clock::SteadyClock;
 pub use load::LoadSummary;
 pub use operation::{CoordinatorResult, Operation};
 pub use replay::{Entry, OnDamage};

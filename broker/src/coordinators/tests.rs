@@ -23,7 +23,7 @@ use ottla_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use ottla_protocol::messages::*;
 use uuid::Uuid;
 
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 
 mod closed;
 mod consumer;

@@ -27,8 +27,8 @@ use parking_lot::Mutex;
 
 use super::groups::GroupRuntime;
 use super::runtime::{Coordinator, CoordinatorRuntime, Entry, LogWriter, Operation, Record, Shard};
-use crate::inter_broker::InterBroker;
-use crate::producer_ids::ProducerIds;
+use crate::cluster::inter_broker::InterBroker;
+use crate::cluster::producer_ids::ProducerIds;
 use markers::{MarkerResponse, PendingMarkers};
 
 pub type TransactionRuntime = CoordinatorRuntime<TransactionService>;

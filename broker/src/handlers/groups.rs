@@ -29,11 +29,11 @@ use ottla_protocol::messages::{GroupId, StrBytes};
 use ottla_protocol::types::Offset;
 
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::coordinators::groups::GroupShard;
 use crate::coordinators::runtime::CoordinatorResult;
 use crate::coordinators::runtime::commit::await_commits;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// All group operations as a bit field: READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS.
 pub(super) const ALL_GROUP_OPERATIONS: i32 = 0b1101_0100_1000;

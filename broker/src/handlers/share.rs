@@ -20,11 +20,11 @@ use ottla_replica::metadata::{TopicKey, leader_hint};
 use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::Waiter;
 
-use crate::authorize::{self, Requester};
 use crate::broker::Broker;
-use crate::context::RequestContext;
 use crate::handlers::records::hosted;
 use crate::handlers::wire::owned;
+use crate::request::context::RequestContext;
+use crate::security::authorize::{self, Requester};
 use crate::share::partition::{SharePartition, WriteNumber};
 use crate::share::sessions::{MemberKey, PartitionId};
 

@@ -35,11 +35,11 @@ use rand::rngs::StdRng;
 
 use crate::api::{Caller, dispatch};
 use crate::broker::{Broker, Seams};
-use crate::controller_handle::{ControllerHandle, Done, HistoryCallback};
+use crate::cluster::controller_handle::{ControllerHandle, Done, HistoryCallback};
+use crate::cluster::suspects::Suspects;
 use crate::observe::clients::Client;
-use crate::reply::{Answer, Parked, Reply};
+use crate::request::reply::{Answer, Parked, Reply};
 use crate::services::Services;
-use crate::suspects::Suspects;
 use ottla_replica::lease::Lease;
 
 /// A controller that executes and applies commands immediately on the calling thread.

@@ -17,7 +17,7 @@ use ottla_security::{Identity, Principal};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use crate::known_clients;
+use crate::request::known_clients;
 
 /// The maximum stored length of a string chosen by a client.
 const TEXT_BYTES_MAX: usize = 256;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::unread::Unread;
 use crate::broker::Broker;
-use crate::inter_broker::Channel;
+use crate::cluster::inter_broker::Channel;
 
 /// The maximum number of positions in one query.
 const POSITIONS_MAX: usize = 1000;

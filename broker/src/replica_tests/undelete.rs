@@ -24,8 +24,8 @@ use ottla_storage::disk::memory::Crash;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
+use crate::cluster::purger::Purger;
 use crate::handlers::testing::TestBroker;
-use crate::purger::Purger;
 
 const DAY_MS: i64 = 86_400_000;
 

@@ -11,12 +11,12 @@ use ottla_replica::purgatory::Waiter;
 use ottla_tier::Tier;
 
 use super::persister::Persister;
-use crate::controller_handle::ControllerHandle;
+use crate::cluster::controller_handle::ControllerHandle;
+use crate::cluster::inter_broker::InterBroker;
 use crate::coordinators::runtime::Resources;
 use crate::coordinators::share_state::{KeyQueue, ShareStateRuntime};
-use crate::inter_broker::InterBroker;
-use crate::result_slot::ResultSlot;
-use crate::steady_clock::SteadyClock;
+use crate::coordinators::steady_clock::SteadyClock;
+use crate::request::result_slot::ResultSlot;
 
 pub(super) const SHARE_VERSION: &str = "share.version";
 /// The level of `share.version` from which groups have dead letters.

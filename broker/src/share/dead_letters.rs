@@ -29,12 +29,12 @@ use ottla_tier::TierError;
 
 use super::context::{Background, ShareContext};
 use super::store::{Store, WriteNumber};
+use crate::cluster::inter_broker::Channel;
 use crate::coordinators::internal_topics::create;
 use crate::coordinators::runtime::commit::poll_commit;
 use crate::coordinators::runtime::schedule_disk_work;
 use crate::errors::ToErrorCode;
-use crate::inter_broker::Channel;
-use crate::result_slot::ResultSlot;
+use crate::request::result_slot::ResultSlot;
 use batch::{Built, Contents, Unbuilt};
 
 const ENABLE_KEY: &str = "errors.deadletterqueue.group.enable";

@@ -18,14 +18,14 @@ use ottla_replica::clock::deadline_after_ms;
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 use parking_lot::Mutex;
 
-use crate::controller_handle::ControllerHandle;
+use crate::cluster::controller_handle::ControllerHandle;
+use crate::cluster::inter_broker::InterBroker;
 use crate::coordinators::internal_topics::{coordinator_topic, create};
 use crate::coordinators::runtime::commit::poll_commit;
 use crate::coordinators::runtime::coordinator_for;
 use crate::coordinators::share_state::{Executed, ShareStateRuntime};
-use crate::inter_broker::InterBroker;
-use crate::reply::{Parked, Reply};
-use crate::result_slot::ResultSlot;
+use crate::request::reply::{Parked, Reply};
+use crate::request::result_slot::ResultSlot;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const CREATION_INTERVAL: Duration = Duration::from_secs(1);

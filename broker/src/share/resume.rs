@@ -18,8 +18,8 @@ use ottla_replica::task::{self, Task};
 
 use super::Shares;
 use super::partition::SharePartition;
+use crate::cluster::inter_broker::Channel;
 use crate::coordinators::share_state::ShareStateRuntime;
-use crate::inter_broker::Channel;
 
 impl Shares {
     /// Returns the task that passes the reports of `coordinator` on to the partition leaders.

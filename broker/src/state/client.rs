@@ -11,7 +11,7 @@ use ottla_state::query::{Reply, Request};
 use ottla_state::{Brokers, StateError, TopicLayout};
 
 use super::States;
-use crate::inter_broker::Channel;
+use crate::cluster::inter_broker::Channel;
 
 /// Sends the queries of a cluster-wide state read. Its calls block, so only a background task may
 /// use it.

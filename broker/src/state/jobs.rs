@@ -273,7 +273,7 @@ impl Jobs {
                 "internal error: the query panicked; see the broker's log".to_owned(),
             )))
         };
-        match crate::panics::catch(work).unwrap_or_else(defect) {
+        match crate::observe::panics::catch(work).unwrap_or_else(defect) {
             Some(answer) => {
                 let held_bytes_max = states.memory().bytes_for(Budget::STATE_RESULTS);
                 self.inner.lock().finish(ticket, at, answer, held_bytes_max);

@@ -64,13 +64,19 @@ pub const MOVED: &[(&str, &str)] = &[
     ("ottla_state", "ottla_state_engine"),
     ("ottla::commands::server", "ottla_server::node"),
     ("ottla_http::visit", "ottla_http::session"),
-    ("ottla_broker::leading", "ottla_broker::isr_and_elections"),
-    ("ottla_broker::strangers", "ottla_broker::protocol_mismatch"),
+    (
+        "ottla_broker::leading",
+        "ottla_broker::cluster::isr_and_elections",
+    ),
+    (
+        "ottla_broker::strangers",
+        "ottla_broker::request::protocol_mismatch",
+    ),
     ("ottla_link::run::steward", "ottla_link::run::metadata_sync"),
     ("ottla_broker::start::audit", "ottla_server::tasks::audit"),
     (
         "ottla_broker::start::crews",
-        "ottla_broker::controller_driver::task",
+        "ottla_broker::cluster::controller_driver::task",
     ),
     ("ottla_broker::start::views", "ottla_server::tasks::views"),
     (
@@ -121,7 +127,7 @@ pub const MOVED: &[(&str, &str)] = &[
     ),
     (
         "ottla_broker::net::certificates",
-        "ottla_broker::certificates",
+        "ottla_broker::security::certificates",
     ),
     (
         "ottla_broker::start::signing_keys",
@@ -142,6 +148,28 @@ pub const MOVED: &[(&str, &str)] = &[
     ),
     ("ottla::commands::server::notify", "ottla_server::systemd"),
     ("ottla::commands::server::archive", "ottla_server::archive"),
+    ("ottla_broker::balancer", "ottla_broker::cluster::balancer"),
+    (
+        "ottla_broker::certificates",
+        "ottla_broker::security::certificates",
+    ),
+    (
+        "ottla_broker::controller_driver",
+        "ottla_broker::cluster::controller_driver",
+    ),
+    (
+        "ottla_broker::isr_and_elections",
+        "ottla_broker::cluster::isr_and_elections",
+    ),
+    ("ottla_broker::logging", "ottla_broker::observe::logging"),
+    ("ottla_broker::login", "ottla_broker::security::login"),
+    ("ottla_broker::panics", "ottla_broker::observe::panics"),
+    (
+        "ottla_broker::protocol_mismatch",
+        "ottla_broker::request::protocol_mismatch",
+    ),
+    ("ottla_broker::purger", "ottla_broker::cluster::purger"),
+    ("ottla_broker::views", "ottla_broker::state::views"),
 ];
 
 /// The maximum number of loggers with their own level. A few are enough in practice, and the limit

@@ -16,8 +16,8 @@ use tokio::task::JoinSet;
 use super::admission::Admission;
 use super::session;
 use ottla_broker::broker::Broker;
-use ottla_broker::panics;
-use ottla_broker::reply::CloseReason;
+use ottla_broker::observe::panics;
+use ottla_broker::request::reply::CloseReason;
 
 /// A dead peer is detected after about two minutes, either by keepalive or by unacknowledged data.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
@@ -128,7 +128,7 @@ pub async fn accept(
                 broker.metrics.connection_opened();
                 sessions.spawn(panics::catch_async(async move {
                     let _permit = permit;
-                    match ottla_broker::quotas::connection_wait(&broker, peer.ip()) {
+                    match ottla_broker::security::quotas::connection_wait(&broker, peer.ip()) {
                         Some(Duration::ZERO) => {}
                         Some(wait) => tokio::time::sleep(wait).await,
                         None => return CloseReason::TooManyConnections,

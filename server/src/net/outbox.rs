@@ -8,7 +8,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use ottla_broker::memory_budget::MemoryBudget;
+use ottla_broker::request::memory_budget::MemoryBudget;
 use ottla_protocol::frame::Piece;
 use ottla_storage::disk::{FileRange, RecordData};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
@@ -184,7 +184,8 @@ impl Outbox {
             part.len_bytes = part
                 .len_bytes
                 .min(memory.response_bytes_max(COLD_PART_BYTES));
-            let read = ottla_broker::panics::catch(|| part.read()).unwrap_or_else(panicked);
+            let read =
+                ottla_broker::observe::panics::catch(|| part.read()).unwrap_or_else(panicked);
             read.map(|bytes| memory.count(bytes))
         };
         self.cold = Some(tokio::task::spawn_blocking(read));

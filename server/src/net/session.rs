@@ -25,7 +25,7 @@ use super::outbox::{Outbox, Sent};
 use super::tls::{Tls, certified, handshake};
 use ottla_broker::broker::Broker;
 use ottla_broker::connection::{Connection, OUTPUT_BYTES_MAX};
-use ottla_broker::reply::CloseReason;
+use ottla_broker::request::reply::CloseReason;
 
 /// How long requests that started before a shutdown may take to finish.
 const DRAIN_MAX: Duration = Duration::from_secs(1);

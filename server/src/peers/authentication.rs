@@ -19,8 +19,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::net::{Certificates, tls};
-use ottla_broker::authorize;
 use ottla_broker::broker::Broker;
+use ottla_broker::security::authorize;
 
 const MESSAGE_BYTES_MAX: u32 = 16 << 10;
 /// Sent instead of a length prefix to reject a login.

@@ -18,9 +18,9 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::authentication::{Stream, send};
 use super::{ControllerAddress, Network};
-use ottla_broker::controller_driver::ControllerEvent;
-use ottla_broker::peers::heartbeats::SILENCE_MAX;
-use ottla_broker::peers::{
+use ottla_broker::cluster::controller_driver::ControllerEvent;
+use ottla_broker::cluster::peers::heartbeats::SILENCE_MAX;
+use ottla_broker::cluster::peers::{
     Frame, FrameError, Greeting, PeerMessage, Rejection, heartbeats, next_frame,
 };
 

@@ -22,10 +22,10 @@ use crate::net;
 use crate::peers::{Network, NetworkThread, PeerAuthenticator};
 use ottla_broker::boot::{BootError, Joining, NodeDirectories, PeerWaiter};
 use ottla_broker::broker::Broker;
-use ottla_broker::controller_driver::{ClusterPeers, ControllerEvent, ControllerQueue};
-use ottla_broker::controller_handle::ControllerHandle as _;
-use ottla_broker::peers::formation::{Formation, Founding};
-use ottla_broker::peers::{Greeting, MembershipState};
+use ottla_broker::cluster::controller_driver::{ClusterPeers, ControllerEvent, ControllerQueue};
+use ottla_broker::cluster::controller_handle::ControllerHandle as _;
+use ottla_broker::cluster::peers::formation::{Formation, Founding};
+use ottla_broker::cluster::peers::{Greeting, MembershipState};
 use ottla_replica::task::Notifier;
 
 /// The polling interval while startup is waiting for other nodes.

@@ -1,4 +1,4 @@
-//! The tasks that write the audit log ([`ottla_broker::audit`]): one to the file and one to the
+//! The tasks that write the audit log ([`ottla_broker::security::audit`]): one to the file and one to the
 //! topic, so that a partition without a leader does not delay the file.
 
 use std::collections::VecDeque;
@@ -17,13 +17,13 @@ use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use parking_lot::Mutex;
 
 use crate::executor::{wait_until, within};
-use ottla_broker::audit::Audit;
 use ottla_broker::broker::Broker;
-use ottla_broker::controller_handle::ControllerHandle;
+use ottla_broker::cluster::controller_handle::ControllerHandle;
+use ottla_broker::cluster::inter_broker::{Channel, InterBroker};
 use ottla_broker::handlers::topics::metadata::creation;
 use ottla_broker::handlers::wire::wire_name;
-use ottla_broker::inter_broker::{Channel, InterBroker};
-use ottla_broker::log_rate_limiter::LogRateLimiter;
+use ottla_broker::observe::log_rate_limiter::LogRateLimiter;
+use ottla_broker::security::audit::Audit;
 use ottla_broker::tasks::{Tasks, one};
 use ottla_config::Config;
 use ottla_metrics::Metrics;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use ottla_replica::clock::{Clock as _, RealClock};
 use ottla_security::sasl::{KeySet, Place, Unusable};
 
-use ottla_broker::login::logins::SigningKeys;
+use ottla_broker::security::login::logins::SigningKeys;
 use ottla_replica::task::{Executor, Task};
 use std::path::PathBuf;
 

@@ -8,7 +8,7 @@ use ottla_metrics::Metrics;
 use ottla_replica::task::{Executor, Task};
 
 use ottla_broker::broker::Broker;
-use ottla_broker::traces::{Span, Traces, otlp};
+use ottla_broker::observe::traces::{Span, Traces, otlp};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const POST_MAX: Duration = Duration::from_secs(5);

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use ottla_broker::state::States;
-use ottla_broker::views::Views;
+use ottla_broker::state::views::Views;
 use ottla_replica::task::{Executor, Notifier, Task};
 
 use crate::executor::{ThreadExecutor, lower_priority};
@@ -26,7 +26,7 @@ impl Task for ViewTask {
             let states = Arc::clone(&self.states);
             let executor = self.executor.clone();
             let run = move || {
-                if matches!(work, ottla_broker::views::Work::Keep(_)) {
+                if matches!(work, ottla_broker::state::views::Work::Keep(_)) {
                     lower_priority();
                 }
                 work.run(&states, &executor);

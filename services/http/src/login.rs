@@ -11,7 +11,7 @@ use axum::http::{HeaderValue, StatusCode};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_broker::broker::Broker;
-use ottla_broker::login::{by_bearer, by_password};
+use ottla_broker::security::login::{by_bearer, by_password};
 use ottla_security::{Identity, Principal, Secret};
 use parking_lot::Mutex;
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender, TrySendError};
 use std::time::{Duration, Instant};
 
-use ottla_broker::panics;
+use ottla_broker::observe::panics;
 use ottla_config::memory::Memory;
 use ottla_security::Identity;
 use parking_lot::Mutex;

@@ -10,7 +10,7 @@ use axum::http::{HeaderName, HeaderValue, Method, header};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::MethodRouter;
-use ottla_broker::panics;
+use ottla_broker::observe::panics;
 use ottla_security::acl::{CLUSTER, ResourceType};
 
 use crate::app::App;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::Router;
 use ottla_broker::broker::Broker;
-use ottla_broker::schemas::Catalog;
+use ottla_broker::services::schemas::Catalog;
 use ottla_config::{Config, HttpListener, ListenerName};
 use ottla_net::{BindOptions, Listening};
 use tokio::net::TcpListener;

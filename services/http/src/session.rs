@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use ottla_broker::authorize::{allows, hidden_topics, would_allow};
+use ottla_broker::security::authorize::{allows, hidden_topics, would_allow};
 use ottla_client::cluster::Cluster;
 use ottla_security::acl::{Operation, ResourceType};
 use ottla_security::{Identity, Principal};

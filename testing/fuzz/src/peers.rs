@@ -1,7 +1,7 @@
 //! Fuzzes the messages between nodes: their frames, and the metadata records in Raft entries.
 
 use bytes::BytesMut;
-use ottla_broker::peers::{Frame, next_frame};
+use ottla_broker::cluster::peers::{Frame, next_frame};
 use ottla_controller::record::{decode_batch, encode_batch};
 
 /// The input is a flag for "handshake completed" and a frame body. Property: a message that parses
@@ -20,7 +20,7 @@ pub(crate) fn frames(data: &[u8]) {
 }
 
 pub(crate) fn frame_seeds() -> Vec<Vec<u8>> {
-    let lines = include_str!("../../../broker/src/peers/message/golden.txt").lines();
+    let lines = include_str!("../../../broker/src/cluster/peers/message/golden.txt").lines();
     let messages = lines.filter_map(|line| Some(line.split_once(' ')?.1));
     let after_a_greeting = |json: &str| [&[1, 2], json.as_bytes()].concat();
     messages.map(after_a_greeting).collect()

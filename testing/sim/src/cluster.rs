@@ -38,8 +38,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::controller_handle::ControllerHandle as _;
-use ottla_broker::inter_broker::Channel;
+use ottla_broker::cluster::controller_handle::ControllerHandle as _;
+use ottla_broker::cluster::inter_broker::Channel;
 use ottla_config::Config;
 use ottla_controller::command::{CreateTopics, NewTopic, TopicDefaults};
 use ottla_controller::image::PartitionImage;

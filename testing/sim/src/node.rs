@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ottla_broker::broker::Broker;
-use ottla_broker::controller_driver::ControllerDriver;
+use ottla_broker::cluster::controller_driver::ControllerDriver;
 use ottla_replica::recovery::Recovery;
 use ottla_replica::shutdown;
 use rand::Rng;

@@ -356,7 +356,7 @@ fn what_nobody_can_read_is_refused_and_the_cause_is_named() {
     );
     // The first rejection was logged, and the others were only counted.
     let broker = &wire.world.broker;
-    let later = broker.clock.now() + crate::log_rate_limiter::INTERVAL;
+    let later = broker.clock.now() + crate::observe::log_rate_limiter::INTERVAL;
     assert_eq!(broker.refused.admit(later), Some(4));
 }
 

@@ -12,7 +12,7 @@ use ottla_protocol::types::ProducerId;
 use super::opening::result;
 const TOPIC: i8 = 2;
 use super::*;
-use crate::schemas::Catalog;
+use crate::services::schemas::Catalog;
 
 const OF_VALUES: &str = "\0\0\0\0\x01";
 const OF_KEYS: &str = "\0\0\0\0\x02";

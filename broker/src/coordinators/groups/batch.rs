@@ -17,7 +17,7 @@ use ottla_replica::purgatory::{ConnectionSignal, ProduceWait, Waiter};
 use super::{GroupRuntime, GroupService, GroupShard};
 use crate::coordinators::runtime::commit::{ResponseSlot, await_response};
 use crate::coordinators::runtime::{Coordinator, Operation};
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 
 /// One result for each offset, or one error for all of them.
 pub type Committed = Result<Vec<ErrorCode>, ErrorCode>;
@@ -153,7 +153,9 @@ impl GroupRuntime {
             runtime.defer(Arc::clone(&log_dir), move |runtime| {
                 if let Some(shard) = shard.upgrade() {
                     let now = runtime.resources.clock.now();
-                    crate::panics::catch(|| runtime.with_shard(&shard, now, GroupService::prepare));
+                    crate::observe::panics::catch(|| {
+                        runtime.with_shard(&shard, now, GroupService::prepare)
+                    });
                 }
             });
         })

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::{Coordinator, Shard};
 use crate::errors::ToErrorCode;
-use crate::reply::{Parked, Reply};
+use crate::request::reply::{Parked, Reply};
 
 /// Returns whether `promise` is fulfilled. If it is still pending, `waiter` is fired when it is
 /// fulfilled or has failed.

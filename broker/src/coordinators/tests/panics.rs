@@ -6,7 +6,7 @@ use ottla_coordinator::transactions::TransactionRecord;
 
 use super::*;
 use crate::coordinators::transactions::command::Until;
-use crate::panics::catch;
+use crate::observe::panics::catch;
 use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 
 /// Runs a command that removes the offset of group `g` from memory without writing a record, and

@@ -17,7 +17,7 @@ use ottla_replica::purgatory::{LOOK_AGAIN, Waiter};
 use super::markers::BUSY_INTERVAL;
 use super::{TransactionRuntime, TransactionShard};
 use crate::coordinators::runtime::commit::poll_commit;
-use crate::reply::{Parked, Reply};
+use crate::request::reply::{Parked, Reply};
 
 /// How long a command waits for pending markers.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -37,7 +37,7 @@ use super::TransactionRuntime;
 use super::command::Until;
 use crate::coordinators::runtime::{coordinator_for, schedule_disk_work};
 use crate::errors::ToErrorCode;
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 
 /// The timeout for a response from another broker.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

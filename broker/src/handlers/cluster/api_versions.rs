@@ -17,8 +17,8 @@ use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, StrBytes
 use super::telemetry;
 use crate::api::APIS;
 use crate::broker::Cluster;
-use crate::context::RequestContext;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The first version in which a feature may have a minimum level of 0. Older clients fail to parse
 /// that.

@@ -16,15 +16,15 @@ use ottla_protocol::private_tags::{
 };
 use ottla_security::acl::{Operation, ResourceType};
 
-use crate::authorize::{hidden_topics, would_allow};
 use crate::broker::Cluster;
-use crate::context::RequestContext;
 use crate::handlers::wire::{
     ALL_CLUSTER_OPERATIONS, address, authorized_operations, broker_id, text,
 };
 use crate::observe::problems::problems;
 use crate::observe::tier;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
+use crate::security::authorize::{hidden_topics, would_allow};
 
 /// The endpoint type for brokers. The other type, 2, requests the list of controllers from a
 /// controller.

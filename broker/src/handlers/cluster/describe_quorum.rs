@@ -11,9 +11,9 @@ use ottla_protocol::private_tags::VERSIONS_TAG;
 use ottla_protocol::types::{BrokerId, Offset};
 
 use crate::broker::Cluster;
-use crate::context::RequestContext;
 use crate::handlers::wire::{CLUSTER_METADATA_TOPIC, broker_id, text};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The metadata topic has one partition.
 const PARTITION: i32 = 0;

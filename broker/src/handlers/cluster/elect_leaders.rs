@@ -12,10 +12,10 @@ use ottla_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use ottla_protocol::types::TopicId;
 
 use crate::broker::Topics;
-use crate::context::RequestContext;
 use crate::errors::{Failure, TimedOut};
 use crate::handlers::wire::{code_and_message, owned, wire_name};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;

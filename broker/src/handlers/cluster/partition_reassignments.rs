@@ -27,11 +27,11 @@ use ottla_protocol::private_tags::{LIMITED_TAG, NODE_CHANGE_TAG};
 use ottla_protocol::types::BrokerId;
 
 use crate::broker::Topics;
-use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::errors::TimedOut;
 use crate::handlers::wire::{broker_ids, code_and_message, failure_of, our_broker_ids, wire_name};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn list(
     topics: Topics<'_>,

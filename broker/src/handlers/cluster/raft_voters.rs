@@ -19,11 +19,11 @@ use ottla_replica::clock::deadline_after_ms;
 use ottla_replica::purgatory::Waiter;
 
 use crate::broker::Cluster;
-use crate::context::RequestContext;
-use crate::controller_handle::ControllerHandle;
+use crate::cluster::controller_handle::ControllerHandle;
 use crate::errors::{Failure, TimedOut};
 use crate::handlers::wire::{code_and_message, failure_of};
-use crate::reply::{Parked, Reply};
+use crate::request::context::RequestContext;
+use crate::request::reply::{Parked, Reply};
 
 /// How long RemoveRaftVoter waits. The request has no timeout field.
 const REMOVE_TIMEOUT_MS: i32 = 30_000;

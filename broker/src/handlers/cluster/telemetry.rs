@@ -13,10 +13,10 @@ use rand::Rng;
 use uuid::{Builder, Uuid};
 
 use crate::broker::Cluster;
-use crate::context::RequestContext;
 use crate::handlers::wire::text;
-use crate::reply::Reply;
-use crate::telemetry::{Asked, pushed};
+use crate::observe::telemetry::{Asked, pushed};
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The telemetry API keys. They are advertised in ApiVersions only while a subscription exists,
 /// because every client that sees them uses them.

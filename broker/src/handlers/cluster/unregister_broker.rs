@@ -6,10 +6,10 @@ use ottla_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse
 use ottla_protocol::types::BrokerId;
 
 use crate::broker::Cluster;
-use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::handlers::wire::{code_and_message, failure_of};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// How long to wait for the controller. The request has no timeout field.
 const TIMEOUT_MS: i32 = 30_000;

@@ -8,10 +8,10 @@ use ottla_protocol::messages::update_features_response::UpdatableFeatureResult;
 use ottla_protocol::messages::{StrBytes, UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 use crate::broker::Cluster;
-use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::handlers::wire::{failure_of, owned};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The first version that uses the numeric upgrade type instead of `allow_downgrade`.
 const UPGRADE_TYPE_FROM: i16 = 1;

@@ -23,15 +23,15 @@ use ottla_protocol::messages::{
 use ottla_protocol::mirror::MIRROR_OF;
 
 use crate::broker::Configs;
-use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::handlers::configs::links;
 use crate::handlers::configs::loggers::{self, LoggerChange};
 use crate::handlers::configs::resource::Resource;
 use crate::handlers::configs::{schemas_topic, tiering};
 use crate::handlers::wire::{ItemResults, code_and_message, failure_of, owned, result_for};
-use crate::reply::Reply;
-use crate::telemetry::subscription_name;
+use crate::observe::telemetry::subscription_name;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// How long to wait for the controller. These requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;

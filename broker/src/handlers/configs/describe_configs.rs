@@ -16,13 +16,13 @@ use ottla_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use ottla_protocol::types::BrokerId;
 
 use crate::broker::Configs;
-use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::handlers::configs::resource::Resource;
 use crate::handlers::configs::{links, loggers};
 use crate::handlers::wire::text;
-use crate::reply::Reply;
-use crate::telemetry::subscription_name;
+use crate::observe::telemetry::subscription_name;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     configs: Configs<'_>,

@@ -11,7 +11,7 @@ use ottla_protocol::topic_name;
 use crate::broker::Configs;
 use crate::errors::Failure;
 use crate::handlers::wire::{owned, text};
-use crate::links;
+use crate::services::links;
 
 /// Returns the config entries of a cluster link, or the names of all links if `name` is empty. A
 /// deleted link has no keys, but its status report lists the mirror topics that it left behind.

@@ -8,12 +8,12 @@ use ottla_protocol::messages::list_config_resources_response::ConfigResource;
 use ottla_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
 use crate::broker::Configs;
-use crate::context::RequestContext;
 use crate::handlers::configs::resource::ResourceType;
 use crate::handlers::wire::text;
-use crate::links::link_name;
-use crate::reply::Reply;
-use crate::telemetry::subscription_name;
+use crate::observe::telemetry::subscription_name;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
+use crate::services::links::link_name;
 
 /// The first version in which the client lists resource types. An empty list means all types.
 const TYPES_FROM: i16 = 1;

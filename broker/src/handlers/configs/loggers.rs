@@ -7,7 +7,7 @@ use ottla_config::describe::{ConfigEntry, ConfigSource};
 use ottla_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 
 use crate::errors::Failure;
-use crate::logging::{LevelError, ROOT, levels};
+use crate::observe::logging::{LevelError, ROOT, levels};
 
 /// A validated change to one logger.
 pub(super) enum LoggerChange {

@@ -6,8 +6,8 @@ use ottla_protocol::types::BrokerId;
 
 use crate::errors::Failure;
 use crate::handlers::wire::owned;
-use crate::links::link_name;
-use crate::telemetry;
+use crate::observe::telemetry;
+use crate::services::links::link_name;
 
 /// Kafka's config resource types.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

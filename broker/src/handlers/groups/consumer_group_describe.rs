@@ -11,12 +11,12 @@ use ottla_protocol::messages::consumer_group_describe_response::{
 use ottla_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::handlers::groups::{
     ALL_GROUP_OPERATIONS, Ends, group_id, serves_consumer_groups, when_committed,
 };
 use crate::handlers::wire::{authorized_operations, text, wire_name};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The member type, which is the group protocol that a member uses.
 const CLASSIC: i8 = 0;

@@ -10,15 +10,15 @@ use ottla_protocol::messages::consumer_group_heartbeat_response::{
 use ottla_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use ottla_protocol::types::TopicId;
 
-use crate::authorize::Requester;
-use crate::authorize::groups::with_listed_topics;
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::handlers::groups::{
     client, optional_text, owned_text, serves_consumer_groups, when_committed, write,
 };
 use crate::handlers::wire::text;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
+use crate::security::authorize::Requester;
+use crate::security::authorize::groups::with_listed_topics;
 
 /// The first version in which clients generate their own member ids.
 const OWN_MEMBER_ID_FROM: i16 = 1;

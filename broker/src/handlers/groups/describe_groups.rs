@@ -6,10 +6,10 @@ use ottla_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use ottla_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::handlers::groups::{ALL_GROUP_OPERATIONS, Ends, group_id, when_committed};
 use crate::handlers::wire::{authorized_operations, text};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The first version in which an unknown group is an error. Earlier versions report it in state
 /// Dead.

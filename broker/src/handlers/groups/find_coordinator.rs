@@ -15,11 +15,11 @@ use ottla_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, 
 use ottla_protocol::types::{BrokerId, TopicId};
 
 use crate::broker::{Broker, Topics};
-use crate::context::RequestContext;
 use crate::coordinators::internal_topics::{coordinator_topic, create};
 use crate::coordinators::runtime::coordinator_for;
 use crate::handlers::wire::{Address, address, broker_id, text};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub(crate) const GROUP: i8 = 0;
 pub(crate) const TRANSACTION: i8 = 1;

@@ -5,9 +5,9 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::handlers::groups::{member, owned_text, write};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     groups: Groups<'_>,

@@ -6,10 +6,10 @@ use ottla_protocol::messages::list_groups_response::ListedGroup;
 use ottla_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::handlers::groups::{group_id, owned_text};
 use crate::handlers::wire::text;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     groups: Groups<'_>,

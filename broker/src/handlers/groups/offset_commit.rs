@@ -12,12 +12,12 @@ use ottla_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, StrByt
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::coordinators::groups::Committed;
 use crate::handlers::groups::{member, owned_text};
 use crate::handlers::wire::wire_name;
-use crate::reply::Reply;
-use crate::views::{Named, Views};
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
+use crate::state::views::{Named, Views};
 
 /// The first version in which the generation field may hold the member epoch of a consumer group
 /// member.

@@ -8,10 +8,10 @@ use ottla_protocol::messages::offset_delete_response::{
 use ottla_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::handlers::groups::{offset_commit, owned_text, when_committed, write};
 use crate::handlers::wire::wire_name;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     groups: Groups<'_>,

@@ -17,11 +17,11 @@ use ottla_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use ottla_protocol::types::TopicId;
 
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::handlers::groups::{Ends, group_id, optional_text, owned_text, when_committed};
 use crate::handlers::wire::{text, wire_name};
-use crate::reply::Reply;
-use crate::views::Views;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
+use crate::state::views::Views;
 
 /// The first version in which one request can query several groups.
 pub(crate) const GROUPS_FROM: i16 = 8;

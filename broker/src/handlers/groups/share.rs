@@ -21,12 +21,12 @@ use ottla_protocol::types::Offset;
 use ottla_replica::purgatory::ConnectionSignal;
 
 use crate::broker::{Broker, Groups};
-use crate::context::RequestContext;
 use crate::coordinators::groups::GroupShard;
 use crate::coordinators::runtime::commit::await_commits;
 use crate::handlers::groups::write;
 use crate::handlers::wire::text;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// A change that a shard has begun, and the offset up to which the shard must be committed first.
 pub(super) type Begun = (Arc<GroupShard>, Offset, StateChange);

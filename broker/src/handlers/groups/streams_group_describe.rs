@@ -15,10 +15,10 @@ use ottla_protocol::messages::{
 };
 
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::handlers::groups::{ALL_GROUP_OPERATIONS, Ends, serves_streams_groups, when_committed};
 use crate::handlers::wire::{authorized_operations, text, wire_name};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 const ASSIGNOR: &str = "sticky";
 /// The status of a topology description that was requested. Kafka stores descriptions only with a

@@ -19,14 +19,14 @@ use ottla_protocol::messages::{
     StreamsGroupHeartbeatResponse,
 };
 
-use crate::authorize::guarded;
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::coordinators::runtime::commit::await_commits;
 use crate::handlers::groups::{serves_streams_groups, write};
 use crate::handlers::topics::create_topics;
 use crate::handlers::wire::{text, wire_name};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
+use crate::security::authorize::guarded;
 pub(crate) use request::topic_names;
 
 /// The first version whose clients understand the status MISSING_CLIENT_TAGS.

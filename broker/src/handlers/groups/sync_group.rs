@@ -6,10 +6,10 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::handlers::groups::{member, optional_text, owned_text};
 use crate::handlers::wire::text;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The first version in which the member must state the protocol type and name that it expects.
 const PROTOCOL_FROM: i16 = 5;

@@ -20,13 +20,13 @@ use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 
 use super::offset_commit::{CheckedOffsets, named, results};
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::coordinators::groups::{Committed, GroupRuntime};
 use crate::coordinators::runtime::commit::await_commits;
 use crate::coordinators::runtime::coordinator_for;
 use crate::coordinators::transactions::participants::Joining;
 use crate::handlers::groups::member;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The first version in which this request implicitly adds the offsets partition to the
 /// transaction.

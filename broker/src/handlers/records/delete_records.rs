@@ -27,11 +27,11 @@ use ottla_replica::partition::{Partition, PartitionError};
 use ottla_replica::purgatory::Waiter;
 
 use crate::broker::Logs;
-use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_internal;
-use crate::reply::{Parked, Reply};
+use crate::request::context::RequestContext;
+use crate::request::reply::{Parked, Reply};
 
 /// The offset that means "the high watermark" in a request.
 const HIGH_WATERMARK: i64 = -1;

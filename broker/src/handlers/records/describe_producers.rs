@@ -14,10 +14,10 @@ use ottla_replica::metadata::TopicKey;
 use ottla_storage::log::ProducerEntry;
 
 use crate::broker::Logs;
-use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The transaction start offset that is reported for a producer without an open transaction.
 const NO_TRANSACTION: i64 = -1;

@@ -19,12 +19,12 @@ use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::{Follower, Isolation};
 use rand::Rng;
 
-use crate::authorize::{self, Requester};
-use crate::context::RequestContext;
-use crate::fetch_session::Target;
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_reachable;
-use crate::reply::{Answer, CloseReason, Reply};
+use crate::request::context::RequestContext;
+use crate::request::fetch_session::Target;
+use crate::request::reply::{Answer, CloseReason, Reply};
+use crate::security::authorize::{self, Requester};
 use answer::Writer;
 use pass::FetchState;
 use throttle::FetchThrottle;
@@ -76,7 +76,10 @@ pub fn handle(ctx: &RequestContext<'_>, body: BytesMut) -> Reply<Answer> {
         Err(error) => return Reply::Now(writer.refuse(error)),
     };
     let max_bytes = limit(request.max_bytes).min(logs.config.fetch_max_bytes);
-    let max_bytes = max_bytes.min(crate::quotas::fetch_bytes_max(ctx, follower.is_some()));
+    let max_bytes = max_bytes.min(crate::security::quotas::fetch_bytes_max(
+        ctx,
+        follower.is_some(),
+    ));
     let isolation = match follower {
         Some(follower) => Isolation::Follower(follower),
         None if request.is_verbatim => Isolation::Verbatim,

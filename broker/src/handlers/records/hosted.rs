@@ -13,9 +13,9 @@ use ottla_replica::partition::map::HostedTopic;
 use ottla_replica::partition::{Isolation, Partition};
 
 use crate::broker::{Broker, Logs};
-use crate::context::RequestContext;
-use crate::reply::Reply;
-use crate::views::{REFUSED, View};
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
+use crate::state::views::{REFUSED, View};
 
 /// The first version of Produce and of Fetch that identifies topics by id.
 const TOPIC_ID_FROM: i16 = 13;

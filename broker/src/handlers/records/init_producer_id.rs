@@ -14,11 +14,11 @@ use ottla_protocol::types::ProducerId;
 use ottla_replica::purgatory::Waiter;
 
 use crate::broker::Producers;
-use crate::context::RequestContext;
 use crate::coordinators::transactions::command::Until;
 use crate::errors::TimedOut;
 use crate::errors::ToErrorCode;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// How long to wait for the controller to allocate a block of producer ids. The request has no
 /// timeout field for the allocation.

@@ -24,14 +24,14 @@ use ottla_storage::log::{ByTime, TimestampOffset};
 use ottla_tier::TierError;
 
 use crate::broker::{Broker, Logs};
-use crate::context::RequestContext;
+use crate::cluster::metadata_history;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
-use crate::metadata_history;
 use crate::observe::leaders;
-use crate::reply::Reply;
-use crate::result_slot::ResultSlot;
-use crate::views::View;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
+use crate::request::result_slot::ResultSlot;
+use crate::state::views::View;
 use in_tier::TierResults;
 
 const LATEST: i64 = -1;
@@ -56,7 +56,7 @@ pub fn handle(
     ctx: &RequestContext<'_>,
     request: ListOffsetsRequest,
 ) -> Reply<ListOffsetsResponse> {
-    if let Some(response) = crate::proxy::handle(ctx, &request) {
+    if let Some(response) = crate::security::proxy::handle(ctx, &request) {
         return Reply::Now(response);
     }
     if let Some(reply) = super::state_query::handle(ctx, &request) {

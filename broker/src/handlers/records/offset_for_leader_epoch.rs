@@ -13,10 +13,10 @@ use ottla_protocol::types::LeaderEpoch;
 use ottla_replica::metadata::TopicKey;
 
 use crate::broker::Logs;
-use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     _logs: Logs<'_>,

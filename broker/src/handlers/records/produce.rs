@@ -34,16 +34,16 @@ use ottla_replica::partition::{Appended, CommitCondition, Partition, PartitionEr
 use ottla_replica::purgatory::LazyWait;
 use ottla_storage::log::{AppendError, Sender};
 
-use crate::authorize::{self, Requester};
 use crate::broker::Broker;
-use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_internal;
-use crate::reply::{Answer, CloseReason, Reply};
-use crate::request_id::RequestId;
-use crate::schemas::SchemaRefusal;
-use crate::traces::trace::Trace;
+use crate::observe::traces::trace::Trace;
+use crate::request::context::RequestContext;
+use crate::request::reply::{Answer, CloseReason, Reply};
+use crate::request::request_id::RequestId;
+use crate::security::authorize::{self, Requester};
+use crate::services::schemas::SchemaRefusal;
 use transaction::TransactionStart;
 use validation::{ParkedProduce, Validation};
 

@@ -10,8 +10,8 @@ use ottla_replica::purgatory::Waiter;
 use ottla_state::query::{self, Request};
 
 use crate::broker::Broker;
-use crate::context::RequestContext;
-use crate::reply::{Parked, Reply};
+use crate::request::context::RequestContext;
+use crate::request::reply::{Parked, Reply};
 
 const WAIT_MAX: Duration = Duration::from_millis(500);
 

@@ -20,10 +20,10 @@ use ottla_security::filter::{ANY, AclFilter, MATCH, Patterns, can_match, is_mapp
 
 use super::change::{storable, submit};
 use crate::broker::Cluster;
-use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::handlers::wire::{code_and_message, owned, text};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn describe(
     cluster: Cluster<'_>,

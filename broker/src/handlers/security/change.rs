@@ -3,10 +3,10 @@
 use ottla_controller::command::{SecurityChange, SecurityChanged};
 use ottla_controller::{Command, CommandReply};
 
-use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::handlers::wire::failure_of;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// How long to wait for the controller. These requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;

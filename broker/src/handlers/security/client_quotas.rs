@@ -15,10 +15,10 @@ use ottla_security::quota::{Entity, Kind, QuotaError, Rate};
 
 use super::change::{storable, submit};
 use crate::broker::Cluster;
-use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::handlers::wire::{code_and_message, text};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 const MATCH_NAME: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;

@@ -24,9 +24,9 @@ use rand::Rng as _;
 
 use super::change::submit;
 use crate::broker::Cluster;
-use crate::context::RequestContext;
 use crate::handlers::wire::text;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 const NO_TIME: i64 = -1;
 /// The first version whose responses include the token's requester.

@@ -8,10 +8,10 @@ use ottla_protocol::messages::{
 };
 
 use crate::broker::Cluster;
-use crate::context::RequestContext;
 use crate::handlers::wire::text;
-use crate::protocol_mismatch::ProtocolMismatch;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::protocol_mismatch::ProtocolMismatch;
+use crate::request::reply::Reply;
 
 const CODE: i16 = ErrorCode::ILLEGAL_SASL_STATE.0;
 

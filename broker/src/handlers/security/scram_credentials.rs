@@ -18,10 +18,10 @@ use ottla_security::credential::{ITERATIONS, ScramCredential, ScramMechanism};
 
 use super::change::{storable, submit};
 use crate::broker::Cluster;
-use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::handlers::wire::{code_and_message, text};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The salt's size is limited because the salt is sent to any client that claims the user's name.
 const SALT_BYTES_MAX: usize = 1024;

@@ -15,9 +15,9 @@ use super::{
     Acknowledged, acknowledgements, leader_for, lock_duration_ms, member_key, node_endpoints,
 };
 use crate::broker::{Broker, Logs};
-use crate::context::RequestContext;
 use crate::handlers::wire::text;
-use crate::reply::{Parked, Reply};
+use crate::request::context::RequestContext;
+use crate::request::reply::{Parked, Reply};
 use crate::share::sessions::{FINAL_EPOCH, MemberKey};
 
 pub fn handle(

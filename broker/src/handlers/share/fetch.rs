@@ -23,11 +23,11 @@ use super::{
     Acknowledged, acknowledgements, leader_for, led_partition, lock_duration_ms, member_key,
     node_endpoints, share_key,
 };
-use crate::authorize::Requester;
 use crate::broker::{Broker, Logs};
-use crate::context::RequestContext;
 use crate::handlers::wire::text;
-use crate::reply::{Parked, Reply};
+use crate::request::context::RequestContext;
+use crate::request::reply::{Parked, Reply};
+use crate::security::authorize::Requester;
 use crate::share::partition::{Demand, Fetched, SharePartition};
 use crate::share::sessions::{FINAL_EPOCH, MemberKey, OPENING_EPOCH, PartitionId, Session};
 
@@ -75,7 +75,7 @@ pub fn handle(
     drop(locked);
     let bytes_max = RESPONSE_BYTES_MAX.min(logs.config.fetch_max_bytes);
     let bytes_max = ctx.broker.response_memory.response_bytes_max(bytes_max);
-    let bytes_max = bytes_max.min(crate::quotas::fetch_bytes_max(ctx, false).max(1));
+    let bytes_max = bytes_max.min(crate::security::quotas::fetch_bytes_max(ctx, false).max(1));
     let bytes = u32::try_from(request.max_bytes).unwrap_or(0).min(bytes_max) as usize;
     let demand = Demand {
         member: Arc::clone(&member.1),

@@ -13,10 +13,10 @@ use ottla_protocol::private_tags::{LEADER_EPOCHS_TAG, RESUME_TAG};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use crate::broker::Logs;
-use crate::context::RequestContext;
 use crate::coordinators::runtime::commit::await_commits;
 use crate::handlers::wire::owned;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 use crate::share::persister::StateResult;
 use crate::share::persister::wire::{KEEP_EXISTING, read_epochs, state_batch, to_wire};
 

@@ -23,7 +23,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use crate::handlers::testing::TestBroker;
 use crate::handlers::wire::{text, wire_name};
-use crate::reply::{Answer, Parked, Reply};
+use crate::request::reply::{Answer, Parked, Reply};
 
 const ACCEPT: i8 = 1;
 const REJECT: i8 = 3;

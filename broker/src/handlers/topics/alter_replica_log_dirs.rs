@@ -14,9 +14,9 @@ use ottla_protocol::private_tags::REMOVE_STRAYS_TAG;
 use ottla_replica::partition::PartitionError;
 
 use crate::broker::Logs;
-use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     logs: Logs<'_>,

@@ -12,12 +12,12 @@ use ottla_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 
 use crate::broker::Topics;
-use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::handlers::wire::{
     code_and_message, distinct_names, failure_of, our_broker_ids, owned, result_for, wire_name,
 };
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     topics: Topics<'_>,

@@ -19,7 +19,6 @@ use ottla_protocol::messages::create_topics_response::{
 use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
 use crate::broker::{Broker, Topics};
-use crate::context::RequestContext;
 use crate::coordinators::internal_topics::defaults;
 use crate::errors::Failure;
 use crate::handlers::configs::describe_configs::topic_entries;
@@ -28,7 +27,8 @@ use crate::handlers::wire::{
     CLUSTER_METADATA_TOPIC, ItemResults, distinct_names, failure_of, our_broker_ids, owned,
     result_for, text, wire_name,
 };
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The first version whose response includes the topic's configuration, partition count and
 /// replication factor.

@@ -18,10 +18,10 @@ use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::types::TopicId;
 
 use crate::broker::Topics;
-use crate::context::RequestContext;
 use crate::errors::Failure;
 use crate::handlers::wire::{ItemResults, failure_of, owned, result_for, wire_name};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The first version in which topics may be identified by id.
 const TOPIC_IDS_FROM: i16 = 6;

@@ -13,9 +13,9 @@ use ottla_replica::partition::Partition;
 use ottla_replica::partition::map::HostedTopic;
 
 use crate::broker::Logs;
-use crate::context::RequestContext;
 use crate::handlers::wire::{text, wire_name};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The requested topics and partitions, or `None` for all.
 type Asked = Option<BTreeMap<String, BTreeSet<i32>>>;

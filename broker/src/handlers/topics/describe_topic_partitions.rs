@@ -15,14 +15,14 @@ use ottla_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPart
 use ottla_protocol::topic_name;
 
 use crate::broker::Topics;
-use crate::context::RequestContext;
 use crate::errors::ToErrorCode;
 use crate::handlers::topics::metadata::Leader;
 use crate::handlers::wire::{
     ALL_TOPIC_OPERATIONS, broker_id, broker_ids, is_internal, owned, wire_name,
 };
-use crate::reply::Reply;
-use crate::views::{Named, Views};
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
+use crate::state::views::{Named, Views};
 
 /// Partition error codes are chosen as for this version of Metadata, which supports all of them.
 const LIKE_METADATA_VERSION: i16 = 12;

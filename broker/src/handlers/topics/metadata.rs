@@ -27,9 +27,7 @@ use ottla_protocol::types::{BrokerId, TopicId};
 use ottla_replica::metadata::TopicKey;
 use ottla_state::view_name;
 
-use crate::authorize::{self, Requester};
 use crate::broker::{Broker, Topics};
-use crate::context::RequestContext;
 use crate::coordinators::internal_topics;
 use crate::errors::TimedOut;
 use crate::errors::ToErrorCode;
@@ -37,8 +35,10 @@ use crate::handlers::wire::{
     ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, address, authorized_operations, broker_id,
     broker_ids, is_internal, is_reachable, text, wire_name,
 };
-use crate::reply::Reply;
-use crate::views::{Named, REFUSED, Views};
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
+use crate::security::authorize::{self, Requester};
+use crate::state::views::{Named, REFUSED, Views};
 
 /// How long a request waits for the topics that it auto-creates.
 const CREATION_WAIT_MS: i32 = 1_000;

@@ -9,10 +9,10 @@ use ottla_replica::purgatory::Waiter;
 
 use super::{error_for_version, producer};
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::coordinators::runtime::coordinator_for;
 use crate::handlers::transactions::add_partitions::add;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     groups: Groups<'_>,

@@ -18,9 +18,9 @@ use ottla_replica::purgatory::Waiter;
 
 use super::{error_for_version, producer};
 use crate::broker::Cluster;
-use crate::context::RequestContext;
 use crate::coordinators::transactions::command::Until;
-use crate::reply::{Parked, Reply};
+use crate::request::context::RequestContext;
+use crate::request::reply::{Parked, Reply};
 
 /// The first version that is sent by partition leaders and batches transactions.
 pub(crate) const BATCHED_FROM: i16 = 4;

@@ -12,9 +12,9 @@ use ottla_protocol::messages::{
 use regex::Regex;
 
 use crate::broker::Cluster;
-use crate::context::RequestContext;
 use crate::handlers::wire::{text, wire_name};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// An additional Kafka transaction state. It is a valid filter, but no transaction is ever seen in
 /// it.

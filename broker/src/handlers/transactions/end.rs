@@ -10,10 +10,10 @@ use ottla_replica::purgatory::Waiter;
 
 use super::{error_for_version, producer};
 use crate::broker::Producers;
-use crate::context::RequestContext;
 use crate::coordinators::transactions::command::Until;
 use crate::handlers::records::init_producer_id::with_ids;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 /// The first version that bumps the producer epoch after every transaction.
 const OWN_EPOCH_FROM: i16 = 5;

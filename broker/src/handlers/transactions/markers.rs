@@ -13,10 +13,10 @@ use ottla_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ottla_replica::partition::{CommitCondition, Partition};
 
 use crate::broker::Logs;
-use crate::context::RequestContext;
 use crate::coordinators::runtime::commit::await_commits;
 use crate::coordinators::transactions::participants::marker_of;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     logs: Logs<'_>,

@@ -29,7 +29,7 @@ use ottla_replica::partition::Guard;
 use super::Producer;
 use crate::handlers::testing::TestBroker;
 use crate::handlers::wire::{text, wire_name};
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 
 /// The Produce version used by clients of each transaction protocol.
 const OLD: i16 = 9;

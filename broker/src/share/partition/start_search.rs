@@ -11,7 +11,7 @@ use ottla_storage::log::ByTime;
 use ottla_tier::{Searched, TierError};
 
 use super::SharePartition;
-use crate::result_slot::ResultSlot;
+use crate::request::result_slot::ResultSlot;
 use crate::share::context::Background;
 
 const FAILED: ErrorCode = ErrorCode::KAFKA_STORAGE_ERROR;

@@ -13,7 +13,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::private_tags::LEADER_EPOCHS_TAG;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
-use crate::inter_broker::{Channel, InterBroker};
+use crate::cluster::inter_broker::{Channel, InterBroker};
 
 /// The state epoch with which InitializeShareGroupState keeps an existing state. Any other value
 /// replaces the state. The coordinator chooses the epoch that it stores.

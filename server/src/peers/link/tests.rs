@@ -7,8 +7,8 @@ use uuid::Uuid;
 
 use super::*;
 use crate::peers::PeerAuthenticator;
-use ottla_broker::certificates::Certificates;
-use ottla_broker::controller_driver::{ForwardOutcome, Peers as _};
+use ottla_broker::cluster::controller_driver::{ForwardOutcome, Peers as _};
+use ottla_broker::security::certificates::Certificates;
 
 const GREETING: &str = r#"{"Greeting":{"node":2,"cluster_id":null,"standing":"Member",
     "incarnation":"00000000-0000-0000-0000-000000000007","votes":true,"later":1}}"#;

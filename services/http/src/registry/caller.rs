@@ -10,7 +10,7 @@ use axum::extract::{self, FromRef, FromRequestParts};
 use axum::http::header;
 use axum::http::request::Parts;
 use axum::response::IntoResponse as _;
-use ottla_broker::quotas::pause_after;
+use ottla_broker::security::quotas::pause_after;
 use ottla_registry::bodies::{Content, SchemaTags, Version};
 use ottla_registry::commands::{Command, Decision};
 use ottla_registry::{Code, Error, Subject, View};

@@ -9,8 +9,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_broker::authorize::{allows, would_allow};
 use ottla_broker::broker::Broker;
+use ottla_broker::security::authorize::{allows, would_allow};
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::{Deleted, Reference, SchemaText, Version};
 use ottla_registry::{Code, Error, Registry, Subject, View};

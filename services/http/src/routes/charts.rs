@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
-use ottla_broker::authorize::would_allow;
+use ottla_broker::security::authorize::would_allow;
 use ottla_metrics::histogram::HistogramSnapshot;
 use ottla_metrics::last_hour::{INTERVAL_MS, PERIOD_MS, Point, Subject, Values};
 use ottla_protocol::private_tags::SAMPLES_TAG;

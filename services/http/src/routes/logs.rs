@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::response::Response;
-use ottla_broker::logging::{self, LevelError};
+use ottla_broker::observe::logging::{self, LevelError};
 
 use crate::change::Change;
 use crate::problem::{Answer, Problem};

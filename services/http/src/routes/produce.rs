@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ottla_broker::panics;
+use ottla_broker::observe::panics;
 use ottla_client::error::Error;
 use ottla_client::producer::{DeliveryResult, Producer};
 use ottla_protocol::schema_id::Part;

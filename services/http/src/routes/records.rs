@@ -8,7 +8,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
-use ottla_broker::panics;
+use ottla_broker::observe::panics;
 use ottla_client::record::Record;
 use ottla_config::memory::Budget;
 use schemars::JsonSchema;

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use ottla_broker::authorize::would_allow;
+use ottla_broker::security::authorize::would_allow;
 use ottla_protocol::topic_name::own_contents;
 use ottla_security::Identity;
 use ottla_security::acl::{CLUSTER, Operation, ResourceType};

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Weak};
 
 use ottla_broker::broker::Broker;
-use ottla_broker::schemas::Catalog;
+use ottla_broker::services::schemas::Catalog;
 use ottla_client::error::{Error, ErrorKind, Reason};
 use ottla_protocol::schema_id::SchemaId;
 use ottla_registry::bodies::Level;

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use ottla_broker::controller_handle::ControllerHandle as _;
-use ottla_broker::peers::MembershipState;
+use ottla_broker::cluster::controller_handle::ControllerHandle as _;
+use ottla_broker::cluster::peers::MembershipState;
 use ottla_controller::command::NodeChange;
 use ottla_controller::{Command, ControllerError};
 use rand::Rng as _;

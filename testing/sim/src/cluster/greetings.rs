@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use ottla_broker::controller_driver::ControllerEvent;
-use ottla_broker::controller_handle::ControllerHandle as _;
-use ottla_broker::peers::{Greeting, heartbeats};
+use ottla_broker::cluster::controller_driver::ControllerEvent;
+use ottla_broker::cluster::controller_handle::ControllerHandle as _;
+use ottla_broker::cluster::peers::{Greeting, heartbeats};
 use ottla_replica::clock::Clock as _;
 
 use super::{Defect, World, machine_of};

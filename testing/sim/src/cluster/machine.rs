@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use ottla_broker::boot::{self, BrokerRegistration, NodeDirectories};
 use ottla_broker::broker::Broker;
-use ottla_broker::controller_driver::{ClusterPeers, ControllerEvent, ControllerQueue};
-use ottla_broker::controller_handle::ControllerHandle as _;
-use ottla_broker::peers::formation::{Formation, Founding};
-use ottla_broker::peers::{Greeting, MembershipState, NOT_REGISTERED};
+use ottla_broker::cluster::controller_driver::{ClusterPeers, ControllerEvent, ControllerQueue};
+use ottla_broker::cluster::controller_handle::ControllerHandle as _;
+use ottla_broker::cluster::peers::formation::{Formation, Founding};
+use ottla_broker::cluster::peers::{Greeting, MembershipState, NOT_REGISTERED};
 use ottla_broker::services::Services;
 use ottla_config::Config;
 use ottla_controller::{Command, Controller};

@@ -1,14 +1,16 @@
 //! The simulated network between controllers. The seed decides how messages are delayed, reordered
 //! and lost, and each direction between two nodes can be cut.
 //!
-//! It replaces `ottla_broker::peers` and gives the controller the same guarantees: Raft messages
+//! It replaces `ottla_broker::cluster::peers` and gives the controller the same guarantees: Raft messages
 //! may be lost, and a forwarded command completes exactly once, with a response or as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::controller_driver::{ControllerEvent, ControllerQueue, ForwardOutcome, Peers};
+use ottla_broker::cluster::controller_driver::{
+    ControllerEvent, ControllerQueue, ForwardOutcome, Peers,
+};
 use ottla_controller::{Command, CommandReply};
 use ottla_protocol::types::{BrokerId, Offset};
 use parking_lot::Mutex;

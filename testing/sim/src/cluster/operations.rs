@@ -10,7 +10,7 @@ use ottla_storage::layout::{self, Owner};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::controller_handle::ControllerHandle as _;
+use ottla_broker::cluster::controller_handle::ControllerHandle as _;
 use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp, NodeChange, TopicRef};
 use ottla_controller::raft::Recovery;
 use ottla_controller::record::{ConfigResource, NodeState};

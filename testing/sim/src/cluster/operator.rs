@@ -6,8 +6,8 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::controller_driver::ControllerQueue;
-use ottla_broker::controller_handle::ControllerHandle as _;
+use ottla_broker::cluster::controller_driver::ControllerQueue;
+use ottla_broker::cluster::controller_handle::ControllerHandle as _;
 use ottla_controller::Command;
 use ottla_controller::command::{ConfigAlteration, ConfigChange, ConfigOp, Reassignment};
 use ottla_controller::record::ConfigResource;

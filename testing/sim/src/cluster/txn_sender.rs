@@ -1,4 +1,4 @@
-//! The transport of `ottla_broker::inter_broker` over simulated connections. It replaces
+//! The transport of `ottla_broker::cluster::inter_broker` over simulated connections. It replaces
 //! `server/src/inter_broker.rs`.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_broker::broker::Broker;
-use ottla_broker::inter_broker::{Call, Channel};
+use ottla_broker::cluster::inter_broker::{Call, Channel};
 use ottla_config::ListenerName;
 use ottla_coordinator::share_state::DeliveryState;
 use ottla_protocol::messages::{

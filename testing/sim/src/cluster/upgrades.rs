@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use ottla_broker::controller_handle::ControllerHandle as _;
-use ottla_broker::peers::Greeting;
+use ottla_broker::cluster::controller_handle::ControllerHandle as _;
+use ottla_broker::cluster::peers::Greeting;
 use ottla_controller::Command;
 use ottla_controller::command::{FeatureUpdate, FeatureUpdateMode};
 use ottla_controller::version::{Level, OTTLA_VERSION, Version};

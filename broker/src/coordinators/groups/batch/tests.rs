@@ -15,7 +15,7 @@ use ottla_replica::partition::{Isolation, ReadFrom};
 use ottla_storage::disk::{RecordData, read_exact_at};
 
 use crate::handlers::testing::TestBroker;
-use crate::reply::{Answer, Parked, Reply};
+use crate::request::reply::{Answer, Parked, Reply};
 
 const SETTINGS: &[(&str, &str)] = &[("offsets.topic.num.partitions", "1")];
 const VERSION: i16 = 8;

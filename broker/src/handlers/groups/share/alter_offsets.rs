@@ -13,8 +13,8 @@ use ottla_protocol::types::{Offset, TopicId};
 
 use super::change_offsets;
 use crate::broker::Groups;
-use crate::context::RequestContext;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     groups: Groups<'_>,

@@ -11,9 +11,9 @@ use ottla_protocol::messages::{
 
 use super::change_offsets;
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::handlers::wire::text;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     groups: Groups<'_>,

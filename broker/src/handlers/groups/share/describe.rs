@@ -9,10 +9,10 @@ use ottla_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResp
 
 use super::check_enabled;
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::handlers::groups::{ALL_GROUP_OPERATIONS, Ends, group_id, when_committed};
 use crate::handlers::wire::{authorized_operations, text, wire_name};
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     groups: Groups<'_>,

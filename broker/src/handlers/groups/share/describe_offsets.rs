@@ -26,10 +26,10 @@ use ottla_protocol::types::TopicId;
 use super::end_offsets::{EndOffsets, end_offsets};
 use super::{Steps, check_enabled};
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::handlers::groups::{Ends, when_committed};
 use crate::handlers::wire::wire_name;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 use crate::share::persister::StateResult;
 
 const LAG_FROM: i16 = 1;

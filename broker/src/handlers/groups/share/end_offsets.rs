@@ -10,10 +10,10 @@ use ottla_replica::purgatory::{ConnectionSignal, Waiter};
 use parking_lot::Mutex;
 
 use crate::broker::Broker;
+use crate::cluster::inter_broker::Channel;
 use crate::handlers::wire::{broker_id, wire_name};
-use crate::inter_broker::Channel;
-use crate::reply::Reply;
-use crate::result_slot::ResultSlot;
+use crate::request::reply::Reply;
+use crate::request::result_slot::ResultSlot;
 
 /// The timestamp with which ListOffsets asks for the end offset.
 const LATEST: i64 = -1;

@@ -14,11 +14,11 @@ use ottla_protocol::types::Offset;
 
 use super::{Steps, check_enabled};
 use crate::broker::Groups;
-use crate::context::RequestContext;
 use crate::coordinators::groups::GroupShard;
 use crate::handlers::groups::{client, optional_text, owned_text, write};
 use crate::handlers::wire::text;
-use crate::reply::Reply;
+use crate::request::context::RequestContext;
+use crate::request::reply::Reply;
 
 pub fn handle(
     groups: Groups<'_>,

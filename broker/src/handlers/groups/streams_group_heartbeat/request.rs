@@ -10,9 +10,9 @@ use ottla_protocol::messages::streams_group_heartbeat_request as wire;
 use ottla_protocol::messages::{StreamsGroupHeartbeatRequest, TopicName};
 use ottla_protocol::topic_name;
 
-use crate::context::RequestContext;
 use crate::handlers::groups::{client, optional_text, owned_text};
 use crate::handlers::wire::is_internal;
+use crate::request::context::RequestContext;
 
 /// Returns the name of every topic that the request's topology reads or writes.
 pub(crate) fn topic_names(

@@ -16,7 +16,7 @@ use ottla_storage::checkpoint::{LOG_START_OFFSETS, PartitionOffsets, read_offset
 use ottla_storage::disk::memory::{Crash, InjectedError, Injection, Operation};
 
 use crate::handlers::testing::TestBroker;
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 
 fn name(text: &str) -> TopicName {
     TopicName(StrBytes::from_string(text.to_owned()))

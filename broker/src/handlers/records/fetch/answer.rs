@@ -16,11 +16,11 @@ use ottla_storage::log;
 
 use super::pass::{FetchState, Found};
 use crate::broker::Broker;
-use crate::context::RequestContext;
-use crate::fetch_session::Target;
 use crate::handlers::records::hosted;
-use crate::reply::{Answer, CloseReason};
-use crate::traces::trace::Trace;
+use crate::observe::traces::trace::Trace;
+use crate::request::context::RequestContext;
+use crate::request::fetch_session::Target;
+use crate::request::reply::{Answer, CloseReason};
 
 /// The first version with a top-level error code.
 const TOP_LEVEL_ERROR_FROM: i16 = 7;

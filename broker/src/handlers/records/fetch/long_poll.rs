@@ -13,8 +13,8 @@ use ottla_replica::purgatory::{FetchWait, Waiter, WatchKey};
 use super::answer::Writer;
 use super::pass::FetchState;
 use super::prefetch::{self, ColdTarget, Prefetch};
-use crate::context::RequestContext;
-use crate::reply::{Answer, Parked, Reply};
+use crate::request::context::RequestContext;
+use crate::request::reply::{Answer, Parked, Reply};
 
 pub(super) fn park(
     ctx: &RequestContext<'_>,

@@ -17,9 +17,9 @@ use ottla_replica::partition::{
 
 use crate::broker::Logs;
 use crate::errors::ToErrorCode;
-use crate::fetch_session::{PartitionState, Plan};
 use crate::handlers::records::hosted;
-use crate::views::{Page, View};
+use crate::request::fetch_session::{PartitionState, Plan};
+use crate::state::views::{Page, View};
 
 use super::prefetch::{ColdReadResult, ColdTarget, Outcome, Part};
 use super::throttle::{Allowance, FetchThrottle};

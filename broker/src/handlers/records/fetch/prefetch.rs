@@ -10,9 +10,9 @@ use ottla_replica::partition::{
 use ottla_replica::purgatory::Waiter;
 
 use crate::broker::Broker;
-use crate::result_slot::ResultSlot;
+use crate::request::result_slot::ResultSlot;
 use crate::state::States;
-use crate::views::Page;
+use crate::state::views::Page;
 
 /// The log may change during a read that does not hold the partition's lock. After this many
 /// attempts the read takes the lock.

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::search_for;
 use crate::broker::Logs;
 use crate::handlers::records::hosted;
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 
 /// The first version in which the request has a timeout.
 const TIMEOUT_FROM: i16 = 10;

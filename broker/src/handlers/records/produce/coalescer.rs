@@ -18,11 +18,11 @@ use ottla_replica::partition::Partition;
 use ottla_replica::purgatory::{ConnectionSignal, LazyWait};
 
 use super::{ALL_IN_SYNC, Produce, Records, Refused, reply, sender};
-use crate::authorize::{self, Requester};
-use crate::context::RequestContext;
 use crate::handlers::records::hosted;
 use crate::handlers::wire::is_internal;
-use crate::reply::{Answer, Reply};
+use crate::request::context::RequestContext;
+use crate::request::reply::{Answer, Reply};
+use crate::security::authorize::{self, Requester};
 
 /// The requests that are queued for a coalesced append, and the replies of those already appended.
 #[derive(Default)]

@@ -19,10 +19,10 @@ use parking_lot::Mutex;
 
 use super::validation::{NotifyOnDrop, ParkedProduce};
 use super::{ALL_IN_SYNC, Outcome, Produce};
-use crate::authorize::{self, Requester};
-use crate::context::RequestContext;
 use crate::handlers::records::hosted;
-use crate::reply::{Answer, CloseReason, Parked, Reply};
+use crate::request::context::RequestContext;
+use crate::request::reply::{Answer, CloseReason, Parked, Reply};
+use crate::security::authorize::{self, Requester};
 
 /// The mirror operation to execute for the partition at index `place` of the request.
 struct Task {

@@ -13,7 +13,7 @@ use ottla_replica::purgatory::{LazyWait, Waiter};
 
 use super::{Outcome, Produce, Refused};
 use crate::coordinators::transactions::participants::{Joining, produce_error};
-use crate::reply::Reply;
+use crate::request::reply::Reply;
 
 /// The first Produce version that implicitly adds partitions to the transaction.
 const IMPLICIT_FROM: i16 = 12;

@@ -6,7 +6,7 @@
 //! An appended batch stays in the log, so a client that received a timeout would send a duplicate.
 //! The wait for the local disk therefore ignores the client's timeout.
 //!
-//! Validation runs on other threads ([`crate::validation_pool`]). Until all batches of a request
+//! Validation runs on other threads ([`crate::request::validation_pool`]). Until all batches of a request
 //! are appended, its connection starts no other request, because producers rely on the order of
 //! their batches. A request that is throttled for its disk ([`ottla_replica::dirty`]) also blocks
 //! the connection, which would otherwise only queue more data.
@@ -27,7 +27,7 @@ use super::{ALL_IN_SYNC, Outcome, Produce, Refused};
 use crate::broker::Broker;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
-use crate::reply::{Answer, CloseReason, Parked, Reply};
+use crate::request::reply::{Answer, CloseReason, Parked, Reply};
 
 /// One batch that is being validated.
 pub(super) struct Validation {

@@ -13,7 +13,7 @@ use super::Found;
 use crate::broker::Logs;
 use crate::errors::ToErrorCode;
 use crate::handlers::records::hosted;
-use crate::views::{NOT_YET, Page, View};
+use crate::state::views::{NOT_YET, Page, View};
 
 /// The minimum space left in a response for reading another view partition. Without it, every
 /// remaining partition of a nearly full response would be read for nothing.

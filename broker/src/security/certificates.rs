@@ -1,0 +1,155 @@
+//! The current TLS keys and certificates of each listener. They are replaced as a whole when their
+//! files or settings change and the new material is valid. Existing connections keep the ones they
+//! started with.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+
+use arc_swap::ArcSwap;
+use ottla_config::{Config, ListenerName};
+use ottla_metrics::CertificateSample;
+use ottla_security::tls::{Material, Server, Settings, TlsError, explain};
+use parking_lot::Mutex;
+use rustls::ClientConfig;
+
+use crate::observe::log_rate_limiter::LogRateLimiter;
+
+/// The TLS configuration of all listeners; see the module documentation.
+#[derive(Default)]
+pub struct Certificates {
+    listeners: BTreeMap<ListenerName, ListenerCertificates>,
+    refused: LogRateLimiter,
+}
+
+struct ListenerCertificates {
+    configs: ArcSwap<TlsConfigs>,
+    /// The keys and certificates that were last read from the files, and whether they were valid.
+    last: Mutex<(Result<Material, TlsError>, bool)>,
+}
+
+struct TlsConfigs {
+    server: Option<Arc<Server>>,
+    client: Option<Arc<ClientConfig>>,
+}
+
+impl TlsConfigs {
+    fn new(material: &Material, (accepts, connects): (bool, bool)) -> Result<TlsConfigs, TlsError> {
+        Ok(TlsConfigs {
+            server: accepts
+                .then(|| material.server())
+                .transpose()?
+                .map(Arc::new),
+            client: connects.then(|| material.broker_as_client()).transpose()?,
+        })
+    }
+}
+
+/// Returns whether this node accepts connections on a listener, and whether it opens connections to
+/// that listener on other nodes.
+fn uses(config: &Config, name: &ListenerName) -> (bool, bool) {
+    let replication = &config.replication;
+    let reached = replication.controller_listener.as_ref();
+    let reached = reached.is_some_and(|(reached, _)| reached == name);
+    let mut of_controller = config.controller_listeners.iter();
+    match of_controller.position(|one| one.name == *name) {
+        None if !reached => (true, replication.listener.as_ref() == Some(name)),
+        _ if !config.is_clustered() => (false, false),
+        place => (place == Some(0), reached),
+    }
+}
+
+impl Certificates {
+    pub fn load(config: &Config) -> Result<Certificates, (ListenerName, TlsError)> {
+        let mut listeners = BTreeMap::new();
+        for (name, settings) in &config.tls.listeners {
+            let uses = uses(config, name);
+            if uses == (false, false) {
+                continue;
+            }
+            let failed = |error| (name.clone(), error);
+            let material = ottla_config::tls::read(settings).map_err(failed)?;
+            let configs = ArcSwap::from_pointee(TlsConfigs::new(&material, uses).map_err(failed)?);
+            let last = Mutex::new((Ok(material), true));
+            listeners.insert(name.clone(), ListenerCertificates { configs, last });
+        }
+        let refused = LogRateLimiter::default();
+        Ok(Certificates { listeners, refused })
+    }
+
+    /// Reloads the certificates. Reads files, so it may block on the disk.
+    pub fn reload(&self, config: &Config) {
+        for (name, settings) in &config.tls.listeners {
+            if let Some(listener) = self.listeners.get(name) {
+                listener.reload(name, settings, uses(config, name));
+            }
+        }
+    }
+
+    /// Returns `None` if the listener does not use TLS.
+    pub fn server(&self, listener: &ListenerName) -> Option<Arc<Server>> {
+        self.listeners.get(listener)?.configs.load().server.clone()
+    }
+
+    pub fn client(&self, listener: &ListenerName) -> Option<Arc<ClientConfig>> {
+        self.listeners.get(listener)?.configs.load().client.clone()
+    }
+
+    /// The TLS configuration for connections to the inter-broker listener of any broker.
+    pub fn inter_broker_client(&self, config: &Config) -> Option<Arc<ClientConfig>> {
+        self.client(config.replication.listener.as_ref()?)
+    }
+
+    pub(crate) fn samples(&self) -> Vec<CertificateSample> {
+        let sample = |(name, listener): (&ListenerName, &ListenerCertificates)| {
+            Some(CertificateSample {
+                listener: Arc::clone(&name.0),
+                expires: self.server(name)?.expires,
+                is_stale: !listener.last.lock().1,
+            })
+        };
+        self.listeners.iter().filter_map(sample).collect()
+    }
+
+    /// Logs, with rate limiting, why a connection could not be secured. Returns false if the
+    /// connection merely broke, as happens with port probes.
+    pub fn note_refusal(&self, peer: &str, error: &io::Error, now: Instant) -> bool {
+        use io::ErrorKind::{InvalidData, PermissionDenied};
+        let is_refusal = matches!(error.kind(), InvalidData | PermissionDenied);
+        if is_refusal && let Some(left_out) = self.refused.admit(now) {
+            tracing::warn!(
+                peer,
+                left_out,
+                "could not establish a secure connection: {}",
+                explain(error)
+            );
+        }
+        is_refusal
+    }
+}
+
+impl ListenerCertificates {
+    fn reload(&self, listener: &ListenerName, settings: &Settings, uses: (bool, bool)) {
+        let read = ottla_config::tls::read(settings);
+        if self.last.lock().0 == read {
+            return;
+        }
+        let material = read.as_ref().map_err(TlsError::clone);
+        let configs = material.and_then(|material| TlsConfigs::new(material, uses));
+        let is_valid = configs.is_ok();
+        match configs {
+            Ok(configs) => {
+                self.configs.store(Arc::new(configs));
+                tracing::info!(%listener, "reloaded the TLS certificates");
+            }
+            Err(error) => {
+                tracing::warn!(
+                    %listener,
+                    "could not reload the TLS certificates; the old ones remain in use: {error}"
+                )
+            }
+        }
+        *self.last.lock() = (read, is_valid);
+    }
+}
