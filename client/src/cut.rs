@@ -20,10 +20,9 @@ pub fn parse(text: &str) -> Outcome<At> {
 }
 
 /// Returns text that identifies the same cut later, unlike `latest` or an age.
-pub fn name(moment: &ResolvedCut) -> String {
-    moment
-        .time_ms
-        .map_or_else(|| moment.cut().to_string(), time_text)
+pub fn name(cut: &ResolvedCut) -> String {
+    cut.time_ms
+        .map_or_else(|| cut.offsets().to_string(), time_text)
 }
 
 fn read(text: &str) -> Result<At, String> {
@@ -59,7 +58,7 @@ mod tests {
     use crate::values::show_time;
 
     #[test]
-    fn one_moment_has_many_spellings() {
+    fn one_cut_has_many_spellings() {
         for text in [
             "2026-12-18T03:00:00Z",
             "2026-12-18T03:00Z",

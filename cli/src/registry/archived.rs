@@ -59,7 +59,7 @@ impl ArchivedSchemas {
         let brokers = &mut archive.brokers();
         let mut index = Index::default();
         let state = archive
-            .moment(SCHEMAS_TOPIC, &At::Latest)?
+            .resolve_cut(SCHEMAS_TOPIC, &At::Latest)?
             .state(brokers, &[])?;
         let mut entries = state.records().entries();
         while let Some(entry) = entries.next(brokers)? {

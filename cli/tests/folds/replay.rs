@@ -118,9 +118,9 @@ fn no_schemas() -> Decode {
     Box::new(|_| panic!("no record has a schema id"))
 }
 
-fn assert_folds(cluster: &mut Cluster, moment: &ResolvedCut, events: &[Event]) {
+fn assert_folds(cluster: &mut Cluster, cut: &ResolvedCut, events: &[Event]) {
     let brokers = &mut Remote::new(cluster);
-    let state = moment.state(brokers, b"").unwrap();
+    let state = cut.state(brokers, b"").unwrap();
     for fold in FOLDS {
         let mut expected = replay(events, fold);
         let mut selection = Selection {
@@ -128,7 +128,7 @@ fn assert_folds(cluster: &mut Cluster, moment: &ResolvedCut, events: &[Event]) {
             ..Selection::default()
         };
         for key in ["s0", "s1", "k03", "k28"] {
-            let value = selection.get(brokers, moment, &[key.as_bytes()], &mut no_schemas());
+            let value = selection.get(brokers, cut, &[key.as_bytes()], &mut no_schemas());
             let value = value.unwrap().found.entry.map(|entry| pair(&entry).1);
             assert_eq!(value.as_ref(), expected.get(key), "{fold} of {key}");
         }
@@ -168,10 +168,10 @@ fn every_fold_at_every_cut_equals_a_plain_replay_however_little_memory_it_has() 
         }
         // The transaction is open at this cut.
         if round % 2 == 1 {
-            let moment = ResolvedCut::at(&mut Remote::new(&mut cluster), "t", &At::Latest);
+            let cut = ResolvedCut::at(&mut Remote::new(&mut cluster), "t", &At::Latest);
             let committed = batches.iter().filter(|batch| batch.1);
             let events = Vec::from_iter(committed.flat_map(|batch| batch.0.clone()));
-            cuts.push((moment.unwrap(), events));
+            cuts.push((cut.unwrap(), events));
         }
         let commits = round % 3 != 2;
         transactional.end_transaction(commits).unwrap();
@@ -179,8 +179,8 @@ fn every_fold_at_every_cut_equals_a_plain_replay_however_little_memory_it_has() 
             batch.1 |= commits;
         }
     }
-    for (moment, events) in &cuts {
+    for (cut, events) in &cuts {
         assert!(replay(events, "count").len() > 10);
-        assert_folds(&mut cluster, moment, events);
+        assert_folds(&mut cluster, cut, events);
     }
 }

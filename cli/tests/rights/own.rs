@@ -235,7 +235,7 @@ fn states_and_views_need_the_rights_of_their_topic() {
 fn a_transaction_counts_from_its_stamp_also_if_it_reaches_a_hidden_topic_later() {
     let (server, _) = server("transaction.partition.verification.enable=false");
     let mut admin = server.admin();
-    let moment = || {
+    let cut = || {
         std::thread::sleep(Duration::from_millis(50));
         let now_ms = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
         std::thread::sleep(Duration::from_millis(50));
@@ -246,15 +246,15 @@ fn a_transaction_counts_from_its_stamp_also_if_it_reaches_a_hidden_topic_later()
             topic_data[name = text(topic), partition_data[records = batch("late", Some((77, 0)))]]);
         admin.call(9, &write).unwrap();
     }
-    let before = ottla_state::time_text(moment());
+    let before = ottla_state::time_text(cut());
     // A coordinator puts the same timestamp on all markers of a transaction.
-    let stamp = [(10_002, Bytes::copy_from_slice(&moment().to_be_bytes()))];
+    let stamp = [(10_002, Bytes::copy_from_slice(&cut().to_be_bytes()))];
     let times = ["open", "hidden"].map(|topic| {
         let commit = request!(WriteTxnMarkersRequest: markers[producer_id = 77.into(),
             transaction_result = true, unknown_tagged_fields = stamp.clone().into(),
             topics[name = text(topic), partition_indexes = vec![0]]]);
         admin.call(1, &commit).unwrap();
-        ottla_state::time_text(moment())
+        ottla_state::time_text(cut())
     });
     for (time, is_whole) in [&before, &times[0], &times[1]]
         .into_iter()

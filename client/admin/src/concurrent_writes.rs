@@ -50,8 +50,8 @@ pub fn find(
     is_chosen: impl Fn(&[u8]) -> bool,
     mut ours: Vec<RecordPosition>,
 ) -> Outcome<Vec<(Vec<u8>, bool)>> {
-    let topic = &before.moment.topic;
-    let cut = before.moment.cut().0;
+    let topic = &before.cut.topic;
+    let cut = before.cut.offsets().0;
     let reading = ReaderOptions {
         read_committed: false,
         has_end: true,
@@ -76,13 +76,18 @@ pub fn find(
     }
     // If a key was written to two partitions, only the rebuilt state shows which record is the
     // later one.
-    let moment = ResolvedCut::at(&mut Remote::new(&mut reader.cluster), topic, &At::Latest)?;
-    let now = moment.state(&mut Remote::new(&mut reader.cluster), prefix)?;
-    read(&mut reader, before, &moment.cut(), |place, key, deletes| {
-        if let Some(writes) = keys.get_mut(&key).filter(|_| is_new(place)) {
-            writes.all.push((place, is_ours(place), deletes));
-        }
-    })?;
+    let resolved = ResolvedCut::at(&mut Remote::new(&mut reader.cluster), topic, &At::Latest)?;
+    let now = resolved.state(&mut Remote::new(&mut reader.cluster), prefix)?;
+    read(
+        &mut reader,
+        before,
+        &resolved.offsets(),
+        |place, key, deletes| {
+            if let Some(writes) = keys.get_mut(&key).filter(|_| is_new(place)) {
+                writes.all.push((place, is_ours(place), deletes));
+            }
+        },
+    )?;
     let fate = |(key, writes): (Vec<u8>, Writes)| (key, writes.is_replaced(&now));
     Ok(keys.into_iter().map(fate).collect())
 }
@@ -100,7 +105,7 @@ fn read(
         next_offset,
         stop_offset,
     });
-    reader.assign_topic(&from.moment.topic, spans)?;
+    reader.assign_topic(&from.cut.topic, spans)?;
     while !reader.reached_end() {
         for Record {
             partition,

@@ -23,8 +23,8 @@ pub fn transactional_id(topic: &str) -> String {
 /// Checks that the topic has enough partitions. Records are written to their original partitions,
 /// and an earlier topic of the same name may have had more.
 pub fn check_partitions(then: &ResolvedCut, now: &ResolvedCut) -> Outcome {
-    let needed = then.cut().0.len();
-    let count = now.cut().0.len();
+    let needed = then.offsets().0.len();
+    let count = now.offsets().0.len();
     let what = format!(
         "\"{}\" had {needed} partitions at that time, but has only {count} now",
         now.topic

@@ -68,16 +68,16 @@ impl Selection {
     pub fn get(
         &self,
         brokers: &mut dyn Brokers,
-        moment: &ResolvedCut,
+        cut: &ResolvedCut,
         keys: &[&[u8]],
         decode: &mut Decode,
     ) -> Result<Value, StateError> {
         let (mut found, removed) = match &self.fold {
-            None => (moment.get(brokers, keys)?, 0),
+            None => (cut.get(brokers, keys)?, 0),
             Some(fold) => {
                 // The check comes second, so that it notices a removal during the search.
-                let history = moment.history(brokers, keys)?;
-                let (_, removed) = self.events(brokers, moment)?;
+                let history = cut.history(brokers, keys)?;
+                let (_, removed) = self.events(brokers, cut)?;
                 let found = Found {
                     entry: fold_history(brokers, history, fold, decode)?,
                     others: Vec::new(),
@@ -121,7 +121,7 @@ impl Selection {
         let (source, removed) = match &self.fold {
             None => (Source::Lasts(Box::new(state.records().entries())), 0),
             Some(fold) => {
-                let (events, removed) = self.events(brokers, &state.moment)?;
+                let (events, removed) = self.events(brokers, &state.cut)?;
                 let groups = Groups::new(fold.clone(), state.clone(), events, memory_bytes);
                 let none = Vec::new().into_iter();
                 (Source::Folds(Box::new(groups), none), removed)
@@ -140,9 +140,9 @@ impl Selection {
     fn events(
         &self,
         brokers: &mut dyn Brokers,
-        moment: &ResolvedCut,
+        cut: &ResolvedCut,
     ) -> Result<(Vec<Offsets>, u64), StateError> {
-        let all = moment.committed(brokers, &[])?;
+        let all = cut.committed(brokers, &[])?;
         if !self.allows_partial
             && let Some((partition, one)) = (0..).zip(&all).find(|(_, one)| one.removed > 0)
         {
@@ -150,9 +150,9 @@ impl Selection {
                 "partition {partition} lacks {} of its first {} records, which retention, a trim \
                  or compaction has removed",
                 one.removed,
-                moment.cut().0[partition]
+                cut.offsets().0[partition]
             );
-            return Err(events_removed(moment, why));
+            return Err(events_removed(cut, why));
         }
         let removed = all.iter().map(|one| one.removed).sum();
         Ok((all.into_iter().map(|one| one.records).collect(), removed))
@@ -215,8 +215,8 @@ fn fold_history(
     last.map_or(Ok(None), |last| total.into_entry(&last).map_err(failed))
 }
 
-fn events_removed(moment: &ResolvedCut, why: String) -> StateError {
-    let topic = &moment.topic;
+fn events_removed(cut: &ResolvedCut, why: String) -> StateError {
+    let topic = &cut.topic;
     let what = format!("\"{topic}\" cannot be folded, because some of its events are gone");
     let error = Error::new(Reason::EventsRemoved, ErrorKind::NotFound, what);
     failed(error.why(why).hint(

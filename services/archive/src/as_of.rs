@@ -86,7 +86,7 @@ impl Archived {
 
     /// Resolves a cut. `latest` means the topic's last backup, and an age is measured on this
     /// machine's clock. Queries about the result must be sent to [`Archived::brokers`].
-    pub fn moment(&self, name: &str, at: &At) -> Result<ResolvedCut, StateError> {
+    pub fn resolve_cut(&self, name: &str, at: &At) -> Result<ResolvedCut, StateError> {
         let topic = self.named(name, at).ok_or_else(|| self.no_topic(name))?;
         let cut = CutFinder::new(self, topic, &|_| true).exact(at)?;
         Ok(ResolvedCut::archived(reading::layout(topic), cut))

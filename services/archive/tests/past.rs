@@ -405,18 +405,18 @@ impl World {
 }
 
 fn table(archived: &Archived, at: &At) -> Result<Table, StateError> {
-    let (moment, brokers) = (archived.moment(TOPICS[0], at)?, &mut archived.brokers());
-    let (mut entries, mut table) = (
-        moment.state(brokers, &[])?.records().entries(),
-        Table::new(),
+    let (cut, brokers) = (
+        archived.resolve_cut(TOPICS[0], at)?,
+        &mut archived.brokers(),
     );
+    let (mut entries, mut table) = (cut.state(brokers, &[])?.records().entries(), Table::new());
     while let Some(one) = entries.next(brokers)? {
         table.insert(
             one.record.key.unwrap()[0],
             (one.partition as usize, one.record.offset.0),
         );
     }
-    let got = moment.get(brokers, &[&[0]])?.entry;
+    let got = cut.get(brokers, &[&[0]])?.entry;
     assert_eq!(
         got.map(|one| one.record.offset.0),
         table.get(&0).map(|place| place.1)
@@ -506,7 +506,7 @@ fn without_append_times_the_timestamps_serve_and_the_answer_says_so() {
     let archived = Archived::open(world.catalog.clone()).unwrap();
     assert!(
         archived
-            .moment(TOPICS[0], &At::Time(CREATED_MS + 20))
+            .resolve_cut(TOPICS[0], &At::Time(CREATED_MS + 20))
             .unwrap()
             .by_timestamps
     );

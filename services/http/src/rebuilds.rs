@@ -161,7 +161,7 @@ impl Rebuild {
     pub(crate) fn keep(&self, prefix: &[u8], selection: &Selection, state: State) {
         let listing = self.listing(prefix, selection);
         let mut kept = self.rebuilds.kept.lock();
-        kept.retain(|(of, known)| (of, &known.moment) != (&listing, &state.moment));
+        kept.retain(|(of, known)| (of, &known.cut) != (&listing, &state.cut));
         kept.truncate(KEPT_STATES - 1);
         let mut size_bytes = state.size_bytes();
         kept.retain(|(_, known)| {
@@ -173,7 +173,7 @@ impl Rebuild {
 
     pub(crate) fn kept(
         &self,
-        moment: &ResolvedCut,
+        cut: &ResolvedCut,
         prefix: &[u8],
         selection: &Selection,
     ) -> Option<State> {
@@ -181,17 +181,17 @@ impl Rebuild {
         let kept = self.rebuilds.kept.lock();
         let found = kept
             .iter()
-            .find(|(of, state)| *of == listing && state.moment == *moment);
+            .find(|(of, state)| *of == listing && state.cut == *cut);
         found.map(|(_, state)| state.clone())
     }
 
-    pub(crate) async fn state(&mut self, moment: &ResolvedCut, prefix: &[u8]) -> Answer<State> {
-        if let Some(state) = self.kept(moment, prefix, &Selection::default()) {
+    pub(crate) async fn state(&mut self, cut: &ResolvedCut, prefix: &[u8]) -> Answer<State> {
+        if let Some(state) = self.kept(cut, prefix, &Selection::default()) {
             return Ok(state);
         }
-        let moment = moment.clone();
+        let cut = cut.clone();
         let prefix = prefix.to_vec();
-        self.step(Step::Pass, move |brokers| moment.state(brokers, &prefix))
+        self.step(Step::Pass, move |brokers| cut.state(brokers, &prefix))
             .await
     }
 

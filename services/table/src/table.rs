@@ -203,7 +203,7 @@ impl Table {
     fn summary_of_cut(&self, cut: &ResolvedCut) -> BTreeMap<String, String> {
         let mut all = vec![
             (summary::TOPIC_ID, cut.topic_id.to_string()),
-            (summary::CUT, cut.cut().to_string()),
+            (summary::CUT, cut.offsets().to_string()),
             (summary::AT, ottla_client::cut::name(cut)),
         ];
         let starts = self.properties.position.starts();

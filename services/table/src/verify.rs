@@ -80,7 +80,7 @@ pub fn verify(
         let state = cut.state(brokers, &[])?;
         Vec::from_iter((0..count as i32).map(|at| state.offsets(at).clone()))
     };
-    let stands = cut.stands(brokers, &cut.cut().0)?;
+    let stands = cut.stands(brokers, &cut.offsets().0)?;
     let starts: Cut = snapshot.get(summary::START).parse().unwrap_or_default();
     let removed = (0..count).map(|at| {
         let (basis, compacted_to) = (&cut.bases()[at], stands[at].bounds.compacted_to);

@@ -21,10 +21,10 @@ fn all(mut entries: Entries, world: &mut World) -> Vec<Entry> {
 }
 
 /// Asserts the state, both by reading it in pages and by its digest.
-fn assert_state(world: &mut World, moment: &ResolvedCut) {
-    let mut expected: Vec<Entry> = world.map(moment).into_values().collect();
+fn assert_state(world: &mut World, cut: &ResolvedCut) {
+    let mut expected: Vec<Entry> = world.map(cut).into_values().collect();
     expected.sort_by_key(|entry| (entry.partition, entry.record.offset));
-    let (state, mut found, mut after) = (moment.state(world, b"").unwrap(), Vec::new(), None);
+    let (state, mut found, mut after) = (cut.state(world, b"").unwrap(), Vec::new(), None);
     loop {
         let (page, next) = state.page(after, 7);
         found.extend(all(page.records().entries(), world));
@@ -42,12 +42,12 @@ fn assert_state(world: &mut World, moment: &ResolvedCut) {
             .map(|(name, value)| (&name[..], value.as_deref()));
         digests[partition as usize].add(&record.key.unwrap(), &record.value.unwrap(), headers);
     }
-    assert_eq!(moment.digest(world).unwrap(), digests);
+    assert_eq!(cut.digest(world).unwrap(), digests);
 }
 
 fn assert_latest(world: &mut World) {
-    let moment = world.latest();
-    assert_state(world, &moment);
+    let cut = world.latest();
+    assert_state(world, &cut);
 }
 
 /// Creates one partition with one batch per key.
@@ -122,7 +122,7 @@ fn cuts_that_are_not_there_are_refused_with_those_that_are() {
         assert!(said.contains(words), "{said}");
     }
     let soon = ResolvedCut::at(world, TOPIC, &At::Time(500)).unwrap();
-    assert!(world.now_ms > 500 && soon.cut() == world.ends());
+    assert!(world.now_ms > 500 && soon.offsets() == world.ends());
 }
 
 #[test]
@@ -167,13 +167,13 @@ fn the_next_page_is_packed_ahead_and_asked_for_again_if_it_is_lost() {
         let world = &mut World::new(2);
         world.write(0, None, &[(Some("a"), Some("1"))]);
         world.write(1, None, &[(Some("b"), Some("2"))]);
-        let moment = world.latest();
-        let mut pages = moment.state(world, b"").unwrap().records();
+        let cut = world.latest();
+        let mut pages = cut.state(world, b"").unwrap().records();
         assert_eq!(pages.next(world).unwrap().unwrap().partition, 0);
         world.outage = outage;
         world.held.retain(|_, _| !is_forgotten);
         world.logs[1].read.set(0);
-        let expected = world.map(&moment).remove(&b"b"[..]).unwrap();
+        let expected = world.map(&cut).remove(&b"b"[..]).unwrap();
         assert_eq!(all(pages.entries(), world), [expected]);
         assert_eq!(world.logs[1].read.get(), reads);
     }
@@ -198,14 +198,14 @@ fn a_snapshot_or_the_index_spares_the_log() {
 #[test]
 fn a_list_of_committed_records_needs_only_the_log_after_its_first_offset() {
     let world = &mut with_keys(100);
-    let moment = world.latest();
+    let cut = world.latest();
     // Retention advances the log start offset, and keeps the window.
     world.logs[0].bounds.log_start = 50;
     world.logs[0].read.set(0);
-    let committed = moment.committed(world, &[97]).unwrap().remove(0);
+    let committed = cut.committed(world, &[97]).unwrap().remove(0);
     assert_eq!(committed.records, (97..100).collect());
     assert_eq!((committed.removed, world.logs[0].read.get()), (0, 3));
-    let refused = moment.committed(world, &[49]);
+    let refused = cut.committed(world, &[49]);
     assert!(matches!(refused, Err(StateError::OutsideWindow { .. })));
     let committed = world.latest().committed(world, &[49]).unwrap().remove(0);
     assert_eq!((committed.records.len(), committed.removed), (50, 1));
@@ -294,10 +294,10 @@ fn a_damaged_log_gives_no_older_value() {
     world.write(0, None, &[(Some("k0"), Some("newer"))]);
     let newer = &mut world.logs[0].batches[2];
     newer.flipped = Some(memchr::memmem::find(newer.batch.bytes(), b"k0").unwrap());
-    let moment = world.latest();
+    let cut = world.latest();
     for error in [
-        moment.digest(world).unwrap_err(),
-        moment.get(world, &[b"k0"]).unwrap_err(),
+        cut.digest(world).unwrap_err(),
+        cut.get(world, &[b"k0"]).unwrap_err(),
     ] {
         assert!(
             error
@@ -315,10 +315,10 @@ fn a_damaged_abort_marker_does_not_commit_its_transaction() {
     world.write(0, Some(0), &[(Some("k0"), Some("aborted"))]);
     world.end(0, false);
     world.write(0, None, &[(Some("k0"), Some("newer"))]);
-    let moment = world.latest();
+    let cut = world.latest();
     // The marker's type is the last byte of its key.
     world.logs[0].batches[2].flipped = Some(69);
-    let error = moment.digest(world).unwrap_err().to_string();
+    let error = cut.digest(world).unwrap_err().to_string();
     assert!(
         error.ends_with("offset 2: its checksum is wrong"),
         "{error}"

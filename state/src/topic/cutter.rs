@@ -55,9 +55,9 @@ impl<'a> Cutter<'a> {
     pub(super) fn at(&mut self, at: &At) -> Result<ResolvedCut, StateError> {
         let mut backoff = Backoff::default();
         loop {
-            let moment = self.in_known_partitions(at);
+            let cut = self.in_known_partitions(at);
             if self.partition_count <= self.layout.partitions.len() {
-                return moment;
+                return cut;
             }
             let why = "a broker does not know all partitions of the topic yet";
             backoff.wait_or_fail(self.brokers, why)?;
@@ -102,11 +102,11 @@ impl<'a> Cutter<'a> {
         }
         let is_settled = |stand: &Stand| stand.bounds.last_stable == stand.bounds.log_end;
         if !needs_time && first.iter().all(is_settled) {
-            let moment = self.by_markers(&first, None)?;
+            let cut = self.by_markers(&first, None)?;
             let again = self.stands(|_| Edge::Latest)?;
             let is_same = |(now, then): (&Stand, &Stand)| now.bounds.log_end == then.offset;
             if first.len() == 1 || again.iter().zip(&first).all(is_same) {
-                return Ok(moment);
+                return Ok(cut);
             }
         }
         let until = self.brokers.now() + CATCH_UP;
@@ -114,7 +114,7 @@ impl<'a> Cutter<'a> {
         while self.brokers.now() < until {
             let clocks = self.stands(|_| Edge::Latest)?.into_iter();
             match self.by_time(clocks.map(|one| one.bounds.now_ms).max().unwrap_or(0)) {
-                Ok(moment) if moment.has_all_below(&first) => return Ok(moment),
+                Ok(cut) if cut.has_all_below(&first) => return Ok(cut),
                 // The cut at that time misses records, because a transaction's decision timestamp
                 // or a deletion is later. Retry with a later time.
                 Ok(_) | Err(StateError::OutsideWindow { .. }) => backoff.wait(self.brokers)?,
@@ -131,7 +131,7 @@ impl<'a> Cutter<'a> {
         if !by_stamps(&stands) {
             return self.by_markers(&stands, Some(time_ms));
         }
-        let plain = self.moment(&stands, Some(time_ms), bases_of(&stands))?;
+        let plain = self.resolve_cut(&stands, Some(time_ms), bases_of(&stands))?;
         let mut has_markers = has_transactions(&stands);
         if plain.by_timestamps
             && let Some(found_ms) = foreign::unambiguous(self.brokers, &self.layout, time_ms)?
@@ -149,10 +149,10 @@ impl<'a> Cutter<'a> {
             }
         }
         let stands = self.confirmed_stands(Edge::Stamp(time_ms))?;
-        let mut moment = self.moment(&stands, Some(time_ms), bases_of(&stands))?;
-        moment.may_have_open_transactions = true;
-        moment.by_timestamps |= plain.by_timestamps;
-        Ok(moment)
+        let mut cut = self.resolve_cut(&stands, Some(time_ms), bases_of(&stands))?;
+        cut.may_have_open_transactions = true;
+        cut.by_timestamps |= plain.by_timestamps;
+        Ok(cut)
     }
 
     /// Waits until a mirror has caught up to `time_ms`. The clock cannot show that: only a later
@@ -173,7 +173,7 @@ impl<'a> Cutter<'a> {
                 return Ok(stands);
             };
             if !is_following(&stands[at].bounds) || self.brokers.now() >= until {
-                self.moment(&stands, Some(time_ms), bases_of(&stands))?;
+                self.resolve_cut(&stands, Some(time_ms), bases_of(&stands))?;
                 let refusal = Refusal::Failed(MIRROR_LAGS.to_owned());
                 return Err(self.layout.refused(at, refusal));
             }
@@ -207,15 +207,15 @@ impl<'a> Cutter<'a> {
         time_ms: Option<i64>,
     ) -> Result<ResolvedCut, StateError> {
         let mut bases = bases_of(stands);
-        let moment = self.moment(stands, time_ms, bases.clone())?;
+        let cut = self.resolve_cut(stands, time_ms, bases.clone())?;
         if stands.iter().all(|one| one.bounds.marker_skew_ms.is_none()) {
-            return Ok(moment);
+            return Ok(cut);
         }
         torn::find(self.brokers, &self.layout, time_ms, &mut bases)?;
-        self.moment(stands, time_ms, bases)
+        self.resolve_cut(stands, time_ms, bases)
     }
 
-    fn moment(
+    fn resolve_cut(
         &self,
         stands: &[Stand],
         time_ms: Option<i64>,

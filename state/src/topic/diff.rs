@@ -54,12 +54,12 @@ impl Diff {
         let mut pairs = Vec::new();
         for share in Share::all(count(&left), brokers.memory_bytes()) {
             let mut befores = HashMap::<_, _, BuildHasherDefault<DefaultHasher>>::default();
-            Pages::of(&from.moment, &left).visit(brokers, |place, record| {
+            Pages::of(&from.cut, &left).visit(brokers, |place, record| {
                 if let Some(key) = share.admit(record.key()) {
                     befores.insert(key, (place, record.size_bytes(), Digest::of(record).whole));
                 }
             })?;
-            Pages::of(&to.moment, &came).visit(brokers, |after, record| {
+            Pages::of(&to.cut, &came).visit(brokers, |after, record| {
                 match share
                     .admit(record.key())
                     .and_then(|key| befores.remove(&key))
@@ -77,7 +77,7 @@ impl Diff {
             })?;
             if size_of_val(&pairs[..]) > brokers.memory_bytes() {
                 return Err(StateError::Refused {
-                    topic: to.moment.topic.clone(),
+                    topic: to.cut.topic.clone(),
                     partition: pairs[0].after.partition,
                     refusal: Refusal::Failed(TOO_MANY_CHANGES.to_owned()),
                 });
@@ -94,11 +94,11 @@ impl Diff {
             added: count(&afters) - pairs.len() as u64,
             changed: pairs.len() as u64,
             removed: count(&gone),
-            from: from.moment.clone(),
-            afters: Pages::of(&to.moment, &afters).entries(),
+            from: from.cut.clone(),
+            afters: Pages::of(&to.cut, &afters).entries(),
             pairs: pairs.into(),
             befores: VecDeque::new(),
-            gone: Pages::of(&from.moment, &gone).entries(),
+            gone: Pages::of(&from.cut, &gone).entries(),
         })
     }
 
@@ -158,13 +158,13 @@ impl Diff {
 
 /// Returns the records of one state that the other state does not have.
 fn only_in(state: &State, other: &State) -> Result<Vec<Offsets>, StateError> {
-    if state.moment.topic_id == other.moment.topic_id {
+    if state.cut.topic_id == other.cut.topic_id {
         Ok(without(&state.values, &other.values))
-    } else if state.moment.is_archived || other.moment.is_archived {
+    } else if state.cut.is_archived || other.cut.is_archived {
         // An earlier topic of the same name had different records at the same offsets.
         Ok(state.values.to_vec())
     } else {
-        Err(StateError::UnknownTopic(state.moment.topic.clone()))
+        Err(StateError::UnknownTopic(state.cut.topic.clone()))
     }
 }
 

@@ -19,7 +19,7 @@ pub struct Found {
 
 /// A key's committed records that the log still has, oldest first, with tombstones.
 pub struct History {
-    moment: ResolvedCut,
+    cut: ResolvedCut,
     entries: Entries,
     /// By partition: all offsets of the key, and the cached times of one page of them.
     times: BTreeMap<i32, (Offsets, BTreeMap<i64, Option<i64>>)>,
@@ -41,15 +41,15 @@ impl History {
             return Ok(None);
         };
         let offset = entry.record.offset.0;
-        let moment = &self.moment;
+        let cut = &self.cut;
         let known = self.times.get_mut(&entry.partition);
-        let Some((all, times)) = known.filter(|_| moment.has_times) else {
+        let Some((all, times)) = known.filter(|_| cut.has_times) else {
             return Ok(Some((entry, None)));
         };
         if !times.contains_key(&offset) {
             let page = page_of(all, offset);
-            let question = moment.question(entry.partition, Via::Log, Want::Times(page.clone()));
-            let told: Vec<Vec<Option<i64>>> = moment.ask(brokers, &[(None, question)])?;
+            let question = cut.question(entry.partition, Via::Log, Want::Times(page.clone()));
+            let told: Vec<Vec<Option<i64>>> = cut.ask(brokers, &[(None, question)])?;
             *times = page.iter_from(0).zip(told.into_iter().flatten()).collect();
         }
         let since_ms = times.get(&offset).copied().flatten();
@@ -100,7 +100,7 @@ impl ResolvedCut {
         let untimed =
             |(partition, all): (&i32, &Offsets)| (*partition, (all.clone(), BTreeMap::new()));
         Ok(History {
-            moment: self.clone(),
+            cut: self.clone(),
             times: found.iter().map(untimed).collect(),
             entries: Pages::new(self, self.in_order(brokers, found)?.runs).entries(),
         })

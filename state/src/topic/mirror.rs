@@ -32,21 +32,21 @@ impl Cutter<'_> {
         }
         let window = Window::of(&stands);
         if stands.iter().all(|one| is_following(&one.bounds))
-            && let Some(moment) = self.if_copied(window.to_ms)?
+            && let Some(cut) = self.if_copied(window.to_ms)?
         {
             // The cut may not include all records, because timestamps can be in the future.
-            return if !moment.has_all_below(&stands) && self.is_at_rest(&stands)? {
+            return if !cut.has_all_below(&stands) && self.is_at_rest(&stands)? {
                 self.by_markers(&stands, None)
             } else {
-                Ok(moment)
+                Ok(cut)
             };
         }
         let mut why = "no running link has shown that this copy has whole transactions; wait for \
                        its link or restore, or promote it";
         if let Some(copied_ms) = copied_ms(&stands) {
             let time_ms = self.last_settled(copied_ms)?;
-            if let Some(moment) = self.without_expired(time_ms)? {
-                return Ok(moment);
+            if let Some(cut) = self.without_expired(time_ms)? {
+                return Ok(cut);
             }
             why = "the last time at which this copy had whole transactions cannot be rebuilt; a \
                    compacted copy needs an ottla.state.window.ms for that";
@@ -69,7 +69,7 @@ impl Cutter<'_> {
                 refusal: Refusal::Failed(_),
                 ..
             }) => Ok(None),
-            moment => moment.map(Some),
+            cut => cut.map(Some),
         }
     }
 
@@ -77,17 +77,17 @@ impl Cutter<'_> {
     /// are not part of the latest state anyway. Returns `None` if compaction has passed the cut.
     fn without_expired(&mut self, time_ms: i64) -> Result<Option<ResolvedCut>, StateError> {
         let allowed = std::mem::replace(&mut self.allows_partial, true);
-        let moment = self.if_copied(time_ms);
+        let cut = self.if_copied(time_ms);
         self.allows_partial = allowed;
-        let moment = moment?;
+        let cut = cut?;
         let stands = self.stands(|_| Edge::Latest)?;
-        let is_exact = |moment: &ResolvedCut| {
-            let mut pairs = moment.bases.iter().zip(&stands);
+        let is_exact = |cut: &ResolvedCut| {
+            let mut pairs = cut.bases.iter().zip(&stands);
             pairs.all(|(basis, stand)| {
                 basis.end == 0 || stand.bounds.kept().exact_from <= basis.whole_to()
             })
         };
-        Ok(moment.filter(|moment| allowed || is_exact(moment)))
+        Ok(cut.filter(|cut| allowed || is_exact(cut)))
     }
 
     /// Returns true if the source had these end offsets at one instant, without an open

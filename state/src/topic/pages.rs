@@ -40,7 +40,7 @@ impl Page {
 }
 
 pub struct Pages {
-    moment: ResolvedCut,
+    cut: ResolvedCut,
     /// Partitions and their offsets, in the order in which they are read.
     parts: VecDeque<(i32, Offsets)>,
     next_offset: i64,
@@ -54,13 +54,10 @@ pub struct Pages {
 }
 
 impl Pages {
-    pub(super) fn new(
-        moment: &ResolvedCut,
-        parts: impl IntoIterator<Item = (i32, Offsets)>,
-    ) -> Pages {
+    pub(super) fn new(cut: &ResolvedCut, parts: impl IntoIterator<Item = (i32, Offsets)>) -> Pages {
         let parts: VecDeque<_> = parts.into_iter().collect();
         Pages {
-            moment: moment.clone(),
+            cut: cut.clone(),
             total: parts.iter().map(|(_, offsets)| offsets.len()).sum(),
             parts,
             next_offset: 0,
@@ -73,8 +70,8 @@ impl Pages {
     }
 
     /// Reads `offsets`, which is indexed by partition.
-    pub fn of(moment: &ResolvedCut, offsets: &[Offsets]) -> Pages {
-        Pages::new(moment, (0..).zip(offsets.iter().cloned()))
+    pub fn of(cut: &ResolvedCut, offsets: &[Offsets]) -> Pages {
+        Pages::new(cut, (0..).zip(offsets.iter().cloned()))
     }
 
     /// See [`Want::Keys`].
@@ -99,7 +96,7 @@ impl Pages {
         };
         report_progress(brokers, self.done, self.total)?;
         let page: Option<Batches> = match self.ahead.take().and_then(|one| one.answer(brokers)) {
-            None => self.moment.ask(brokers, &[self.question(first)])?.pop(),
+            None => self.cut.ask(brokers, &[self.question(first)])?.pop(),
             page => page,
         };
         let page = page.filter(|page| page.next_offset > first.offset);
@@ -107,7 +104,7 @@ impl Pages {
         self.done += self.parts[0].1.count_in(first.offset..page.next_offset);
         self.next_offset = page.next_offset;
         if let Some(next) = self.seek() {
-            self.ahead = self.moment.leaders.begin(brokers, self.question(next));
+            self.ahead = self.cut.leaders.begin(brokers, self.question(next));
         }
         Ok(Some(Page {
             partition: first.partition,
@@ -137,7 +134,7 @@ impl Pages {
                 max_bytes: PAGE_BYTES_MAX,
             }
         };
-        let question = self.moment.question(first.partition, self.via, want);
+        let question = self.cut.question(first.partition, self.via, want);
         (self.replica, question)
     }
 

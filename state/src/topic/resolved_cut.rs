@@ -74,7 +74,7 @@ impl ResolvedCut {
                 Err(StateError::OutsideWindow { topic, window }) if window.has_archive => {
                     return ResolvedCut::before(brokers, topic, window, at);
                 }
-                moment => return moment,
+                cut => return cut,
             }
             let why = "a leader is behind the others, and may have been replaced";
             backoff.wait_or_fail(brokers, why)?;
@@ -94,7 +94,7 @@ impl ResolvedCut {
                 cutter.allows_partial = true;
                 cutter.at(at)
             }
-            moment => moment,
+            cut => cut,
         }
     }
 
@@ -168,7 +168,7 @@ impl ResolvedCut {
         }
     }
 
-    pub fn cut(&self) -> Cut {
+    pub fn offsets(&self) -> Cut {
         Cut(self.bases.iter().map(|basis| basis.end).collect())
     }
 

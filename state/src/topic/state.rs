@@ -13,7 +13,7 @@ use crate::{Brokers, Cut, Digest, Offsets, StateError};
 /// The set of records that make up a state. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct State {
-    pub moment: ResolvedCut,
+    pub cut: ResolvedCut,
     /// The number of records without a key, which belong to no state.
     pub keyless: u64,
     /// The number of values that are omitted because their key has a later record in another
@@ -45,7 +45,7 @@ impl ResolvedCut {
         let scattered = self.scattered(brokers, &surveys)?;
         let values = surveys.iter().zip(&scattered.shadowed);
         Ok(State {
-            moment: self.clone(),
+            cut: self.clone(),
             keyless: surveys.iter().map(|one| one.keyless.len()).sum(),
             shadowed: scattered.shadowed.iter().map(Offsets::len).sum(),
             tied: scattered.tied,
@@ -160,7 +160,7 @@ impl State {
     /// Returns the offsets from which a consumer must continue to miss no record. They are before
     /// the cut in partitions with transactions that are open at the cut.
     pub fn resume(&self) -> Cut {
-        let all = self.undecided.iter().zip(self.moment.cut().0);
+        let all = self.undecided.iter().zip(self.cut.offsets().0);
         Cut(all
             .map(|(undecided, end)| undecided.first().unwrap_or(end))
             .collect())
@@ -174,7 +174,7 @@ impl State {
     /// For each key that occurs in several partitions, reads its last record in each of them,
     /// including tombstones.
     pub fn scattered(&self) -> Pages {
-        Pages::of(&self.moment, &self.scattered)
+        Pages::of(&self.cut, &self.scattered)
     }
 
     /// Returns the first `limit` records after `after`, and the position of the last of them if
@@ -219,13 +219,13 @@ impl State {
 
     /// Reads the state's records, ordered by partition and offset.
     pub fn records(&self) -> Pages {
-        Pages::of(&self.moment, &self.values)
+        Pages::of(&self.cut, &self.values)
     }
 
     /// Builds the query for one page of records, starting at offset `first`.
     pub fn question(&self, partition: i32, first: i64, max_bytes: u32) -> PartitionQuery {
         let offsets = page_of(self.offsets(partition), first);
-        self.moment
+        self.cut
             .question(partition, Via::Best, Want::Records { offsets, max_bytes })
     }
 }

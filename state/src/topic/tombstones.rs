@@ -47,7 +47,7 @@ pub fn expendable_tombstones(
         key.tombstones.extend((!is_value).then_some(place));
     })?;
     let mut needed = vec![Offsets::default(); state.tombstones.len()];
-    let mut cleared_to = Vec::from_iter(state.moment.bases.iter().map(Basis::whole_to));
+    let mut cleared_to = Vec::from_iter(state.cut.bases.iter().map(Basis::whole_to));
     for (cleared_to, undecided) in cleared_to.iter_mut().zip(state.resume().0) {
         *cleared_to = undecided.min(*cleared_to);
     }

@@ -35,12 +35,12 @@ impl Work {
 
 fn check(states: &States, view: &View, executor: &dyn Executor) {
     announce(states, view, executor);
-    let moment = ResolvedCut::at(
+    let cut = ResolvedCut::at(
         &mut ClusterClient::new(states, executor),
         &view.topic,
         &view.at,
     );
-    view.end_check(moment.map(|moment| moment.cut()), executor.now());
+    view.end_check(cut.map(|cut| cut.offsets()), executor.now());
 }
 
 /// Announces the view's name to the other brokers. A client uses the view's id with leaders and
@@ -79,7 +79,7 @@ fn keep(states: &States, permit: &StatePermit, executor: &dyn Executor) {
 fn build(states: &States, view: &View, executor: &dyn Executor) -> Result<(), StateError> {
     let is_wanted = || view.is_wanted(UNASKED, executor.now());
     let client = &mut ClusterClient::new(states, executor).while_wanted(is_wanted);
-    let moment = ResolvedCut::at(client, &view.topic, &view.at)?;
-    view.built(moment.state(client, &[])?);
+    let cut = ResolvedCut::at(client, &view.topic, &view.at)?;
+    view.built(cut.state(client, &[])?);
     Ok(())
 }

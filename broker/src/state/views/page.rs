@@ -61,7 +61,7 @@ impl Page {
     ) -> Result<PartitionRead, ErrorCode> {
         let turn = self
             .state
-            .moment
+            .cut
             .is_archived
             .then(|| states.archive_turn.try_lock());
         if let Some(None) = turn {
@@ -79,7 +79,7 @@ impl Page {
         // for that time, so rebuild it from there. This works only for a cut by time: after
         // retention, the same offsets describe a different state.
         if matches!((&found, &turn), (Err(Refusal::Removed), None))
-            && self.state.moment.time_ms.is_some()
+            && self.state.cut.time_ms.is_some()
             && states.archive.is_some()
         {
             self.view.forget_state();

@@ -32,7 +32,7 @@ pub(super) fn describe(
     for group in groups {
         refuse_share_group(cluster, group)?;
     }
-    let moment = moment(cluster, &cut::parse(at)?)?;
+    let cut = cut(cluster, &cut::parse(at)?)?;
     let mut table = Table::new(&[
         "group",
         "topic",
@@ -43,9 +43,9 @@ pub(super) fn describe(
     ]);
     let mut failures = Vec::new();
     for group in groups {
-        let then = committed(cluster, &moment, group)?;
+        let then = committed(cluster, &cut, group)?;
         if then.is_empty() {
-            failures.push(nothing(group, &moment));
+            failures.push(nothing(group, &cut));
             continue;
         }
         let now = cluster.committed(group)?;
@@ -74,10 +74,10 @@ pub(super) fn offsets(
     at: &str,
 ) -> Outcome<BTreeMap<PartitionKey, i64>> {
     refuse_share_group(cluster, group)?;
-    let moment = moment(cluster, &cut::parse(at)?)?;
-    let mut then = committed(cluster, &moment, group)?;
+    let cut = cut(cluster, &cut::parse(at)?)?;
+    let mut then = committed(cluster, &cut, group)?;
     if then.is_empty() {
-        return Err(nothing(group, &moment));
+        return Err(nothing(group, &cut));
     }
     let now = cluster.committed(group)?;
     for (topic, partition) in now.keys().filter(|place| !then.contains_key(place)) {
@@ -117,26 +117,26 @@ pub(crate) fn refuse_share_group(cluster: &mut Cluster, group: &str) -> Outcome 
         .hint("`ottla group seek --to TIME` moves a group to the records of that time"))
 }
 
-pub(crate) fn moment(cluster: &mut Cluster, at: &At) -> Outcome<ResolvedCut> {
-    let moment = ResolvedCut::at(&mut Remote::new(cluster), OFFSETS_TOPIC, at).map_err(fault)?;
-    if moment.is_archived {
+pub(crate) fn resolve_cut(cluster: &mut Cluster, at: &At) -> Outcome<ResolvedCut> {
+    let cut = ResolvedCut::at(&mut Remote::new(cluster), OFFSETS_TOPIC, at).map_err(fault)?;
+    if cut.is_archived {
         log_notice("reading the committed offsets of that time from the archive");
     }
-    if moment.by_timestamps {
+    if cut.by_timestamps {
         log_notice(
             "append times are not known that far back: using the timestamps of the commits instead",
         );
     }
-    Ok(moment)
+    Ok(cut)
 }
 
 pub(crate) fn committed(
     cluster: &mut Cluster,
-    moment: &ResolvedCut,
+    cut: &ResolvedCut,
     group: &str,
 ) -> Outcome<Committed> {
     let brokers = &mut Remote::new(cluster);
-    let state = moment.state(brokers, &GroupRecord::offsets_prefix(group));
+    let state = cut.state(brokers, &GroupRecord::offsets_prefix(group));
     let mut entries = state.map_err(fault)?.records().entries();
     let mut committed = Committed::new();
     while let Some(entry) = entries.next(brokers).map_err(fault)? {
@@ -156,10 +156,8 @@ pub(crate) fn committed(
     Ok(committed)
 }
 
-pub(crate) fn nothing(group: &str, moment: &ResolvedCut) -> Fault {
-    let when = moment
-        .time_ms
-        .map_or_else(|| "that cut".to_owned(), time_text);
+pub(crate) fn nothing(group: &str, cut: &ResolvedCut) -> Fault {
+    let when = cut.time_ms.map_or_else(|| "that cut".to_owned(), time_text);
     let what = format!("group \"{group}\" had no committed offsets at {when}");
     Fault::new("E1209", Exit::NotFound, what).hint("`ottla group list` shows the current groups")
 }

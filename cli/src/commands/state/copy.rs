@@ -62,14 +62,14 @@ pub(crate) struct CopyArgs {
 pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
     let prefix = args.prefix.bytes()?;
     let into = &args.into;
-    let (mut session, moment) = Session::at(&args.state, client)?;
+    let (mut session, cut) = Session::at(&args.state, client)?;
     if args.follow {
-        needs_logs("--follow", &moment)?;
+        needs_logs("--follow", &cut)?;
     }
     let mut writer = args.write.writer(Producer::new(client.connect()?), into);
     session.catch_interrupt()?;
-    create_like(session.cluster(client)?, &moment, args)?;
-    let copied = session.state(&moment, &prefix).and_then(|state| {
+    create_like(session.cluster(client)?, &cut, args)?;
+    let copied = session.state(&cut, &prefix).and_then(|state| {
         session.each(state.records(), |partition, record| {
             writer.stored.clear();
             Ok(writer.add(row::of_page(partition, record).into_record())?)
@@ -90,7 +90,7 @@ pub(super) fn run(args: &CopyArgs, client: &ClientArgs) -> Outcome {
     notice!(
         "{} at {} copied into {into}",
         counted(state.keys(), "key"),
-        shown(&moment)
+        shown(&cut)
     );
     print_skipped(&state);
     writer.stored.clear();
@@ -122,7 +122,7 @@ fn create_like(cluster: &mut Cluster, source: &ResolvedCut, args: &CopyArgs) -> 
     let factors = Factors::read(cluster, &described);
     let replicas = described.first().and_then(|topic| factors.of_topic(topic));
     let replicas = replicas.map(|count| count as i16);
-    let count = source.cut().0.len() as i32;
+    let count = source.offsets().0.len() as i32;
     let configs = Vec::from_iter(configs);
     let topic = new_topic(&args.into, count, replicas.unwrap_or(-1), &configs);
     create(cluster, topic, false).map_err(|fault| match fault.kind {
@@ -153,7 +153,7 @@ fn follow<'a>(
         next_offset,
         stop_offset: i64::MAX,
     };
-    let cut = state.moment.cut().0;
+    let cut = state.cut.offsets().0;
     let mut next = state.resume().0;
     reader.assign_topic(topic, next.iter().copied().map(onwards))?;
     notice!("following {topic}; press Ctrl-C to stop");

@@ -50,11 +50,11 @@ pub(super) fn run(args: &DiffArgs, client: &ClientArgs) -> Outcome {
     let to = cut::parse(&args.to)?;
     let prefix = args.prefix.bytes()?;
     let mut session = Session::reading(&args.archive, client)?;
-    let from = session.moment(&args.topic, &from)?;
+    let from = session.resolve_cut(&args.topic, &from)?;
     let to = if args.live {
-        session.live_moment(&args.topic, &to, client)?
+        session.live_cut(&args.topic, &to, client)?
     } else {
-        session.moment(&args.topic, &to)?
+        session.resolve_cut(&args.topic, &to)?
     };
     let from = session.state(&from, &prefix)?;
     let to = session.state(&to, &prefix)?;
@@ -105,7 +105,7 @@ pub(super) fn between(session: &mut Session, from: &State, to: &State) -> Outcom
         removed,
         ..
     } = diff;
-    let cuts = format!("from {} to {}", shown(&from.moment), shown(&to.moment));
+    let cuts = format!("from {} to {}", shown(&from.cut), shown(&to.cut));
     notice!("{added} added, {changed} changed, {removed} removed {cuts}");
     print_skipped(to);
     Ok(diff)

@@ -68,23 +68,23 @@ pub(super) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
         return Ok(());
     };
     let mut session = Session::reading(&args.archive, client)?;
-    let moment = session.moment(topic, &at)?;
-    let digests = session.ask(|brokers| moment.digest(brokers))?;
+    let resolved = session.resolve_cut(topic, &at)?;
+    let digests = session.ask(|brokers| resolved.digest(brokers))?;
     let mut all = Digest::default();
-    for (partition, (offset, digest)) in moment.cut().0.into_iter().zip(digests).enumerate() {
+    for (partition, (offset, digest)) in resolved.offsets().0.into_iter().zip(digests).enumerate() {
         all += digest;
         if args.partitions {
             add(json!(partition), json!(offset), &digest);
         }
     }
     if !args.partitions {
-        add(json!(topic), json!(moment.cut().to_string()), &all);
+        add(json!(topic), json!(resolved.offsets().to_string()), &all);
     }
     clear_progress();
     table.print(client.output);
     let Some(file) = file else { return Ok(()) };
     if (all.keys, sum(&all)) != (file.digest.keys, sum(&file.digest)) {
-        return fail_at_first_difference(&mut session, &moment, file, with_headers);
+        return fail_at_first_difference(&mut session, &resolved, file, with_headers);
     }
     log_notice(if with_headers {
         "equal in keys, values and headers"
@@ -96,18 +96,18 @@ pub(super) fn run(args: &DigestArgs, client: &ClientArgs) -> Outcome {
 
 fn fail_at_first_difference(
     session: &mut Session,
-    moment: &ResolvedCut,
+    cut: &ResolvedCut,
     mut file: StateFile,
     with_headers: bool,
 ) -> Outcome {
     let what = format!(
         "the file differs from the state of \"{}\" at {}",
-        moment.topic,
-        shown(moment)
+        cut.topic,
+        shown(cut)
     );
     let mut fault = Fault::new("E1723", Exit::Unhealthy, what);
     file.has_headers = with_headers;
-    let pages = session.state(moment, &[])?.records();
+    let pages = session.state(cut, &[])?.records();
     session.each(pages, |partition, record| {
         file.check_and_remove(row::of_page(partition, record))
             .map_err(|why| fault.clone().why(why))

@@ -94,7 +94,7 @@ struct Counts {
 impl Export<'_> {
     pub(super) fn write(
         &self,
-        moment: &ResolvedCut,
+        cut: &ResolvedCut,
         schemas: &mut dyn Schemas,
         records: Records<'_>,
     ) -> Outcome {
@@ -115,7 +115,7 @@ impl Export<'_> {
             Ok::<_, Fault>((columns, counts))
         };
         let (counts, errors) = match self.target {
-            Target::Sqlite(path) => sqlite::create(path, moment, |database| {
+            Target::Sqlite(path) => sqlite::create(path, cut, |database| {
                 let (columns, _) = pass(Columns::new(), &mut |_| Ok(()))?;
                 let mut tables = sqlite::TypedTables::new(path, database, &columns)?;
                 let mut add = |row: &Row<'_>| same(row, &columns).and_then(|()| tables.add(row));
@@ -126,7 +126,7 @@ impl Export<'_> {
             Target::Parquet(path) => {
                 let drafts = parquet::Drafts::new(path)?;
                 let (columns, _) = pass(Columns::new(), &mut |_| Ok(()))?;
-                let mut files = drafts.begin(&columns, moment)?;
+                let mut files = drafts.begin(&columns, cut)?;
                 let mut add = |row: &Row<'_>| same(row, &columns).and_then(|()| files.add(row));
                 let (_, counts) = pass(columns.clone(), &mut add)?;
                 files.finish(counts.errors > 0)?;

@@ -44,12 +44,12 @@ impl Drafts {
         Ok(Drafts([draft(path.into())?, draft(errors_path(path))?]))
     }
 
-    pub(super) fn begin(self, columns: &Columns, moment: &ResolvedCut) -> Outcome<Files> {
+    pub(super) fn begin(self, columns: &Columns, cut: &ResolvedCut) -> Outcome<Files> {
         let mut metadata = vec![
-            ("ottla.topic", moment.topic.clone()),
-            ("ottla.offsets", moment.cut().to_string()),
+            ("ottla.topic", cut.topic.clone()),
+            ("ottla.offsets", cut.offsets().to_string()),
         ];
-        metadata.extend(moment.time_ms.map(|it| ("ottla.time", show_time(it))));
+        metadata.extend(cut.time_ms.map(|it| ("ottla.time", show_time(it))));
         let output = |(path, draft), columns: &Columns, is_errors| -> Outcome<Output> {
             let file = ParquetFile::new(columns, is_errors, &metadata)?;
             Ok(Output { path, draft, file })

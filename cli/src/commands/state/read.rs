@@ -46,18 +46,17 @@ impl KeyArgs {
     /// version of its schema.
     fn open(&self, client: &ClientArgs) -> Outcome<(Session, ResolvedCut, Vec<Vec<u8>>)> {
         let typed = decoded(&self.key, self.base64)?;
-        let (mut session, moment) = Session::reading_at(&self.archive, &self.state, client)?;
+        let (mut session, cut) = Session::reading_at(&self.archive, &self.state, client)?;
         let encoders = self.schema.encoders(client, || session.schemas(client))?;
         if encoders.is_empty() {
-            return Ok((session, moment, vec![typed]));
+            return Ok((session, cut, vec![typed]));
         }
         let mut keys = key_encodings(&encoders, &typed, Encoder::encode)?;
-        let first =
-            session.ask(|brokers| moment.history(brokers, &slices(&keys))?.next(brokers))?;
+        let first = session.ask(|brokers| cut.history(brokers, &slices(&keys))?.next(brokers))?;
         if first.is_none() {
             keys = key_encodings(&encoders, &typed, Encoder::encode_bare)?;
         }
-        Ok((session, moment, keys))
+        Ok((session, cut, keys))
     }
 }
 
@@ -161,7 +160,7 @@ impl Destination {
         session: &mut Session,
         output: OutputFormat,
         table: &str,
-        moment: &ResolvedCut,
+        cut: &ResolvedCut,
         fill: impl FnOnce(&mut Session, Sink<'_>) -> Outcome<T>,
     ) -> Outcome<T> {
         let has_since = table == "history";
@@ -171,7 +170,7 @@ impl Destination {
             return printer.finish().map(|()| filled);
         };
         session.catch_interrupt()?;
-        let filled = sqlite::write(path, table, has_since, moment, |rows| {
+        let filled = sqlite::write(path, table, has_since, cut, |rows| {
             fill(session, Sink::Table(rows))
         })?;
         notice!("wrote the table \"{table}\" to {}", path.display());
@@ -190,10 +189,9 @@ pub(super) fn decoded(text: &str, is_base64: bool) -> Outcome<Vec<u8>> {
 
 pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
     let selection = args.select.parse(&args.of.archive)?;
-    let (mut session, moment, keys) = args.of.open(client)?;
-    let mut decode = select::decode(&session, &moment, &selection, client);
-    let value =
-        session.ask(|brokers| selection.get(brokers, &moment, &slices(&keys), &mut decode))?;
+    let (mut session, cut, keys) = args.of.open(client)?;
+    let mut decode = select::decode(&session, &cut, &selection, client);
+    let value = session.ask(|brokers| selection.get(brokers, &cut, &slices(&keys), &mut decode))?;
     select::print_removed(value.removed);
     let found = value.found;
     for (at, RecordPosition { partition, offset }) in (1..).zip(&found.others) {
@@ -207,8 +205,8 @@ pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
     let Some(entry) = found.entry else {
         let typed = decoded(&args.of.key, args.of.base64)?;
         let key = quoted(&typed);
-        let topic = &moment.topic;
-        let at = shown(&moment);
+        let topic = &cut.topic;
+        let at = shown(&cut);
         let what = if value.is_filtered_out {
             format!("the value of key {key} at {at} does not satisfy --where")
         } else {
@@ -223,39 +221,36 @@ pub(super) fn get(args: &GetArgs, client: &ClientArgs) -> Outcome {
     } else {
         args.destination.decoder(&session, client)
     };
-    let row = decoder.row(&moment.topic, || row::of_entry(&entry));
+    let row = decoder.row(&cut.topic, || row::of_entry(&entry));
     if args.raw {
         clear_progress();
         let [_, value] = row.shown();
         put_bytes(value.text().unwrap_or_default());
         return Ok(());
     }
-    args.destination.write(
-        &mut session,
-        client.output,
-        "state",
-        &moment,
-        |_, mut sink| sink.add(row),
-    )
+    args.destination
+        .write(&mut session, client.output, "state", &cut, |_, mut sink| {
+            sink.add(row)
+        })
 }
 
 pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
     let prefix = args.prefix.bytes()?;
     let selection = args.select.parse(&args.archive)?;
-    let (mut session, moment) = Session::reading_at(&args.archive, &args.state, client)?;
+    let (mut session, cut) = Session::reading_at(&args.archive, &args.state, client)?;
     let mut decoder = args.destination.decoder(&session, client);
     let fill = |session: &mut Session, mut sink: Sink<'_>| {
-        let state = session.state(&moment, &prefix)?;
+        let state = session.state(&cut, &prefix)?;
         if !selection.is_plain() {
             let count = select::each(session, client, (&state, &selection), args.limit, |entry| {
-                sink.add(decoder.row(&moment.topic, || row::of_entry(entry)))
+                sink.add(decoder.row(&cut.topic, || row::of_entry(entry)))
             })?;
             return Ok((state, count));
         }
         let first = args.limit.map(|limit| state.page(None, limit).0);
         let pages = first.as_ref().unwrap_or(&state).records();
         session.each(pages, |partition, record| {
-            sink.add(decoder.row(&moment.topic, || row::of_page(partition, record)))
+            sink.add(decoder.row(&cut.topic, || row::of_page(partition, record)))
         })?;
         let count = state.keys();
         Ok((state, count))
@@ -264,16 +259,16 @@ pub(super) fn dump(args: &DumpArgs, client: &ClientArgs) -> Outcome {
     let (state, count) = match args.typed.export(to.as_ref(), decode.is_refused()) {
         Some(export) => {
             session.catch_interrupt()?;
-            let state = session.state(&moment, &prefix)?;
+            let state = session.state(&cut, &prefix)?;
             let selected = (&state, &selection);
             let count = dump_typed(&export, &mut session, client, selected, args.limit)?;
             (state, count)
         }
-        None => (args.destination).write(&mut session, client.output, "state", &moment, fill)?,
+        None => (args.destination).write(&mut session, client.output, "state", &cut, fill)?,
     };
     let some = args.limit.filter(|limit| (1..count).contains(limit));
     let some = some.map(|limit| format!("{limit} of ")).unwrap_or_default();
-    notice!("{some}{} at {}", counted(count, "key"), shown(&moment));
+    notice!("{some}{} at {}", counted(count, "key"), shown(&cut));
     print_skipped(&state);
     Ok(())
 }
@@ -286,10 +281,10 @@ fn dump_typed(
     (state, selection): (&State, &Selection),
     limit: Option<u64>,
 ) -> Outcome<u64> {
-    let mut schemas = ColumnSchemas::new(&state.moment.topic, session.schemas(client), client);
+    let mut schemas = ColumnSchemas::new(&state.cut.topic, session.schemas(client), client);
     let first = limit.map(|limit| state.page(None, limit).0);
     let mut count = state.keys();
-    export.write(&state.moment, &mut schemas, &mut |take| {
+    export.write(&state.cut, &mut schemas, &mut |take| {
         if selection.is_plain() {
             let pages = first.as_ref().unwrap_or(state).records();
             return session.each(pages, |partition, record| {
@@ -305,26 +300,26 @@ fn dump_typed(
 }
 
 pub(super) fn history(args: &HistoryArgs, client: &ClientArgs) -> Outcome {
-    let (mut session, moment, keys) = args.of.open(client)?;
+    let (mut session, cut, keys) = args.of.open(client)?;
     let mut decoder = args.destination.decoder(&session, client);
     let fill = |session: &mut Session, mut sink: Sink<'_>| {
-        let mut entries = session.ask(|brokers| moment.history(brokers, &slices(&keys)))?;
+        let mut entries = session.ask(|brokers| cut.history(brokers, &slices(&keys)))?;
         let mut count = 0;
         while let Some(entry) = session.ask(|brokers| entries.next(brokers))? {
-            sink.add(decoder.row(&moment.topic, || row::of_history(&entry)))?;
+            sink.add(decoder.row(&cut.topic, || row::of_history(&entry)))?;
             count += 1;
         }
         Ok(count)
     };
     let count = args
         .destination
-        .write(&mut session, client.output, "history", &moment, fill)?;
-    notice!("{} up to {}", counted(count, "record"), shown(&moment));
-    let from = if moment.is_archived {
-        moment.complete_from
+        .write(&mut session, client.output, "history", &cut, fill)?;
+    notice!("{} up to {}", counted(count, "record"), shown(&cut));
+    let from = if cut.is_archived {
+        cut.complete_from
     } else {
         // Fetch the window again, because compaction may have run in the meantime.
-        session.window(&moment.topic)?.from
+        session.window(&cut.topic)?.from
     };
     if from.0.iter().any(|offset| *offset > 0) {
         notice!("before offsets {from}, records may have been removed");

@@ -85,7 +85,7 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
         )?)
     };
     let producer = args.yes.then(begin).transpose()?;
-    let now = session.live_moment(topic, &At::Latest, client)?;
+    let now = session.live_cut(topic, &At::Latest, client)?;
     check_partitions(&then, &now)?;
     let latest = session.state(&now, &prefix)?;
     let diff = diff::between(&mut session, &latest, &wanted)?;
@@ -127,7 +127,7 @@ pub(super) fn run(args: &RevertArgs, client: &ClientArgs) -> Outcome {
 /// Resolves the cut to go back to. The usual hint for a cut outside the window suggests
 /// `--partial`, which a revert refuses.
 pub(super) fn earlier_cut(session: &mut Session, topic: &str, at: &At) -> Outcome<ResolvedCut> {
-    session.moment(topic, at).map_err(|fault| {
+    session.resolve_cut(topic, at).map_err(|fault| {
         if fault.id != Reason::CutOutsideWindow.id() {
             return fault;
         }
@@ -204,7 +204,7 @@ fn send(
     let mut undo = session.ask(|brokers| Undo::new(brokers, latest))?;
     session.doing = "appending";
     while let Some(change) = session.ask(|brokers| diff.next(brokers))? {
-        let decoded = decoder.sides(&latest.moment.topic, &change);
+        let decoded = decoder.sides(&latest.cut.topic, &change);
         printer.change(&change, &decoded)?;
         undo.write(&change, writer)?;
     }

@@ -34,7 +34,7 @@ pub(super) fn run(args: &RevertArgs, at: &At, client: &ClientArgs) -> Outcome {
     let mut session = Session::open(client)?;
     let time_ms = match at {
         At::Time(time_ms) => Some(*time_ms),
-        At::Age(_) => session.moment(&args.topics[0], at)?.time_ms,
+        At::Age(_) => session.resolve_cut(&args.topics[0], at)?.time_ms,
         At::Latest | At::Offsets(_) => None,
     };
     let time_ms = time_ms.ok_or_else(|| {
@@ -77,7 +77,7 @@ pub(super) fn run(args: &RevertArgs, at: &At, client: &ClientArgs) -> Outcome {
     let mut written = Vec::new();
     let mut sent = Ok(());
     for topic in &mut changes {
-        let name = topic.latest.moment.topic.clone();
+        let name = topic.latest.cut.topic.clone();
         let mut writer = args.write.writer(producer, &name);
         sent = sent.and_then(|()| topic.send(&mut session, &mut writer));
         producer = writer.producer;
@@ -115,7 +115,7 @@ impl TopicChanges {
         let then = exactly_at(session, topic, time_ms)?;
         let wanted = session.state(&then, b"")?;
         let latest = settled_state(session, topic)?;
-        check_partitions(&then, &latest.moment)?;
+        check_partitions(&then, &latest.cut)?;
         session.doing = "comparing";
         let diff = session.ask(|brokers| Diff::between(brokers, &latest, &wanted))?;
         let keys = diff.added + diff.changed + diff.removed;
@@ -151,9 +151,9 @@ fn exactly_at(session: &mut Session, topic: &str, time_ms: i64) -> Outcome<Resol
 
 /// Returns a topic's latest state. An open transaction could still change it after the revert.
 fn settled_state(session: &mut Session, topic: &str) -> Outcome<State> {
-    let now = session.moment(topic, &At::Latest)?;
+    let now = session.resolve_cut(topic, &At::Latest)?;
     let state = session.state(&now, b"")?;
-    if state.resume() == now.cut() {
+    if state.resume() == now.offsets() {
         return Ok(state);
     }
     let what = format!("a transaction is open in \"{topic}\"");
@@ -210,7 +210,7 @@ fn print_plan(changes: &[TopicChanges], positions: &Positions, client: &ClientAr
     ]);
     let none = None::<i64>;
     for TopicChanges { latest, keys, .. } in changes {
-        let topic = &latest.moment.topic;
+        let topic = &latest.cut.topic;
         table.row(cells![topic, keys, none, none, none, none, none]);
     }
     for (group, moves) in &positions.groups {

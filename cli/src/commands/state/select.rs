@@ -50,7 +50,7 @@ impl SelectArgs {
 /// Returns the decoder for folds and filters, which does not depend on how records are shown.
 pub(super) fn decode(
     session: &Session,
-    moment: &ResolvedCut,
+    cut: &ResolvedCut,
     selection: &Selection,
     client: &ClientArgs,
 ) -> Decode {
@@ -62,7 +62,7 @@ pub(super) fn decode(
             .decoder_with(true, client, || session.schemas(client))
             .with_defaults(selection.needs_defaults())
     };
-    let topic = moment.topic.clone();
+    let topic = cut.topic.clone();
     Box::new(move |entry| decoder.row(&topic, || row::of_entry(entry)).decoded)
 }
 
@@ -77,7 +77,7 @@ pub(super) fn each(
     // Without a filter the number is known, so the keys beyond the limit need not be folded.
     let first = limit.filter(|_| selection.filter.is_empty());
     let first = first.map(|limit| state.page(None, limit).0);
-    let decode = decode(session, &state.moment, selection, client);
+    let decode = decode(session, &state.cut, selection, client);
     session.doing = "reading records";
     let count = session.ask(|brokers| {
         let wanted = first.as_ref().unwrap_or(state);

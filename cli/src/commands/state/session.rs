@@ -71,8 +71,8 @@ impl Session {
     ) -> Outcome<(Session, ResolvedCut)> {
         let at = args.at.parse()?;
         let mut session = Session::reading(from, client)?;
-        let moment = session.moment(&args.topic, &at)?;
-        Ok((session, moment))
+        let cut = session.resolve_cut(&args.topic, &at)?;
+        Ok((session, cut))
     }
 
     pub(super) fn cluster(&mut self, client: &ClientArgs) -> Outcome<&mut Cluster> {
@@ -114,50 +114,50 @@ impl Session {
         Ok(outcome?)
     }
 
-    pub(super) fn moment(&mut self, topic: &str, at: &At) -> Outcome<ResolvedCut> {
+    pub(super) fn resolve_cut(&mut self, topic: &str, at: &At) -> Outcome<ResolvedCut> {
         match &self.archive {
-            Some(archive) => Ok(archive.moment(topic, at).inspect(print_cut_caveats)?),
-            None => self.asked_moment(topic, at),
+            Some(archive) => Ok(archive.resolve_cut(topic, at).inspect(print_cut_caveats)?),
+            None => self.requested_cut(topic, at),
         }
     }
 
     /// Resolves a cut in the cluster, even if the session reads from an archive.
-    pub(super) fn live_moment(
+    pub(super) fn live_cut(
         &mut self,
         topic: &str,
         at: &At,
         client: &ClientArgs,
     ) -> Outcome<ResolvedCut> {
         self.cluster(client)?;
-        self.asked_moment(topic, at)
+        self.requested_cut(topic, at)
     }
 
-    fn asked_moment(&mut self, topic: &str, at: &At) -> Outcome<ResolvedCut> {
+    fn requested_cut(&mut self, topic: &str, at: &At) -> Outcome<ResolvedCut> {
         let cut = if self.allows_partial {
             ResolvedCut::partial_at
         } else {
             ResolvedCut::at
         };
-        let moment = self
+        let resolved = self
             .ask(|brokers| cut(brokers, topic, at))
             .inspect(print_cut_caveats)?;
-        if moment.is_partial() {
+        if resolved.is_partial() {
             notice!(
                 "this state is partial: records before offsets {} may have been removed, so keys \
                  may be missing, deleted ones may be back, and values may be older",
-                moment.complete_from
+                resolved.complete_from
             );
         }
-        if moment.is_archived {
+        if resolved.is_archived {
             log_notice(
                 "this cut is older than the state window of the brokers' logs, so it is read from \
                  the archive",
             );
         }
-        Ok(moment)
+        Ok(resolved)
     }
 
-    /// Returns the schema source for the records at cuts from [`Session::moment`].
+    /// Returns the schema source for the records at cuts from [`Session::cut`].
     pub(super) fn schemas(&self, client: &ClientArgs) -> Schemas {
         match &self.archive {
             Some(archive) => self
@@ -183,8 +183,8 @@ impl Session {
         }
     }
 
-    pub(super) fn state(&mut self, moment: &ResolvedCut, prefix: &[u8]) -> Outcome<State> {
-        self.ask(|brokers| moment.state(brokers, prefix))
+    pub(super) fn state(&mut self, cut: &ResolvedCut, prefix: &[u8]) -> Outcome<State> {
+        self.ask(|brokers| cut.state(brokers, prefix))
     }
 
     /// Calls `take` for each record and its partition, while another thread fetches the next page.
@@ -211,34 +211,34 @@ impl Session {
     }
 }
 
-fn print_cut_caveats(moment: &ResolvedCut) {
-    if moment.needs_time() {
-        let time = cut::name(moment);
+fn print_cut_caveats(cut: &ResolvedCut) {
+    if cut.needs_time() {
+        let time = cut::name(cut);
         notice!(
             "a transaction was being committed at this cut: use --at {time} to get this state \
              again, because its offsets alone do not identify it"
         );
     }
-    if moment.may_have_expired {
+    if cut.may_have_expired {
         log_notice(
             "retention ran between the backups around this time, so the state may include old \
              records that had already been deleted. Use the time of a backup for an exact \
              state",
         );
     }
-    if moment.by_timestamps {
+    if cut.by_timestamps {
         notice!(
             "the append times of these records are not known, so the cut is based on their \
              timestamps, at {}",
-            cut::name(moment)
+            cut::name(cut)
         );
     }
 }
 
 /// Fails if the cut is only in the archive. For operations that need the brokers' logs.
-pub(super) fn needs_logs(work: &str, moment: &ResolvedCut) -> Outcome {
+pub(super) fn needs_logs(work: &str, cut: &ResolvedCut) -> Outcome {
     let what = format!("{work} needs a cut that the brokers' logs still have");
-    if moment.is_archived {
+    if cut.is_archived {
         Err(Fault::new("E2092", Exit::NotFound, what))
     } else {
         Ok(())
@@ -246,10 +246,10 @@ pub(super) fn needs_logs(work: &str, moment: &ResolvedCut) -> Outcome {
 }
 
 /// Formats a cut. The time is shown in UTC, so that a user who meant another time zone notices.
-pub(super) fn shown(moment: &ResolvedCut) -> String {
-    match moment.time_ms {
-        Some(time_ms) => format!("{} (offsets {})", time_text(time_ms), moment.cut()),
-        None => format!("offsets {}", moment.cut()),
+pub(super) fn shown(cut: &ResolvedCut) -> String {
+    match cut.time_ms {
+        Some(time_ms) => format!("{} (offsets {})", time_text(time_ms), cut.offsets()),
+        None => format!("offsets {}", cut.offsets()),
     }
 }
 

@@ -18,7 +18,7 @@ use crate::files::{draft_of, not_made};
 /// and the cut.
 pub(super) fn create<T>(
     path: &Path,
-    moment: &ResolvedCut,
+    resolved: &ResolvedCut,
     fill: impl FnOnce(&Connection) -> Outcome<T>,
 ) -> Outcome<T> {
     let of_sql = |error| failed(path, error);
@@ -28,9 +28,9 @@ pub(super) fn create<T>(
          CREATE TABLE cut (topic TEXT, offsets TEXT, time TEXT);";
     database.execute_batch(begin).map_err(of_sql)?;
     let cut = (
-        &moment.topic,
-        moment.cut().to_string(),
-        moment.time_ms.map(show_time),
+        &resolved.topic,
+        resolved.offsets().to_string(),
+        resolved.time_ms.map(show_time),
     );
     database
         .execute("INSERT INTO cut VALUES (?, ?, ?)", cut)
@@ -55,7 +55,7 @@ pub(super) fn write<T>(
     path: &Path,
     table: &str,
     has_since: bool,
-    moment: &ResolvedCut,
+    cut: &ResolvedCut,
     fill: impl FnOnce(Rows<'_>) -> Outcome<T>,
 ) -> Outcome<T> {
     let of_sql = |error| failed(path, error);
@@ -64,7 +64,7 @@ pub(super) fn write<T>(
     } else {
         ("", "")
     };
-    create(path, moment, |database| {
+    create(path, cut, |database| {
         let begin = format!(
             "CREATE TABLE {table} (key TEXT NOT NULL, value TEXT, headers TEXT, \
              partition INTEGER, offset INTEGER, timestamp INTEGER{column});"

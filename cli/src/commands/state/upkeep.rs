@@ -73,9 +73,9 @@ pub(super) fn snapshot(args: &SnapshotArgs, client: &ClientArgs) -> Outcome {
 }
 
 pub(super) fn verify(args: &StateArgs, client: &ClientArgs) -> Outcome {
-    let (mut session, moment) = Session::at(args, client)?;
-    needs_logs("comparing replicas", &moment)?;
-    let checks = session.ask(|brokers| moment.verify(brokers))?;
+    let (mut session, cut) = Session::at(args, client)?;
+    needs_logs("comparing replicas", &cut)?;
+    let checks = session.ask(|brokers| cut.verify(brokers))?;
     let mut table = Table::new(&["partition", "broker", "from", "verdict", "keys", "detail"]);
     let mut wrong = 0;
     let mut unchecked = 0;
@@ -112,7 +112,7 @@ pub(super) fn verify(args: &StateArgs, client: &ClientArgs) -> Outcome {
     clear_progress();
     table.print(client.output);
     let all = checks.len();
-    let at = shown(&moment);
+    let at = shown(&cut);
     if wrong > 0 {
         let what = format!(
             "{wrong} of {all} checked replicas, snapshots and indexes differ from \
@@ -124,7 +124,7 @@ pub(super) fn verify(args: &StateArgs, client: &ClientArgs) -> Outcome {
         let what = format!("{unchecked} of {all} could not be compared; the others are equal");
         return Err(Fault::new("E1725", Exit::Partial, what));
     }
-    if all > moment.cut().0.len() {
+    if all > cut.offsets().0.len() {
         notice!("all equal at {at}")
     } else {
         log_notice("the log is readable; there is no replica, snapshot or index to compare it with")

@@ -12,16 +12,16 @@ use crate::fault::Outcome;
 use crate::output::{OutputFormat, Table, cells, notice, put};
 
 pub(super) fn run(args: &StateArgs, client: &ClientArgs) -> Outcome {
-    let (mut session, mut moment) = Session::at(args, client)?;
-    if args.at.parse()? == At::Latest && name_of(&moment).len() > MAX_NAME_LEN {
+    let (mut session, mut resolved) = Session::at(args, client)?;
+    if args.at.parse()? == At::Latest && name_of(&resolved).len() > MAX_NAME_LEN {
         // Clients limit the length of topic names. A name with a time is short for any number of
         // partitions.
-        moment = session.moment(&args.topic, &At::Age(1))?;
+        resolved = session.resolve_cut(&args.topic, &At::Age(1))?;
     }
-    let name = name_of(&moment);
-    let cut = moment.cut();
-    let resume = if moment.may_have_open_transactions {
-        session.state(&moment, &[])?.resume()
+    let name = name_of(&resolved);
+    let cut = resolved.offsets();
+    let resume = if resolved.may_have_open_transactions {
+        session.state(&resolved, &[])?.resume()
     } else {
         cut.clone()
     };
@@ -43,9 +43,9 @@ pub(super) fn run(args: &StateArgs, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-fn name_of(moment: &ResolvedCut) -> String {
-    match moment.time_ms {
-        Some(time_ms) => view_name::at_time(&moment.topic, time_ms),
-        None => view_name::at_offsets(&moment.topic, &moment.cut()),
+fn name_of(cut: &ResolvedCut) -> String {
+    match cut.time_ms {
+        Some(time_ms) => view_name::at_time(&cut.topic, time_ms),
+        None => view_name::at_offsets(&cut.topic, &cut.offsets()),
     }
 }

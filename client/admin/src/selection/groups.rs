@@ -139,7 +139,7 @@ impl Groups {
                 slot.buffered = Some(Vec::new());
             }
         })?;
-        let mut pages = Pages::of(&self.state.moment, &self.events_of(&group));
+        let mut pages = Pages::of(&self.state.cut, &self.events_of(&group));
         while let Some(page) = pages.next(brokers)? {
             page.each(|record| {
                 group.add_event(page.partition, record, (&self.fold, decode));
@@ -151,7 +151,7 @@ impl Groups {
                 let last = group.slots.remove(0).last;
                 self.after = Some(position(&last));
                 let key = last.record.key.unwrap_or_default();
-                let history = self.state.moment.history(brokers, &[&key])?;
+                let history = self.state.cut.history(brokers, &[&key])?;
                 let entry = fold_history(brokers, history, &self.fold, decode)?;
                 return Ok(Some(Vec::from_iter(entry)));
             }
@@ -212,7 +212,7 @@ impl Groups {
             offsets[event.partition as usize].insert(event.record.offset.0);
         }
         let mut untimed: u64 = offsets.iter().map(Offsets::len).sum();
-        let keys = Pages::of(&self.state.moment, &offsets).keys_only();
+        let keys = Pages::of(&self.state.cut, &offsets).keys_only();
         keys.visit(brokers, |place, record| {
             if let Some(events) = group.slot(record).and_then(|slot| slot.buffered.as_mut())
                 && let Ok(at) = events.binary_search_by_key(&place, |(_, event)| position(event))
@@ -223,7 +223,7 @@ impl Groups {
         })?;
         if untimed > 0 {
             let why = "compaction removed events while they were being read".to_owned();
-            return Err(super::events_removed(&self.state.moment, why));
+            return Err(super::events_removed(&self.state.cut, why));
         }
         Ok(())
     }

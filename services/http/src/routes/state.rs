@@ -31,24 +31,24 @@ use crate::route::JSON;
 struct StateHeaders(HeaderMap);
 
 impl StateHeaders {
-    fn of(moment: &ResolvedCut) -> StateHeaders {
+    fn of(cut: &ResolvedCut) -> StateHeaders {
         StateHeaders(HeaderMap::new())
-            .with("ottla-at", cut::name(moment))
-            .with("ottla-cut", moment.cut())
-            .with_optional("ottla-time", moment.time_ms.map(time_text))
-            .basis(moment)
+            .with("ottla-at", cut::name(cut))
+            .with("ottla-cut", cut.offsets())
+            .with_optional("ottla-time", cut.time_ms.map(time_text))
+            .basis(cut)
     }
 
-    fn basis(self, moment: &ResolvedCut) -> StateHeaders {
-        self.with_optional("ottla-cut-by", moment.by_timestamps.then_some("timestamps"))
-            .with_optional("ottla-source", moment.is_archived.then_some("archive"))
+    fn basis(self, cut: &ResolvedCut) -> StateHeaders {
+        self.with_optional("ottla-cut-by", cut.by_timestamps.then_some("timestamps"))
+            .with_optional("ottla-source", cut.is_archived.then_some("archive"))
             .with_optional(
                 "ottla-may-have-expired",
-                moment.may_have_expired.then_some(true),
+                cut.may_have_expired.then_some(true),
             )
             .with_optional(
                 "ottla-partial",
-                moment.is_partial().then_some(&moment.complete_from),
+                cut.is_partial().then_some(&cut.complete_from),
             )
     }
 
@@ -85,10 +85,10 @@ pub(crate) async fn list(
     let (at, after) = params.start()?;
     let prefix = params.prefix()?;
     let selection = params.select.parse(params.when.is_partial())?;
-    let moment = rebuild
+    let cut = rebuild
         .resolve_cut(&topic, at, params.when.is_partial())
         .await?;
-    let state = select::state(&mut rebuild, &moment, &prefix, &selection).await?;
+    let state = select::state(&mut rebuild, &cut, &prefix, &selection).await?;
     let whole = state.clone();
     let page = rebuild.step(Step::Short, move |_| {
         Ok(match (after, params.limit) {
@@ -97,12 +97,12 @@ pub(crate) async fn list(
         })
     });
     let (page, last) = page.await?;
-    let head = StateHeaders::of(&moment)
+    let head = StateHeaders::of(&cut)
         .with("ottla-keys", state.keys())
         .with("ottla-keyless", state.keyless)
         .with("ottla-shadowed", state.shadowed)
         .with_optional("ottla-tied", Some(state.tied).filter(|count| *count > 0))
-        .with_optional("ottla-next", last.map(|last| params::after(last, &moment)));
+        .with_optional("ottla-next", last.map(|last| params::after(last, &cut)));
     if last.is_some() {
         rebuild.keep(&prefix, &selection, state);
     }
@@ -137,16 +137,16 @@ pub(crate) async fn key(
 ) -> Answer<Response> {
     let (topic, key) = topic_and_key(&uri, params.base64.as_deref())?;
     let selection = params.select.parse(params.when.is_partial())?;
-    let moment = params.when.resolve(&topic, &mut rebuild).await?;
-    let head = StateHeaders::of(&moment);
+    let cut = params.when.resolve(&topic, &mut rebuild).await?;
+    let head = StateHeaders::of(&cut);
     let mut decoder = decoder(&rebuild.node, params.decode);
-    let mut decode = select::decode(&rebuild.node, &moment, &selection);
+    let mut decode = select::decode(&rebuild.node, &cut, &selection);
     let found = rebuild.step(Step::Key, move |brokers| {
-        let value = selection.get(brokers, &moment, &[&key], &mut decode)?;
+        let value = selection.get(brokers, &cut, &[&key], &mut decode)?;
         let mut line = Vec::new();
         if let Some(entry) = &value.found.entry {
             decoder
-                .row(&moment.topic, || row::of_entry(entry))
+                .row(&cut.topic, || row::of_entry(entry))
                 .put_line(&mut line);
         }
         Ok((line, value))
@@ -183,10 +183,10 @@ pub(crate) async fn history(
     mut rebuild: Rebuild,
 ) -> Answer<Response> {
     let (topic, key) = topic_and_key(&uri, params.base64.as_deref())?;
-    let moment = params.when.resolve(&topic, &mut rebuild).await?;
-    let head = StateHeaders::of(&moment);
+    let cut = params.when.resolve(&topic, &mut rebuild).await?;
+    let head = StateHeaders::of(&cut);
     let mut entries = rebuild
-        .step(Step::Key, move |brokers| moment.history(brokers, &[&key]))
+        .step(Step::Key, move |brokers| cut.history(brokers, &[&key]))
         .await?;
     let mut decoder = decoder(&rebuild.node, params.decode);
     let lines = rebuild.lines(move |brokers, piece| {
@@ -216,7 +216,7 @@ pub(crate) async fn diff(
     let from = rebuild.resolve_cut(&topic, from, is_partial).await?;
     let to = rebuild.resolve_cut(&topic, to, is_partial).await?;
     let head = StateHeaders::of(&to)
-        .with("ottla-from", from.cut())
+        .with("ottla-from", from.offsets())
         .basis(&from);
     let permit = Arc::clone(&rebuild.rebuilds.differences)
         .acquire_owned()
@@ -288,11 +288,11 @@ pub(crate) async fn digest(
     Query(when): Query<When>,
     mut rebuild: Rebuild,
 ) -> Answer<Response> {
-    let moment = when.resolve(&topic, &mut rebuild).await?;
-    let head = StateHeaders::of(&moment);
-    let cut = moment.cut();
+    let resolved = when.resolve(&topic, &mut rebuild).await?;
+    let head = StateHeaders::of(&resolved);
+    let cut = resolved.offsets();
     let digests = rebuild
-        .step(Step::Pass, move |brokers| moment.digest(brokers))
+        .step(Step::Pass, move |brokers| resolved.digest(brokers))
         .await?;
     let mut all = Digest::default();
     let mut partitions = Vec::new();

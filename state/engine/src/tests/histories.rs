@@ -78,37 +78,37 @@ fn any_state(world: &mut World, chance: &mut StdRng) -> Option<State> {
     match ResolvedCut::at(world, TOPIC, &at) {
         // The cut tears a transaction whose records have permanently superseded earlier ones.
         Err(StateError::OutsideWindow { .. }) if matches!(at, At::Offsets(_)) => None,
-        moment => Some(moment.unwrap().state(world, b"").unwrap()),
+        cut => Some(cut.unwrap().state(world, b"").unwrap()),
     }
 }
 
-fn assert_keys(world: &mut World, moment: &ResolvedCut, key: &[u8]) {
-    let (mut records, mut map) = (world.replay(moment), world.map(moment));
+fn assert_keys(world: &mut World, cut: &ResolvedCut, key: &[u8]) {
+    let (mut records, mut map) = (world.replay(cut), world.map(cut));
     records.retain(|entry| entry.record.key.as_deref() == Some(key));
-    let mut history = moment.history(world, &[key]).unwrap();
+    let mut history = cut.history(world, &[key]).unwrap();
     let told = Vec::from_iter(std::iter::from_fn(|| history.next(world).unwrap()));
     assert!(told.iter().map(|(entry, _)| entry).eq(&records));
     for (entry, since_ms) in &told {
         assert_eq!(*since_ms, Some(world.since_ms(entry)));
     }
-    let found = moment.get(world, &[key]).unwrap();
+    let found = cut.get(world, &[key]).unwrap();
     assert_eq!(found.entry.as_ref(), map.get(key));
     let partitions: BTreeSet<i32> = records.iter().map(|entry| entry.partition).collect();
     assert_eq!(found.others.len(), partitions.len().saturating_sub(1));
     map.retain(|other, _| other.starts_with(&key[..2]));
     let some = all(
-        moment.state(world, &key[..2]).unwrap().records().entries(),
+        cut.state(world, &key[..2]).unwrap().records().entries(),
         world,
     );
     assert!(some.len() == map.len() && map.values().all(|entry| some.contains(entry)));
 }
 
 fn assert_committed(world: &mut World, state: &State, chance: &mut StdRng) {
-    let (moment, ends) = (&state.moment, state.moment.cut().0);
+    let (cut, ends) = (&state.cut, state.cut.offsets().0);
     let mut from = Vec::from_iter(ends.iter().map(|end| chance.random_range(0..end + 2)));
     from.truncate(chance.random_range(0..=ends.len() + 1));
     let first = |partition: usize| from.get(partition).copied().unwrap_or(0);
-    let committed = moment.committed(world, &from).unwrap();
+    let committed = cut.committed(world, &from).unwrap();
     for (at, one) in committed.iter().enumerate() {
         let undecided = state.undecided(at as i32).clone();
         assert_eq!(one.undecided, undecided.from(first(at)));
@@ -116,15 +116,15 @@ fn assert_committed(world: &mut World, state: &State, chance: &mut StdRng) {
         let removed = (first(at)..ends[at]).filter(|offset| !present.contains(offset));
         assert_eq!(one.removed, removed.count() as u64);
     }
-    let mut expected = world.replay(moment);
+    let mut expected = world.replay(cut);
     expected.retain(|entry| entry.record.offset.0 >= first(entry.partition as usize));
     expected.sort_by_key(|entry| (entry.partition, entry.record.offset));
     let offsets = Vec::from_iter(committed.into_iter().map(|one| one.records));
-    assert_eq!(all(Pages::of(moment, &offsets).entries(), world), expected);
+    assert_eq!(all(Pages::of(cut, &offsets).entries(), world), expected);
 }
 
 fn assert_diff(world: &mut World, from: &State, to: &State) {
-    let [old, new] = [from, to].map(|state| world.map(&state.moment));
+    let [old, new] = [from, to].map(|state| world.map(&state.cut));
     let value = |entry: &Option<Entry>| entry.as_ref().map(|entry| entry.record.value.clone());
     let keys: BTreeSet<_> = old.keys().chain(new.keys()).collect();
     let pairs = keys.iter().map(|key| Change {
@@ -162,11 +162,11 @@ fn every_answer_equals_a_plain_replay() {
             else {
                 continue;
             };
-            assert_state(world, &one.moment);
-            assert_keys(world, &one.moment, key(chance).as_bytes());
+            assert_state(world, &one.cut);
+            assert_keys(world, &one.cut, key(chance).as_bytes());
             assert_committed(world, &one, &mut chance.clone());
             assert_diff(world, &one, &other);
-            for check in one.moment.verify(world).unwrap() {
+            for check in one.cut.verify(world).unwrap() {
                 assert!(matches!(check.verdict, CheckResult::Equal(_)), "{check:?}");
             }
             compared += 1;

@@ -303,8 +303,8 @@ impl World {
     }
 
     /// Returns the records that are visible at the cut, in append order.
-    pub(super) fn replay(&self, moment: &ResolvedCut) -> Vec<Entry> {
-        let (cut, mut all) = (&moment.cut(), Vec::new());
+    pub(super) fn replay(&self, resolved: &ResolvedCut) -> Vec<Entry> {
+        let (cut, mut all) = (&resolved.offsets(), Vec::new());
         for partition in 0..self.logs.len() {
             let entry = |(time_ms, record)| {
                 (
@@ -315,15 +315,15 @@ impl World {
                     },
                 )
             };
-            all.extend(self.committed(partition, cut, moment.time_ms).map(entry));
+            all.extend(self.committed(partition, cut, resolved.time_ms).map(entry));
         }
         all.sort_by_key(|(time_ms, _)| *time_ms);
         all.into_iter().map(|(_, entry)| entry).collect()
     }
 
-    pub(super) fn map(&self, moment: &ResolvedCut) -> BTreeMap<Bytes, Entry> {
+    pub(super) fn map(&self, cut: &ResolvedCut) -> BTreeMap<Bytes, Entry> {
         let keyed = self
-            .replay(moment)
+            .replay(cut)
             .into_iter()
             .filter_map(|one| Some((one.record.key.clone()?, one)));
         let mut map: BTreeMap<_, _> = keyed.collect();

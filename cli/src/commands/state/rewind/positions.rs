@@ -93,7 +93,7 @@ impl Positions {
         let mut all = Vec::new();
         for &group in groups {
             let cluster = session.cluster(client)?;
-            let cut = past::moment(cluster, &At::Time(time_ms))?;
+            let cut = past::cut(cluster, &At::Time(time_ms))?;
             let offsets = Offsets {
                 group,
                 time_ms,
@@ -177,7 +177,7 @@ impl Positions {
                 let what = format!("two groups read the intermediate topic \"{}\"", topic.name);
                 return Err(Fault::usage(what).why("each would get the records of the other again"));
             }
-            let ends = settled_state(session, topic.name)?.moment.cut().0;
+            let ends = settled_state(session, topic.name)?.cut.offsets().0;
             let pending = Pending::find(session, topic, &moves, offsets.time_ms)?;
             for (partition, it) in &mut moves {
                 (it.to, it.repeated) = (ends[*partition as usize], Some(0));
@@ -281,7 +281,8 @@ impl Offsets<'_> {
                 None if from.is_none() => continue,
                 None => {
                     if ends_then.is_none() {
-                        ends_then = Some(exactly_at(session, topic.name, self.time_ms)?.cut().0);
+                        ends_then =
+                            Some(exactly_at(session, topic.name, self.time_ms)?.offsets().0);
                     }
                     let end = ends_then.iter().flatten().nth(partition as usize);
                     if end.is_some_and(|end| *end > 0) {
@@ -320,7 +321,7 @@ impl Offsets<'_> {
         }
         let stands = session.ask(|brokers| {
             let now = ResolvedCut::at(brokers, topic, &At::Latest)?;
-            now.stands(brokers, &now.cut().0)
+            now.stands(brokers, &now.offsets().0)
         })?;
         for (partition, stand) in (0..).zip(stands) {
             let end = stand.bounds.compacted_to;
@@ -354,13 +355,13 @@ impl Pending {
         let cut = exactly_at(session, topic.name, time_ms)?;
         let unread = |(it, end): (&Move, i64)| it.to..end.max(it.to);
         Ok(Some(Pending {
-            offsets: moves.values().zip(cut.cut().0).map(unread).collect(),
+            offsets: moves.values().zip(cut.offsets().0).map(unread).collect(),
             then: session.state(&cut, b"")?,
         }))
     }
 
     pub(super) fn topic(&self) -> &str {
-        &self.then.moment.topic
+        &self.then.cut.topic
     }
 
     /// Appends the records again, with their partitions and timestamps.

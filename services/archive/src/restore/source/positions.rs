@@ -71,10 +71,10 @@ impl Source {
 
     fn commits(&self, archived: &Archived) -> Result<Groups, StateError> {
         let ids = BTreeMap::from_iter(self.topics.iter().map(|topic| (&topic.name, topic.id)));
-        let moment = archived.moment(OFFSETS_TOPIC, &At::Time(self.time_ms))?;
+        let cut = archived.resolve_cut(OFFSETS_TOPIC, &At::Time(self.time_ms))?;
         let brokers = &mut archived.brokers();
         let mut groups = Groups::new();
-        let mut entries = moment.state(brokers, &[])?.records().entries();
+        let mut entries = cut.state(brokers, &[])?.records().entries();
         while let Some(entry) = entries.next(brokers)? {
             let key = entry.record.key.unwrap_or_default();
             let decoded = GroupRecord::decode(&key, entry.record.value.as_deref());

@@ -171,9 +171,9 @@ impl Listing {
 /// Formats the continuation token that [`Listing::start`] parses, on this broker or any other.
 pub(super) fn after(
     RecordPosition { partition, offset }: RecordPosition,
-    moment: &ResolvedCut,
+    cut: &ResolvedCut,
 ) -> String {
-    format!("{partition}:{offset}@{}", cut::name(moment))
+    format!("{partition}:{offset}@{}", cut::name(cut))
 }
 
 /// Decodes base64 if the flag is set. Accepts both alphabets, optional padding, and a space in

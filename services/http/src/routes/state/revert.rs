@@ -287,8 +287,8 @@ fn changed_since(
 ) -> Answer<impl Fn(&[u8]) -> bool + use<>> {
     let (hasher, mut hashes) = (RandomState::new(), HashSet::new());
     if let Some(seen) = seen {
-        let seen = ResolvedCut::at(brokers, &latest.moment.topic, &seen)?;
-        if seen != latest.moment {
+        let seen = ResolvedCut::at(brokers, &latest.cut.topic, &seen)?;
+        if seen != latest.cut {
             let seen = seen.state(brokers, prefix)?;
             let mut diff = Diff::between(brokers, &seen, latest)?;
             while let Some(change) = diff.next(brokers)? {

@@ -71,11 +71,11 @@ impl Select {
 /// Returns the decoder for folds and filters, which does not depend on how records are shown.
 pub(super) fn decode(
     node: &UserSession,
-    moment: &ResolvedCut,
+    cut: &ResolvedCut,
     selection: &Selection,
 ) -> selection::Decode {
     let mut decoder = decoder(node, Some(Decode::Json)).with_defaults(selection.needs_defaults());
-    let topic = moment.topic.clone();
+    let topic = cut.topic.clone();
     Box::new(move |entry| decoder.row(&topic, || row::of_entry(entry)).decoded)
 }
 
@@ -83,18 +83,18 @@ pub(super) fn decode(
 /// the end of a listing are known before its first page is sent.
 pub(super) async fn state(
     rebuild: &mut Rebuild,
-    moment: &ResolvedCut,
+    cut: &ResolvedCut,
     prefix: &[u8],
     selection: &Selection,
 ) -> Answer<State> {
-    if let Some(state) = rebuild.kept(moment, prefix, selection) {
+    if let Some(state) = rebuild.kept(cut, prefix, selection) {
         return Ok(state);
     }
-    let state = rebuild.state(moment, prefix).await?;
+    let state = rebuild.state(cut, prefix).await?;
     if selection.filter.is_empty() {
         return Ok(state);
     }
-    let (selection, decode) = (selection.clone(), decode(&rebuild.node, moment, selection));
+    let (selection, decode) = (selection.clone(), decode(&rebuild.node, cut, selection));
     let fold_bytes = rebuild.node.config.memory.bytes_for(Budget::FOLD);
     let filtered = rebuild.step(Step::Pass, move |brokers| {
         let selected = selection.read(brokers, &state, decode, fold_bytes)?;
@@ -113,8 +113,8 @@ pub(super) async fn folded(
 ) -> Answer<(Body, u64)> {
     let permit = Arc::clone(&rebuild.rebuilds.folds).acquire_owned().await;
     let (topic, decode) = (
-        page.moment.topic.clone(),
-        decode(&rebuild.node, &page.moment, &selection),
+        page.cut.topic.clone(),
+        decode(&rebuild.node, &page.cut, &selection),
     );
     let fold_bytes = rebuild.node.config.memory.bytes_for(Budget::FOLD);
     let begun = rebuild.step(Step::Pass, move |brokers| {

@@ -119,18 +119,18 @@ impl States {
 
     fn ask(&mut self, topic: &str, at: &At) -> Result<Answers, StateError> {
         let before = self.world.noted;
-        let moment = ResolvedCut::at(self, topic, at)?;
-        let state = moment.state(self, &[])?;
+        let cut = ResolvedCut::at(self, topic, at)?;
+        let state = cut.state(self, &[])?;
         let (mut pages, mut entries) = (state.records().entries(), Vec::new());
         while let Some(entry) = pages.next(self)? {
             entries.push(entry);
         }
         let key = self.world.rng.random_range(0..KEYS);
         Ok(Answers {
-            digests: moment.digest(self)?,
-            found: moment.get(self, &[&[key]])?.entry,
+            digests: cut.digest(self)?,
+            found: cut.get(self, &[&[key]])?.entry,
             checks: match self.world.rng.random_ratio(1, 4) {
-                true => moment.verify(self)?,
+                true => cut.verify(self)?,
                 false => Vec::new(),
             },
             is_steady: before == self.world.noted,
@@ -214,11 +214,11 @@ impl States {
 
     /// Checks the cut, and returns each partition's offset range for non-transactional records.
     fn check_cut(&self, topic: usize, at: &At, state: &State) -> Result<Vec<Range<usize>>, String> {
-        let (moment, cut) = (&state.moment, state.moment.cut());
+        let (resolved, cut) = (&state.cut, state.cut.offsets());
         if matches!(at, At::Offsets(asked) if *asked != cut) {
             return Err(format!("the cut is {cut}"));
         }
-        if moment.by_timestamps
+        if resolved.by_timestamps
             && self
                 .world
                 .machines
@@ -237,14 +237,14 @@ impl States {
             };
             let since_ms = since_ms.ok_or_else(|| format!("no leader began at {}", basis.start))?;
             let end = basis.plain_end.unwrap_or(basis.end);
-            if let Some(time_ms) = moment.time_ms {
+            if let Some(time_ms) = resolved.time_ms {
                 let (least, most) = self.reference.cuts_at((topic, index), time_ms);
                 if time_ms + self.reference.skew_ms < *since_ms {
                     return Err(format!(
                         "answered, but partition {index} begins at {since_ms}"
                     ));
                 }
-                if !moment.by_timestamps && !(least..=most).contains(&end) {
+                if !resolved.by_timestamps && !(least..=most).contains(&end) {
                     return Err(format!("the cut is {cut}, not {index}:{least}"));
                 }
             }
@@ -302,11 +302,11 @@ impl States {
     }
 
     fn verify(&mut self, topic: usize, at: &At, got: &Answers) -> Result<(), String> {
-        let (moment, plain) = (&got.state.moment, self.check_cut(topic, at, &got.state)?);
+        let (cut, plain) = (&got.state.cut, self.check_cut(topic, at, &got.state)?);
         self.count("cuts of deposed leaders", self.has_asked_deposed);
-        let rule = moment
+        let rule = cut
             .time_ms
-            .map_or_else(|| Rule::Markers(topic, moment.cut()), Rule::Stamps);
+            .map_or_else(|| Rule::Markers(topic, cut.offsets()), Rule::Stamps);
         let (lasts, mut unsure) = (self.replay(topic, &plain, &rule), BTreeSet::new());
         let mut wanted = Vec::new();
         for rivals in lasts.chunk_by(|one, next| key_of(one) == key_of(next)) {
@@ -324,14 +324,14 @@ impl States {
             let missing = places(wanted.iter().copied().filter(|one| !entries.contains(one)));
             return Err(format!(
                 "{plain:?} at {:?}: has {extra:?}, lacks {missing:?}",
-                moment.time_ms
+                cut.time_ms
             ));
         }
         if got.is_steady || unsure.is_empty() {
             got.agree()?;
         }
         self.count("states", true);
-        self.count("states by timestamps", moment.by_timestamps);
+        self.count("states by timestamps", cut.by_timestamps);
         self.count("keys compared", wanted.len() as u64);
         self.count("keys left open", unsure.len() as u64);
         Ok(())
