@@ -25,7 +25,7 @@ pub struct Span {
 /// A lower bound of the state window (the part of the history at which state can still be read),
 /// caused by a deletion or a compaction of records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Edge {
+pub struct WindowBound {
     /// All removed records were below this offset.
     pub below: Offset,
     /// The offset of the oldest point in history whose state does not need the removed records.
@@ -38,10 +38,10 @@ pub struct Edge {
 /// to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendTimeMetadata {
-    pub deletion: Edge,
+    pub deletion: WindowBound,
     /// The bound of the window that compaction has caused. It has the default value unless these
     /// batches were compacted.
-    pub compaction: Edge,
+    pub compaction: WindowBound,
     pub marker_skew_ms: Option<i64>,
     pub spans: Vec<Span>,
 }
@@ -55,12 +55,12 @@ pub struct Removals {
     pub kept_from: Offset,
     /// The window bounds caused by deletions before the one in [`AppendTimeMetadata::deletion`],
     /// oldest first.
-    pub earlier: Vec<Edge>,
+    pub earlier: Vec<WindowBound>,
 }
 
-impl Edge {
-    pub fn max(self, other: Edge) -> Edge {
-        Edge {
+impl WindowBound {
+    pub fn max(self, other: WindowBound) -> WindowBound {
+        WindowBound {
             below: self.below.max(other.below),
             cut: self.cut.max(other.cut),
             time_ms: self.time_ms.max(other.time_ms),
@@ -73,16 +73,16 @@ impl Edge {
         }
     }
 
-    pub fn read(reader: &mut Reader<'_>) -> Option<Edge> {
-        Some(Edge {
+    pub fn read(reader: &mut Reader<'_>) -> Option<WindowBound> {
+        Some(WindowBound {
             below: Offset(optional(reader)??),
             cut: Offset(optional(reader)??),
             time_ms: optional(reader)?,
         })
     }
 
-    pub fn read_all(reader: &mut Reader<'_>) -> Option<Vec<Edge>> {
-        std::iter::from_fn(|| (reader.remaining() > 0).then(|| Edge::read(reader))).collect()
+    pub fn read_all(reader: &mut Reader<'_>) -> Option<Vec<WindowBound>> {
+        std::iter::from_fn(|| (reader.remaining() > 0).then(|| WindowBound::read(reader))).collect()
     }
 }
 
@@ -91,7 +91,7 @@ impl Removals {
         let mut out = BytesMut::new();
         put_varlong(&mut out, self.purged_below.0);
         put_varlong(&mut out, self.kept_from.0);
-        self.earlier.iter().for_each(|edge| edge.put(&mut out));
+        self.earlier.iter().for_each(|bound| bound.put(&mut out));
         out.freeze()
     }
 
@@ -100,7 +100,7 @@ impl Removals {
         Some(Removals {
             purged_below: Offset(optional(reader)??),
             kept_from: Offset(optional(reader)??),
-            earlier: Edge::read_all(reader)?,
+            earlier: WindowBound::read_all(reader)?,
         })
     }
 }
@@ -117,8 +117,8 @@ impl AppendTimeMetadata {
     pub fn decode(bytes: &[u8]) -> Option<AppendTimeMetadata> {
         let reader = &mut Reader::new(bytes);
         Some(AppendTimeMetadata {
-            deletion: Edge::read(reader)?,
-            compaction: Edge::read(reader)?,
+            deletion: WindowBound::read(reader)?,
+            compaction: WindowBound::read(reader)?,
             marker_skew_ms: optional(reader)?,
             spans: read_spans(reader)?,
         })

@@ -69,7 +69,8 @@ impl PartitionQuery {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Query {
-    Stand(Edge),
+    #[serde(rename = "Stand")]
+    CutPosition(CutPoint),
     /// The commit markers whose decision timestamps (stamps) are in this range.
     Commits(RangeInclusive<i64>),
     /// For a partition of `__transaction_state`: the commits that involve this topic and whose
@@ -116,7 +117,7 @@ impl Query {
 
 /// The point at which one partition is cut.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum Edge {
+pub enum CutPoint {
     Latest,
     /// After the last record that was appended up to this time.
     Time(i64),
@@ -197,7 +198,8 @@ pub enum Want {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Answer {
-    Stand(Stand),
+    #[serde(rename = "Stand")]
+    CutPosition(CutPosition),
     Commits(Vec<(Commit, i64)>),
     Committing(Vec<Commit>),
     Torn(Vec<Basis>),
@@ -216,7 +218,7 @@ pub enum Answer {
 /// The leader's answer for one cut: the offset, leader epoch, log bounds and the append times
 /// around it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Stand {
+pub struct CutPosition {
     pub bounds: Bounds,
     pub offset: i64,
     pub epoch: i32,
@@ -400,7 +402,7 @@ impl Answer {
             Answer::Times(times) => size_of_val(&times[..]),
             Answer::Offsets(offsets) => offsets.size_bytes(),
             Answer::Batches(batches) => batches.bytes.len(),
-            Answer::Stand(_)
+            Answer::CutPosition(_)
             | Answer::Decided(_)
             | Answer::Digest(_)
             | Answer::Snapshots(_)
@@ -427,7 +429,7 @@ macro_rules! expected {
     )*};
 }
 expected!(
-    Stand: Stand, Commits: Vec<(Commit, i64)>, Committing: Vec<Commit>, Survey: Survey,
+    CutPosition: CutPosition, Commits: Vec<(Commit, i64)>, Committing: Vec<Commit>, Survey: Survey,
     Digest: (Digest, Placements), Offsets: Offsets, Batches: Batches, Snapshots: Vec<SnapshotInfo>,
     Torn: Vec<Basis>, ArchivedCut: Result<ArchivedCut, MissingCut>, Decided: i64,
     Endings: Vec<Ending>, Times: Vec<Option<i64>>, Committed: Committed

@@ -86,7 +86,7 @@ pub use error::{
     AppendError, BadRecord, BadRecords, Fault, InvalidRecord, LogError, ReadError, RecordRule,
 };
 pub use history::{
-    AppendTimeMetadata, Edge, History, Kept, Reached, Removals, Shrinking, Span, Timeline,
+    AppendTimeMetadata, History, Kept, Reached, Removals, Shrinking, Span, Timeline, WindowBound,
 };
 pub use index::AbortedTransaction;
 pub use lookup::{ByTime, TimeSearch, TimestampOffset, search_batch};

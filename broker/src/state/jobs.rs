@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use ottla_replica::purgatory::Waiter;
 use ottla_state::Refusal;
-use ottla_state::query::{self, Answer, Edge, PartitionQuery, Query, Want, Work};
+use ottla_state::query::{self, Answer, CutPoint, PartitionQuery, Query, Want, Work};
 use parking_lot::Mutex;
 use rand::Rng;
 
@@ -56,7 +56,7 @@ impl Lane {
             | Query::State(.., Want::Committed { .. })
             | Query::Commits(_)
             | Query::Endings(_)
-            | Query::Stand(Edge::Stamp(_)) => Lane::Search,
+            | Query::CutPosition(CutPoint::Stamp(_)) => Lane::Search,
             Query::Torn(..) | Query::Decided(_) => Lane::Cluster,
             _ => Lane::Quick,
         }

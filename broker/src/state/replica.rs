@@ -12,7 +12,7 @@ use ottla_replica::cleaner::YieldPolicy;
 use ottla_replica::log_dirs::Room;
 use ottla_replica::partition::{Isolation, Partition, PartitionError, ReadFrom, Reading};
 use ottla_state::Refusal;
-use ottla_state::query::{Bounds, Edge, Kept};
+use ottla_state::query::{Bounds, CutPoint, Kept};
 use ottla_state_engine::partition::{Replica, Source};
 use ottla_storage::disk::{Disk, RecordData};
 use ottla_storage::layout::partition_dir;
@@ -190,11 +190,11 @@ impl Replica for Hosted<'_> {
         Ok((offset.0, by_timestamps))
     }
 
-    fn start_at(&self, edge: Edge) -> Result<i64, Refusal> {
-        let start = self.partition.start_after(|deletion| match edge {
-            Edge::Latest => true,
-            Edge::Time(time_ms) | Edge::Stamp(time_ms) => deletion.time_ms <= Some(time_ms),
-            Edge::Offset(offset) => deletion.cut.0 <= offset,
+    fn start_at(&self, point: CutPoint) -> Result<i64, Refusal> {
+        let start = self.partition.start_after(|deletion| match point {
+            CutPoint::Latest => true,
+            CutPoint::Time(time_ms) | CutPoint::Stamp(time_ms) => deletion.time_ms <= Some(time_ms),
+            CutPoint::Offset(offset) => deletion.cut.0 <= offset,
         });
         Ok(start.map_err(refusal)?.0)
     }

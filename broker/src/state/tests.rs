@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_replica::clock::{Clock as _, RealClock};
 use ottla_replica::task::Notifier;
 use ottla_state::Offsets;
-use ottla_state::query::{Basis, Edge, Reply, Request, VERSION, Work};
+use ottla_state::query::{Basis, CutPoint, Reply, Request, VERSION, Work};
 
 use super::jobs::Lane;
 use super::keeper::{IndexMaintainer, SnapshotScheduler};
@@ -92,7 +92,10 @@ fn jobs_take_turns_and_short_questions_pass_long_ones() {
     let test = &broker();
     let large = begin(test, vec![digest(test, Via::Best); 5]);
     let small = begin(test, vec![digest(test, Via::Best)]);
-    let short = begin(test, vec![question(test, Query::Stand(Edge::Latest))]);
+    let short = begin(
+        test,
+        vec![question(test, Query::CutPosition(CutPoint::Latest))],
+    );
     assert_eq!(run(test, Lane::Quick, 99), 7);
     assert!(is_done(test, short) && !is_done(test, small));
     run(test, Lane::Pass, 2);

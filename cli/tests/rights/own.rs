@@ -4,7 +4,7 @@ use ottla_protocol::mirror::{MIRROR_ACKS, Order};
 use ottla_protocol::private_tags::{ORDERS_TAG, TIER_BOUNDARY_TAG};
 use ottla_protocol::types::TopicId;
 use ottla_state::Refusal;
-use ottla_state::query::{Edge, PartitionQuery, Query, Reply, Request, Work};
+use ottla_state::query::{CutPoint, PartitionQuery, Query, Reply, Request, Work};
 use serde_json::{Value, json};
 
 use super::*;
@@ -182,7 +182,7 @@ fn states_and_views_need_the_rights_of_their_topic() {
     let mut reader = server.user("reader");
     let committing = Query::Committing("hidden".into());
     for (id, ask) in [
-        (hidden, Query::Stand(Edge::Latest)),
+        (hidden, Query::CutPosition(CutPoint::Latest)),
         (hidden, Query::ArchivedCut(ottla_state::At::Time(0))),
         (open, committing),
         (open, Query::DeleteSnapshots),

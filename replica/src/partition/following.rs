@@ -9,7 +9,7 @@ use std::time::Instant;
 use ottla_config::Durability;
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_storage::log::{AppendAt, AppendTimeMetadata, Edge, Origin, Removals};
+use ottla_storage::log::{AppendAt, AppendTimeMetadata, Origin, Removals, WindowBound};
 
 use super::state::FlushDue;
 use super::{Effects, Inner, Partition, PartitionError, PartitionWriteBack};
@@ -41,7 +41,12 @@ pub struct LeaderOffsets {
 impl LeaderOffsets {
     /// Returns how far the leader has compacted the batches after `end`. If the leader sends no
     /// such metadata, it is inferred from gaps in the offsets.
-    pub(super) fn compaction(&self, mut end: Offset, batches: &[RecordBatch], now_ms: i64) -> Edge {
+    pub(super) fn compaction(
+        &self,
+        mut end: Offset,
+        batches: &[RecordBatch],
+        now_ms: i64,
+    ) -> WindowBound {
         if let Some(append_metadata) = &self.append_metadata {
             return append_metadata.compaction;
         }
@@ -50,9 +55,9 @@ impl LeaderOffsets {
             end - from <= i64::from(header.record_count)
         });
         if is_dense {
-            Edge::default()
+            WindowBound::default()
         } else {
-            Edge {
+            WindowBound {
                 below: self.high_watermark,
                 cut: self.high_watermark,
                 time_ms: Some(now_ms),

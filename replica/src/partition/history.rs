@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_storage::log::{AppendTimeMetadata, Edge, History, Kept, Reached, Timeline};
+use ottla_storage::log::{AppendTimeMetadata, History, Kept, Reached, Timeline, WindowBound};
 
 use super::{Inner, Isolation, Partition, PartitionContext, PartitionError};
 
@@ -154,7 +154,7 @@ impl Partition {
     /// Returns the log start offset after the last deletion that `has_happened` accepts.
     pub fn start_after(
         &self,
-        has_happened: impl Fn(&Edge) -> bool,
+        has_happened: impl Fn(&WindowBound) -> bool,
     ) -> Result<Offset, PartitionError> {
         self.with_lock_timeout(|inner, _| Ok(inner.log()?.start_after(has_happened)))
     }
@@ -213,14 +213,14 @@ impl Partition {
     /// disk I/O.
     pub(super) fn inherit_compaction(
         &self,
-        edge: Edge,
+        bound: WindowBound,
         purged_below: Offset,
     ) -> Result<(), PartitionError> {
-        if edge == Edge::default() {
+        if bound == WindowBound::default() {
             return Ok(());
         }
         self.with_lock_timeout(|inner, _| Ok(inner.log_mut()?.create_now()?))?;
-        Ok(self.timeline()?.note_compaction(edge, purged_below)?)
+        Ok(self.timeline()?.note_compaction(bound, purged_below)?)
     }
 
     /// Writes the append times and the state window if they have changed. A failed write is retried

@@ -10,7 +10,7 @@ use std::time::Instant;
 use ottla_protocol::batch::RecordBatch;
 use ottla_protocol::mirror::Placement;
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_storage::log::{AppendTimeMetadata, BadBatchRange, BatchRange, Edge, Origin};
+use ottla_storage::log::{AppendTimeMetadata, BadBatchRange, BatchRange, Origin, WindowBound};
 
 use super::state::FlushDue;
 use super::{
@@ -200,12 +200,17 @@ impl Partition {
 
 /// Returns the oldest cut that stays exact, given the offsets of the batch range that have no
 /// records because the source compacted or lost them.
-fn gaps(at: &Placement, source: &LeaderOffsets, batches: &[RecordBatch], now_ms: i64) -> Edge {
+fn gaps(
+    at: &Placement,
+    source: &LeaderOffsets,
+    batches: &[RecordBatch],
+    now_ms: i64,
+) -> WindowBound {
     if at.end <= at.from.max(at.log_start_offset) {
-        return Edge::default();
+        return WindowBound::default();
     }
     if at.is_lost {
-        Edge {
+        WindowBound {
             below: at.end,
             cut: at.end,
             time_ms: Some(now_ms),

@@ -14,7 +14,7 @@ use ottla_archive::store::Store;
 use ottla_protocol::batch::BatchBuilder;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
 use ottla_state::{At, Cut, StateError};
-use ottla_storage::log::{AppendTimeMetadata, Edge, Marker, Span};
+use ottla_storage::log::{AppendTimeMetadata, Marker, Span, WindowBound};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tempfile::TempDir;
@@ -43,8 +43,8 @@ struct Append {
 #[derive(Default)]
 struct Log {
     appends: Vec<Append>,
-    deletions: Vec<Edge>,
-    compaction: Edge,
+    deletions: Vec<WindowBound>,
+    compaction: WindowBound,
     /// The offsets as of the last backup.
     marks: PartitionOffsets,
 }
@@ -101,8 +101,8 @@ impl Append {
 }
 
 impl Log {
-    fn edge(&self, below: i64, now_ms: i64) -> Edge {
-        Edge {
+    fn bound(&self, below: i64, now_ms: i64) -> WindowBound {
+        WindowBound {
             below: Offset(below),
             cut: Offset(self.appends.len() as i64),
             time_ms: Some(now_ms),
@@ -121,7 +121,7 @@ impl Log {
                 one.is_compacted = !seen.insert(key);
             }
         }
-        self.compaction = self.edge(self.appends.len() as i64, now_ms);
+        self.compaction = self.bound(self.appends.len() as i64, now_ms);
     }
 
     fn piece(&self, from: i64, end: i64, has_times: bool) -> Piece {
@@ -180,7 +180,7 @@ impl World {
                 match world.rng.random_range(0..4) {
                     0 if log.marks.start < most => {
                         let below = world.rng.random_range(log.marks.start + 1..=most);
-                        log.deletions.push(log.edge(below, world.now_ms));
+                        log.deletions.push(log.bound(below, world.now_ms));
                     }
                     1 if !is_held => log.compact(world.now_ms),
                     _ => {}
@@ -335,11 +335,11 @@ impl World {
         let mut counts = BTreeMap::from([(None, true)]);
         let mut all = Vec::new();
         for (place, log) in self.logs.iter().enumerate() {
-            let deletion = log.deletions.iter().rfind(|edge| match at {
-                At::Time(time_ms) => edge.time_ms <= Some(*time_ms),
-                _ => edge.cut.0 <= ends[place],
+            let deletion = log.deletions.iter().rfind(|bound| match at {
+                At::Time(time_ms) => bound.time_ms <= Some(*time_ms),
+                _ => bound.cut.0 <= ends[place],
             });
-            let kept = deletion.map_or(0, |edge| edge.below.0)..ends[place];
+            let kept = deletion.map_or(0, |bound| bound.below.0)..ends[place];
             for (offset, one) in (0..).zip(&log.appends) {
                 if let What::End {
                     committed,

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use ottla_client::error::{Error, ErrorKind, Outcome, Reason};
 use ottla_protocol::types::{LeaderEpoch, Offset};
-use ottla_state::query::Stand;
+use ottla_state::query::CutPosition;
 use ottla_state::topic::ResolvedCut;
 use ottla_state::{Brokers, Cut, Offsets};
 use serde::{Deserialize, Serialize};
@@ -45,15 +45,15 @@ impl PartitionPosition {
 
     /// Whether the leader that answered has other records below `end` than were read. A leader that
     /// has been replaced may only lack some, and has an older epoch.
-    fn is_truncated(&self, stand: &Stand) -> bool {
-        let bounds = &stand.bounds;
+    fn is_truncated(&self, cut_position: &CutPosition) -> bool {
+        let bounds = &cut_position.bounds;
         // A replica does not know the epochs of records that were removed before it was created.
         if self.end <= bounds.log_start || self.end < bounds.compacted_to {
             false
         } else if self.end <= bounds.high_watermark {
-            stand.epoch != self.epoch
+            cut_position.epoch != self.epoch
         } else {
-            bounds.log_end < self.end && stand.epoch >= self.epoch
+            bounds.log_end < self.end && cut_position.epoch >= self.epoch
         }
     }
 }
@@ -96,10 +96,10 @@ impl Position {
             .iter()
             .map(|one| one.start.max(one.compacted_to).max(1));
         let floors = Vec::from_iter(floors);
-        let stands = cut.stands(brokers, &floors)?;
+        let cut_positions = cut.cut_positions(brokers, &floors)?;
         let lost = step.truncated.iter().find(|(partition, from)| {
             let at = **partition as usize;
-            let (floor, Stand { bounds, epoch, .. }) = (floors[at], &stands[at]);
+            let (floor, CutPosition { bounds, epoch, .. }) = (floors[at], &cut_positions[at]);
             // The log has every record from `from` on, so it knows their epochs.
             **from < floor && (bounds.log_end < floor || *epoch > self.0[at].epoch)
         });
@@ -112,9 +112,10 @@ impl Position {
         brokers: &mut dyn Brokers,
         cut: &ResolvedCut,
     ) -> Outcome<bool> {
-        let stands = cut.stands(brokers, &Vec::from_iter(self.0.iter().map(|one| one.end)))?;
-        let mut all = self.0.iter().zip(&stands);
-        Ok(all.any(|(one, stand)| one.is_truncated(stand)))
+        let cut_positions =
+            cut.cut_positions(brokers, &Vec::from_iter(self.0.iter().map(|one| one.end)))?;
+        let mut all = self.0.iter().zip(&cut_positions);
+        Ok(all.any(|(one, cut_position)| one.is_truncated(cut_position)))
     }
 
     pub(crate) fn step(&self, brokers: &mut dyn Brokers, cut: &ResolvedCut) -> Outcome<Step> {
@@ -126,9 +127,15 @@ impl Position {
         from.0.resize_with(bases.len(), PartitionPosition::default);
         let ends = Vec::from_iter(from.0.iter().map(|one| one.end));
         let mut truncated = BTreeMap::new();
-        for ((partition, old), stand) in (0..).zip(&mut from.0).zip(cut.stands(brokers, &ends)?) {
-            if old.is_truncated(&stand) {
-                let whole_from = stand.bounds.log_start.max(stand.bounds.compacted_to);
+        for ((partition, old), cut_position) in (0..)
+            .zip(&mut from.0)
+            .zip(cut.cut_positions(brokers, &ends)?)
+        {
+            if old.is_truncated(&cut_position) {
+                let whole_from = cut_position
+                    .bounds
+                    .log_start
+                    .max(cut_position.bounds.compacted_to);
                 (old.end, old.undecided) = (whole_from.min(old.resume()), Offsets::default());
                 old.compacted_to = old.compacted_to.min(old.end);
                 truncated.insert(partition, old.end);
@@ -136,7 +143,7 @@ impl Position {
         }
         let committed = cut.committed(brokers, &from.resume())?;
         // These bounds are newer than the records, so they cover a compaction that ran meanwhile.
-        let stands = cut.stands(brokers, &ends)?;
+        let cut_positions = cut.cut_positions(brokers, &ends)?;
         let mut step = Step {
             to: Position::default(),
             records: Vec::new(),
@@ -149,9 +156,12 @@ impl Position {
             if newly_undecided.unwrap_or(basis.end) < old.end {
                 return Err(leader_is_behind(cut));
             }
-            let mut removed = old.resume()..basis.start.max(stands[at].bounds.compacted_to);
+            let mut removed = old.resume()..basis.start.max(cut_positions[at].bounds.compacted_to);
             // With another epoch, the removal may hide a truncation anywhere in the old log.
-            if old.end < removed.end && stands[at].epoch != old.epoch && basis.start < old.end {
+            if old.end < removed.end
+                && cut_positions[at].epoch != old.epoch
+                && basis.start < old.end
+            {
                 removed.start = removed.start.min(old.start.max(old.compacted_to));
             }
             if !self.0.is_empty() && !removed.is_empty() {
@@ -166,7 +176,7 @@ impl Position {
                 epoch: basis.epoch,
                 compacted_to: old
                     .compacted_to
-                    .max(stands[at].bounds.compacted_to)
+                    .max(cut_positions[at].bounds.compacted_to)
                     .min(basis.end),
                 undecided: committed.undecided,
             });

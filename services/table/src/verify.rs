@@ -80,10 +80,10 @@ pub fn verify(
         let state = cut.state(brokers, &[])?;
         Vec::from_iter((0..count as i32).map(|at| state.offsets(at).clone()))
     };
-    let stands = cut.stands(brokers, &cut.offsets().0)?;
+    let cut_positions = cut.cut_positions(brokers, &cut.offsets().0)?;
     let starts: Cut = snapshot.get(summary::START).parse().unwrap_or_default();
     let removed = (0..count).map(|at| {
-        let (basis, compacted_to) = (&cut.bases()[at], stands[at].bounds.compacted_to);
+        let (basis, compacted_to) = (&cut.bases()[at], cut_positions[at].bounds.compacted_to);
         let first = starts.0.get(at).copied().filter(|_| !is_log).unwrap_or(0);
         let is_compacted = is_log || basis.is_partial;
         first..basis.start.max(if is_compacted { compacted_to } else { 0 })

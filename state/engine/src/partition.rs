@@ -9,12 +9,12 @@ mod index;
 mod markers;
 mod newest;
 mod page;
+mod position;
 mod rebuild;
 mod replay;
 mod runs;
 mod snapshot;
 mod source;
-mod stand;
 mod survey;
 mod table;
 
@@ -22,14 +22,14 @@ use std::sync::Arc;
 
 use ottla_protocol::types::TopicId;
 use ottla_state::Refusal;
-use ottla_state::query::{Answer, Basis, Bounds, Edge, Query};
+use ottla_state::query::{Answer, Basis, Bounds, CutPoint, Query};
 use ottla_storage::disk::Disk;
 
 pub use index::Index;
 pub use markers::cut_by_stamps;
+pub use position::commits;
 pub use snapshot::{Expiry, Snapshots};
 pub use source::{Source, first_younger};
-pub use stand::commits;
 pub use survey::Limits;
 
 /// Access to one replica for the duration of one query. Every method may block on the disk.
@@ -42,9 +42,9 @@ pub trait Replica: Source {
     /// Returns the end offset of the records appended up to `time_ms`, and true if record
     /// timestamps had to be used instead of append times.
     fn offset_at(&self, time_ms: i64) -> Result<(i64, bool), Refusal>;
-    /// Returns the log start offset as it was at the point in the log's history that the [`Edge`]
+    /// Returns the log start offset as it was at the point in the log's history that the [`CutPoint`]
     /// names.
-    fn start_at(&self, _: Edge) -> Result<i64, Refusal> {
+    fn start_at(&self, _: CutPoint) -> Result<i64, Refusal> {
         Ok(self.bounds()?.log_start)
     }
     /// Keeps retention from deleting the records from `start` on for a while, for this query's
@@ -83,8 +83,8 @@ impl QueryContext<'_> {
         let replica = self.replica;
         let snapshots = self.snapshots;
         Ok(match ask {
-            Query::Stand(edge) => Answer::Stand(stand::at(replica, *edge)?),
-            Query::Commits(stamps) => Answer::Commits(stand::commits(replica, stamps)?),
+            Query::CutPosition(point) => Answer::CutPosition(position::at(replica, *point)?),
+            Query::Commits(stamps) => Answer::Commits(position::commits(replica, stamps)?),
             Query::Endings(times_ms) => {
                 Answer::Endings(markers::foreign_endings(replica, times_ms)?)
             }

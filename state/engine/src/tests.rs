@@ -4,7 +4,7 @@ mod histories;
 mod world;
 
 use ottla_protocol::types::TopicId;
-use ottla_state::query::{Edge, PartitionQuery, Query, Via, Want, decode, encode};
+use ottla_state::query::{CutPoint, PartitionQuery, Query, Via, Want, decode, encode};
 use ottla_state::topic::{
     CheckResult, Entries, Entry, ResolvedCut, delete_snapshots, snapshots, take_snapshots,
 };
@@ -379,7 +379,7 @@ fn garbled_questions_are_answered_or_refused() {
     let mut asks = vec![
         page,
         Query::Commits(i64::MIN..=i64::MAX),
-        Query::Stand(Edge::Offset(i64::MIN)),
+        Query::CutPosition(CutPoint::Offset(i64::MIN)),
     ];
     for want in [
         Want::Digest,

@@ -1,7 +1,7 @@
 //! Counts what was appended to a topic between times, without reading records.
 
 use super::cutter::Cutter;
-use crate::query::Edge;
+use crate::query::CutPoint;
 use crate::{Brokers, StateError};
 
 /// Returns the number of offsets that were appended between each two neighbours in `times_ms`,
@@ -13,8 +13,8 @@ pub fn activity(
 ) -> Result<Vec<i64>, StateError> {
     let mut cutter = Cutter::new(brokers, topic)?;
     count_between(times_ms, |time_ms| {
-        let stands = cutter.stands(|_| Edge::Time(time_ms))?;
-        Ok(stands.iter().map(|stand| stand.offset).sum())
+        let positions = cutter.positions(|_| CutPoint::Time(time_ms))?;
+        Ok(positions.iter().map(|position| position.offset).sum())
     })
 }
 

@@ -7,7 +7,7 @@ use super::resolved_cut::{ResolvedCut, find, of_each};
 use super::window::{Window, check};
 use super::{decided, foreign, torn};
 use crate::brokers::{Backoff, Leaders};
-use crate::query::{Basis, Bounds, Edge, Query, Stand};
+use crate::query::{Basis, Bounds, CutPoint, CutPosition, Query};
 use crate::{At, Brokers, Cut, Refusal, StateError, TopicLayout};
 
 /// How long a cut waits for slower clocks, and for a link to catch up.
@@ -39,15 +39,15 @@ impl<'a> Cutter<'a> {
         })
     }
 
-    pub(super) fn stands(
+    pub(super) fn positions(
         &mut self,
-        edge: impl Fn(usize) -> Edge,
-    ) -> Result<Vec<Stand>, StateError> {
-        let questions = of_each(&self.layout, |at| Query::Stand(edge(at)));
-        let stands: Vec<Stand> = self.leaders.ask(self.brokers, &questions)?;
-        let counts = stands.iter().map(|one| one.bounds.partition_count);
+        point: impl Fn(usize) -> CutPoint,
+    ) -> Result<Vec<CutPosition>, StateError> {
+        let questions = of_each(&self.layout, |at| Query::CutPosition(point(at)));
+        let positions: Vec<CutPosition> = self.leaders.ask(self.brokers, &questions)?;
+        let counts = positions.iter().map(|one| one.bounds.partition_count);
         self.partition_count = counts.fold(self.partition_count, usize::max);
-        Ok(stands)
+        Ok(positions)
     }
 
     /// Resolves a cut. It retries if partitions were added meanwhile, because they may have records
@@ -71,7 +71,7 @@ impl<'a> Cutter<'a> {
             At::Latest => self.latest(),
             At::Time(time_ms) => self.by_time(*time_ms),
             At::Age(age_ms) => {
-                let now_ms = Window::of(&self.stands(|_| Edge::Latest)?).to_ms;
+                let now_ms = Window::of(&self.positions(|_| CutPoint::Latest)?).to_ms;
                 self.by_time(now_ms.saturating_sub(*age_ms))
             }
             At::Offsets(Cut(named)) if named.len() > self.layout.partitions.len() => {
@@ -82,8 +82,9 @@ impl<'a> Cutter<'a> {
             }
             // Partitions that were added later were empty at this cut.
             At::Offsets(Cut(named)) => {
-                let stands = self.stands(|at| Edge::Offset(named.get(at).copied().unwrap_or(0)))?;
-                self.by_markers(&stands, None)
+                let positions =
+                    self.positions(|at| CutPoint::Offset(named.get(at).copied().unwrap_or(0)))?;
+                self.by_markers(&positions, None)
             }
         }
     }
@@ -92,7 +93,7 @@ impl<'a> Cutter<'a> {
     /// an open transaction. Otherwise, or if retention may change the state that they identify, the
     /// cut is by the current time.
     fn latest(&mut self) -> Result<ResolvedCut, StateError> {
-        let first = self.stands(|_| Edge::Latest)?;
+        let first = self.positions(|_| CutPoint::Latest)?;
         let needs_time = !is_mirror(&first) && first.iter().any(|one| one.bounds.keeps_expired);
         if !(has_transactions(&first) || needs_time) || !by_stamps(&first) {
             return self.by_markers(&first, None);
@@ -100,11 +101,13 @@ impl<'a> Cutter<'a> {
         if is_mirror(&first) {
             return self.latest_of_mirror(first);
         }
-        let is_settled = |stand: &Stand| stand.bounds.last_stable == stand.bounds.log_end;
+        let is_settled =
+            |position: &CutPosition| position.bounds.last_stable == position.bounds.log_end;
         if !needs_time && first.iter().all(is_settled) {
             let cut = self.by_markers(&first, None)?;
-            let again = self.stands(|_| Edge::Latest)?;
-            let is_same = |(now, then): (&Stand, &Stand)| now.bounds.log_end == then.offset;
+            let again = self.positions(|_| CutPoint::Latest)?;
+            let is_same =
+                |(now, then): (&CutPosition, &CutPosition)| now.bounds.log_end == then.offset;
             if first.len() == 1 || again.iter().zip(&first).all(is_same) {
                 return Ok(cut);
             }
@@ -112,7 +115,7 @@ impl<'a> Cutter<'a> {
         let until = self.brokers.now() + CATCH_UP;
         let mut backoff = Backoff::default();
         while self.brokers.now() < until {
-            let clocks = self.stands(|_| Edge::Latest)?.into_iter();
+            let clocks = self.positions(|_| CutPoint::Latest)?.into_iter();
             match self.by_time(clocks.map(|one| one.bounds.now_ms).max().unwrap_or(0)) {
                 Ok(cut) if cut.has_all_below(&first) => return Ok(cut),
                 // The cut at that time misses records, because a transaction's decision timestamp
@@ -127,12 +130,12 @@ impl<'a> Cutter<'a> {
     }
 
     pub(super) fn by_time(&mut self, mut time_ms: i64) -> Result<ResolvedCut, StateError> {
-        let stands = self.caught_up_stands(time_ms)?;
-        if !by_stamps(&stands) {
-            return self.by_markers(&stands, Some(time_ms));
+        let positions = self.caught_up_positions(time_ms)?;
+        if !by_stamps(&positions) {
+            return self.by_markers(&positions, Some(time_ms));
         }
-        let plain = self.resolve_cut(&stands, Some(time_ms), bases_of(&stands))?;
-        let mut has_markers = has_transactions(&stands);
+        let plain = self.resolve_cut(&positions, Some(time_ms), bases_of(&positions))?;
+        let mut has_markers = has_transactions(&positions);
         if plain.by_timestamps
             && let Some(found_ms) = foreign::unambiguous(self.brokers, &self.layout, time_ms)?
         {
@@ -142,14 +145,14 @@ impl<'a> Cutter<'a> {
             return Ok(plain);
         }
         // The coordinators of a mirror's transactions are in the source cluster.
-        if !is_mirror(&stands) {
+        if !is_mirror(&positions) {
             let now_ms = decided::wait(self.brokers, &self.layout, time_ms)?;
             if now_ms <= time_ms {
                 return Err(StateError::Future { time_ms, now_ms });
             }
         }
-        let stands = self.confirmed_stands(Edge::Stamp(time_ms))?;
-        let mut cut = self.resolve_cut(&stands, Some(time_ms), bases_of(&stands))?;
+        let positions = self.confirmed_positions(CutPoint::Stamp(time_ms))?;
+        let mut cut = self.resolve_cut(&positions, Some(time_ms), bases_of(&positions))?;
         cut.may_have_open_transactions = true;
         cut.by_timestamps |= plain.by_timestamps;
         Ok(cut)
@@ -157,8 +160,8 @@ impl<'a> Cutter<'a> {
 
     /// Waits until a mirror has caught up to `time_ms`. The clock cannot show that: only a later
     /// record or a report from its link can.
-    fn caught_up_stands(&mut self, time_ms: i64) -> Result<Vec<Stand>, StateError> {
-        let lags = |Stand { bounds, offset, .. }: &Stand| {
+    fn caught_up_positions(&mut self, time_ms: i64) -> Result<Vec<CutPosition>, StateError> {
+        let lags = |CutPosition { bounds, offset, .. }: &CutPosition| {
             let is_behind = *offset >= bounds.high_watermark && bounds.copied_ms < Some(time_ms);
             let may_lack_partitions = bounds.counted_ms.is_some_and(|ms| ms < time_ms);
             bounds.is_mirror
@@ -168,12 +171,12 @@ impl<'a> Cutter<'a> {
         let until = self.brokers.now() + CATCH_UP;
         let mut backoff = Backoff::default();
         loop {
-            let stands = self.stands(|_| Edge::Time(time_ms))?;
-            let Some(at) = stands.iter().position(lags) else {
-                return Ok(stands);
+            let positions = self.positions(|_| CutPoint::Time(time_ms))?;
+            let Some(at) = positions.iter().position(lags) else {
+                return Ok(positions);
             };
-            if !is_following(&stands[at].bounds) || self.brokers.now() >= until {
-                self.resolve_cut(&stands, Some(time_ms), bases_of(&stands))?;
+            if !is_following(&positions[at].bounds) || self.brokers.now() >= until {
+                self.resolve_cut(&positions, Some(time_ms), bases_of(&positions))?;
                 let refusal = Refusal::Failed(MIRROR_LAGS.to_owned());
                 return Err(self.layout.refused(at, refusal));
             }
@@ -182,19 +185,19 @@ impl<'a> Cutter<'a> {
     }
 
     /// Queries leaders that are confirmed to have all markers written before this call.
-    fn confirmed_stands(&mut self, edge: Edge) -> Result<Vec<Stand>, StateError> {
+    fn confirmed_positions(&mut self, point: CutPoint) -> Result<Vec<CutPosition>, StateError> {
         let mut backoff = Backoff::default();
         loop {
             let before = self.leaders.changes();
             if self.layout.partitions.iter().any(|one| one.all.len() > 1) {
-                let latest = of_each(&self.layout, |_| Query::Stand(Edge::Latest));
+                let latest = of_each(&self.layout, |_| Query::CutPosition(CutPoint::Latest));
                 decided::confirm(self.brokers, &self.leaders, latest)?;
             }
-            let stands = self.stands(|_| edge)?;
+            let positions = self.positions(|_| point)?;
             // After a leader change, the broker that answered may not be the one that was
             // confirmed.
             if self.leaders.changes() == before {
-                return Ok(stands);
+                return Ok(positions);
             }
             backoff.wait_or_fail(self.brokers, "the partition leaders keep changing")?;
         }
@@ -203,26 +206,31 @@ impl<'a> Cutter<'a> {
     /// Builds a cut in which a transaction counts only if all its markers are below the cut.
     pub(super) fn by_markers(
         &mut self,
-        stands: &[Stand],
+        positions: &[CutPosition],
         time_ms: Option<i64>,
     ) -> Result<ResolvedCut, StateError> {
-        let mut bases = bases_of(stands);
-        let cut = self.resolve_cut(stands, time_ms, bases.clone())?;
-        if stands.iter().all(|one| one.bounds.marker_skew_ms.is_none()) {
+        let mut bases = bases_of(positions);
+        let cut = self.resolve_cut(positions, time_ms, bases.clone())?;
+        if positions
+            .iter()
+            .all(|one| one.bounds.marker_skew_ms.is_none())
+        {
             return Ok(cut);
         }
         torn::find(self.brokers, &self.layout, time_ms, &mut bases)?;
-        self.resolve_cut(stands, time_ms, bases)
+        self.resolve_cut(positions, time_ms, bases)
     }
 
     fn resolve_cut(
         &self,
-        stands: &[Stand],
+        positions: &[CutPosition],
         time_ms: Option<i64>,
         mut bases: Vec<Basis>,
     ) -> Result<ResolvedCut, StateError> {
-        match check(&self.layout.name, stands, time_ms, &bases) {
-            Err(StateError::OutsideWindow { .. }) if self.allows_partial && by_stamps(stands) => {
+        match check(&self.layout.name, positions, time_ms, &bases) {
+            Err(StateError::OutsideWindow { .. })
+                if self.allows_partial && by_stamps(positions) =>
+            {
                 bases.iter_mut().for_each(|basis| basis.is_partial = true);
             }
             checked => checked?,
@@ -231,12 +239,12 @@ impl<'a> Cutter<'a> {
             topic: self.layout.name.clone(),
             topic_id: self.layout.id,
             time_ms,
-            by_timestamps: stands.iter().any(|stand| stand.by_timestamps),
-            may_have_open_transactions: has_transactions(stands),
+            by_timestamps: positions.iter().any(|position| position.by_timestamps),
+            may_have_open_transactions: has_transactions(positions),
             is_archived: false,
             may_have_expired: false,
-            complete_from: Window::of(stands).from,
-            has_times: by_stamps(stands),
+            complete_from: Window::of(positions).from,
+            has_times: by_stamps(positions),
             bases: bases.into(),
             leaders: Arc::clone(&self.leaders),
         })
@@ -244,39 +252,42 @@ impl<'a> Cutter<'a> {
 }
 
 impl ResolvedCut {
-    pub(super) fn has_all_below(&self, stands: &[Stand]) -> bool {
-        let mut pairs = self.bases.iter().zip(stands);
-        pairs.all(|(basis, stand)| basis.whole_to() >= stand.offset)
+    pub(super) fn has_all_below(&self, positions: &[CutPosition]) -> bool {
+        let mut pairs = self.bases.iter().zip(positions);
+        pairs.all(|(basis, position)| basis.whole_to() >= position.offset)
     }
 }
 
-fn bases_of(stands: &[Stand]) -> Vec<Basis> {
-    let basis = |stand: &Stand| Basis {
-        start: stand
+fn bases_of(positions: &[CutPosition]) -> Vec<Basis> {
+    let basis = |position: &CutPosition| Basis {
+        start: position
             .start
-            .unwrap_or(stand.bounds.log_start)
-            .min(stand.offset),
-        end: stand.offset,
-        epoch: stand.epoch,
-        torn: stand.torn.clone(),
-        plain_end: stand.plain_end,
-        partition_count: stands.len() as i32,
+            .unwrap_or(position.bounds.log_start)
+            .min(position.offset),
+        end: position.offset,
+        epoch: position.epoch,
+        torn: position.torn.clone(),
+        plain_end: position.plain_end,
+        partition_count: positions.len() as i32,
         is_partial: false,
     };
-    stands.iter().map(basis).collect()
+    positions.iter().map(basis).collect()
 }
 
-fn has_transactions(stands: &[Stand]) -> bool {
-    let has_any = |stand: &Stand| stand.bounds.has_transactions() || stand.ends_in_transaction;
-    stands.iter().any(has_any)
+fn has_transactions(positions: &[CutPosition]) -> bool {
+    let has_any =
+        |position: &CutPosition| position.bounds.has_transactions() || position.ends_in_transaction;
+    positions.iter().any(has_any)
 }
 
-pub(super) fn by_stamps(stands: &[Stand]) -> bool {
-    stands.iter().all(|stand| stand.bounds.cuts_by_stamps)
+pub(super) fn by_stamps(positions: &[CutPosition]) -> bool {
+    positions
+        .iter()
+        .all(|position| position.bounds.cuts_by_stamps)
 }
 
-fn is_mirror(stands: &[Stand]) -> bool {
-    stands.iter().any(|stand| stand.bounds.is_mirror)
+fn is_mirror(positions: &[CutPosition]) -> bool {
+    positions.iter().any(|position| position.bounds.is_mirror)
 }
 
 /// Returns true if the mirror's link had caught up recently, so that waiting may help.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::resolved_cut::of_each;
 use crate::brokers::{Addressed, Backoff, Leaders};
-use crate::query::{Commit, Edge, PartitionQuery, Query, Stand};
+use crate::query::{Commit, CutPoint, CutPosition, PartitionQuery, Query};
 use crate::{Brokers, Refusal, StateError, TopicLayout};
 
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
@@ -30,9 +30,11 @@ pub fn wait(
     let Some(coordinators) = topics.iter().find(|one| one.name == TRANSACTIONS_TOPIC) else {
         return Ok(i64::MAX);
     };
-    let passed = of_each(coordinators, |_| Query::Stand(Edge::Time(time_ms)));
-    let stands: Vec<Stand> = leaders.ask(brokers, &passed)?;
-    let clocks = stands.iter().map(|stand| stand.bounds.now_ms);
+    let passed = of_each(coordinators, |_| {
+        Query::CutPosition(CutPoint::Time(time_ms))
+    });
+    let positions: Vec<CutPosition> = leaders.ask(brokers, &passed)?;
+    let clocks = positions.iter().map(|position| position.bounds.now_ms);
     let now_ms = clocks.min().unwrap_or(i64::MAX);
     if now_ms > time_ms {
         await_markers(brokers, &leaders, coordinators, &topic.name, time_ms)?;
@@ -97,9 +99,9 @@ pub(super) fn confirm(
     mut questions: Vec<Addressed>,
 ) -> Result<(), StateError> {
     brokers.pause(Duration::from_millis(2));
-    let stands: Vec<Stand> = leaders.ask(brokers, &questions)?;
-    for ((_, question), stand) in questions.iter_mut().zip(stands) {
-        question.ask = Query::Stand(Edge::Time(stand.bounds.now_ms.saturating_sub(1)));
+    let positions: Vec<CutPosition> = leaders.ask(brokers, &questions)?;
+    for ((_, question), position) in questions.iter_mut().zip(positions) {
+        question.ask = Query::CutPosition(CutPoint::Time(position.bounds.now_ms.saturating_sub(1)));
     }
-    leaders.ask::<Stand>(brokers, &questions).map(drop)
+    leaders.ask::<CutPosition>(brokers, &questions).map(drop)
 }

@@ -9,7 +9,7 @@ use super::cutter::{CATCH_UP, is_following};
 use super::decided::{TRANSACTIONS_TOPIC, await_markers};
 use super::resolved_cut::of_each;
 use crate::brokers::{Backoff, Leaders};
-use crate::query::{Bounds, Edge, Query, Stand};
+use crate::query::{Bounds, CutPoint, CutPosition, Query};
 use crate::{Brokers, Refusal, StateError, TopicLayout};
 
 /// The maximum time to wait for the slowest clock to reach the time of the fastest.
@@ -62,7 +62,7 @@ impl Horizon {
                 None => horizon.topics.push((topic.clone(), Vec::new())),
             }
         }
-        horizon.look(brokers, &leaders, Edge::Latest)?;
+        horizon.look(brokers, &leaders, CutPoint::Latest)?;
         let clocks = || {
             horizon
                 .topics
@@ -75,7 +75,7 @@ impl Horizon {
         };
         let time_ms = fastest.min(slowest.saturating_add(SKEW_MAX_MS));
         horizon.time_ms = Some(time_ms);
-        horizon.look(brokers, &leaders, Edge::Time(time_ms))?;
+        horizon.look(brokers, &leaders, CutPoint::Time(time_ms))?;
         horizon.await_links(brokers, &leaders)?;
         if let Some(coordinators) = all.iter().find(|one| one.name == TRANSACTIONS_TOPIC) {
             horizon.await_clocks(brokers, &leaders, coordinators)?;
@@ -89,7 +89,7 @@ impl Horizon {
                         .insert(topic.id, (topic.name.clone(), error));
                 }
             }
-            horizon.look(brokers, &leaders, Edge::Latest)?;
+            horizon.look(brokers, &leaders, CutPoint::Latest)?;
         }
         Ok(horizon)
     }
@@ -107,7 +107,7 @@ impl Horizon {
         let lags = |one: &Bounds| is_following(one) && one.copied_ms < time_ms;
         while self.topics.iter().flat_map(|(_, all)| all).any(lags) && brokers.now() < until {
             backoff.wait(brokers)?;
-            self.look(brokers, leaders, Edge::Latest)?;
+            self.look(brokers, leaders, CutPoint::Latest)?;
         }
         Ok(())
     }
@@ -125,35 +125,37 @@ impl Horizon {
         let Some(time_ms) = self.time_ms.filter(|_| has_markers) else {
             return Ok(());
         };
-        let mut questions = of_each(coordinators, |_| Query::Stand(Edge::Time(time_ms)));
+        let mut questions = of_each(coordinators, |_| {
+            Query::CutPosition(CutPoint::Time(time_ms))
+        });
         let mut replicas = coordinators.partitions.iter();
         questions.retain(|_| {
             replicas
                 .next()
                 .is_some_and(|one| one.leader != BrokerId::NONE)
         });
-        leaders.ask_each::<Stand>(brokers, &questions)?;
-        self.look(brokers, leaders, Edge::Latest)
+        leaders.ask_each::<CutPosition>(brokers, &questions)?;
+        self.look(brokers, leaders, CutPoint::Latest)
     }
 
     fn look(
         &mut self,
         brokers: &mut dyn Brokers,
         leaders: &Leaders,
-        edge: Edge,
+        point: CutPoint,
     ) -> Result<(), StateError> {
         let topics = std::mem::take(&mut self.topics);
         let questions = topics
             .iter()
-            .flat_map(|(topic, _)| of_each(topic, |_| Query::Stand(edge)));
+            .flat_map(|(topic, _)| of_each(topic, |_| Query::CutPosition(point)));
         let mut answers = leaders
-            .ask_each::<Stand>(brokers, &Vec::from_iter(questions))?
+            .ask_each::<CutPosition>(brokers, &Vec::from_iter(questions))?
             .into_iter();
         for (topic, _) in topics {
             let mut bounds = Vec::new();
             for (at, answer) in answers.by_ref().take(topic.partitions.len()).enumerate() {
                 match answer {
-                    Ok(stand) => bounds.push(stand.bounds),
+                    Ok(position) => bounds.push(position.bounds),
                     Err(refusal) => self.refused(&topic, at, refusal),
                 }
             }

@@ -5,45 +5,47 @@ use super::cutter::{CATCH_UP, Cutter, is_following};
 use super::resolved_cut::ResolvedCut;
 use super::window::Window;
 use crate::brokers::Backoff;
-use crate::query::{Edge, Stand};
+use crate::query::{CutPoint, CutPosition};
 use crate::{Refusal, StateError};
 
 /// The search for open transactions goes back at most this far.
 const OPEN_MAX_MS: i64 = 24 * 60 * 60 * 1_000;
 
-fn copied_ms(stands: &[Stand]) -> Option<i64> {
-    let of_each = stands.iter().map(|one| one.bounds.copied_ms);
+fn copied_ms(positions: &[CutPosition]) -> Option<i64> {
+    let of_each = positions.iter().map(|one| one.bounds.copied_ms);
     of_each.min().flatten()
 }
 
 impl Cutter<'_> {
     pub(super) fn latest_of_mirror(
         &mut self,
-        mut stands: Vec<Stand>,
+        mut positions: Vec<CutPosition>,
     ) -> Result<ResolvedCut, StateError> {
         let until = self.brokers.now() + CATCH_UP;
         let mut backoff = Backoff::default();
         // A single partition is consistent by itself, unless the link finds that the source has
         // more partitions.
-        let is_alone = |all: &[Stand]| matches!(all, [only] if only.bounds.counted_ms.is_none());
-        while !is_alone(&stands) && copied_ms(&stands).is_none() && self.brokers.now() < until {
+        let is_alone =
+            |all: &[CutPosition]| matches!(all, [only] if only.bounds.counted_ms.is_none());
+        while !is_alone(&positions) && copied_ms(&positions).is_none() && self.brokers.now() < until
+        {
             backoff.wait(self.brokers)?;
-            stands = self.stands(|_| Edge::Latest)?;
+            positions = self.positions(|_| CutPoint::Latest)?;
         }
-        let window = Window::of(&stands);
-        if stands.iter().all(|one| is_following(&one.bounds))
+        let window = Window::of(&positions);
+        if positions.iter().all(|one| is_following(&one.bounds))
             && let Some(cut) = self.if_copied(window.to_ms)?
         {
             // The cut may not include all records, because timestamps can be in the future.
-            return if !cut.has_all_below(&stands) && self.is_at_rest(&stands)? {
-                self.by_markers(&stands, None)
+            return if !cut.has_all_below(&positions) && self.is_at_rest(&positions)? {
+                self.by_markers(&positions, None)
             } else {
                 Ok(cut)
             };
         }
         let mut why = "no running link has shown that this copy has whole transactions; wait for \
                        its link or restore, or promote it";
-        if let Some(copied_ms) = copied_ms(&stands) {
+        if let Some(copied_ms) = copied_ms(&positions) {
             let time_ms = self.last_settled(copied_ms)?;
             if let Some(cut) = self.without_expired(time_ms)? {
                 return Ok(cut);
@@ -51,8 +53,8 @@ impl Cutter<'_> {
             why = "the last time at which this copy had whole transactions cannot be rebuilt; a \
                    compacted copy needs an ottla.state.window.ms for that";
         }
-        if is_alone(&stands) {
-            return self.by_markers(&stands, None);
+        if is_alone(&positions) {
+            return self.by_markers(&positions, None);
         }
         let offsets = window.to;
         let why = format!(
@@ -80,11 +82,11 @@ impl Cutter<'_> {
         let cut = self.if_copied(time_ms);
         self.allows_partial = allowed;
         let cut = cut?;
-        let stands = self.stands(|_| Edge::Latest)?;
+        let positions = self.positions(|_| CutPoint::Latest)?;
         let is_exact = |cut: &ResolvedCut| {
-            let mut pairs = cut.bases.iter().zip(&stands);
-            pairs.all(|(basis, stand)| {
-                basis.end == 0 || stand.bounds.kept().exact_from <= basis.whole_to()
+            let mut pairs = cut.bases.iter().zip(&positions);
+            pairs.all(|(basis, position)| {
+                basis.end == 0 || position.bounds.kept().exact_from <= basis.whole_to()
             })
         };
         Ok(cut.filter(|cut| allowed || is_exact(cut)))
@@ -92,9 +94,9 @@ impl Cutter<'_> {
 
     /// Returns true if the source had these end offsets at one instant, without an open
     /// transaction.
-    fn is_at_rest(&mut self, before: &[Stand]) -> Result<bool, StateError> {
-        let again = self.stands(|_| Edge::Latest)?;
-        let is_same = |(now, then): (&Stand, &Stand)| {
+    fn is_at_rest(&mut self, before: &[CutPosition]) -> Result<bool, StateError> {
+        let again = self.positions(|_| CutPoint::Latest)?;
+        let is_same = |(now, then): (&CutPosition, &CutPosition)| {
             [now.bounds.log_end, now.bounds.last_stable] == [then.offset; 2]
         };
         let since_ms = before.iter().map(|one| one.bounds.now_ms).min();
@@ -106,8 +108,11 @@ impl Cutter<'_> {
         let mut low_ms = high_ms.saturating_sub(OPEN_MAX_MS);
         let mut time_ms = high_ms;
         while low_ms < high_ms {
-            let stands = self.stands(|_| Edge::Time(time_ms))?;
-            if stands.iter().all(|it| it.offset <= it.bounds.last_stable) {
+            let positions = self.positions(|_| CutPoint::Time(time_ms))?;
+            if positions
+                .iter()
+                .all(|it| it.offset <= it.bounds.last_stable)
+            {
                 low_ms = time_ms
             } else {
                 high_ms = time_ms - 1

@@ -8,7 +8,7 @@ use super::cutter::{Cutter, by_stamps};
 use super::window::{Window, window};
 use crate::archive::{ArchivedCut, MissingCut};
 use crate::brokers::{Addressed, Backoff, Leaders};
-use crate::query::{Basis, Edge, Expected, PartitionQuery, Query, Stand, Via, Want};
+use crate::query::{Basis, CutPoint, CutPosition, Expected, PartitionQuery, Query, Via, Want};
 use crate::{At, Brokers, Cut, Refusal, StateError, TopicLayout, time_text};
 
 pub(super) fn find(
@@ -127,7 +127,9 @@ impl ResolvedCut {
             leaders.ask_each::<Result<_, MissingCut>>(brokers, &[(None, question.clone())])?;
         match answers.into_iter().next() {
             Some(Ok(Ok(cut))) => Ok(ResolvedCut {
-                has_times: by_stamps(&Cutter::new(brokers, &topic)?.stands(|_| Edge::Latest)?),
+                has_times: by_stamps(
+                    &Cutter::new(brokers, &topic)?.positions(|_| CutPoint::Latest)?,
+                ),
                 ..ResolvedCut::archived(layout, cut)
             }),
             Some(Ok(Err(mut lack))) => {
@@ -178,13 +180,13 @@ impl ResolvedCut {
     }
 
     /// Asks each partition's leader for its current bounds, and for the epoch before an offset.
-    pub fn stands(
+    pub fn positions(
         &self,
         brokers: &mut dyn Brokers,
         offsets: &[i64],
-    ) -> Result<Vec<Stand>, StateError> {
+    ) -> Result<Vec<CutPosition>, StateError> {
         let question = |(partition, offset): (i32, &i64)| {
-            let ask = Query::Stand(Edge::Offset(*offset));
+            let ask = Query::CutPosition(CutPoint::Offset(*offset));
             (None, PartitionQuery::new(self.topic_id, partition, ask))
         };
         self.ask(brokers, &Vec::from_iter((0..).zip(offsets).map(question)))

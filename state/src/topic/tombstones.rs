@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::cutter::Cutter;
 use super::{RecordPosition, ResolvedCut};
-use crate::query::{Basis, Edge};
+use crate::query::{Basis, CutPoint};
 use crate::{At, Brokers, Offsets, StateError};
 
 /// The tombstones of one partition that no state needs.
@@ -31,14 +31,14 @@ pub fn expendable_tombstones(
     brokers: &mut dyn Brokers,
     topic: &str,
 ) -> Result<Vec<Expendable>, StateError> {
-    let stands = Cutter::new(brokers, topic)?.stands(|_| Edge::Latest)?;
+    let positions = Cutter::new(brokers, topic)?.positions(|_| CutPoint::Latest)?;
     let state = ResolvedCut::at(brokers, topic, &At::Latest)?.state(brokers, &[])?;
     let mut keys = BTreeMap::<u128, Key>::new();
     state.scattered().visit(brokers, |place, record| {
         let key = crate::digest::fingerprint(record.key().unwrap_or_default());
         let key = keys.entry(key).or_default();
         // Until its partition is compacted, a tombstone may be preceded by older values of its key.
-        let compacted_to = stands
+        let compacted_to = positions
             .get(place.partition as usize)
             .map_or(0, |one| one.bounds.compacted_to);
         let is_value = record.value().is_some();

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 use super::decided::{TRANSACTIONS_TOPIC, await_markers, by_broker, confirm};
 use super::resolved_cut::of_each;
 use crate::brokers::{Addressed, Backoff, Leaders};
-use crate::query::{Basis, Commit, Edge, PartitionQuery, Query, Stand};
+use crate::query::{Basis, Commit, CutPoint, CutPosition, PartitionQuery, Query};
 use crate::{Brokers, StateError, TopicLayout};
 
 /// Records the markers of torn transactions in `bases`.
@@ -64,28 +64,30 @@ fn attempt(
     bases: &mut [Basis],
 ) -> Result<(), StateError> {
     let topics = leaders.topics();
-    let latest = |topic| of_each(topic, |_| Query::Stand(Edge::Latest));
+    let latest = |topic| of_each(topic, |_| Query::CutPosition(CutPoint::Latest));
     let mut witnesses = Vec::new();
     if let Some(coordinators) = topics.iter().find(|one| one.name == TRANSACTIONS_TOPIC) {
         await_markers(brokers, leaders, coordinators, &topic.name, i64::MAX)?;
         witnesses = latest(coordinators);
     }
-    let mut questions = of_each(topic, |at| Query::Stand(Edge::Offset(bases[at].end)));
+    let mut questions = of_each(topic, |at| {
+        Query::CutPosition(CutPoint::Offset(bases[at].end))
+    });
     if let Some(time_ms) = time_ms {
         let others = topics.iter().filter(|other| other.id != topic.id);
         let (others, _) = with_transactions(brokers, leaders, others.flat_map(latest).collect())?;
-        questions.extend(again(&others, &Query::Stand(Edge::Time(time_ms))));
+        questions.extend(again(&others, &Query::CutPosition(CutPoint::Time(time_ms))));
     }
     if topics
         .iter()
         .flat_map(|one| &one.partitions)
         .any(|one| one.all.len() > 1)
     {
-        witnesses.extend(again(&questions, &Query::Stand(Edge::Latest)));
+        witnesses.extend(again(&questions, &Query::CutPosition(CutPoint::Latest)));
         confirm(brokers, leaders, witnesses)?;
     }
-    let (partitions, stands) = with_transactions(brokers, leaders, questions)?;
-    let Some(stamps) = stamps_in_doubt(&stands) else {
+    let (partitions, positions) = with_transactions(brokers, leaders, questions)?;
+    let Some(stamps) = stamps_in_doubt(&positions) else {
         return Ok(());
     };
     let markers: Vec<Vec<(Commit, i64)>> =
@@ -94,10 +96,10 @@ fn attempt(
     let firsts = |all: Vec<_>| all.into_iter().rev().collect();
     let markers: Vec<BTreeMap<Commit, i64>> = markers.into_iter().map(firsts).collect();
     let mut late = BTreeSet::<&Commit>::new();
-    for (markers, stand) in markers.iter().zip(&stands) {
+    for (markers, position) in markers.iter().zip(&positions) {
         let beyond = markers
             .iter()
-            .filter(|(_, offset)| **offset >= stand.offset);
+            .filter(|(_, offset)| **offset >= position.offset);
         late.extend(beyond.map(|(commit, _)| commit));
     }
     for (markers, (_, question)) in markers.iter().zip(&partitions) {
@@ -117,10 +119,10 @@ fn with_transactions(
     brokers: &mut dyn Brokers,
     leaders: &Leaders,
     questions: Vec<Addressed>,
-) -> Result<(Vec<Addressed>, Vec<Stand>), StateError> {
-    let stands: Vec<Stand> = leaders.ask(brokers, &questions)?;
-    let all = questions.into_iter().zip(stands);
-    let transactional = all.filter(|(_, stand)| stand.bounds.has_transactions());
+) -> Result<(Vec<Addressed>, Vec<CutPosition>), StateError> {
+    let positions: Vec<CutPosition> = leaders.ask(brokers, &questions)?;
+    let all = questions.into_iter().zip(positions);
+    let transactional = all.filter(|(_, position)| position.bounds.has_transactions());
     Ok(transactional.unzip())
 }
 
@@ -138,19 +140,19 @@ fn again(questions: &[Addressed], ask: &Query) -> Vec<Addressed> {
 
 /// Returns the range from the earliest decision timestamp that may be beyond the cut to the latest
 /// that may be below it.
-fn stamps_in_doubt(stands: &[Stand]) -> Option<RangeInclusive<i64>> {
+fn stamps_in_doubt(positions: &[CutPosition]) -> Option<RangeInclusive<i64>> {
     let mut earliest = i64::MAX;
     let mut latest = i64::MIN;
-    for stand in stands {
-        let skew_ms = stand.bounds.marker_skew_ms.unwrap_or(0);
-        if stand.offset < stand.bounds.high_watermark {
-            let next_ms = stand.around_ms.1.unwrap_or(i64::MIN);
+    for position in positions {
+        let skew_ms = position.bounds.marker_skew_ms.unwrap_or(0);
+        if position.offset < position.bounds.high_watermark {
+            let next_ms = position.around_ms.1.unwrap_or(i64::MIN);
             earliest = earliest.min(next_ms.saturating_sub(skew_ms));
         }
-        if stand.offset > stand.bounds.kept().readable_from {
-            let last_ms = stand.around_ms.0.unwrap_or(i64::MAX);
+        if position.offset > position.bounds.kept().readable_from {
+            let last_ms = position.around_ms.0.unwrap_or(i64::MAX);
             latest = latest.max(last_ms.saturating_add(skew_ms));
         }
     }
-    (stands.len() > 1 && earliest <= latest).then_some(earliest..=latest)
+    (positions.len() > 1 && earliest <= latest).then_some(earliest..=latest)
 }

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::cutter::Cutter;
-use crate::query::{Basis, Bounds, Edge, Stand};
+use crate::query::{Basis, Bounds, CutPoint, CutPosition};
 use crate::{Brokers, Cut, StateError};
 
 /// The cuts that can be rebuilt exactly, by offsets and by time.
@@ -19,8 +19,8 @@ pub struct Window {
 }
 
 impl Window {
-    pub(super) fn of(stands: &[Stand]) -> Window {
-        let all = || stands.iter().map(|stand| &stand.bounds);
+    pub(super) fn of(positions: &[CutPosition]) -> Window {
+        let all = || positions.iter().map(|position| &position.bounds);
         // Partitions that were added later were empty until then.
         let created_ms = all().map(|one| one.created_ms).min().flatten();
         let removed_ms = all().filter_map(|one| one.kept().window_ms).max();
@@ -36,17 +36,17 @@ impl Window {
 }
 
 pub fn window(brokers: &mut dyn Brokers, topic: &str) -> Result<Window, StateError> {
-    let stands = Cutter::new(brokers, topic)?.stands(|_| Edge::Latest)?;
-    Ok(Window::of(&stands))
+    let positions = Cutter::new(brokers, topic)?.positions(|_| CutPoint::Latest)?;
+    Ok(Window::of(&positions))
 }
 
 pub(super) fn check(
     topic: &str,
-    stands: &[Stand],
+    positions: &[CutPosition],
     time_ms: Option<i64>,
     bases: &[Basis],
 ) -> Result<(), StateError> {
-    let window = Window::of(stands);
+    let window = Window::of(positions);
     let now_ms = window.to_ms;
     if let Some(time_ms) = time_ms.filter(|time_ms| *time_ms >= now_ms) {
         return Err(StateError::Future { time_ms, now_ms });
@@ -62,12 +62,12 @@ pub(super) fn check(
         }
     }
     // A partition that was added later is cut at offset 0, below which nothing can be missing.
-    let lacks = |(basis, stand): (&Basis, &Stand)| {
-        let kept = stand.bounds.kept();
+    let lacks = |(basis, position): (&Basis, &CutPosition)| {
+        let kept = position.bounds.kept();
         basis.end > 0 && (basis.end < kept.window_offset || basis.whole_to() < kept.exact_from)
     };
     let is_too_old = time_ms.is_some_and(|time_ms| time_ms < window.from_ms)
-        || bases.iter().zip(stands).any(lacks);
+        || bases.iter().zip(positions).any(lacks);
     if is_too_old {
         Err(StateError::OutsideWindow {
             topic: topic.to_owned(),

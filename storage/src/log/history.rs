@@ -35,11 +35,11 @@ mod tests;
 
 pub use expired::Kept;
 pub(super) use local_start::read_local_start;
-pub use ottla_protocol::append_times::{AppendTimeMetadata, Edge, Removals, Span};
+pub use ottla_protocol::append_times::{AppendTimeMetadata, Removals, Span, WindowBound};
 pub use shrink::Shrinking;
 pub use timeline::{Reached, Timeline};
 pub(crate) use window::deleted_below;
-pub(super) use window::{close_window, compacted_below, compaction_edge};
+pub(super) use window::{close_window, compacted_below, compaction_bound};
 
 /// The files of a log's history, in its folder.
 pub(super) const FILES: [&str; 4] = [
@@ -106,16 +106,21 @@ impl Log {
     pub fn note_deletion(&mut self, stable_end: Offset, now_ms: i64) {
         let mut memory = self.timeline().memory.lock();
         let now_ms = memory.tick(now_ms);
-        if let Some(edge) = self.unnoted_deletion(memory.deletion, stable_end, now_ms) {
-            memory.deletion = edge;
+        if let Some(bound) = self.unnoted_deletion(memory.deletion, stable_end, now_ms) {
+            memory.deletion = bound;
             memory.earlier.clear();
             memory.pins.clear();
         }
     }
 
-    fn unnoted_deletion(&self, noted: Edge, stable_end: Offset, now_ms: i64) -> Option<Edge> {
+    fn unnoted_deletion(
+        &self,
+        noted: WindowBound,
+        stable_end: Offset,
+        now_ms: i64,
+    ) -> Option<WindowBound> {
         let start = self.start_with_tier();
-        (noted.below != start).then(|| Edge {
+        (noted.below != start).then(|| WindowBound {
             below: start,
             cut: stable_end.max(start),
             time_ms: Some(now_ms),
@@ -241,7 +246,7 @@ impl Log {
     fn assume_compaction(&mut self, below: Offset) {
         let mut memory = self.timeline().memory.lock();
         memory.purged_below = memory.purged_below.max(below);
-        memory.compaction = memory.compaction.max(Edge {
+        memory.compaction = memory.compaction.max(WindowBound {
             below,
             cut: self.log_end_offset,
             time_ms: Some(memory.clock_ms),

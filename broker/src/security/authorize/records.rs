@@ -198,7 +198,7 @@ fn state(requester: &Requester, as_broker: Right, question: &PartitionQuery) -> 
         ));
     };
     let (right, name) = match &question.ask {
-        Query::Stand(_)
+        Query::CutPosition(_)
         | Query::Commits(_)
         | Query::Torn(..)
         | Query::ArchivedCut(_)

@@ -3,7 +3,7 @@
 
 use ottla_client::error::Outcome;
 use ottla_protocol::types::Offset;
-use ottla_storage::log::Edge;
+use ottla_storage::log::WindowBound;
 
 use crate::catalog::Catalog;
 use crate::format::{PartitionOffsets, Topic};
@@ -39,12 +39,12 @@ impl Backups<'_> {
 
     /// Returns each partition's last deletion at or before `time_ms`, according to `topic` and
     /// earlier backups.
-    pub(super) fn deletions(&self, topic: &Topic, time_ms: i64) -> Outcome<Vec<Edge>> {
-        let is_later = |edge: &Edge| edge.time_ms > Some(time_ms);
+    pub(super) fn deletions(&self, topic: &Topic, time_ms: i64) -> Outcome<Vec<WindowBound>> {
+        let is_later = |bound: &WindowBound| bound.time_ms > Some(time_ms);
         let partitions = 0..topic.partitions.len() as i32;
-        let mut edges = Vec::from_iter(partitions.map(|partition| deletion(topic, partition)));
+        let mut bounds = Vec::from_iter(partitions.map(|partition| deletion(topic, partition)));
         let mut until_ms = topic.until_ms;
-        while edges.iter().any(is_later) {
+        while bounds.iter().any(is_later) {
             let before = self
                 .catalog
                 .times(self.last.since_ms..=until_ms - 1)?
@@ -54,12 +54,12 @@ impl Backups<'_> {
                 .transpose()?
                 .flatten()
                 .unwrap_or_default();
-            for (partition, edge) in (0..).zip(&mut edges).filter(|(_, edge)| is_later(edge)) {
-                *edge = deletion(&before, partition);
+            for (partition, bound) in (0..).zip(&mut bounds).filter(|(_, bound)| is_later(bound)) {
+                *bound = deletion(&before, partition);
             }
             until_ms = before.until_ms;
         }
-        Ok(edges)
+        Ok(bounds)
     }
 
     /// Returns the last backup for which `is_before` holds, and the first for which it does not.
@@ -84,12 +84,12 @@ impl Backups<'_> {
 
 /// Returns the partition's last deletion. If no recorded deletion explains the log start offset,
 /// the deletion is dated to the backup that observed it.
-pub(super) fn deletion(topic: &Topic, partition: i32) -> Edge {
+pub(super) fn deletion(topic: &Topic, partition: i32) -> WindowBound {
     match topic.offsets(partition) {
         PartitionOffsets {
             start, deletion, ..
         } if deletion.below.0 >= start => deletion,
-        PartitionOffsets { start, .. } => Edge {
+        PartitionOffsets { start, .. } => WindowBound {
             below: Offset(start),
             cut: Offset(start),
             time_ms: Some(topic.until_ms),

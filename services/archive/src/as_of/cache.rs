@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_client::error::Outcome;
 use ottla_protocol::types::TopicId;
-use ottla_storage::log::{Edge, Span};
+use ottla_storage::log::{Span, WindowBound};
 use parking_lot::Mutex;
 
 use crate::catalog::{Catalog, Object, Part, arrange, unless_damaged};
@@ -32,7 +32,7 @@ pub(super) struct Summary {
     pub(super) first: Option<Span>,
     /// The offset ranges that had already been compacted when they were copied, each with the
     /// oldest cut that was still exact after that compaction.
-    pub(super) compacted: Vec<(Range<i64>, Edge)>,
+    pub(super) compacted: Vec<(Range<i64>, WindowBound)>,
 }
 
 impl ObjectCache {
@@ -91,14 +91,14 @@ impl ObjectCache {
         let read = self.summaries.get(key(object), || {
             let mut summary = Summary::default();
             for piece in self.catalog.outline(object)? {
-                let edge = piece
+                let bound = piece
                     .append_metadata
                     .as_ref()
                     .map(|one| one.compaction)
                     .unwrap_or_default();
-                let offsets = piece.offsets.start..piece.offsets.end.min(edge.below.0);
+                let offsets = piece.offsets.start..piece.offsets.end.min(bound.below.0);
                 if !offsets.is_empty() {
-                    summary.compacted.push((offsets, edge));
+                    summary.compacted.push((offsets, bound));
                 }
                 summary.first = summary.first.or_else(|| own_spans(piece).first().copied());
             }

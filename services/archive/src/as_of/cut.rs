@@ -187,19 +187,19 @@ impl<'a> CutFinder<'a> {
         };
         let mut reaches = Vec::new();
         let mut is_untimed = false;
-        for (partition, edge) in (0..).zip(self.backups.deletions(topic, time_ms).map_err(failed)?)
+        for (partition, bound) in (0..).zip(self.backups.deletions(topic, time_ms).map_err(failed)?)
         {
             let (end, by_timestamps) = self.in_log(topic, partition, |log| {
                 let Range { start, end } = log.untimed_at(time_ms)?;
-                let untimed = start.max(edge.cut.0)..end;
+                let untimed = start.max(bound.cut.0)..end;
                 reaches.push(end);
                 is_untimed |= !untimed.is_empty();
                 log.choose(time_ms, &untimed)
             })?;
-            cut.bases.push(basis(topic, partition, edge.below.0, end));
+            cut.bases.push(basis(topic, partition, bound.below.0, end));
             cut.by_timestamps |= by_timestamps;
             cut.may_have_expired |=
-                topic.offsets(partition).start > edge.below.0 && end > edge.below.0;
+                topic.offsets(partition).start > bound.below.0 && end > bound.below.0;
         }
         Ok((cut, reaches, is_untimed))
     }
@@ -360,16 +360,16 @@ fn flaws_of(
             });
             continue;
         };
-        for (offsets, edge) in &summary.compacted {
+        for (offsets, bound) in &summary.compacted {
             if offsets.start >= reach || offsets.end <= basis.start {
                 continue;
             }
             complete_from = offsets.end;
-            let is_early = basis.whole_to() < edge.cut.0
-                || time_ms.is_some_and(|time_ms| Some(time_ms) < edge.time_ms);
+            let is_early = basis.whole_to() < bound.cut.0
+                || time_ms.is_some_and(|time_ms| Some(time_ms) < bound.time_ms);
             if is_early {
                 let (all, until_ms) = compacted.get_or_insert_with(|| (offsets.clone(), None));
-                (all.end, *until_ms) = (offsets.end, edge.time_ms.max(*until_ms));
+                (all.end, *until_ms) = (offsets.end, bound.time_ms.max(*until_ms));
             }
         }
     }

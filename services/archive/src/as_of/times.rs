@@ -63,17 +63,17 @@ impl Log<'_> {
         let least = before.last().map_or(0, |last| last.end.0);
         // Each recorded deletion or compaction also shows the log end offset at the time when it
         // happened.
-        let mut edges = vec![self.marks.deletion];
+        let mut bounds = vec![self.marks.deletion];
         for part in among(&parts, &(least..most)) {
             match self.summary(part)? {
-                Some(summary) => edges.extend(summary.compacted.iter().map(|(_, edge)| *edge)),
+                Some(summary) => bounds.extend(summary.compacted.iter().map(|(_, bound)| *bound)),
                 None => self.skip_part(part),
             }
         }
-        edges.retain(|edge| edge.time_ms.is_some_and(|at| at <= time_ms));
-        Ok(edges
+        bounds.retain(|bound| bound.time_ms.is_some_and(|at| at <= time_ms));
+        Ok(bounds
             .iter()
-            .map(|edge| edge.cut.0)
+            .map(|bound| bound.cut.0)
             .fold(least, i64::max)
             .min(most)..most)
     }

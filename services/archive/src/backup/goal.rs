@@ -14,7 +14,7 @@ use ottla_protocol::types::{Offset, TopicId};
 use ottla_state::query::Bounds;
 use ottla_state::topic::Horizon;
 use ottla_state::{StateError, TopicLayout};
-use ottla_storage::log::{AppendTimeMetadata, Edge};
+use ottla_storage::log::{AppendTimeMetadata, WindowBound};
 
 use super::{PASSES_MAX, Task, is_archived, overtaken, unfinished};
 use crate::catalog::{Catalog, Part, arrange};
@@ -54,11 +54,11 @@ impl Goal {
         }
         let time_ms = Some(goal.manifest.time_ms);
         goal.later_deletions()
-            .for_each(|edge| edge.time_ms = time_ms);
+            .for_each(|bound| bound.time_ms = time_ms);
         Ok(goal)
     }
 
-    fn later_deletions(&mut self) -> impl Iterator<Item = &mut Edge> {
+    fn later_deletions(&mut self) -> impl Iterator<Item = &mut WindowBound> {
         let time_ms = Some(self.manifest.time_ms);
         let all = self
             .manifest
@@ -66,7 +66,7 @@ impl Goal {
             .iter_mut()
             .flat_map(|topic| &mut topic.partitions);
         all.map(|marks| &mut marks.deletion)
-            .filter(move |edge| edge.time_ms > time_ms)
+            .filter(move |bound| bound.time_ms > time_ms)
     }
 
     fn attempt(cluster: &mut Cluster, wanted: &dyn Fn(&str) -> bool, whole: bool) -> Outcome<Goal> {
@@ -251,7 +251,7 @@ pub(super) fn leader_epochs(topics: &[MetadataResponseTopic]) -> BTreeMap<(Topic
 
 fn marks(bounds: &Bounds, leader_epoch: Option<i32>) -> PartitionOffsets {
     let end = bounds.high_watermark.max(bounds.log_start);
-    let at_the_latest = Edge {
+    let at_the_latest = WindowBound {
         below: Offset(bounds.log_start),
         cut: Offset(bounds.window_offset),
         time_ms: bounds.window_ms,
@@ -266,7 +266,7 @@ fn marks(bounds: &Bounds, leader_epoch: Option<i32>) -> PartitionOffsets {
         deletion: if bounds.log_start > 0 {
             at_the_latest
         } else {
-            Edge::default()
+            WindowBound::default()
         },
     }
 }

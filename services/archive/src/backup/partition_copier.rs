@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_client::error::{Error, Outcome, Reason};
 use ottla_client::mirror::BatchRange;
 use ottla_protocol::batch::BatchHeader;
-use ottla_storage::log::{AppendTimeMetadata, Edge};
+use ottla_storage::log::{AppendTimeMetadata, WindowBound};
 
 use super::plan::{Boundary, Gap, Plan};
 use super::{Copied, PASSES_MAX, Task, diverged, unfinished};
@@ -163,7 +163,7 @@ impl<'a> PartitionCopier<'a> {
 
     /// Checks that the fetched batches continue the archived log. Returns false if the last
     /// archived batch must be fetched and compared first.
-    fn fits(&mut self, first: Option<BatchHeader>, compaction: Edge) -> Outcome<bool> {
+    fn fits(&mut self, first: Option<BatchHeader>, compaction: WindowBound) -> Outcome<bool> {
         if let Some(archived) = self.to_compare() {
             if first.is_some_and(|found| !may_be_same_batch(&archived, &found, compaction)) {
                 let why = format!(
@@ -183,7 +183,7 @@ impl<'a> PartitionCopier<'a> {
         Ok(true)
     }
 
-    fn keep(&mut self, piece: &Piece, compaction: Edge) {
+    fn keep(&mut self, piece: &Piece, compaction: WindowBound) {
         self.plan.gaps[0].boundary.pass(piece);
         self.copied.exact_from_ms = self.copied.exact_from_ms.max(compaction.time_ms);
         self.draft.push(piece);
@@ -255,7 +255,7 @@ impl<'a> PartitionCopier<'a> {
 
 /// Returns whether a log that contained `archived` can return `found` at the same offset without
 /// having been truncated.
-fn may_be_same_batch(archived: &BatchHeader, found: &BatchHeader, compaction: Edge) -> bool {
+fn may_be_same_batch(archived: &BatchHeader, found: &BatchHeader, compaction: WindowBound) -> bool {
     let is_compacted = archived.base_offset < compaction.below;
     if found.base_offset > archived.last_offset() {
         return is_compacted;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ottla_protocol::types::{Offset, TopicId};
-use ottla_storage::log::Edge;
+use ottla_storage::log::WindowBound;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -55,8 +55,8 @@ pub struct PartitionOffsets {
     pub leader_epoch: Option<i32>,
     #[serde(skip_serializing_if = "is_default")]
     pub marker_skew_ms: Option<i64>,
-    #[serde(with = "StoredEdge", skip_serializing_if = "is_default")]
-    pub deletion: Edge,
+    #[serde(with = "StoredWindowBound", skip_serializing_if = "is_default")]
+    pub deletion: WindowBound,
 }
 
 impl Topic {
@@ -81,8 +81,8 @@ impl PartitionOffsets {
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(remote = "Edge")]
-struct StoredEdge {
+#[serde(remote = "WindowBound")]
+struct StoredWindowBound {
     below: Offset,
     cut: Offset,
     time_ms: Option<i64>,

@@ -15,7 +15,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::{RecordLimits, Records};
 use ottla_protocol::types::Offset;
 use ottla_state::Offsets;
-use ottla_storage::log::{Edge, Marker};
+use ottla_storage::log::{Marker, WindowBound};
 
 use super::Event;
 use super::plan::lacking;
@@ -235,7 +235,7 @@ impl Job<'_> {
         if let Some(append_metadata) = &mut piece.append_metadata
             && append_metadata.deletion.below > Offset(offsets.start)
         {
-            append_metadata.deletion = Edge::default();
+            append_metadata.deletion = WindowBound::default();
         }
         if torn
             .iter_from(piece.offsets.start)

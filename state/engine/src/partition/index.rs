@@ -55,7 +55,8 @@ struct Inner {
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Head {
-    footing: CoveredRange,
+    #[serde(rename = "footing")]
+    covered_range: CoveredRange,
     hash_key: HashKey,
     digest: Digest,
     placements: Placements,
@@ -120,12 +121,12 @@ impl Index {
             if head.placements.partition_count() != partition_count {
                 return Err(Refusal::NoShortcut);
             }
-            if head.footing.start < bounds.log_start || head.swept_to < bounds.compacted_to {
+            if head.covered_range.start < bounds.log_start || head.swept_to < bounds.compacted_to {
                 self.sweep(replica, bounds.log_start, bounds.compacted_to)?;
             }
         }
         let (first, settled) = head.map_or((bounds.log_start, 0), |head| {
-            (head.footing.end, head.footing.settled)
+            (head.covered_range.end, head.covered_range.settled)
         });
         match next {
             Some(to) if to.end > first && to.settled >= settled && to.fits(replica, &bounds)? => {
@@ -148,14 +149,14 @@ impl Index {
             .survey(&mut replay, |_| Ok(()))?;
         let known = self.inner.lock().head;
         let mut head = known.unwrap_or_else(|| Head {
-            footing: to.covering(first..first),
+            covered_range: to.covering(first..first),
             hash_key: context.limits.hash_key,
             digest: Digest::default(),
             placements: survey.placements,
             has_transactions: false,
             swept_to: 0,
         });
-        head.footing = to.covering(head.footing.start..first);
+        head.covered_range = to.covering(head.covered_range.start..first);
         head.placements = head.placements.and(survey.placements);
         head.has_transactions |= replay.met_transactions();
         sorted_lasts(context.replica, &survey.lasts(), head.hash_key, |lasts| {
@@ -163,7 +164,7 @@ impl Index {
         })?;
         // Check that compaction has not removed a tombstone during the replay.
         known.map_or(Ok(()), |known| check_fits(context.replica, &known))?;
-        head.footing.end = to.end;
+        head.covered_range.end = to.end;
         self.write(&mut head, &[], false)
     }
 
@@ -189,7 +190,7 @@ impl Index {
             Ok(true)
         })?;
         let dropped = &tombstones - &kept;
-        if head.footing.start < log_start || !dropped.is_empty() {
+        if head.covered_range.start < log_start || !dropped.is_empty() {
             for prefix in 0..=u8::MAX {
                 replica.reached(log_start)?;
                 let gone = self.scan(prefix, |last| {
@@ -201,7 +202,7 @@ impl Index {
                 }
             }
         }
-        (head.footing.start, head.swept_to) = (log_start, compacted_to);
+        (head.covered_range.start, head.swept_to) = (log_start, compacted_to);
         self.write(&mut head, &[], false)
     }
 
@@ -246,7 +247,7 @@ impl Index {
         changes.push(Change::put(HEAD, encode(head, 0)));
         inner
             .image
-            .write(&changes, Offset(head.footing.end))
+            .write(&changes, Offset(head.covered_range.end))
             .map_err(bad)?;
         inner.head = Some(*head);
         MutexGuard::unlock_fair(inner);
@@ -267,10 +268,10 @@ impl Index {
         // A key that has not been written since an earlier cut has the same record at that cut.
         let is_older =
             |offset| offset < basis.plain_end.unwrap_or(basis.end) && !head.has_transactions;
-        if !head.footing.is_before(basis) && !known.is_none_or(is_older) {
+        if !head.covered_range.is_before(basis) && !known.is_none_or(is_older) {
             return Err(Refusal::NoShortcut);
         }
-        let later = Replay::to_cut(replica, head.footing.end, basis).of_key(key)?;
+        let later = Replay::to_cut(replica, head.covered_range.end, basis).of_key(key)?;
         check_fits(replica, &head)?;
         Ok(later.last().or(known))
     }
@@ -281,15 +282,15 @@ impl Index {
         basis: &Basis,
     ) -> Result<(Digest, Placements), Refusal> {
         let (inner, head) = self.enter(context.replica)?;
-        let footing = head.footing;
+        let covered_range = head.covered_range;
         let mut digest = head.digest;
-        if !footing.is_before(basis)
-            || footing.start != basis.start
-            || basis.end - footing.end > BEHIND_MAX
+        if !covered_range.is_before(basis)
+            || covered_range.start != basis.start
+            || basis.end - covered_range.end > BEHIND_MAX
         {
             return Err(Refusal::NoShortcut);
         }
-        let mut replay = Replay::to_cut(context.replica, footing.end, basis);
+        let mut replay = Replay::to_cut(context.replica, covered_range.end, basis);
         let survey = context
             .surveyor(basis.partition_count)
             .survey(&mut replay, |_| Ok(()))?;
@@ -358,7 +359,7 @@ fn sorted_lasts(
 }
 
 fn check_fits(replica: &dyn Replica, head: &Head) -> Result<(), Refusal> {
-    let fits = head.footing.fits(replica, &replica.bounds()?)?;
+    let fits = head.covered_range.fits(replica, &replica.bounds()?)?;
     fits.then_some(()).ok_or(Refusal::NoShortcut)
 }
 

@@ -72,12 +72,12 @@ impl Snapshots {
                 None => replica.reached(0)?,
             }
         };
-        let footing = CoveredRange::now(replica)?;
+        let covered_range = CoveredRange::now(replica)?;
         let newest = self.expire(replica, context.expiry)?.pop();
-        if footing.end
+        if covered_range.end
             <= newest
                 .as_ref()
-                .map_or(footing.start, |newest| newest.offset)
+                .map_or(covered_range.start, |newest| newest.offset)
         {
             return Ok(newest);
         }
@@ -85,12 +85,13 @@ impl Snapshots {
         let unfinished = all.below(UNFINISHED);
         unfinished.remove()?;
         all.create()?;
-        let taken =
-            write::snapshot(context, &unfinished, footing, partition_count).and_then(|summary| {
+        let taken = write::snapshot(context, &unfinished, covered_range, partition_count).and_then(
+            |summary| {
                 unfinished
-                    .rename(&all.numbered(footing.end))
+                    .rename(&all.numbered(covered_range.end))
                     .map(|()| summary)
-            });
+            },
+        );
         drop(writing);
         self.expire(replica, context.expiry)?;
         Ok(Some(taken?.info()))
@@ -147,7 +148,8 @@ impl Snapshots {
     ) -> Result<T, Refusal> {
         for folder in newest_first(replica).unwrap_or_default() {
             let summary = fitting(replica, &folder)?.filter(|_| !folder.path.ends_with(UNFINISHED));
-            let Some(summary) = summary.filter(|summary| summary.footing.is_before(basis)) else {
+            let Some(summary) = summary.filter(|summary| summary.covered_range.is_before(basis))
+            else {
                 continue;
             };
             let done = self
@@ -208,6 +210,7 @@ fn fitting(replica: &dyn Replica, folder: &Folder) -> Result<Option<Summary>, Re
     let Ok((summary, _)) = folder.load::<Summary>(SUMMARY) else {
         return Ok(None);
     };
-    let fits = summary.of == replica.id() && summary.footing.fits(replica, &replica.bounds()?)?;
+    let fits =
+        summary.of == replica.id() && summary.covered_range.fits(replica, &replica.bounds()?)?;
     Ok(fits.then_some(summary))
 }

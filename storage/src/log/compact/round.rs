@@ -27,7 +27,7 @@ use crate::log::headers::Headers;
 use crate::log::index::{self, AbortedTransaction, SegmentIndex};
 use crate::log::scan::Found;
 use crate::log::segment::path;
-use crate::log::{Edge, Log, LogConfig, Timeline, control};
+use crate::log::{Log, LogConfig, Timeline, WindowBound, control};
 
 /// The suffix of an output file that is being written, as in Kafka.
 const CLEANED_SUFFIX: &str = ".cleaned";
@@ -350,16 +350,16 @@ impl Compaction {
         let Some(timeline) = &self.window.timeline else {
             return Ok(());
         };
-        let mut edge = Edge {
+        let mut bound = WindowBound {
             below: self.end_offset.max(group_end.unwrap_or_default()),
-            ..Edge::default()
+            ..WindowBound::default()
         };
         if self.window.moves {
-            edge.cut = self.end_offset.max(self.window.markers_end);
-            let time_ms = timeline.time_of(edge.cut, self.limits.now_ms)?;
-            edge.time_ms = Some(time_ms.min(self.window.decided_ms));
+            bound.cut = self.end_offset.max(self.window.markers_end);
+            let time_ms = timeline.time_of(bound.cut, self.limits.now_ms)?;
+            bound.time_ms = Some(time_ms.min(self.window.decided_ms));
         }
-        Ok(timeline.note_compaction(edge, self.window.purged_below)?)
+        Ok(timeline.note_compaction(bound, self.window.purged_below)?)
     }
 
     /// Adds a batch's keys to the offset map. If the map fills up, returns the last offset that it

@@ -4,7 +4,7 @@
 //! time includes the records that the log held then. A state reader also pins the start offset that
 //! it reads from. Any deletion other than retention discards both.
 
-use ottla_protocol::append_times::{Edge, Removals};
+use ottla_protocol::append_times::{Removals, WindowBound};
 use ottla_protocol::types::Offset;
 
 use super::timeline::Memory;
@@ -33,22 +33,22 @@ pub struct Kept {
     pub readable_from: Offset,
     /// The oldest state that can be rebuilt: the log start offset, the log end offset and the time
     /// at that point.
-    pub oldest: Edge,
+    pub oldest: WindowBound,
     /// The lowest offset at which the state is unaffected by compaction.
     pub exact_from: Offset,
 }
 
 impl Log {
     /// Returns the earlier start offsets whose records this replica still has.
-    fn earlier<'a>(&self, memory: &'a Memory) -> &'a [Edge] {
+    fn earlier<'a>(&self, memory: &'a Memory) -> &'a [WindowBound] {
         let first = self.segments_start();
-        &memory.earlier[memory.earlier.partition_point(|edge| edge.below < first)..]
+        &memory.earlier[memory.earlier.partition_point(|bound| bound.below < first)..]
     }
 
     /// Returns the log start offset of the oldest state that can still be rebuilt.
     pub fn window_start(&self) -> Offset {
         let memory = self.timeline().memory.lock();
-        let oldest = self.earlier(&memory).first().map(|edge| edge.below);
+        let oldest = self.earlier(&memory).first().map(|bound| bound.below);
         oldest.map_or(self.log_start_offset, |at| at.min(self.log_start_offset))
     }
 
@@ -73,7 +73,7 @@ impl Log {
         let oldest = oldest.unwrap_or(memory.deletion);
         Kept {
             readable_from,
-            oldest: Edge {
+            oldest: WindowBound {
                 below: oldest.below,
                 ..oldest.max(memory.compaction)
             },
@@ -83,16 +83,16 @@ impl Log {
 
     /// Returns the log start offset after the last deletion for which `has_happened` is true, or
     /// else the oldest known one.
-    pub fn start_after(&self, has_happened: impl Fn(&Edge) -> bool) -> Offset {
+    pub fn start_after(&self, has_happened: impl Fn(&WindowBound) -> bool) -> Offset {
         let memory = self.timeline().memory.lock();
         let start = self.start_with_tier();
         if memory.deletion.below != start || has_happened(&memory.deletion) {
             return start;
         }
         let earlier = self.earlier(&memory);
-        let then = earlier.iter().rfind(|edge| has_happened(edge));
+        let then = earlier.iter().rfind(|bound| has_happened(bound));
         let then = then.or_else(|| earlier.first());
-        then.map_or(start, |edge| edge.below)
+        then.map_or(start, |bound| bound.below)
     }
 
     /// Keeps the records from `start` on from being deleted until `until_ms`, for a state reader,
@@ -111,11 +111,11 @@ impl Log {
     pub fn note_expiry(&mut self, has_window: bool, stable_end: Offset, now_ms: i64) {
         let mut memory = self.timeline().memory.lock();
         let now_ms = memory.tick(now_ms);
-        let Some(edge) = self.unnoted_deletion(memory.deletion, stable_end, now_ms) else {
+        let Some(bound) = self.unnoted_deletion(memory.deletion, stable_end, now_ms) else {
             return;
         };
-        let before = std::mem::replace(&mut memory.deletion, edge);
-        if has_window && before.below < edge.below {
+        let before = std::mem::replace(&mut memory.deletion, bound);
+        if has_window && before.below < bound.below {
             memory.earlier.push(before)
         } else {
             memory.earlier.clear()
@@ -142,7 +142,7 @@ impl Log {
     /// Stops keeping records below `offset` for state reads.
     pub fn forget_expired(&mut self, offset: Offset) {
         let mut memory = self.timeline().memory.lock();
-        memory.earlier.retain(|edge| edge.below >= offset);
+        memory.earlier.retain(|bound| bound.below >= offset);
         memory.pins.retain(|start, _| *start >= offset);
     }
 
@@ -155,7 +155,7 @@ impl Log {
             return None;
         }
         // The replica already knows the deletions that happened before it reached that offset.
-        let known = earlier.partition_point(|edge| edge.cut < from);
+        let known = earlier.partition_point(|bound| bound.cut < from);
         let first = known.saturating_sub(1);
         Some(Removals {
             purged_below: memory.purged_below,
@@ -166,7 +166,7 @@ impl Log {
 
     /// On a follower, applies the leader's last deletion and the earlier start offsets. If the
     /// follower has missed some, its window begins with the first one received.
-    pub fn inherit_starts(&mut self, deletion: Edge, removals: Option<&Removals>) {
+    pub fn inherit_starts(&mut self, deletion: WindowBound, removals: Option<&Removals>) {
         let memory = &mut *self.timeline().memory.lock();
         let own = std::mem::replace(&mut memory.deletion, deletion);
         let Some((told, first)) = removals.and_then(|told| Some((told, told.earlier.first()?)))
@@ -174,12 +174,12 @@ impl Log {
             return memory.earlier.clear();
         };
         memory.earlier.push(own);
-        let shared = memory.earlier.iter().rposition(|edge| edge == first);
+        let shared = memory.earlier.iter().rposition(|bound| bound == first);
         memory.earlier.truncate(shared.unwrap_or(0));
         memory.earlier.extend(&told.earlier);
         let gone = memory
             .earlier
-            .partition_point(|edge| edge.below < told.kept_from);
+            .partition_point(|bound| bound.below < told.kept_from);
         memory.earlier.drain(..gone);
     }
 }

@@ -3,7 +3,7 @@
 //! This adds frames and checksums to the encoding of [`ottla_protocol::append_times`].
 
 use bytes::{BufMut, BytesMut};
-use ottla_protocol::append_times::{Edge, Span, optional, put_times, read_spans};
+use ottla_protocol::append_times::{Span, WindowBound, optional, put_times, read_spans};
 use ottla_protocol::wire::Reader;
 
 /// The page size. No frame crosses a page boundary, so a reader can start at any page.
@@ -21,12 +21,12 @@ pub(super) struct Frame {
 
 /// Encodes a window file. It starts with a frame that holds the first edge, which is all that
 /// release 46b5426 reads. A 32-bit length, a CRC-32C, the first edge again and `more` follow.
-pub(super) fn encode_edges(first: &Edge, more: &[Edge]) -> BytesMut {
+pub(super) fn encode_bounds(first: &WindowBound, more: &[WindowBound]) -> BytesMut {
     let mut body = BytesMut::new();
     let mut out = BytesMut::new();
     first.put(&mut body);
     put_frame(&mut out, &body);
-    more.iter().for_each(|edge| edge.put(&mut body));
+    more.iter().for_each(|bound| bound.put(&mut body));
     out.put_u32(body.len() as u32);
     out.put_u32(crc32c::crc32c(&body));
     out.put_slice(&body);
@@ -34,16 +34,16 @@ pub(super) fn encode_edges(first: &Edge, more: &[Edge]) -> BytesMut {
 }
 
 /// Decodes an edge and the further edges, which are missing if release 46b5426 wrote the file last.
-pub(super) fn decode_edges(bytes: &[u8]) -> Option<(Edge, Vec<Edge>)> {
+pub(super) fn decode_bounds(bytes: &[u8]) -> Option<(WindowBound, Vec<WindowBound>)> {
     let reader = &mut Reader::new(bytes);
-    let edge = Edge::read(&mut frame_body(reader)?)?;
+    let bound = WindowBound::read(&mut frame_body(reader)?)?;
     let mut more = || {
         let len = usize::try_from(reader.i32().ok()?).ok()?;
         let body = &mut checked(reader, len)?;
-        Edge::read(body).filter(|again| *again == edge)?;
-        Edge::read_all(body)
+        WindowBound::read(body).filter(|again| *again == bound)?;
+        WindowBound::read_all(body)
     };
-    Some((edge, more().unwrap_or_default()))
+    Some((bound, more().unwrap_or_default()))
 }
 
 fn put_frame(out: &mut BytesMut, body: &[u8]) {

@@ -4,10 +4,10 @@
 
 use std::io;
 
-use ottla_protocol::append_times::Edge;
+use ottla_protocol::append_times::WindowBound;
 use ottla_protocol::types::Offset;
 
-use super::format::{decode_edges, encode_edges};
+use super::format::{decode_bounds, encode_bounds};
 use super::timeline::Timeline;
 use crate::disk::{Disk, read_file, remove_if_exists, write_file_atomically};
 use crate::log::error::LogError;
@@ -22,18 +22,18 @@ pub(in crate::log) fn read_local_start(disk: &dyn Disk, dir: &str) -> io::Result
         return Ok(Offset::ZERO);
     }
     let bytes = read_file(disk, &path, FILE_BYTES_MAX)?;
-    Ok(decode_edges(&bytes).map_or(Offset::ZERO, |(edge, _)| edge.below))
+    Ok(decode_bounds(&bytes).map_or(Offset::ZERO, |(bound, _)| bound.below))
 }
 
 impl Timeline {
     /// Records durably that the tier has, or that retention has deleted, all records below
     /// `offset`. Blocks on the disk, but does not need the log's lock.
     pub fn write_local_start(&self, offset: Offset) -> Result<(), LogError> {
-        let edge = Edge {
+        let bound = WindowBound {
             below: offset,
-            ..Edge::default()
+            ..WindowBound::default()
         };
-        let bytes = encode_edges(&edge, &[]);
+        let bytes = encode_bounds(&bound, &[]);
         self.with_files(|files| write_file_atomically(&*self.disk, &files.path(NAME), &bytes))
     }
 

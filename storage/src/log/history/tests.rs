@@ -285,7 +285,7 @@ fn any_bytes_are_refused_or_are_times_in_order() {
         }
         let at = rng.random_range(0..bytes.len());
         bytes[at] = rng.random();
-        assert!(format::decode_page(&bytes).is_empty() && format::decode_edges(&bytes).is_none());
+        assert!(format::decode_page(&bytes).is_empty() && format::decode_bounds(&bytes).is_none());
         if let Some(append_metadata) = AppendTimeMetadata::decode(&bytes) {
             accepted += 1;
             assert!(

@@ -9,7 +9,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_protocol::append_times::{AppendTimeMetadata, Edge, Span};
+use ottla_protocol::append_times::{AppendTimeMetadata, Span, WindowBound};
 use ottla_protocol::batch::BatchHeader;
 use ottla_protocol::types::Offset;
 use parking_lot::Mutex;
@@ -52,10 +52,10 @@ pub(super) struct Files {
     /// The number of times the append times file was truncated.
     pub(super) truncations: u64,
     pub(super) times_unsynced: bool,
-    pub(super) deletion: Edge,
-    pub(super) earlier: Vec<Edge>,
+    pub(super) deletion: WindowBound,
+    pub(super) earlier: Vec<WindowBound>,
     pub(super) deletion_unsynced: bool,
-    pub(super) compaction: Edge,
+    pub(super) compaction: WindowBound,
     pub(super) purged_below: Offset,
     /// The number of leading pages of the append times file that have no times left to drop.
     pub(super) thin_pages: u64,
@@ -74,12 +74,12 @@ pub(super) struct Memory {
     /// The log end offset and the time at which the log was opened.
     opened: Span,
     pub(super) marker_skew_ms: Option<i64>,
-    pub(super) deletion: Edge,
+    pub(super) deletion: WindowBound,
     /// The deletions before `deletion` whose records are kept for state reads, oldest first.
-    pub(super) earlier: Vec<Edge>,
+    pub(super) earlier: Vec<WindowBound>,
     /// The state readers' claims on expired records, by the log start offset that they read from.
     pub(super) pins: BTreeMap<Offset, Pin>,
-    pub(super) compaction: Edge,
+    pub(super) compaction: WindowBound,
     /// All tombstones and markers that compaction removed as expired were below this offset.
     pub(super) purged_below: Offset,
     /// The offset below which the file has been checked for unneeded times.
@@ -184,7 +184,7 @@ impl Memory {
             compaction: if is_compacted {
                 self.compaction
             } else {
-                Edge::default()
+                WindowBound::default()
             },
             marker_skew_ms: self.marker_skew_ms,
             spans: spans[..spans.partition_point(|span| span.from < offsets.end)].to_vec(),
@@ -426,9 +426,9 @@ impl Timeline {
         let most = most.clamp(log.start, log.end);
         let memory = self.memory.lock();
         // A recorded deletion or compaction also shows the log end offset at its time.
-        let edges = [memory.deletion, memory.compaction].into_iter();
-        let passed = edges.filter(|edge| edge.time_ms.is_some_and(|at| at <= time_ms));
-        let least = passed.map(|edge| edge.cut).fold(before.end, Offset::max);
+        let bounds = [memory.deletion, memory.compaction].into_iter();
+        let passed = bounds.filter(|bound| bound.time_ms.is_some_and(|at| at <= time_ms));
+        let least = passed.map(|bound| bound.cut).fold(before.end, Offset::max);
         Ok(match least.max(log.start) {
             least if least < most => Reached::Within(least..most),
             _ => Reached::Exactly(most),

@@ -5,10 +5,10 @@
 
 use std::io::{self, IoSlice};
 
-use ottla_protocol::append_times::Edge;
+use ottla_protocol::append_times::WindowBound;
 use ottla_protocol::types::Offset;
 
-use super::format::{decode_edges, encode_edges};
+use super::format::{decode_bounds, encode_bounds};
 use super::timeline::{Files, Timeline};
 use crate::disk::{Disk, open_or_create, read_file, write_file_atomically};
 use crate::log::error::{AtPath, LogError};
@@ -27,36 +27,36 @@ pub(in crate::log) fn close_window(disk: &dyn Disk, dir: &str) -> Result<(), Log
 /// Returns the offset below which a closed log was compacted, or zero if its file does not record
 /// one.
 pub(in crate::log) fn compacted_below(disk: &dyn Disk, dir: &str) -> Offset {
-    compaction_edge(disk, dir).below
+    compaction_bound(disk, dir).below
 }
 
-pub(in crate::log) fn compaction_edge(disk: &dyn Disk, dir: &str) -> Edge {
-    read_edge(disk, dir, AFTER_COMPACTION)
+pub(in crate::log) fn compaction_bound(disk: &dyn Disk, dir: &str) -> WindowBound {
+    read_bound(disk, dir, AFTER_COMPACTION)
 }
 
 /// Returns the log start offset that a closed log's folder records, or zero if it records none.
 pub(crate) fn deleted_below(disk: &dyn Disk, dir: &str) -> Offset {
-    read_edge(disk, dir, AFTER_DELETION).below
+    read_bound(disk, dir, AFTER_DELETION).below
 }
 
-fn read_edge(disk: &dyn Disk, dir: &str, name: &str) -> Edge {
+fn read_bound(disk: &dyn Disk, dir: &str, name: &str) -> WindowBound {
     let bytes = read_file(disk, &format!("{dir}/{name}"), FILE_BYTES_MAX);
-    let edges = bytes.ok().and_then(|bytes| decode_edges(&bytes));
-    edges.unwrap_or_default().0
+    let bounds = bytes.ok().and_then(|bytes| decode_bounds(&bytes));
+    bounds.unwrap_or_default().0
 }
 
 impl Timeline {
     /// Loads both window files. Returns false if the compaction file is damaged.
     pub(super) fn load_window(&self, has: &dyn Fn(&str) -> bool) -> Result<bool, LogError> {
         self.with_files(|files| {
-            let read = |name| -> io::Result<Option<(Edge, Vec<Edge>)>> {
+            let read = |name| -> io::Result<Option<(WindowBound, Vec<WindowBound>)>> {
                 if !has(name) {
                     return Ok(Some(Default::default()));
                 }
                 let file = self.disk.open(&files.path(name))?;
                 let mut bytes = vec![0; file.len_bytes()?.min(FILE_BYTES_MAX) as usize];
                 let len = file.read_at(0, &mut bytes)?;
-                Ok(decode_edges(&bytes[..len]))
+                Ok(decode_bounds(&bytes[..len]))
             };
             let deletion = read(AFTER_DELETION)?;
             let compaction = read(AFTER_COMPACTION)?;
@@ -74,7 +74,7 @@ impl Timeline {
         })
     }
 
-    pub(in crate::log) fn compaction(&self) -> Edge {
+    pub(in crate::log) fn compaction(&self) -> WindowBound {
         self.memory.lock().compaction
     }
 
@@ -86,11 +86,15 @@ impl Timeline {
     /// compacted, or before compacted batches are appended to a copy, whose directory must exist.
     /// Blocks on disk I/O if the window changes. All removed tombstones and markers are below
     /// `purged_below`.
-    pub fn note_compaction(&self, edge: Edge, purged_below: Offset) -> Result<(), LogError> {
+    pub fn note_compaction(
+        &self,
+        bound: WindowBound,
+        purged_below: Offset,
+    ) -> Result<(), LogError> {
         let mut memory = self.memory.lock();
-        memory.compaction = memory.compaction.max(edge);
+        memory.compaction = memory.compaction.max(bound);
         memory.purged_below = memory.purged_below.max(purged_below);
-        memory.tick(edge.time_ms.unwrap_or(0));
+        memory.tick(bound.time_ms.unwrap_or(0));
         drop(memory);
         self.with_files(|files| self.write_window(files, false))
     }
@@ -103,18 +107,18 @@ impl Timeline {
         let earlier = (memory.earlier != files.earlier).then(|| memory.earlier.clone());
         drop(memory);
         if (compaction, purged_below) != (files.compaction, files.purged_below) {
-            let purged = Edge {
+            let purged = WindowBound {
                 below: purged_below,
-                ..Edge::default()
+                ..WindowBound::default()
             };
             let path = files.path(AFTER_COMPACTION);
-            write_file_atomically(&*self.disk, &path, &encode_edges(&compaction, &[purged]))?;
+            write_file_atomically(&*self.disk, &path, &encode_bounds(&compaction, &[purged]))?;
             (files.compaction, files.purged_below) = (compaction, purged_below);
         }
         let syncs = syncs || earlier.is_some();
         if deletion != files.deletion || earlier.is_some() || (syncs && files.deletion_unsynced) {
             let file = open_or_create(&*self.disk, &files.path(AFTER_DELETION))?;
-            let bytes = encode_edges(&deletion, earlier.as_ref().unwrap_or(&files.earlier));
+            let bytes = encode_bounds(&deletion, earlier.as_ref().unwrap_or(&files.earlier));
             file.write_at(0, &[IoSlice::new(&bytes)])?;
             if syncs {
                 file.sync_data()?;

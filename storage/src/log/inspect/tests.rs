@@ -263,10 +263,10 @@ fn the_window_tells_of_a_compaction_that_the_checkpoint_file_has_missed() {
     disk.open(&second).unwrap().truncate(0).unwrap();
     let is_damaged = || checked(&disk, 0).severity() == Some(Severity::Damage);
     assert!(is_damaged());
-    let edge = crate::log::Edge {
+    let bound = crate::log::WindowBound {
         below: log.active_segment_base().unwrap(),
         ..Default::default()
     };
-    log.timeline().note_compaction(edge, Offset::ZERO).unwrap();
+    log.timeline().note_compaction(bound, Offset::ZERO).unwrap();
     assert!(!is_damaged());
 }

@@ -12,7 +12,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use super::listing::is_part_of_a_log;
 use crate::disk::{DirEntry, Disk, DiskFile, is_out_of_descriptors, read_file};
 use crate::layout::{PARTITION_METADATA, SegmentFile};
-use crate::log::history::{compacted_below, compaction_edge, read_local_start};
+use crate::log::history::{compacted_below, compaction_bound, read_local_start};
 use crate::log::index::decode_aborted;
 use crate::log::metadata;
 use crate::log::scan::{LOOKUP_BYTES, Scan, ScanError};
@@ -303,10 +303,10 @@ pub(crate) fn compacted_and_synced_below(
     dir: &str,
     topic_id: TopicId,
 ) -> io::Result<Offset> {
-    let edge = compaction_edge(disk, dir);
-    let times = edge.time_ms.zip(topic_id.created_ms());
+    let bound = compaction_bound(disk, dir);
+    let times = bound.time_ms.zip(topic_id.created_ms());
     let is_of_earlier_topic = times.is_some_and(|(compacted, created)| compacted < created);
-    if edge.below == Offset::ZERO || is_of_earlier_topic {
+    if bound.below == Offset::ZERO || is_of_earlier_topic {
         return Ok(Offset::ZERO);
     }
     let entries = disk.list(dir)?;
@@ -315,7 +315,7 @@ pub(crate) fn compacted_and_synced_below(
         .filter_map(|one| SegmentFile::parse(&one.name));
     let snapshots = files.filter(|(_, kind)| *kind == SegmentFile::ProducerSnapshot);
     let synced = snapshots.map(|(offset, _)| offset).max();
-    Ok(edge.below.min(synced.unwrap_or(Offset::ZERO)))
+    Ok(bound.below.min(synced.unwrap_or(Offset::ZERO)))
 }
 
 /// Returns the batch of a segment that contains the byte at `position`, if it is intact. The search

@@ -271,10 +271,10 @@ impl Brokers for Bank {
         }
         let mut answers = answers(&self.world, id, request)?;
         for answer in answers.iter_mut().flatten() {
-            if let (Answer::Stand(stand), Some(Defect::CutsGoByMarkers)) =
+            if let (Answer::CutPosition(position), Some(Defect::CutsGoByMarkers)) =
                 (answer, self.world.defect)
             {
-                stand.bounds.cuts_by_stamps = false;
+                position.bounds.cuts_by_stamps = false;
             }
         }
         Ok(Reply::Done(answers))

@@ -340,9 +340,9 @@ impl Brokers for States {
         for answer in answers.iter_mut().flatten() {
             match (answer, self.world.defect) {
                 (Answer::Commits(all), Some(Defect::TornTransactionsCount)) => all.clear(),
-                (Answer::Stand(stand), Some(Defect::WindowsAreNotTold)) => {
-                    stand.bounds.window_ms = None;
-                    if let Some(kept) = &mut stand.bounds.with_expired {
+                (Answer::CutPosition(position), Some(Defect::WindowsAreNotTold)) => {
+                    position.bounds.window_ms = None;
+                    if let Some(kept) = &mut position.bounds.with_expired {
                         kept.window_ms = None;
                     }
                 }

@@ -319,12 +319,12 @@ impl Offsets<'_> {
         if topic.contains('@') {
             return Ok(());
         }
-        let stands = session.ask(|brokers| {
+        let cut_positions = session.ask(|brokers| {
             let now = ResolvedCut::at(brokers, topic, &At::Latest)?;
-            now.stands(brokers, &now.offsets().0)
+            now.cut_positions(brokers, &now.offsets().0)
         })?;
-        for (partition, stand) in (0..).zip(stands) {
-            let end = stand.bounds.compacted_to;
+        for (partition, cut_position) in (0..).zip(cut_positions) {
+            let end = cut_position.bounds.compacted_to;
             if let Some(Move { to, .. }) = moves.get(&partition).filter(|it| it.to < end) {
                 let why = format!("the position was {to}, and compaction has reached offset {end}");
                 return Err(self.lost(&(topic.to_owned(), partition), &why));

@@ -33,7 +33,8 @@ const FILE_BYTES_MAX: u64 = 1 << 30;
 #[derive(Serialize, Deserialize)]
 pub(super) struct Summary {
     pub(super) of: (TopicId, i32),
-    pub(super) footing: CoveredRange,
+    #[serde(rename = "footing")]
+    pub(super) covered_range: CoveredRange,
     pub(super) hash_key: HashKey,
     pub(super) taken_ms: i64,
     pub(super) size_bytes: u64,
@@ -43,7 +44,7 @@ pub(super) struct Summary {
 impl Summary {
     pub(super) fn info(&self) -> SnapshotInfo {
         SnapshotInfo {
-            offset: self.footing.end,
+            offset: self.covered_range.end,
             taken_ms: self.taken_ms,
             size_bytes: self.size_bytes,
             digest: self.digest,

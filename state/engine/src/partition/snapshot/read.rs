@@ -41,7 +41,7 @@ impl<'a> Snapshot<'a> {
     }
 
     pub(crate) fn end(&self) -> i64 {
-        self.summary.footing.end
+        self.summary.covered_range.end
     }
 
     pub(crate) fn hash_key(&self) -> HashKey {

@@ -25,7 +25,7 @@ const SYNC_BYTES: u64 = 4 << 20;
 pub(super) fn snapshot(
     context: &QueryContext<'_>,
     folder: &Folder,
-    footing: CoveredRange,
+    covered_range: CoveredRange,
     partition_count: i32,
 ) -> Result<Summary, Refusal> {
     let replica = context.replica;
@@ -33,7 +33,11 @@ pub(super) fn snapshot(
     folder.create()?;
     let mut keys = Output::create(replica, folder, KEYS)?;
     let mut blocks = Vec::new();
-    let mut replay = Replay::new(replica, footing.start..footing.end, footing.settled);
+    let mut replay = Replay::new(
+        replica,
+        covered_range.start..covered_range.end,
+        covered_range.settled,
+    );
     let survey = context
         .surveyor(partition_count)
         .survey(&mut replay, |table| {
@@ -65,14 +69,14 @@ pub(super) fn snapshot(
     size_bytes += folder.store(CONTENTS, &contents)?;
     let summary = Summary {
         of: replica.id(),
-        footing,
+        covered_range,
         hash_key: context.limits.hash_key,
         taken_ms,
         size_bytes,
         digest,
     };
     folder.store(SUMMARY, &summary)?;
-    if footing.fits(replica, &replica.bounds()?)? {
+    if covered_range.fits(replica, &replica.bounds()?)? {
         Ok(summary)
     } else {
         Err(Refusal::Removed)

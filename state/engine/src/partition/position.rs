@@ -4,7 +4,7 @@
 use std::ops::RangeInclusive;
 
 use ottla_state::Refusal;
-use ottla_state::query::{Basis, Bounds, Commit, Edge, Stand};
+use ottla_state::query::{Basis, Bounds, Commit, CutPoint, CutPosition};
 use ottla_storage::log::ended_transaction;
 
 use super::{Replica, cut_by_stamps, source};
@@ -16,13 +16,13 @@ const AHEAD_MAX_MS: i64 = 1000;
 const TAIL_OFFSETS: i64 = 16;
 const COMMITS_MAX: usize = 500_000;
 
-pub(super) fn at(replica: &dyn Replica, edge: Edge) -> Result<Stand, Refusal> {
+pub(super) fn at(replica: &dyn Replica, point: CutPoint) -> Result<CutPosition, Refusal> {
     replica.check_leads()?;
     let mut bounds = replica.bounds()?;
-    let (offset, by_timestamps) = offset_of(replica, edge, &bounds)?;
-    let start = match edge {
-        Edge::Latest => bounds.log_start,
-        _ => replica.start_at(edge)?,
+    let (offset, by_timestamps) = offset_of(replica, point, &bounds)?;
+    let start = match point {
+        CutPoint::Latest => bounds.log_start,
+        _ => replica.start_at(point)?,
     };
     replica.pin(start);
     let mut basis = Basis {
@@ -31,7 +31,7 @@ pub(super) fn at(replica: &dyn Replica, edge: Edge) -> Result<Stand, Refusal> {
         epoch: replica.epoch_at(offset.saturating_sub(1))?,
         ..Basis::default()
     };
-    if let Edge::Stamp(time_ms) = edge {
+    if let CutPoint::Stamp(time_ms) = point {
         cut_by_stamps(replica, &mut basis, time_ms, by_timestamps)?;
         bounds = replica.bounds()?;
     }
@@ -41,12 +41,12 @@ pub(super) fn at(replica: &dyn Replica, edge: Edge) -> Result<Stand, Refusal> {
         false => Ok(None),
     };
     let last = offset.saturating_sub(1);
-    let around_ms = match (edge, bounds.marker_skew_ms) {
-        (Edge::Offset(_), Some(_)) => (time_of(last)?, time_of(offset)?),
-        (Edge::Time(time_ms), _) if !by_timestamps => (Some(time_ms), Some(time_ms)),
+    let around_ms = match (point, bounds.marker_skew_ms) {
+        (CutPoint::Offset(_), Some(_)) => (time_of(last)?, time_of(offset)?),
+        (CutPoint::Time(time_ms), _) if !by_timestamps => (Some(time_ms), Some(time_ms)),
         _ => (None, None),
     };
-    Ok(Stand {
+    Ok(CutPosition {
         bounds,
         offset: basis.end,
         epoch: basis.epoch,
@@ -55,15 +55,20 @@ pub(super) fn at(replica: &dyn Replica, edge: Edge) -> Result<Stand, Refusal> {
         start: Some(start),
         torn: basis.torn,
         plain_end: basis.plain_end,
-        ends_in_transaction: matches!(edge, Edge::Latest) && ends_in_transaction(replica, &bounds)?,
+        ends_in_transaction: matches!(point, CutPoint::Latest)
+            && ends_in_transaction(replica, &bounds)?,
     })
 }
 
-fn offset_of(replica: &dyn Replica, edge: Edge, bounds: &Bounds) -> Result<(i64, bool), Refusal> {
+fn offset_of(
+    replica: &dyn Replica,
+    point: CutPoint,
+    bounds: &Bounds,
+) -> Result<(i64, bool), Refusal> {
     let not_now = |why: &str| Err(Refusal::NotNow(why.to_owned()));
-    match edge {
-        Edge::Offset(offset) => Ok((offset, false)),
-        Edge::Time(time_ms) | Edge::Stamp(time_ms) if time_ms < bounds.now_ms => {
+    match point {
+        CutPoint::Offset(offset) => Ok((offset, false)),
+        CutPoint::Time(time_ms) | CutPoint::Stamp(time_ms) if time_ms < bounds.now_ms => {
             match replica.offset_at(time_ms)? {
                 (offset, _) if offset > bounds.high_watermark => {
                     not_now("the records up to the requested time are not replicated yet")
@@ -71,10 +76,14 @@ fn offset_of(replica: &dyn Replica, edge: Edge, bounds: &Bounds) -> Result<(i64,
                 found => Ok(found),
             }
         }
-        Edge::Time(time_ms) | Edge::Stamp(time_ms) if time_ms < bounds.now_ms + AHEAD_MAX_MS => {
+        CutPoint::Time(time_ms) | CutPoint::Stamp(time_ms)
+            if time_ms < bounds.now_ms + AHEAD_MAX_MS =>
+        {
             not_now("the requested time has not passed yet")
         }
-        Edge::Latest | Edge::Time(_) | Edge::Stamp(_) => Ok((bounds.high_watermark, false)),
+        CutPoint::Latest | CutPoint::Time(_) | CutPoint::Stamp(_) => {
+            Ok((bounds.high_watermark, false))
+        }
     }
 }
 
