@@ -50,7 +50,7 @@ use client::ClusterClient;
 use indexes::Indexes;
 use jobs::Jobs;
 use replica::{Hosted, Watch};
-pub(crate) use tiered::{Patience, needs_waiting};
+pub(crate) use tiered::{TierWait, needs_waiting};
 use tombstones::TombstoneChecks;
 
 /// The state queries of this broker, and the parts of the broker that they read.
@@ -163,41 +163,40 @@ pub fn layout(states: &States, topic: Option<&str>) -> Vec<TopicLayout> {
 }
 
 /// Answers a query on the calling thread, bypassing the queue.
-pub fn answer(states: &States, question: &PartitionQuery) -> Result<Answer, Refusal> {
-    answer_with(states, question, Patience::Waits)
+pub fn answer(states: &States, query: &PartitionQuery) -> Result<Answer, Refusal> {
+    answer_with(states, query, TierWait::Allowed)
 }
 
 pub(crate) fn answer_with(
     states: &States,
-    question: &PartitionQuery,
-    patience: Patience,
+    query: &PartitionQuery,
+    tier_wait: TierWait,
 ) -> Result<Answer, Refusal> {
-    by_index(states, question, (&|_| true, patience))
-        .unwrap_or_else(|| by_log(states, question, (&|_| true, patience), None))
+    by_index(states, query, (&|_| true, tier_wait))
+        .unwrap_or_else(|| by_log(states, query, (&|_| true, tier_wait), None))
 }
 
 /// Answers a query from a key index. Returns `None` if no index can answer it.
 fn by_index(
     states: &States,
-    question: &PartitionQuery,
-    (watch, patience): (Watch<'_>, Patience),
+    query: &PartitionQuery,
+    (watch, tier_wait): (Watch<'_>, TierWait),
 ) -> Option<Result<Answer, Refusal>> {
     // Without an authorizer or an archive, no thread serves the queues for these queries.
-    if (matches!(question.ask, Query::Torn(..) | Query::Decided(_))
-        && !states.queries_other_brokers())
-        || (question.ask.is_for_archive() && states.archive.as_ref().is_none())
+    if (matches!(query.ask, Query::Torn(..) | Query::Decided(_)) && !states.queries_other_brokers())
+        || (query.ask.is_for_archive() && states.archive.as_ref().is_none())
     {
         return Some(Err(Refusal::NoShortcut));
     }
     let Query::State(basis, via @ (Via::Best | Via::Index), want @ (Want::Key(_) | Want::Digest)) =
-        &question.ask
+        &query.ask
     else {
         return None;
     };
-    let partition = hosted(states, question).ok()?;
+    let partition = hosted(states, query).ok()?;
     let answer = states.indexes.with(&partition, |index| {
         let ask = Query::State(basis.clone(), Via::Index, want.clone());
-        Hosted::new(states, &partition, watch, patience).answer(&ask, Some(index))
+        Hosted::new(states, &partition, watch, tier_wait).answer(&ask, Some(index))
     })?;
     match (answer, via) {
         (Err(Refusal::NoShortcut | Refusal::BadIndex(_)), Via::Best) => None,
@@ -209,16 +208,16 @@ fn by_index(
 /// brokers is rejected.
 fn by_log(
     states: &States,
-    question: &PartitionQuery,
-    (watch, patience): (Watch<'_>, Patience),
+    query: &PartitionQuery,
+    (watch, tier_wait): (Watch<'_>, TierWait),
     executor: Option<&dyn Executor>,
 ) -> Result<Answer, Refusal> {
-    let partition = hosted(states, question)?;
+    let partition = hosted(states, query)?;
     let client = || {
         let executor = executor.ok_or(Refusal::NoShortcut)?;
         Ok(ClusterClient::new(states, executor).while_wanted(move || watch(0)))
     };
-    match &question.ask {
+    match &query.ask {
         Query::Committing(topic) => {
             let commits = states.transactions.committing(&partition, topic);
             commits.map(Answer::Committing).ok_or_else(|| {
@@ -250,12 +249,12 @@ fn by_log(
         }
         ask if ask.is_for_archive() => {
             let archive = states.archive.as_ref().ok_or(Refusal::NoShortcut)?;
-            match archive.answer(&partition.topic, question, limits(states), watch) {
+            match archive.answer(&partition.topic, query, limits(states), watch) {
                 Err(_) if !watch(0) => Err(not_now("the broker cancelled the query")),
                 answer => answer,
             }
         }
-        ask => Hosted::new(states, &partition, watch, patience).answer(ask, None),
+        ask => Hosted::new(states, &partition, watch, tier_wait).answer(ask, None),
     }
 }
 
@@ -266,10 +265,10 @@ fn hidden(topic: &TopicLayout, error: &StateError) -> Refusal {
     not_now("the transactions at the cut could not be determined; see the broker's log")
 }
 
-fn hosted(states: &States, question: &PartitionQuery) -> Result<Arc<Partition>, Refusal> {
-    let topic = states.partitions.topic_by_id(question.topic_id);
+fn hosted(states: &States, query: &PartitionQuery) -> Result<Arc<Partition>, Refusal> {
+    let topic = states.partitions.topic_by_id(query.topic_id);
     let topic = topic.filter(|topic| !topic.is_hidden());
-    let partition = topic.and_then(|topic| topic.partition(question.partition).cloned());
+    let partition = topic.and_then(|topic| topic.partition(query.partition).cloned());
     partition.ok_or_else(|| {
         not_now(format!(
             "broker {} does not host the partition",
@@ -284,7 +283,7 @@ fn with_context<T>(
     watch: Watch<'_>,
     work: impl FnOnce(&QueryContext<'_>) -> T,
 ) -> T {
-    work(&Hosted::new(states, partition, watch, Patience::Waits).context())
+    work(&Hosted::new(states, partition, watch, TierWait::Allowed).context())
 }
 
 impl Hosted<'_> {

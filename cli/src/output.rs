@@ -309,12 +309,12 @@ pub(crate) fn log_verbatim(text: &str) {
 
 /// Asks the user to confirm an irreversible action. Returns false if standard input is not a
 /// terminal.
-pub(crate) fn confirmed(question: &str) -> bool {
+pub(crate) fn confirmed(prompt: &str) -> bool {
     if !io::stdin().is_terminal() {
         return false;
     }
     let mut line = String::new();
-    let asked = write!(io::stderr(), "{question} [y/N] ").and_then(|()| io::stderr().flush());
+    let asked = write!(io::stderr(), "{prompt} [y/N] ").and_then(|()| io::stderr().flush());
     asked
         .and_then(|()| io::stdin().read_line(&mut line))
         .is_ok()

@@ -9,8 +9,7 @@ use ottla_protocol::types::{BrokerId, TopicId};
 use parking_lot::Mutex;
 
 use crate::query::{
-    Answer, Expected, PartitionQuery, QUESTIONS_MAX, REQUEST_BYTES_MAX, Reply, Request, Work,
-    encode,
+    Answer, Expected, PartitionQuery, QUERIES_MAX, REQUEST_BYTES_MAX, Reply, Request, Work, encode,
 };
 use crate::topic::decided::TRANSACTIONS_TOPIC;
 use crate::{Refusal, StateError};
@@ -183,14 +182,11 @@ impl Leaders {
     pub(crate) fn ask<T: Expected>(
         &self,
         brokers: &mut dyn Brokers,
-        questions: &[Addressed],
+        queries: &[Addressed],
     ) -> Result<Vec<T>, StateError> {
-        let answers = self
-            .ask_each(brokers, questions)?
-            .into_iter()
-            .zip(questions);
+        let answers = self.ask_each(brokers, queries)?.into_iter().zip(queries);
         answers
-            .map(|(answer, (_, question))| answer.map_err(|why| self.refused(question, why)))
+            .map(|(answer, (_, query))| answer.map_err(|why| self.refused(query, why)))
             .collect()
     }
 
@@ -198,22 +194,20 @@ impl Leaders {
     pub(crate) fn begin(
         &self,
         brokers: &mut dyn Brokers,
-        (to, question): Addressed,
+        (to, query): Addressed,
     ) -> Option<PendingQuery> {
-        let to = to.or_else(|| self.leader(&question))?;
-        let work = Work::New(vec![question]);
+        let to = to.or_else(|| self.leader(&query))?;
+        let work = Work::New(vec![query]);
         let reply = brokers.call(to, Request { work, wait_ms: 0 }).ok()?;
         Some(PendingQuery(to, reply))
     }
 
-    pub(crate) fn refused(&self, question: &PartitionQuery, refusal: Refusal) -> StateError {
+    pub(crate) fn refused(&self, query: &PartitionQuery, refusal: Refusal) -> StateError {
         let known = self.known.lock();
-        let topic = known
-            .get(&question.topic_id)
-            .map(|topic| topic.name.clone());
+        let topic = known.get(&query.topic_id).map(|topic| topic.name.clone());
         StateError::Refused {
             topic: topic.unwrap_or_default(),
-            partition: question.partition,
+            partition: query.partition,
             refusal,
         }
     }
@@ -221,21 +215,21 @@ impl Leaders {
     pub(crate) fn ask_each<T: Expected>(
         &self,
         brokers: &mut dyn Brokers,
-        questions: &[Addressed],
+        queries: &[Addressed],
     ) -> Result<Vec<Result<T, Refusal>>, StateError> {
         let leaderless = |_| Err(Refusal::NotNow("the partition has no leader".to_owned()));
-        let mut answers: Vec<_> = questions.iter().map(leaderless).collect();
+        let mut answers: Vec<_> = queries.iter().map(leaderless).collect();
         let mut backoff = Backoff::default();
         loop {
             let mut calls = BTreeMap::<BrokerId, Call>::new();
-            for (at, (to, question)) in questions.iter().enumerate() {
+            for (at, (to, query)) in queries.iter().enumerate() {
                 if is_open(&answers[at])
-                    && let Some(to) = to.or_else(|| self.leader(question))
+                    && let Some(to) = to.or_else(|| self.leader(query))
                 {
                     calls.entry(to).or_default().left.push_back(at);
                 }
             }
-            exchange(brokers, calls, questions, &mut answers)?;
+            exchange(brokers, calls, queries, &mut answers)?;
             if !answers.iter().any(is_open) || !backoff.wait(brokers)? {
                 break;
             }
@@ -248,10 +242,10 @@ impl Leaders {
         answers.into_iter().map(expected).collect()
     }
 
-    fn leader(&self, question: &PartitionQuery) -> Option<BrokerId> {
+    fn leader(&self, query: &PartitionQuery) -> Option<BrokerId> {
         let known = self.known.lock();
-        let partitions = &known.get(&question.topic_id)?.partitions;
-        let leader = partitions.get(question.partition as usize)?.leader;
+        let partitions = &known.get(&query.topic_id)?.partitions;
+        let leader = partitions.get(query.partition as usize)?.leader;
         (leader != BrokerId::NONE).then_some(leader)
     }
 
@@ -302,19 +296,19 @@ struct Call {
 }
 
 impl Call {
-    fn next_work(&mut self, questions: &[Addressed]) -> Work {
+    fn next_work(&mut self, queries: &[Addressed]) -> Work {
         if let Some((ticket, _)) = self.working.take() {
             return Work::Ticket(ticket);
         }
         let mut size_bytes = 0;
-        while self.sent.len() < QUESTIONS_MAX
+        while self.sent.len() < QUERIES_MAX
             && size_bytes < REQUEST_BYTES_MAX / 4
             && let Some(at) = self.left.pop_front()
         {
-            size_bytes += encode(&questions[at].1, 0).len();
+            size_bytes += encode(&queries[at].1, 0).len();
             self.sent.push(at);
         }
-        let sent = self.sent.iter().map(|at| questions[*at].1.clone());
+        let sent = self.sent.iter().map(|at| queries[*at].1.clone());
         Work::New(sent.collect())
     }
 }
@@ -323,13 +317,13 @@ impl Call {
 fn exchange(
     brokers: &mut dyn Brokers,
     mut calls: BTreeMap<BrokerId, Call>,
-    questions: &[Addressed],
+    queries: &[Addressed],
     answers: &mut [Result<Answer, Refusal>],
 ) -> Result<(), StateError> {
     while !calls.is_empty() {
         let wait_ms = (ROUND_MS / calls.len()) as u16;
         for (broker, call) in &mut calls {
-            let work = call.next_work(questions);
+            let work = call.next_work(queries);
             let reply = match brokers.call(*broker, Request { work, wait_ms }) {
                 Err(StateError::Unreachable(why)) => Reply::Refused(Refusal::NotNow(why)),
                 other => other?,
@@ -352,7 +346,7 @@ fn exchange(
         if !calls.is_empty() {
             let answered = answers.iter().filter(|answer| !is_open(answer)).count() as u64;
             let begun = calls.values().filter_map(|call| Some(call.working?.1));
-            let total = questions.len() as u64 * 1000;
+            let total = queries.len() as u64 * 1000;
             let done = begun.fold(answered * 1000, u64::saturating_add);
             report_progress(brokers, done.min(total), total)?;
         }

@@ -49,7 +49,7 @@ pub enum HistoryError {
 
 pub type HistoryResult = Result<PastCluster, HistoryError>;
 
-pub fn question(when: When) -> ListOffsetsRequest {
+pub fn query(when: When) -> ListOffsetsRequest {
     ListOffsetsRequest::default().with_unknown_tagged_field(METADATA_HISTORY_TAG, encode(&when, 0))
 }
 

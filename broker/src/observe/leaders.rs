@@ -21,7 +21,7 @@ use crate::cluster::inter_broker::Channel;
 /// The maximum number of positions in one query.
 const POSITIONS_MAX: usize = 1000;
 /// Large enough for `POSITIONS_MAX` positions with the longest topic names.
-const QUESTION_BYTES_MAX: usize = POSITIONS_MAX * 320;
+const QUERY_BYTES_MAX: usize = POSITIONS_MAX * 320;
 
 /// A topic, a partition and a committed offset.
 pub(crate) type Position = (String, i32, i64);
@@ -46,16 +46,16 @@ pub(super) fn unread(broker: &Broker, positions: BTreeSet<Position>) -> Answers 
     let (sender, responses) = mpsc::channel();
     for (leader, positions) in by_leader {
         for positions in positions.chunks(POSITIONS_MAX) {
-            let question = Question {
+            let query = LagQuery {
                 positions: positions.to_vec(),
             };
             let sender = sender.clone();
             broker
                 .inter_broker
-                .send(leader, Channel::Lag, &question.request(), move |response| {
+                .send(leader, Channel::Lag, &query.request(), move |response| {
                     if let Ok(response) = response {
                         // The scrape does not wait for a response that comes after the deadline.
-                        let _ = sender.send(question.answered(&response));
+                        let _ = sender.send(query.answered(&response));
                     }
                 });
         }
@@ -80,11 +80,11 @@ fn local_lag(broker: &Broker, (topic, index, committed): &Position) -> Option<Un
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Question {
+pub(crate) struct LagQuery {
     positions: Vec<Position>,
 }
 
-impl Question {
+impl LagQuery {
     pub(crate) fn request(&self) -> ListOffsetsRequest {
         ListOffsetsRequest::default().with_unknown_tagged_field(LAG_TAG, json(self))
     }
@@ -99,7 +99,7 @@ impl Question {
     }
 }
 
-pub(crate) fn is_question(request: &ListOffsetsRequest) -> bool {
+pub(crate) fn is_lag_query(request: &ListOffsetsRequest) -> bool {
     request.unknown_tagged_fields.contains_key(&LAG_TAG)
 }
 
@@ -107,8 +107,8 @@ pub(crate) fn is_question(request: &ListOffsetsRequest) -> bool {
 /// has no valid query.
 pub(crate) fn answer(broker: &Broker, request: &ListOffsetsRequest) -> Option<ListOffsetsResponse> {
     let asked = request.unknown_tagged_fields.get(&LAG_TAG);
-    let asked = asked.filter(|json| json.len() <= QUESTION_BYTES_MAX)?;
-    let Question { positions } = serde_json::from_slice(asked).ok()?;
+    let asked = asked.filter(|json| json.len() <= QUERY_BYTES_MAX)?;
+    let LagQuery { positions } = serde_json::from_slice(asked).ok()?;
     let positions = positions.iter().take(POSITIONS_MAX);
     let told: Vec<_> = positions
         .map(|position| local_lag(broker, position))

@@ -17,7 +17,7 @@ use ottla_state::query::{self, Answer, CutPoint, PartitionQuery, Query, Want, Wo
 use parking_lot::Mutex;
 use rand::Rng;
 
-use super::{Patience, States, by_index, by_log, needs_waiting, not_now};
+use super::{States, TierWait, by_index, by_log, needs_waiting, not_now};
 
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 const JOBS_MAX: usize = 256;
@@ -103,12 +103,12 @@ impl Job {
 }
 
 impl Inner {
-    fn push(&mut self, ticket: u64, lane: Lane, question: (usize, PartitionQuery)) {
+    fn push(&mut self, ticket: u64, lane: Lane, query: (usize, PartitionQuery)) {
         if let Some(job) = self.by_ticket.get_mut(&ticket) {
             if job.waiting[lane as usize].is_empty() {
                 self.turns[lane as usize].push_back(ticket);
             }
-            job.waiting[lane as usize].push_back(question);
+            job.waiting[lane as usize].push_back(query);
         }
     }
 
@@ -191,8 +191,8 @@ impl Jobs {
         }
         let asked_at = states.clock.now();
         self.forget_abandoned(asked_at);
-        let questions = match work {
-            Work::New(questions) => questions,
+        let queries = match work {
+            Work::New(queries) => queries,
             Work::Ticket(ticket) => {
                 if let Some(job) = self.inner.lock().by_ticket.get_mut(&ticket) {
                     (job.asked_at, job.waiter) = (asked_at, waiter);
@@ -209,15 +209,15 @@ impl Jobs {
         }
         let job = Job {
             waiting: Default::default(),
-            progress: vec![0; questions.len()],
+            progress: vec![0; queries.len()],
             answers: BTreeMap::new(),
             held_bytes: 0,
             asked_at,
             waiter,
         };
         inner.by_ticket.insert(ticket, job);
-        for question in questions.into_iter().enumerate() {
-            inner.push(ticket, Lane::Quick, question);
+        for query in queries.into_iter().enumerate() {
+            inner.push(ticket, Lane::Quick, query);
         }
         drop(inner);
         self.notify(Lane::Quick);
@@ -241,7 +241,7 @@ impl Jobs {
 
     /// Runs one query from `lane`. Returns false if the lane is empty.
     pub(crate) fn run_one(&self, states: &States, lane: Lane, executor: &dyn Executor) -> bool {
-        let Some((ticket, (at, question))) = self.inner.lock().pop(lane) else {
+        let Some((ticket, (at, query))) = self.inner.lock().pop(lane) else {
             return false;
         };
         let watch = |offset| {
@@ -249,22 +249,22 @@ impl Jobs {
             let Some(job) = inner.by_ticket.get_mut(&ticket) else {
                 return false;
             };
-            job.progress[at] = job.progress[at].max(question.ask.thousandths(offset));
+            job.progress[at] = job.progress[at].max(query.ask.thousandths(offset));
             job.is_wanted(states.clock.now()) && !executor.is_stopping()
         };
-        let own_lane = Lane::of(&question.ask);
+        let own_lane = Lane::of(&query.ask);
         let work = || {
-            let from_index = |patience| by_index(states, &question, (&watch, patience));
-            let from_log = |patience| by_log(states, &question, (&watch, patience), Some(executor));
+            let from_index = |tier_wait| by_index(states, &query, (&watch, tier_wait));
+            let from_log = |tier_wait| by_log(states, &query, (&watch, tier_wait), Some(executor));
             if lane != Lane::Quick {
                 // The first attempt with the index may have ended at the remote tier.
                 let is_tiered = states.tier.is_enabled();
-                let answer = is_tiered.then(|| from_index(Patience::Waits)).flatten();
-                return answer.or_else(|| Some(from_log(Patience::Waits)));
+                let answer = is_tiered.then(|| from_index(TierWait::Allowed)).flatten();
+                return answer.or_else(|| Some(from_log(TierWait::Allowed)));
             }
             let answer = match own_lane {
-                Lane::Quick => Some(from_log(Patience::GivesUp)),
-                _ => from_index(Patience::GivesUp),
+                Lane::Quick => Some(from_log(TierWait::Refused)),
+                _ => from_index(TierWait::Refused),
             };
             answer.filter(|answer| !needs_waiting(answer))
         };
@@ -283,7 +283,7 @@ impl Jobs {
                     Lane::Quick => Lane::Search,
                     other => other,
                 };
-                self.inner.lock().push(ticket, slower, (at, question));
+                self.inner.lock().push(ticket, slower, (at, query));
                 self.notify(slower);
             }
         }

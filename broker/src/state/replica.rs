@@ -18,7 +18,7 @@ use ottla_storage::disk::{Disk, RecordData};
 use ottla_storage::layout::partition_dir;
 use ottla_storage::log::ReadError;
 
-use super::{Patience, States, not_now};
+use super::{States, TierWait, not_now};
 
 /// A progress callback that receives the offset reached so far. Returning false cancels the work.
 pub(crate) type Watch<'a> = &'a dyn Fn(i64) -> bool;
@@ -33,7 +33,7 @@ pub(super) struct Hosted<'a> {
     /// time at which the pin was last renewed.
     pinned: Cell<Option<(Offset, i64)>>,
     yield_policy: YieldPolicy,
-    pub(super) patience: Patience,
+    pub(super) tier_wait: TierWait,
 }
 
 impl<'a> Hosted<'a> {
@@ -41,7 +41,7 @@ impl<'a> Hosted<'a> {
         states: &'a States,
         partition: &'a Partition,
         watch: Watch<'a>,
-        patience: Patience,
+        tier_wait: TierWait,
     ) -> Hosted<'a> {
         Hosted {
             states,
@@ -50,7 +50,7 @@ impl<'a> Hosted<'a> {
             last_view: Cell::default(),
             pinned: Cell::default(),
             yield_policy: YieldPolicy::default(),
-            patience,
+            tier_wait,
         }
     }
 }

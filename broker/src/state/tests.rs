@@ -39,7 +39,7 @@ fn broker() -> TestBroker {
     test
 }
 
-fn question(test: &TestBroker, ask: Query) -> PartitionQuery {
+fn query(test: &TestBroker, ask: Query) -> PartitionQuery {
     let topic_id = test.image().topics.by_name("t").unwrap().id;
     PartitionQuery {
         topic_id,
@@ -57,15 +57,15 @@ fn digest(test: &TestBroker, via: Via) -> PartitionQuery {
         partition_count: 1,
         ..Basis::default()
     };
-    question(test, Query::State(basis, via, Want::Digest))
+    query(test, Query::State(basis, via, Want::Digest))
 }
 
 fn call(test: &TestBroker, work: Work) -> Reply {
     Reply::from_wire(&test.call(VERSION, Request { work, wait_ms: 0 }.to_wire())).unwrap()
 }
 
-fn begin(test: &TestBroker, questions: Vec<PartitionQuery>) -> u64 {
-    match call(test, Work::New(questions)) {
+fn begin(test: &TestBroker, queries: Vec<PartitionQuery>) -> u64 {
+    match call(test, Work::New(queries)) {
         Reply::Working { ticket, .. } => ticket,
         other => panic!("{other:?}"),
     }
@@ -94,7 +94,7 @@ fn jobs_take_turns_and_short_questions_pass_long_ones() {
     let small = begin(test, vec![digest(test, Via::Best)]);
     let short = begin(
         test,
-        vec![question(test, Query::CutPosition(CutPoint::Latest))],
+        vec![query(test, Query::CutPosition(CutPoint::Latest))],
     );
     assert_eq!(run(test, Lane::Quick, 99), 7);
     assert!(is_done(test, short) && !is_done(test, small));
@@ -131,7 +131,7 @@ fn the_queue_has_an_end_and_work_that_nobody_asks_after_is_not_done() {
         by_log(
             &test.broker.states,
             &one()[0],
-            (&|_| false, Patience::Waits),
+            (&|_| false, TierWait::Allowed),
             None
         ),
         Err(Refusal::NotNow(_))
@@ -160,7 +160,7 @@ fn index_and_snapshots_come_and_go_with_the_configuration() {
     test.append("t", 0, &[b"not due yet"]);
     test.sync("t", 0);
     assert_eq!(after("ottla.state.index", "false"), [false, true]);
-    let listed = answer(&test.broker.states, &question(test, Query::Snapshots));
+    let listed = answer(&test.broker.states, &query(test, Query::Snapshots));
     assert!(matches!(listed, Ok(Answer::Snapshots(all)) if all.len() == 1));
 }
 

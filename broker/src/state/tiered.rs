@@ -15,11 +15,11 @@ const NOT_LOADED: &str = "the records have not arrived from the remote tier yet"
 
 /// What a query does if it needs something that the tier has not downloaded yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Patience {
-    Waits,
+pub(crate) enum TierWait {
+    Allowed,
     /// The download continues, but the query is refused; see [`needs_waiting`]. This is for the
     /// threads that other partitions need for short work.
-    GivesUp,
+    Refused,
 }
 
 /// Whether a query was refused only because it did not wait for the tier.
@@ -49,7 +49,7 @@ impl Hosted<'_> {
     ) -> Result<T, Refusal> {
         let states = self.states;
         // A broker without threads for reads has none that could download in the meantime either.
-        let may_wait = self.patience == Patience::Waits && states.cold_reads.is_served();
+        let may_wait = self.tier_wait == TierWait::Allowed && states.cold_reads.is_served();
         let has_given_up = Cell::new(false);
         let result = work(&|| {
             has_given_up.set(!may_wait);

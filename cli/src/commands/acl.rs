@@ -1,7 +1,7 @@
 //! `ottla acl`: lists, creates, deletes and checks ACLs. `check` runs the broker's authorizer code
 //! locally, on the ACLs and settings that the cluster reports.
 
-use ottla_admin::acls::{Question, check_can_match, principal, words};
+use ottla_admin::acls::{AccessQuery, check_can_match, principal, words};
 use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
@@ -181,7 +181,7 @@ impl Rules {
 
 pub(crate) fn run(command: &AclCommand, client: &ClientArgs) -> Outcome {
     let acls = match command {
-        AclCommand::Check(question) => return check(question, client),
+        AclCommand::Check(query) => return check(query, client),
         AclCommand::Delete { rules, yes } => return delete(rules, *yes, client),
         AclCommand::List(rules) => rules.find(&mut client.connect()?, Patterns::Covering)?,
         AclCommand::Create(rules) => {
@@ -227,8 +227,8 @@ fn delete(rules: &Rules, yes: bool, client: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-fn check(question: &CheckArgs, client: &ClientArgs) -> Outcome {
-    let (resource_type, name) = question.resource.named()?;
+fn check(query: &CheckArgs, client: &ClientArgs) -> Outcome {
+    let (resource_type, name) = query.resource.named()?;
     let mut cluster = client.connect()?;
     let acls = acls::describe(&mut cluster)?;
     let node = cluster.metadata(Some(&[]), false)?.controller_id.0;
@@ -244,14 +244,14 @@ fn check(question: &CheckArgs, client: &ClientArgs) -> Outcome {
         super_users: super_users(&named.unwrap_or_default()).collect(),
         allows_without_acl: open.is_some_and(|open| open.eq_ignore_ascii_case("true")),
     };
-    let question = Question {
-        who: principal(&question.principal),
-        host: question.host,
-        operation: question.operation,
+    let query = AccessQuery {
+        who: principal(&query.principal),
+        host: query.host,
+        operation: query.operation,
         resource_type,
         name,
     };
-    let (is_allowed, rule) = question.decide(&policy, acls)?;
+    let (is_allowed, rule) = query.decide(&policy, acls)?;
     let mut table = Table::new(&["allowed", "rule"]);
     table.row(cells![is_allowed, rule]);
     table.print(client.output);

@@ -119,14 +119,14 @@ fn describe(args: &DescribeArgs, client: &ClientArgs) -> Outcome {
 
 fn abort(args: &AbortArgs, client: &ClientArgs) -> Outcome {
     let mut cluster = client.connect()?;
-    let question = match (&args.id, &args.partition) {
+    let prompt = match (&args.id, &args.partition) {
         (Some(id), _) => format!("Abort the transaction of \"{id}\" and fence its producer?"),
         (None, partition) => {
             let partition = partition.as_deref().unwrap_or_default();
             format!("Abort the transaction in {partition}?")
         }
     };
-    if !args.yes && !confirmed(&question) {
+    if !args.yes && !confirmed(&prompt) {
         return Err(Fault::usage("nothing was aborted").hint("add --yes to abort without asking"));
     }
     if let Some(id) = &args.id {

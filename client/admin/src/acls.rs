@@ -57,7 +57,7 @@ pub fn check_can_match(
 }
 
 /// Asks whether a principal may perform an operation on a resource.
-pub struct Question<'a> {
+pub struct AccessQuery<'a> {
     pub who: Principal,
     /// The client's address. It is required if one of the principal's ACLs names a host.
     pub host: Option<IpAddr>,
@@ -66,7 +66,7 @@ pub struct Question<'a> {
     pub name: &'a str,
 }
 
-impl Question<'_> {
+impl AccessQuery<'_> {
     /// Returns whether the operation is allowed, and the rule that decides it.
     pub fn decide(self, policy: &Policy, all: Vec<Acl>) -> Outcome<(bool, String)> {
         let mut acls = Acls::default();

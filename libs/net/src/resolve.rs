@@ -17,7 +17,7 @@ use parking_lot::{Condvar, Mutex};
 /// flood the name server.
 const REUSED_FOR: Duration = Duration::from_millis(500);
 /// How long a lookup may run before callers fall back on the previous addresses.
-const PATIENCE: Duration = Duration::from_millis(100);
+const FALLBACK_DELAY: Duration = Duration::from_millis(100);
 /// A lookup that takes longer than this is logged.
 const SLOW: Duration = Duration::from_secs(1);
 /// Names also come from the metadata of other clusters, so their number must be bounded.
@@ -94,7 +94,7 @@ impl Resolver {
         let is_running = |state: &mut State| began.is_some() && state.running_since == began;
         match began.filter(|_| !state.addresses.is_empty()) {
             Some(began) => {
-                let until = began + PATIENCE;
+                let until = began + FALLBACK_DELAY;
                 name.finished
                     .wait_while_until(&mut state, is_running, until);
             }

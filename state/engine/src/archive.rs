@@ -13,7 +13,7 @@ pub trait Archive: Send + Sync {
     fn answer(
         &self,
         topic: &str,
-        question: &PartitionQuery,
+        query: &PartitionQuery,
         limits: Limits,
         watch: &dyn Fn(i64) -> bool,
     ) -> Result<Answer, Refusal>;

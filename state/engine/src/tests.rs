@@ -371,7 +371,7 @@ fn garbled_questions_are_answered_or_refused() {
         .latest()
         .state(world, b"")
         .unwrap()
-        .question(0, 2, 100)
+        .query(0, 2, 100)
         .ask;
     let Query::State(basis, ..) = page.clone() else {
         panic!("{page:?}")
@@ -406,9 +406,8 @@ fn garbled_questions_are_answered_or_refused() {
         let number =
             [i64::MIN, i64::MAX, -1, 0, chance.random_range(0..128)][chance.random_range(0..5)];
         bytes.splice(at..=at, encode(&number, 0));
-        let question = decode::<PartitionQuery>(&bytes);
-        answered +=
-            usize::from(question.is_ok_and(|one| world.context(0).answer(&one.ask).is_ok()));
+        let query = decode::<PartitionQuery>(&bytes);
+        answered += usize::from(query.is_ok_and(|one| world.context(0).answer(&one.ask).is_ok()));
     }
     assert!(answered > 100);
     assert_latest(world);

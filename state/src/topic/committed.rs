@@ -21,12 +21,12 @@ impl ResolvedCut {
                 refusal: Refusal::Failed(why.to_owned()),
             });
         }
-        let question = |partition: usize| {
+        let query = |partition: usize| {
             let from = from.get(partition).copied().unwrap_or(0);
             let want = Want::Committed { from };
-            (None, self.question(partition as i32, Via::Log, want))
+            (None, self.query(partition as i32, Via::Log, want))
         };
-        let questions = Vec::from_iter((0..self.bases.len()).map(question));
-        self.ask(brokers, &questions)
+        let queries = Vec::from_iter((0..self.bases.len()).map(query));
+        self.ask(brokers, &queries)
     }
 }

@@ -43,8 +43,8 @@ impl<'a> Cutter<'a> {
         &mut self,
         point: impl Fn(usize) -> CutPoint,
     ) -> Result<Vec<CutPosition>, StateError> {
-        let questions = of_each(&self.layout, |at| Query::CutPosition(point(at)));
-        let positions: Vec<CutPosition> = self.leaders.ask(self.brokers, &questions)?;
+        let queries = of_each(&self.layout, |at| Query::CutPosition(point(at)));
+        let positions: Vec<CutPosition> = self.leaders.ask(self.brokers, &queries)?;
         let counts = positions.iter().map(|one| one.bounds.partition_count);
         self.partition_count = counts.fold(self.partition_count, usize::max);
         Ok(positions)

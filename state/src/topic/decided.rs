@@ -49,9 +49,9 @@ pub(super) fn by_broker<T: crate::query::Expected>(
     topic: &TopicLayout,
     ask: Query,
 ) -> Result<Option<T>, StateError> {
-    let question = PartitionQuery::new(topic.id, 0, ask);
+    let query = PartitionQuery::new(topic.id, 0, ask);
     let leaders = Leaders::new(Some(&topic.name), vec![topic.clone()]);
-    match leaders.ask(brokers, &[(None, question)]) {
+    match leaders.ask(brokers, &[(None, query)]) {
         Ok(mut told) => Ok(told.pop()),
         Err(StateError::Refused {
             refusal: Refusal::NoShortcut,
@@ -70,8 +70,8 @@ pub(super) fn await_markers(
     topic: &str,
     time_ms: i64,
 ) -> Result<(), StateError> {
-    let questions = of_each(coordinators, |_| Query::Committing(topic.to_owned()));
-    let mut awaited: Vec<Vec<Commit>> = leaders.ask(brokers, &questions)?;
+    let queries = of_each(coordinators, |_| Query::Committing(topic.to_owned()));
+    let mut awaited: Vec<Vec<Commit>> = leaders.ask(brokers, &queries)?;
     for commits in &mut awaited {
         commits.retain(|commit| commit.stamp_ms <= time_ms);
     }
@@ -80,9 +80,9 @@ pub(super) fn await_markers(
         if !backoff.wait(brokers)? {
             let id = awaited[at][0].producer_id;
             let why = format!("a commit of producer {id} has not reached all its partitions");
-            return Err(leaders.refused(&questions[at].1, Refusal::NotNow(why)));
+            return Err(leaders.refused(&queries[at].1, Refusal::NotNow(why)));
         }
-        let still: Vec<Vec<Commit>> = leaders.ask(brokers, &questions)?;
+        let still: Vec<Vec<Commit>> = leaders.ask(brokers, &queries)?;
         for (awaited, still) in awaited.iter_mut().zip(still) {
             awaited.retain(|commit| still.contains(commit));
         }
@@ -96,12 +96,12 @@ pub(super) fn await_markers(
 pub(super) fn confirm(
     brokers: &mut dyn Brokers,
     leaders: &Leaders,
-    mut questions: Vec<Addressed>,
+    mut queries: Vec<Addressed>,
 ) -> Result<(), StateError> {
     brokers.pause(Duration::from_millis(2));
-    let positions: Vec<CutPosition> = leaders.ask(brokers, &questions)?;
-    for ((_, question), position) in questions.iter_mut().zip(positions) {
-        question.ask = Query::CutPosition(CutPoint::Time(position.bounds.now_ms.saturating_sub(1)));
+    let positions: Vec<CutPosition> = leaders.ask(brokers, &queries)?;
+    for ((_, query), position) in queries.iter_mut().zip(positions) {
+        query.ask = Query::CutPosition(CutPoint::Time(position.bounds.now_ms.saturating_sub(1)));
     }
-    leaders.ask::<CutPosition>(brokers, &questions).map(drop)
+    leaders.ask::<CutPosition>(brokers, &queries).map(drop)
 }

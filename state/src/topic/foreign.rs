@@ -39,8 +39,8 @@ pub fn unambiguous(
         oldest_ms.saturating_sub(MARKER_SPREAD_MS)..=time_ms.saturating_add(MARKER_SPREAD_MS);
     let ask = |topic: &TopicLayout| of_each(topic, |_| Query::Endings(near.clone()));
     let own = Leaders::new(Some(&topic.name), vec![topic.clone()]);
-    let questions = ask(topic);
-    let mut all: Vec<Vec<Ending>> = own.ask(brokers, &questions)?;
+    let queries = ask(topic);
+    let mut all: Vec<Vec<Ending>> = own.ask(brokers, &queries)?;
     if all.iter().all(Vec::is_empty) {
         return Ok(None);
     }
@@ -55,7 +55,7 @@ pub fn unambiguous(
              the cut one of them may be half committed; choose another time, or offsets",
             MARKER_SPREAD_MS / 1000
         );
-        return Err(own.refused(&questions[0].1, Refusal::Failed(why)));
+        return Err(own.refused(&queries[0].1, Refusal::Failed(why)));
     }
     Ok(Some(found_ms))
 }

@@ -125,16 +125,16 @@ impl Horizon {
         let Some(time_ms) = self.time_ms.filter(|_| has_markers) else {
             return Ok(());
         };
-        let mut questions = of_each(coordinators, |_| {
+        let mut queries = of_each(coordinators, |_| {
             Query::CutPosition(CutPoint::Time(time_ms))
         });
         let mut replicas = coordinators.partitions.iter();
-        questions.retain(|_| {
+        queries.retain(|_| {
             replicas
                 .next()
                 .is_some_and(|one| one.leader != BrokerId::NONE)
         });
-        leaders.ask_each::<CutPosition>(brokers, &questions)?;
+        leaders.ask_each::<CutPosition>(brokers, &queries)?;
         self.look(brokers, leaders, CutPoint::Latest)
     }
 
@@ -145,11 +145,11 @@ impl Horizon {
         point: CutPoint,
     ) -> Result<(), StateError> {
         let topics = std::mem::take(&mut self.topics);
-        let questions = topics
+        let queries = topics
             .iter()
             .flat_map(|(topic, _)| of_each(topic, |_| Query::CutPosition(point)));
         let mut answers = leaders
-            .ask_each::<CutPosition>(brokers, &Vec::from_iter(questions))?
+            .ask_each::<CutPosition>(brokers, &Vec::from_iter(queries))?
             .into_iter();
         for (topic, _) in topics {
             let mut bounds = Vec::new();

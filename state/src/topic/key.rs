@@ -48,8 +48,8 @@ impl History {
         };
         if !times.contains_key(&offset) {
             let page = page_of(all, offset);
-            let question = cut.question(entry.partition, Via::Log, Want::Times(page.clone()));
-            let told: Vec<Vec<Option<i64>>> = cut.ask(brokers, &[(None, question)])?;
+            let query = cut.query(entry.partition, Via::Log, Want::Times(page.clone()));
+            let told: Vec<Vec<Option<i64>>> = cut.ask(brokers, &[(None, query)])?;
             *times = page.iter_from(0).zip(told.into_iter().flatten()).collect();
         }
         let since_ms = times.get(&offset).copied().flatten();

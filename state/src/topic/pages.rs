@@ -96,7 +96,7 @@ impl Pages {
         };
         report_progress(brokers, self.done, self.total)?;
         let page: Option<Batches> = match self.ahead.take().and_then(|one| one.answer(brokers)) {
-            None => self.cut.ask(brokers, &[self.question(first)])?.pop(),
+            None => self.cut.ask(brokers, &[self.query(first)])?.pop(),
             page => page,
         };
         let page = page.filter(|page| page.next_offset > first.offset);
@@ -104,7 +104,7 @@ impl Pages {
         self.done += self.parts[0].1.count_in(first.offset..page.next_offset);
         self.next_offset = page.next_offset;
         if let Some(next) = self.seek() {
-            self.ahead = self.cut.leaders.begin(brokers, self.question(next));
+            self.ahead = self.cut.leaders.begin(brokers, self.query(next));
         }
         Ok(Some(Page {
             partition: first.partition,
@@ -124,7 +124,7 @@ impl Pages {
         }
     }
 
-    fn question(&self, first: RecordPosition) -> Addressed {
+    fn query(&self, first: RecordPosition) -> Addressed {
         let offsets = page_of(&self.parts[0].1, first.offset);
         let want = if self.keys_only {
             Want::Keys(offsets)
@@ -134,8 +134,8 @@ impl Pages {
                 max_bytes: PAGE_BYTES_MAX,
             }
         };
-        let question = self.cut.question(first.partition, self.via, want);
-        (self.replica, question)
+        let query = self.cut.query(first.partition, self.via, want);
+        (self.replica, query)
     }
 
     pub fn visit(

@@ -24,9 +24,9 @@ pub(super) fn find(
 
 /// Builds one query for the leader of each partition.
 pub(super) fn of_each(topic: &TopicLayout, ask: impl Fn(usize) -> Query) -> Vec<Addressed> {
-    let question = |partition| PartitionQuery::new(topic.id, partition as i32, ask(partition));
+    let query = |partition| PartitionQuery::new(topic.id, partition as i32, ask(partition));
     (0..topic.partitions.len())
-        .map(|partition| (None, question(partition)))
+        .map(|partition| (None, query(partition)))
         .collect()
 }
 
@@ -122,9 +122,9 @@ impl ResolvedCut {
             At::Age(age_ms) => At::Time(window.to_ms.saturating_sub(*age_ms)),
             at => at.clone(),
         };
-        let question = PartitionQuery::new(layout.id, 0, Query::ArchivedCut(at));
+        let query = PartitionQuery::new(layout.id, 0, Query::ArchivedCut(at));
         let answers =
-            leaders.ask_each::<Result<_, MissingCut>>(brokers, &[(None, question.clone())])?;
+            leaders.ask_each::<Result<_, MissingCut>>(brokers, &[(None, query.clone())])?;
         match answers.into_iter().next() {
             Some(Ok(Ok(cut))) => Ok(ResolvedCut {
                 has_times: by_stamps(
@@ -146,7 +146,7 @@ impl ResolvedCut {
             Some(Err(Refusal::NoShortcut)) | None => {
                 Err(StateError::OutsideWindow { topic, window })
             }
-            Some(Err(refusal)) => Err(leaders.refused(&question, refusal)),
+            Some(Err(refusal)) => Err(leaders.refused(&query, refusal)),
         }
     }
 
@@ -185,14 +185,14 @@ impl ResolvedCut {
         brokers: &mut dyn Brokers,
         offsets: &[i64],
     ) -> Result<Vec<CutPosition>, StateError> {
-        let question = |(partition, offset): (i32, &i64)| {
+        let query = |(partition, offset): (i32, &i64)| {
             let ask = Query::CutPosition(CutPoint::Offset(*offset));
             (None, PartitionQuery::new(self.topic_id, partition, ask))
         };
-        self.ask(brokers, &Vec::from_iter((0..).zip(offsets).map(question)))
+        self.ask(brokers, &Vec::from_iter((0..).zip(offsets).map(query)))
     }
 
-    pub(super) fn question(&self, partition: i32, via: Via, want: Want) -> PartitionQuery {
+    pub(super) fn query(&self, partition: i32, via: Via, want: Want) -> PartitionQuery {
         let via = if self.is_archived { Via::Archive } else { via };
         let ask = Query::State(self.bases[partition as usize].clone(), via, want);
         PartitionQuery::new(self.topic_id, partition, ask)
@@ -204,17 +204,17 @@ impl ResolvedCut {
         brokers: &mut dyn Brokers,
         want: &Want,
     ) -> Result<Vec<T>, StateError> {
-        let question = |partition| (None, self.question(partition, Via::Best, want.clone()));
-        let questions: Vec<_> = (0..self.bases.len() as i32).map(question).collect();
-        self.ask(brokers, &questions)
+        let query = |partition| (None, self.query(partition, Via::Best, want.clone()));
+        let queries: Vec<_> = (0..self.bases.len() as i32).map(query).collect();
+        self.ask(brokers, &queries)
     }
 
     pub(super) fn ask<T: Expected>(
         &self,
         brokers: &mut dyn Brokers,
-        questions: &[Addressed],
+        queries: &[Addressed],
     ) -> Result<Vec<T>, StateError> {
-        match self.leaders.ask(brokers, questions) {
+        match self.leaders.ask(brokers, queries) {
             Err(StateError::Refused {
                 topic,
                 refusal: Refusal::Removed,

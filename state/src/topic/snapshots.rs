@@ -47,15 +47,15 @@ fn of_replicas(
     ask: impl Fn(usize) -> Query,
 ) -> Result<Vec<SnapshotOn>, StateError> {
     let (leaders, layout) = find(brokers, topic)?;
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     let mut asked = Vec::new();
-    for ((_, question), replicas) in of_each(&layout, ask).iter().zip(&layout.partitions) {
+    for ((_, query), replicas) in of_each(&layout, ask).iter().zip(&layout.partitions) {
         for &broker in &replicas.in_sync {
-            questions.push((Some(broker), question.clone()));
-            asked.push((question.partition, broker));
+            queries.push((Some(broker), query.clone()));
+            asked.push((query.partition, broker));
         }
     }
-    let answers: Vec<Vec<SnapshotInfo>> = leaders.ask(brokers, &questions)?;
+    let answers: Vec<Vec<SnapshotInfo>> = leaders.ask(brokers, &queries)?;
     let mut all = Vec::new();
     for ((partition, broker), found) in asked.into_iter().zip(answers) {
         all.extend(found.into_iter().map(|snapshot| SnapshotOn {

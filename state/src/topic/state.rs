@@ -223,9 +223,9 @@ impl State {
     }
 
     /// Builds the query for one page of records, starting at offset `first`.
-    pub fn question(&self, partition: i32, first: i64, max_bytes: u32) -> PartitionQuery {
+    pub fn query(&self, partition: i32, first: i64, max_bytes: u32) -> PartitionQuery {
         let offsets = page_of(self.offsets(partition), first);
         self.cut
-            .question(partition, Via::Best, Want::Records { offsets, max_bytes })
+            .query(partition, Via::Best, Want::Records { offsets, max_bytes })
     }
 }

@@ -70,23 +70,23 @@ fn attempt(
         await_markers(brokers, leaders, coordinators, &topic.name, i64::MAX)?;
         witnesses = latest(coordinators);
     }
-    let mut questions = of_each(topic, |at| {
+    let mut queries = of_each(topic, |at| {
         Query::CutPosition(CutPoint::Offset(bases[at].end))
     });
     if let Some(time_ms) = time_ms {
         let others = topics.iter().filter(|other| other.id != topic.id);
         let (others, _) = with_transactions(brokers, leaders, others.flat_map(latest).collect())?;
-        questions.extend(again(&others, &Query::CutPosition(CutPoint::Time(time_ms))));
+        queries.extend(again(&others, &Query::CutPosition(CutPoint::Time(time_ms))));
     }
     if topics
         .iter()
         .flat_map(|one| &one.partitions)
         .any(|one| one.all.len() > 1)
     {
-        witnesses.extend(again(&questions, &Query::CutPosition(CutPoint::Latest)));
+        witnesses.extend(again(&queries, &Query::CutPosition(CutPoint::Latest)));
         confirm(brokers, leaders, witnesses)?;
     }
-    let (partitions, positions) = with_transactions(brokers, leaders, questions)?;
+    let (partitions, positions) = with_transactions(brokers, leaders, queries)?;
     let Some(stamps) = stamps_in_doubt(&positions) else {
         return Ok(());
     };
@@ -102,9 +102,9 @@ fn attempt(
             .filter(|(_, offset)| **offset >= position.offset);
         late.extend(beyond.map(|(commit, _)| commit));
     }
-    for (markers, (_, question)) in markers.iter().zip(&partitions) {
-        if question.topic_id == topic.id {
-            let basis = &mut bases[question.partition as usize];
+    for (markers, (_, query)) in markers.iter().zip(&partitions) {
+        if query.topic_id == topic.id {
+            let basis = &mut bases[query.partition as usize];
             let torn = markers.iter().filter(|(commit, _)| late.contains(commit));
             basis.torn = torn
                 .map(|(_, offset)| *offset)
@@ -118,23 +118,23 @@ fn attempt(
 fn with_transactions(
     brokers: &mut dyn Brokers,
     leaders: &Leaders,
-    questions: Vec<Addressed>,
+    queries: Vec<Addressed>,
 ) -> Result<(Vec<Addressed>, Vec<CutPosition>), StateError> {
-    let positions: Vec<CutPosition> = leaders.ask(brokers, &questions)?;
-    let all = questions.into_iter().zip(positions);
+    let positions: Vec<CutPosition> = leaders.ask(brokers, &queries)?;
+    let all = queries.into_iter().zip(positions);
     let transactional = all.filter(|(_, position)| position.bounds.has_transactions());
     Ok(transactional.unzip())
 }
 
-/// Builds the query `ask` for the same partitions as `questions`.
-fn again(questions: &[Addressed], ask: &Query) -> Vec<Addressed> {
-    let other = |question: &PartitionQuery| PartitionQuery {
+/// Builds the query `ask` for the same partitions as `queries`.
+fn again(queries: &[Addressed], ask: &Query) -> Vec<Addressed> {
+    let other = |query: &PartitionQuery| PartitionQuery {
         ask: ask.clone(),
-        ..*question
+        ..*query
     };
-    questions
+    queries
         .iter()
-        .map(|(to, question)| (*to, other(question)))
+        .map(|(to, query)| (*to, other(query)))
         .collect()
 }
 

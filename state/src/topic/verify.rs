@@ -34,7 +34,7 @@ pub enum CheckResult {
 impl ResolvedCut {
     /// Runs all checks. Snapshots and indexes that do not exist for this cut are omitted.
     pub fn verify(&self, brokers: &mut dyn Brokers) -> Result<Vec<Check>, StateError> {
-        let replay = |partition| (None, self.question(partition, Via::Log, Want::Digest));
+        let replay = |partition| (None, self.query(partition, Via::Log, Want::Digest));
         let replays: Vec<_> = (0..self.bases.len() as i32).map(replay).collect();
         let own: Vec<(Digest, Placements)> = self.ask(brokers, &replays)?;
         let digests = self.without_shadowed(brokers, &own)?;
@@ -45,7 +45,7 @@ impl ResolvedCut {
             .flat_map(|topic| topic.partitions);
         let mut checks = Vec::new();
         let mut ways = Vec::new();
-        let mut questions = Vec::new();
+        let mut queries = Vec::new();
         for (partition, (replicas, digest)) in (0..).zip(layouts.zip(digests)) {
             let check = |broker, via, verdict| Check {
                 partition,
@@ -66,13 +66,13 @@ impl ResolvedCut {
                         replicas.leader,
                         check(broker, via, CheckResult::Equal(digest)),
                     ));
-                    questions.push((Some(broker), self.question(partition, via, Want::Digest)));
+                    queries.push((Some(broker), self.query(partition, via, Want::Digest)));
                 }
             }
         }
         let answers = self
             .leaders
-            .ask_each::<(Digest, Placements)>(brokers, &questions)?;
+            .ask_each::<(Digest, Placements)>(brokers, &queries)?;
         for ((leader, mut check), answer) in ways.into_iter().zip(answers) {
             check.verdict = match answer {
                 Ok((digest, _)) if digest == own[check.partition as usize].0 => check.verdict,
@@ -100,8 +100,8 @@ impl ResolvedCut {
             return Ok(None);
         }
         let mut entries = |broker, via| -> Result<Entries, StateError> {
-            let question = self.question(check.partition, via, Want::Survey { prefix: Vec::new() });
-            let surveys: Vec<Survey> = self.ask(brokers, &[(Some(broker), question)])?;
+            let query = self.query(check.partition, via, Want::Survey { prefix: Vec::new() });
+            let surveys: Vec<Survey> = self.ask(brokers, &[(Some(broker), query)])?;
             let parts = surveys.into_iter().map(|one| (check.partition, one.values));
             Ok(Pages::new(self, parts).of_replica(broker, via).entries())
         };

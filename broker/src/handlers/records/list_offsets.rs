@@ -93,7 +93,7 @@ fn reply(
     let logs = broker.logs();
     let is_search = asks_by_time(&request);
     let may_block =
-        is_search || leaders::is_question(&request) || asks_for_boundary(logs, &request);
+        is_search || leaders::is_lag_query(&request) || asks_for_boundary(logs, &request);
     if !logs.cold_reads.is_served() || !may_block {
         return Reply::Now(answer(&logs, &lookup, request));
     }

@@ -142,7 +142,7 @@ pub(super) fn list_offsets(
 ) -> GuardOutcome<api::ListOffsetsResponse> {
     use api::list_offsets_response as response_types;
     let action = || "read the lag at committed offsets".to_owned();
-    if leaders::is_question(request) && !requester.may_do(as_broker, CLUSTER, action) {
+    if leaders::is_lag_query(request) && !requester.may_do(as_broker, CLUSTER, action) {
         return GuardOutcome::Refuse(api::ListOffsetsResponse::default());
     }
     // Polling for the result of an earlier state query requires no right: the ticket that
@@ -190,14 +190,14 @@ pub(super) fn list_offsets(
     GuardOutcome::adding(refused, |response| &mut response.topics)
 }
 
-fn state(requester: &Requester, as_broker: Right, question: &PartitionQuery) -> Option<Refusal> {
+fn state(requester: &Requester, as_broker: Right, query: &PartitionQuery) -> Option<Refusal> {
     let [describe, read, alter] = STATES;
-    let Some(topic) = requester.image.topics.visible_by_id(question.topic_id) else {
+    let Some(topic) = requester.image.topics.visible_by_id(query.topic_id) else {
         return Some(Refusal::NotNow(
             "the topic is not in this broker's metadata".to_owned(),
         ));
     };
-    let (right, name) = match &question.ask {
+    let (right, name) = match &query.ask {
         Query::CutPosition(_)
         | Query::Commits(_)
         | Query::Torn(..)
@@ -212,7 +212,7 @@ fn state(requester: &Requester, as_broker: Right, question: &PartitionQuery) -> 
     // Brokers may run every read-only state query, because they build views and may fetch every
     // record anyway.
     let is_broker = right != alter && requester.has(as_broker, CLUSTER);
-    let verb = match question.ask {
+    let verb = match query.ask {
         Query::TakeSnapshot(_) => "take a snapshot of",
         Query::DeleteSnapshots => "delete the snapshots of",
         Query::Snapshots => "list the snapshots of",

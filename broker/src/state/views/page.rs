@@ -20,7 +20,7 @@ use ottla_state::{Refusal, StateError};
 use ottla_storage::disk::RecordData;
 
 use super::View;
-use crate::state::{Patience, States, answer_with, needs_waiting};
+use crate::state::{States, TierWait, answer_with, needs_waiting};
 
 pub(crate) struct Page {
     pub(crate) view: Arc<View>,
@@ -67,13 +67,13 @@ impl Page {
         if let Some(None) = turn {
             return Ok(Page::nothing(self.marks, from.offset));
         }
-        let mut found = self.batches(states, from, Patience::GivesUp);
+        let mut found = self.batches(states, from, TierWait::Refused);
         if needs_waiting(&found) {
             // The remote tier may be slow, so only one of the I/O threads waits for it.
             let Some(_turn) = states.archive_turn.try_lock() else {
                 return Ok(Page::nothing(self.marks, from.offset));
             };
-            found = self.batches(states, from, Patience::Waits);
+            found = self.batches(states, from, TierWait::Allowed);
         }
         // The cut is no longer within the local state window, but the archive has the same state
         // for that time, so rebuild it from there. This works only for a cut by time: after
@@ -116,16 +116,16 @@ impl Page {
         &self,
         states: &States,
         from: &ReadFrom,
-        patience: Patience,
+        tier_wait: TierWait,
     ) -> Result<(Vec<Bytes>, Offset), Refusal> {
         let last = self.last_offset();
         let mut batches = Vec::new();
         if last >= 0 {
             let max_bytes = from.max_bytes.min(self.room_bytes);
-            let question = self
+            let query = self
                 .state
-                .question(self.partition, from.offset.0.min(last), max_bytes);
-            let Answer::Batches(found) = answer_with(states, &question, patience)? else {
+                .query(self.partition, from.offset.0.min(last), max_bytes);
+            let Answer::Batches(found) = answer_with(states, &query, tier_wait)? else {
                 unreachable!("a query for records is always answered with batches");
             };
             batches.push(Bytes::from(found.bytes));

@@ -100,8 +100,8 @@ pub(super) fn remove(
             .hint("`ottla cluster logdirs --strays` lists them"));
     }
     table(&found).print(format);
-    let question = format!("Remove {} folder(s) with all records?", count(&found));
-    if !(found.is_empty() || is_confirmed || confirmed(&question)) {
+    let prompt = format!("Remove {} folder(s) with all records?", count(&found));
+    if !(found.is_empty() || is_confirmed || confirmed(&prompt)) {
         return Err(Fault::usage("nothing was removed").hint("add --yes to remove without asking"));
     }
     for (broker, folders) in &found {

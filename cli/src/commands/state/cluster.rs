@@ -35,7 +35,7 @@ pub(super) fn run(args: &ClusterArgs, client: &ClientArgs) -> Outcome {
         }
     };
     let mut connected = client.connect()?;
-    let response = connected.any(|_| cluster::question(when))?;
+    let response = connected.any(|_| cluster::query(when))?;
     let then = cluster::answered(&response)?.map_err(fault)?;
     ottla_client::visibility::note_if_partial(&mut connected)?;
     let table = table! {

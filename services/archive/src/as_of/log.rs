@@ -39,16 +39,16 @@ pub(super) struct Log<'a> {
 /// Answers a state query for a cut that is already known to be exact.
 pub(super) fn state(
     cache: &ObjectCache,
-    question: &PartitionQuery,
+    query: &PartitionQuery,
     limits: Limits,
     watch: Watch<'_>,
 ) -> Result<Result<Answer, Refusal>, StateError> {
-    let Query::State(basis, Via::Archive, _) = &question.ask else {
+    let Query::State(basis, Via::Archive, _) = &query.ask else {
         return Ok(Err(Refusal::NoShortcut));
     };
     let log = Log {
         cache,
-        of: (question.topic_id, question.partition),
+        of: (query.topic_id, query.partition),
         marks: PartitionOffsets {
             end: basis.end,
             generation: basis.epoch.cast_unsigned(),
@@ -60,7 +60,7 @@ pub(super) fn state(
         met_damage: Cell::default(),
         error: Cell::default(),
     };
-    log.answer(&question.ask, limits)
+    log.answer(&query.ask, limits)
 }
 
 impl<'a> Log<'a> {

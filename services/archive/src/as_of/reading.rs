@@ -76,27 +76,24 @@ impl<'a> ArchiveReader<'a> {
     /// Answers a query. `index` is its index among `count` queries, for progress reports.
     fn answer(
         &mut self,
-        question: &PartitionQuery,
+        query: &PartitionQuery,
         index: u64,
         count: u64,
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let watcher = RefCell::new(&mut self.watcher);
         let watch = |offset| {
-            watcher.borrow_mut()(
-                index * 1000 + question.ask.thousandths(offset),
-                count * 1000,
-            )
+            watcher.borrow_mut()(index * 1000 + query.ask.thousandths(offset), count * 1000)
         };
         let random = RandomState::new();
         let limits = Limits {
             memory_bytes: MEMORY_BYTES,
             hash_key: (random.hash_one(0), random.hash_one(1)),
         };
-        let Some(topic) = self.topics.get(&question.topic_id) else {
-            return log::state(self.cache, question, limits, &watch);
+        let Some(topic) = self.topics.get(&query.topic_id) else {
+            return log::state(self.cache, query, limits, &watch);
         };
-        let log = Log::new(self.cache, topic, question.partition, &watch);
-        let answer = log.answer(&question.ask, limits);
+        let log = Log::new(self.cache, topic, query.partition, &watch);
+        let answer = log.answer(&query.ask, limits);
         self.met_damage |= log.met_damage.get();
         answer
     }

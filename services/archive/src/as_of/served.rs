@@ -79,16 +79,16 @@ impl Archive for ServedArchive {
     fn answer(
         &self,
         topic: &str,
-        question: &PartitionQuery,
+        query: &PartitionQuery,
         limits: Limits,
         watch: Watch<'_>,
     ) -> Result<Answer, Refusal> {
-        let answer = match &question.ask {
-            Query::ArchivedCut(at) => self.cut(topic, question.topic_id, at, watch),
+        let answer = match &query.ask {
+            Query::ArchivedCut(at) => self.cut(topic, query.topic_id, at, watch),
             _ => self
                 .cache()
                 .map_err(failed)
-                .and_then(|one| log::state(&one, question, limits, watch)),
+                .and_then(|one| log::state(&one, query, limits, watch)),
         };
         answer.unwrap_or_else(|error| {
             let Error {

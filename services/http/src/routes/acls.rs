@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
-use ottla_admin::acls::{Question, check_can_match, principal, words};
+use ottla_admin::acls::{AccessQuery, check_can_match, principal, words};
 use ottla_client::acls;
 use ottla_security::acl::{Acl, CLUSTER, Operation, PatternType, Permission, ResourceType};
 use schemars::JsonSchema;
@@ -192,7 +192,7 @@ pub(crate) struct Decision {
 
 pub(crate) async fn check(node: UserSession, Query(asked): Query<Check>) -> Answer<Json<Decision>> {
     let (resource_type, name) = resource(&asked.resource, asked.name)?;
-    let question = Question {
+    let query = AccessQuery {
         who: principal(&asked.principal),
         host: asked.host,
         operation: named("operation", &asked.operation, Operation::from_name)?,
@@ -202,7 +202,7 @@ pub(crate) async fn check(node: UserSession, Query(asked): Query<Check>) -> Answ
     let rights = &node.config.rights;
     let (allowed, rule) = if rights.has_authorizer {
         let all = node.ask(|cluster| Ok(acls::describe(cluster)?)).await?;
-        question.decide(&rights.policy, all)?
+        query.decide(&rights.policy, all)?
     } else {
         (true, "the broker has no authorizer".to_owned())
     };

@@ -70,8 +70,8 @@ pub(crate) async fn chart(node: UserSession, Query(of): Query<Of>) -> Answer<Jso
         subject,
         Subject::TopicInGroups(..) | Subject::GroupInTopics(..)
     );
-    let question = serde_json::to_vec(&subject).map_err(|_| Problem::internal())?;
-    let answers = each_broker::ask(&node, SAMPLES_TAG, question).await?;
+    let query = serde_json::to_vec(&subject).map_err(|_| Problem::internal())?;
+    let answers = each_broker::ask(&node, SAMPLES_TAG, query).await?;
     let chart = merge(&answers, node.broker()?.clock.wall_ms());
     Ok(Json(Chart { filtered, ..chart }))
 }

@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn ask<T: DeserializeOwned + Send + 'static>(
     node: &UserSession,
     tag: i32,
-    question: Vec<u8>,
+    query: Vec<u8>,
 ) -> Answer<Vec<(i32, Option<T>)>> {
     let image = node.broker()?.metadata.image();
     let shared = node.clone();
@@ -25,7 +25,7 @@ pub(super) async fn ask<T: DeserializeOwned + Send + 'static>(
         let mut cluster = shared.connect_as(None, CLIENT_ID, TIMEOUT)?;
         let alive = cluster.broker_ids()?;
         let request =
-            DescribeClusterRequest::default().with_unknown_tagged_field(tag, question.into());
+            DescribeClusterRequest::default().with_unknown_tagged_field(tag, query.into());
         let mut answer_of = |id: i32| {
             alive.contains(&id).then_some(())?;
             let response = cluster.on_broker(id, i16::MAX, |_| request.clone()).ok()?;

@@ -74,7 +74,7 @@ pub(super) struct World {
     pub(super) outage: usize,
     /// The replies that have not been collected yet, by ticket.
     pub(super) held: BTreeMap<u64, Reply>,
-    questions: Cell<u64>,
+    queries: Cell<u64>,
     now: Instant,
 }
 
@@ -111,7 +111,7 @@ impl World {
             by_index: 0,
             outage: 0,
             held: BTreeMap::new(),
-            questions: Cell::new(0),
+            queries: Cell::new(0),
             now: Instant::now(),
         }
     }
@@ -332,14 +332,14 @@ impl World {
     }
 
     pub(super) fn context(&self, partition: usize) -> QueryContext<'_> {
-        self.questions.update(|count| count + 1);
+        self.queries.update(|count| count + 1);
         QueryContext {
             replica: &self.logs[partition],
             snapshots: &self.snapshots,
             index: Some(&self.logs[partition].index),
             limits: Limits {
                 memory_bytes: 500,
-                hash_key: (1, self.questions.get()),
+                hash_key: (1, self.queries.get()),
             },
             expiry: Expiry {
                 count_max: 2,
@@ -389,21 +389,21 @@ impl Brokers for World {
             return Err(StateError::Unreachable("nobody listens".to_owned()));
         }
         let request = Request::from_wire(&request.to_wire()).unwrap().unwrap();
-        let questions = match request.work {
-            Work::New(questions) => questions,
+        let queries = match request.work {
+            Work::New(queries) => queries,
             Work::Ticket(ticket) => {
                 let ended = Reply::Refused(Refusal::NotNow("ended".to_owned()));
                 return Ok(self.held.remove(&ticket).unwrap_or(ended));
             }
         };
-        let answers = questions
+        let answers = queries
             .iter()
             .map(|one| self.answer(one.partition as usize, &one.ask));
         let reply = Reply::from_wire(&Reply::Done(answers.collect()).to_wire())?;
         if request.wait_ms > 0 {
             return Ok(reply);
         }
-        let ticket = self.questions.get();
+        let ticket = self.queries.get();
         self.held.insert(ticket, reply);
         Ok(Reply::Working { ticket, done: 0 })
     }

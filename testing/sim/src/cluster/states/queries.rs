@@ -228,7 +228,7 @@ impl States {
             return Err("append times are lost, and no broker has started again".to_owned());
         }
         let start_of = |index: usize| {
-            let Query::State(basis, ..) = state.question(index as i32, 0, 1).ask else {
+            let Query::State(basis, ..) = state.query(index as i32, 0, 1).ask else {
                 return Err("a page has no basis".to_owned());
             };
             let since_ms = match basis.start {
