@@ -169,7 +169,7 @@ pub fn boot(
     if let Some(others) = others {
         others.notify(registering.event_queue());
     }
-    while let Some(what) = registering.turn(clock.now(), clock.wall_ms())? {
+    while let Some(what) = registering.run_once(clock.now(), clock.wall_ms())? {
         if let Some(others) = others {
             others.wait(&what).map_err(BootError::Unwanted)?;
         }
@@ -252,7 +252,7 @@ impl BrokerRegistration {
     /// Runs one iteration of the controller. Returns a description of the condition that startup is
     /// waiting for, or `None` once the broker is registered. On a single node the registration
     /// either completes immediately or fails.
-    pub fn turn(&mut self, now: Instant, now_ms: i64) -> Result<Option<String>, BootError> {
+    pub fn run_once(&mut self, now: Instant, now_ms: i64) -> Result<Option<String>, BootError> {
         if let Some(registration) = &self.registration
             && !std::mem::replace(&mut self.is_asked, true)
         {
@@ -266,7 +266,7 @@ impl BrokerRegistration {
             };
             self.driver.event_queue().submit(command, Box::new(done));
         }
-        self.driver.turn(now, now_ms)?;
+        self.driver.run_once(now, now_ms)?;
         let image = self.driver.controller().image();
         let applied = image.applied;
         if self.registration.is_none() && !image.cluster_id.is_empty() {

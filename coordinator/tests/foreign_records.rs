@@ -138,8 +138,8 @@ fn live(
     let limits = GroupLimits::default();
     let mut written = Written::default();
     let mut new_id = || Uuid::from_u128(1);
-    let turn = CommandContext::new(2_000, &limits, &mut written, &mut new_id);
-    let mut turn = turn.with_topics(&OneTopic);
+    let context = CommandContext::new(2_000, &limits, &mut written, &mut new_id);
+    let mut context = context.with_topics(&OneTopic);
     let request = ConsumerHeartbeat {
         group: "g".to_owned(),
         member_id: "m".to_owned(),
@@ -149,7 +149,7 @@ fn live(
         makes_own_id: true,
         ..ConsumerHeartbeat::default()
     };
-    let reply = coordinator.consumer_heartbeat(&mut turn, request);
+    let reply = coordinator.consumer_heartbeat(&mut context, request);
     coordinator.check_invariants();
     (reply, written.0)
 }
@@ -251,8 +251,8 @@ fn records_in_any_order_and_number_are_survived() {
         for epoch in [0, 5, -1] {
             let mut written = Written::default();
             let mut new_id = || Uuid::from_u128(1);
-            let turn = CommandContext::new(2_000, &limits, &mut written, &mut new_id);
-            let mut turn = turn.with_topics(&OneTopic);
+            let context = CommandContext::new(2_000, &limits, &mut written, &mut new_id);
+            let mut context = context.with_topics(&OneTopic);
             let request = ConsumerHeartbeat {
                 group: "g".to_owned(),
                 member_id: "m".to_owned(),
@@ -263,7 +263,7 @@ fn records_in_any_order_and_number_are_survived() {
                 makes_own_id: true,
                 ..ConsumerHeartbeat::default()
             };
-            coordinator.consumer_heartbeat(&mut turn, request);
+            coordinator.consumer_heartbeat(&mut context, request);
         }
     }
 }

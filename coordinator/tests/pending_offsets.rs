@@ -84,7 +84,7 @@ fn commit(partition: i32, offset: i64) -> CommitOffsets {
     }
 }
 
-fn turn<T>(
+fn execute<T>(
     machine: &mut GroupCoordinator,
     log: &mut Log,
     command: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>) -> T,
@@ -171,12 +171,12 @@ proptest! {
         for (offset, step) in (0i64..).zip(steps) {
             match step {
                 Step::Commit(None, at) => {
-                    let done = turn(&mut machine, &mut log, |m, t| m.commit(t, commit(at, offset)));
+                    let done = execute(&mut machine, &mut log, |m, t| m.commit(t, commit(at, offset)));
                     prop_assert_eq!(done, Ok(vec![ErrorCode::NONE]));
                 }
                 Step::Commit(Some(producer), at) => {
                     let producer = Producer { id: ProducerId(producer), epoch: 0 };
-                    let done = turn(&mut machine, &mut log, |m, t| {
+                    let done = execute(&mut machine, &mut log, |m, t| {
                         m.commit_in_transaction(t, producer, commit(at, offset))
                     });
                     prop_assert_eq!(done, Ok(vec![ErrorCode::NONE]));
@@ -186,7 +186,7 @@ proptest! {
                     machine.replay_end(ProducerId(producer), committed);
                 }
                 Step::DeleteGroup => {
-                    turn(&mut machine, &mut log, |m, t| m.delete_group(t, "g"));
+                    execute(&mut machine, &mut log, |m, t| m.delete_group(t, "g"));
                 }
                 Step::Load => machine = loaded(&log),
             }

@@ -142,7 +142,7 @@ impl World {
         }
     }
 
-    fn turn<R>(
+    fn execute<R>(
         &mut self,
         body: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>) -> R,
     ) -> R {
@@ -151,9 +151,10 @@ impl World {
             *ids += 1;
             Uuid::from_u128(*ids)
         };
-        let mut turn = CommandContext::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
-        let result = body(&mut self.coordinator, &mut turn);
-        for (token, answer) in turn.answers {
+        let mut context =
+            CommandContext::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
+        let result = body(&mut self.coordinator, &mut context);
+        for (token, answer) in context.answers {
             let who = self
                 .open
                 .remove(&token)
@@ -256,7 +257,7 @@ impl World {
             supports_skipping_assignment: who.is_multiple_of(5),
             reason: None,
         };
-        self.turn(|c, turn| c.join(turn, token, request));
+        self.execute(|c, context| c.join(context, token, request));
     }
 
     fn sync(&mut self, who: usize) {
@@ -270,13 +271,13 @@ impl World {
             assignments: self.actors[who].joined.iter().map(assigned).collect(),
         };
         self.actors[who].doing = Doing::Sync(token);
-        self.turn(|c, turn| c.sync(turn, token, request));
+        self.execute(|c, context| c.sync(context, token, request));
     }
 
     fn beat(&mut self, who: usize) {
         self.actors[who].heard_ms = self.now_ms;
         let (group, member) = (self.actors[who].group.to_owned(), self.reference(who));
-        let error = self.turn(|c, turn| c.heartbeat(turn, Heartbeat { group, member }));
+        let error = self.execute(|c, context| c.heartbeat(context, Heartbeat { group, member }));
         self.judge(who, error);
     }
 
@@ -298,7 +299,7 @@ impl World {
             retention_ms: self.random.one_in(3).then_some(1_000),
             offsets: vec![(key, offset)],
         };
-        if let Err(error) = self.turn(|c, turn| c.commit(turn, request)) {
+        if let Err(error) = self.execute(|c, context| c.commit(context, request)) {
             self.judge(who, error);
         }
     }
@@ -315,7 +316,7 @@ impl World {
         };
         actor.generation = -1;
         actor.doing = Doing::Nothing;
-        let _ = self.turn(|c, turn| c.leave(turn, request));
+        let _ = self.execute(|c, context| c.leave(context, request));
     }
 
     /// Another coordinator loads the log. Clients resend their waiting requests.
@@ -356,11 +357,11 @@ impl World {
             }
             self.now_ms = self.now_ms.max(next_ms);
             self.polite_ones_act();
-            self.turn(|c, turn| c.tick(turn));
+            self.execute(|c, context| c.tick(context));
         }
         self.now_ms = to_ms;
         self.polite_ones_act();
-        self.turn(|c, turn| c.tick(turn));
+        self.execute(|c, context| c.tick(context));
     }
 
     fn polite_ones_act(&mut self) {
@@ -406,7 +407,7 @@ impl World {
             16 if self.actors[who].doing == Doing::Member => self.commit(who),
             17 => {
                 let group = GROUPS[self.random.below(2) as usize];
-                if self.turn(|c, turn| c.delete_group(turn, group)) == ErrorCode::NONE {
+                if self.execute(|c, context| c.delete_group(context, group)) == ErrorCode::NONE {
                     let waiting = self.actors.iter_mut().filter(|actor| actor.group == group);
                     // The group's pending member ids are lost too.
                     waiting.for_each(|actor| {
@@ -414,8 +415,11 @@ impl World {
                         actor.generation = -1;
                     });
                 }
-                let _ = self.turn(|c, turn| c.delete_offsets(turn, group, &[("a".to_owned(), 0)]));
-                self.turn(|c, turn| c.topics_deleted(turn, &[("b".to_owned(), TopicId::ZERO)]));
+                let _ = self
+                    .execute(|c, context| c.delete_offsets(context, group, &[("a".to_owned(), 0)]));
+                self.execute(|c, context| {
+                    c.topics_deleted(context, &[("b".to_owned(), TopicId::ZERO)])
+                });
             }
             18 | 19 => {
                 let by_ms = [1, 100, 2_000, 9_000, 30_000][self.random.below(5) as usize];

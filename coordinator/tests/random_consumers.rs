@@ -167,7 +167,7 @@ impl World {
         }
     }
 
-    fn turn<R>(
+    fn execute<R>(
         &mut self,
         body: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>) -> R,
     ) -> R {
@@ -176,10 +176,10 @@ impl World {
             *ids += 1;
             Uuid::from_u128(*ids)
         };
-        let turn = CommandContext::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
-        let mut turn = turn.with_topics(&self.cluster);
-        let result = body(&mut self.coordinator, &mut turn);
-        let (answers, events) = (turn.answers, turn.events);
+        let context = CommandContext::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
+        let mut context = context.with_topics(&self.cluster);
+        let result = body(&mut self.coordinator, &mut context);
+        let (answers, events) = (context.answers, context.events);
         let converted = |event: &&ottla_coordinator::context::GroupEvent| {
             matches!(
                 event,
@@ -290,7 +290,7 @@ impl World {
             owned: reports.then(|| by_topic(&actor.owned)),
             makes_own_id: true,
         };
-        let reply = self.turn(|c, turn| c.consumer_heartbeat(turn, request));
+        let reply = self.execute(|c, context| c.consumer_heartbeat(context, request));
         let actor = &mut self.actors[who];
         if lose {
             // The client has reported that it does not own the partitions that it has not acquired
@@ -381,7 +381,7 @@ impl World {
             supports_skipping_assignment: true,
             reason: None,
         };
-        self.turn(|c, turn| c.join(turn, token, request));
+        self.execute(|c, context| c.join(context, token, request));
     }
 
     fn sync(&mut self, who: usize) {
@@ -402,7 +402,7 @@ impl World {
             protocol_name: Some("range".to_owned()),
             assignments,
         };
-        self.turn(|c, turn| c.sync(turn, token, request));
+        self.execute(|c, context| c.sync(context, token, request));
     }
 
     /// Computes the leader's assignment: each topic's partitions go round-robin to its subscribers.
@@ -433,7 +433,7 @@ impl World {
                 generation: actor.epoch,
             },
         };
-        let error = self.turn(|c, turn| c.heartbeat(turn, request));
+        let error = self.execute(|c, context| c.heartbeat(context, request));
         self.judge(who, error);
     }
 
@@ -505,7 +505,7 @@ impl World {
                 group,
                 members: vec![leaving],
             };
-            let _ = self.turn(|c, turn| c.leave(turn, request));
+            let _ = self.execute(|c, context| c.leave(context, request));
             return;
         }
         if epoch == -2 {
@@ -519,7 +519,7 @@ impl World {
             rebalance_timeout_ms: -1,
             ..ConsumerHeartbeat::default()
         };
-        self.turn(|c, turn| c.consumer_heartbeat(turn, request));
+        self.execute(|c, context| c.consumer_heartbeat(context, request));
     }
 
     fn commit(&mut self, who: usize) {
@@ -548,7 +548,7 @@ impl World {
             retention_ms: None,
             offsets: offsets.collect(),
         };
-        let _ = self.turn(|c, turn| c.commit(turn, request));
+        let _ = self.execute(|c, context| c.commit(context, request));
     }
 
     /// Another coordinator loads the log, which may have been compacted up to any offset.
@@ -585,11 +585,11 @@ impl World {
             }
             self.now_ms = self.now_ms.max(next_ms);
             self.polite_ones_act();
-            self.turn(GroupCoordinator::tick);
+            self.execute(GroupCoordinator::tick);
         }
         self.now_ms = to_ms;
         self.polite_ones_act();
-        self.turn(GroupCoordinator::tick);
+        self.execute(GroupCoordinator::tick);
     }
 
     fn polite_ones_act(&mut self) {

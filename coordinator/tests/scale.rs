@@ -32,7 +32,7 @@ struct Host {
 }
 
 impl Host {
-    fn turn(
+    fn execute(
         &mut self,
         body: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>),
     ) -> Vec<Answer> {
@@ -42,10 +42,14 @@ impl Host {
             Uuid::from_u128(*ids)
         };
         let mut writer = Nowhere;
-        let turn = CommandContext::new(self.now_ms, &self.limits, &mut writer, &mut new_id);
-        let mut turn = turn.with_topics(&ManyTopics);
-        body(&mut self.coordinator, &mut turn);
-        turn.answers.into_iter().map(|(_, answer)| answer).collect()
+        let context = CommandContext::new(self.now_ms, &self.limits, &mut writer, &mut new_id);
+        let mut context = context.with_topics(&ManyTopics);
+        body(&mut self.coordinator, &mut context);
+        context
+            .answers
+            .into_iter()
+            .map(|(_, answer)| answer)
+            .collect()
     }
 
     fn join(&mut self, member_id: &str) -> Vec<JoinReply> {
@@ -62,7 +66,7 @@ impl Host {
             supports_skipping_assignment: true,
             reason: None,
         };
-        let answers = self.turn(|c, turn| c.join(turn, Token(0), request));
+        let answers = self.execute(|c, context| c.join(context, Token(0), request));
         answers.into_iter().map(joined).collect()
     }
 
@@ -87,7 +91,7 @@ impl Host {
                 protocol_name: None,
                 assignments: assignments.collect(),
             };
-            let answers = self.turn(|c, turn| c.sync(turn, Token(0), request));
+            let answers = self.execute(|c, context| c.sync(context, Token(0), request));
             assigned += answers
                 .iter()
                 .filter(|a| matches!(a, Answer::Sync(reply) if reply.error == ErrorCode::NONE))
@@ -127,7 +131,7 @@ fn a_large_classic_group() {
     while members.is_empty() {
         host.now_ms = host.coordinator.next_deadline_ms().unwrap();
         members = host
-            .turn(GroupCoordinator::tick)
+            .execute(GroupCoordinator::tick)
             .into_iter()
             .map(joined)
             .collect();
@@ -143,7 +147,7 @@ fn a_large_classic_group() {
             group: "g".to_owned(),
             members: vec![leaving],
         };
-        host.turn(|c, turn| c.leave(turn, request).map(drop).unwrap());
+        host.execute(|c, context| c.leave(context, request).map(drop).unwrap());
     }
     let again: Vec<JoinReply> = members
         .iter()
@@ -180,7 +184,7 @@ fn many_groups() {
     host.coordinator.finish_loading(0);
     assert_eq!(host.coordinator.list(&ListFilter::default()).len(), 100_000);
     host.now_ms = host.coordinator.next_deadline_ms().unwrap();
-    host.turn(GroupCoordinator::tick);
+    host.execute(GroupCoordinator::tick);
     assert_eq!(host.coordinator.offset_count(), 100_000);
 }
 
@@ -249,7 +253,7 @@ impl Host {
             ..ConsumerHeartbeat::default()
         };
         let mut reply = None;
-        self.turn(|c, turn| reply = Some(c.consumer_heartbeat(turn, request)));
+        self.execute(|c, context| reply = Some(c.consumer_heartbeat(context, request)));
         let reply = reply.unwrap();
         assert_eq!(reply.error, ErrorCode::NONE, "{reply:?}");
         consumer.epoch = reply.member_epoch;

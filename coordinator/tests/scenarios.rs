@@ -93,7 +93,7 @@ impl Story {
     }
 
     /// Runs one command. Replies and events are printed after the appended records.
-    fn turn<R>(
+    fn execute<R>(
         &mut self,
         body: impl FnOnce(&mut GroupCoordinator, &mut CommandContext<'_>) -> R,
     ) -> R {
@@ -103,10 +103,10 @@ impl Story {
             Uuid::from_u128(*ids)
         };
         let configs = |group: &str| self.configs.get(group).cloned().unwrap_or_default();
-        let turn = CommandContext::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
-        let mut turn = turn.with_topics(&self.cluster).with_configs(&configs);
-        let result = body(&mut self.coordinator, &mut turn);
-        let (answers, events) = (turn.answers, turn.events);
+        let context = CommandContext::new(self.now_ms, &self.limits, &mut self.log, &mut new_id);
+        let mut context = context.with_topics(&self.cluster).with_configs(&configs);
+        let result = body(&mut self.coordinator, &mut context);
+        let (answers, events) = (context.answers, context.events);
         for event in events {
             writeln!(self.log.out, "{}", show::event(&event)).unwrap();
         }
@@ -128,7 +128,7 @@ impl Story {
         {
             self.now_ms = self.now_ms.max(at_ms);
             let before = self.log.out.len();
-            self.turn(|coordinator, turn| coordinator.tick(turn));
+            self.execute(|coordinator, context| coordinator.tick(context));
             if self.log.out.len() > before {
                 self.log
                     .out
@@ -168,7 +168,7 @@ impl Story {
             "pass" => String::new(),
             "live" => {
                 let request = consumer::heartbeat(words, &self.cluster);
-                let reply = self.turn(|c, turn| c.consumer_heartbeat(turn, request));
+                let reply = self.execute(|c, context| c.consumer_heartbeat(context, request));
                 consumer::reply(&reply)
             }
             "topic" => {
@@ -239,11 +239,11 @@ impl Story {
                     group,
                     member: words.member(),
                 };
-                show::code(self.turn(|c, turn| c.heartbeat(turn, request)))
+                show::code(self.execute(|c, context| c.heartbeat(context, request)))
             }
             "leave" => {
                 let request = words.leave();
-                match self.turn(|c, turn| c.leave(turn, request)) {
+                match self.execute(|c, context| c.leave(context, request)) {
                     Ok(left) => show::left(&left),
                     Err(error) => show::code(error),
                 }
@@ -256,10 +256,10 @@ impl Story {
         let token = self.token();
         if command == "join" {
             let request = words.join();
-            self.turn(|c, turn| c.join(turn, token, request));
+            self.execute(|c, context| c.join(context, token, request));
         } else {
             let request = words.sync();
-            self.turn(|c, turn| c.sync(turn, token, request));
+            self.execute(|c, context| c.sync(context, token, request));
         }
         if self.waiting.contains(&token.0) {
             format!("#{} waits", token.0)
@@ -272,7 +272,7 @@ impl Story {
         match command {
             "commit" => {
                 let request = commit(words, &self.cluster);
-                show::results(&self.turn(|c, turn| c.commit(turn, request)))
+                show::results(&self.execute(|c, context| c.commit(context, request)))
             }
             "fetch" => {
                 let group = words.next();
@@ -293,11 +293,11 @@ impl Story {
             }
             "delete-offsets" => {
                 let (group, asked) = (words.next(), words.partitions());
-                show::results(&self.turn(|c, turn| c.delete_offsets(turn, &group, &asked)))
+                show::results(&self.execute(|c, context| c.delete_offsets(context, &group, &asked)))
             }
             "delete-group" => {
                 let group = words.next();
-                show::code(self.turn(|c, turn| c.delete_group(turn, &group)))
+                show::code(self.execute(|c, context| c.delete_group(context, &group)))
             }
             "delete-topic" => {
                 let name = words.next();
@@ -306,7 +306,7 @@ impl Story {
                     false => self.cluster.id(&name),
                 };
                 let topics = [(name, id)];
-                self.turn(|c, turn| c.topics_deleted(turn, &topics));
+                self.execute(|c, context| c.topics_deleted(context, &topics));
                 String::new()
             }
             "list" => show::listed(&self.coordinator.list(&words.filter())),

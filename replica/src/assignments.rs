@@ -100,7 +100,7 @@ impl MetadataApplier {
 /// A log, or the error from opening or creating it, in its log directory.
 pub(crate) struct PlacedLog {
     pub(crate) log: Result<Log, LogError>,
-    pub(crate) seat: DirAssignment,
+    pub(crate) dir_assignment: DirAssignment,
 }
 
 /// Applies the changes between the published image and `image`, then publishes `image`.
@@ -423,7 +423,7 @@ pub(crate) fn partition(
 ) -> Arc<Partition> {
     if let Err(error) = &placed.log {
         tracing::error!(
-            topic = &*topic.name, partition = index, log_dir = %placed.seat.path, %error,
+            topic = &*topic.name, partition = index, log_dir = %placed.dir_assignment.path, %error,
             "a partition is offline because its log cannot be opened"
         );
     }
@@ -432,7 +432,7 @@ pub(crate) fn partition(
         topic_id: topic.id,
         index,
         log: placed.log.ok(),
-        seat: placed.seat,
+        dir_assignment: placed.dir_assignment,
         assignment: role.clone(),
         committed,
         config: Arc::clone(config),

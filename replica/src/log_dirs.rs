@@ -361,7 +361,7 @@ impl LogDir {
     }
 
     /// Assigns a partition to this directory. It is counted until the returned value is dropped.
-    pub fn seat(self: &Arc<Self>) -> DirAssignment {
+    pub fn dir_assignment(self: &Arc<Self>) -> DirAssignment {
         self.replicas.fetch_add(1, Ordering::Relaxed);
         self.marks_moved.raise();
         self.touched.raise();
@@ -506,7 +506,7 @@ impl LogDirs {
             let hangs = dir.hang.hangs();
             (cordoned, hangs, no_room(dir), dir.replicas())
         };
-        Some(self.online().min_by_key(by_need)?.seat())
+        Some(self.online().min_by_key(by_need)?.dir_assignment())
     }
 
     /// Checks that new partitions can be placed. Fails if all online directories are cordoned.
@@ -538,7 +538,7 @@ impl LogDirs {
     /// Returns an assignment to the first directory, as a placeholder for a partition that cannot
     /// be placed.
     pub fn nowhere(&self) -> DirAssignment {
-        self.dirs[0].seat()
+        self.dirs[0].dir_assignment()
     }
 }
 
@@ -563,14 +563,15 @@ mod tests {
     #[test]
     fn a_partition_goes_where_the_fewest_are() {
         let dirs = dirs(3);
-        let mut seats: Vec<DirAssignment> = (0..7).map(|_| dirs.place().unwrap()).collect();
+        let mut dir_assignments: Vec<DirAssignment> =
+            (0..7).map(|_| dirs.place().unwrap()).collect();
         let counts = || dirs.iter().map(|dir| dir.replicas()).collect::<Vec<_>>();
         assert_eq!(counts(), [3, 2, 2]);
-        seats.retain(|seat| *seat.path != *"/data1");
+        dir_assignments.retain(|dir_assignment| *dir_assignment.path != *"/data1");
         assert_eq!(counts(), [3, 0, 2]);
-        seats.extend((0..3).map(|_| dirs.place().unwrap()));
+        dir_assignments.extend((0..3).map(|_| dirs.place().unwrap()));
         assert_eq!(counts(), [3, 3, 2], "0 to 2, then the first of two equals");
-        drop(seats);
+        drop(dir_assignments);
         assert_eq!(counts(), [0, 0, 0]);
     }
 
@@ -603,8 +604,12 @@ mod tests {
         };
         let place = || dirs.place().unwrap().path.to_string();
         cordon(&["/data0"]);
-        let seats: Vec<DirAssignment> = (0..3).map(|_| dirs.place().unwrap()).collect();
-        assert!(seats.iter().all(|seat| *seat.path == *"/data1"));
+        let dir_assignments: Vec<DirAssignment> = (0..3).map(|_| dirs.place().unwrap()).collect();
+        assert!(
+            dir_assignments
+                .iter()
+                .all(|dir_assignment| *dir_assignment.path == *"/data1")
+        );
         assert_eq!(dirs.takes_more(), Ok(()));
         // A full directory is preferred to a cordoned one.
         let second = dirs.by_path("/data1").unwrap();
@@ -645,9 +650,13 @@ mod tests {
         first.report("a read", &Errno::IO.into());
         assert_eq!(told.load(Ordering::Relaxed), 1);
         assert!(first.failure().unwrap().starts_with("a sync: "));
-        let seats: Vec<DirAssignment> = (0..3).map(|_| dirs.place().unwrap()).collect();
-        assert!(seats.iter().all(|seat| *seat.path == *"/data1"));
-        seats[0].fail("it is gone".to_owned());
+        let dir_assignments: Vec<DirAssignment> = (0..3).map(|_| dirs.place().unwrap()).collect();
+        assert!(
+            dir_assignments
+                .iter()
+                .all(|dir_assignment| *dir_assignment.path == *"/data1")
+        );
+        dir_assignments[0].fail("it is gone".to_owned());
         assert!(dirs.place().is_none());
     }
 }

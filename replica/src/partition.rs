@@ -198,7 +198,7 @@ pub(crate) struct NewPartition {
     /// The log, which must be fully flushed. Without one the partition is offline, and clients get
     /// an error that makes them retry later or elsewhere.
     pub(crate) log: Option<Log>,
-    pub(crate) seat: DirAssignment,
+    pub(crate) dir_assignment: DirAssignment,
     pub(crate) assignment: Assignment,
     /// The offset up to which all in-sync replicas are known to have the records.
     pub(crate) committed: Offset,
@@ -257,7 +257,7 @@ enum LogSlot {
 
 struct Inner {
     slot: LogSlot,
-    seat: DirAssignment,
+    dir_assignment: DirAssignment,
     state: PartitionState,
     /// Produce requests that wait for the high watermark, with their required offset, in ascending
     /// order.
@@ -342,7 +342,7 @@ impl Partition {
             } else {
                 log.forget_unused_epochs()
             }
-            log.use_journal(Arc::clone(&new.seat.journal));
+            log.use_journal(Arc::clone(&new.dir_assignment.journal));
             end = log.log_end_offset();
             // Only committed records are deleted. After a crash, the checkpointed high watermark
             // can be older than the checkpointed log start offset.
@@ -359,11 +359,11 @@ impl Partition {
             // Nothing is appended to an offline log, so the default validator is never used.
             None => (LogConfig::default().record_validator(), LogSlot::Offline),
         };
-        let dirty = DirtyShare::new(&new.seat.dirty);
-        let place = ArcSwap::new(Arc::clone(new.seat.dir()));
+        let dirty = DirtyShare::new(&new.dir_assignment.dirty);
+        let place = ArcSwap::new(Arc::clone(new.dir_assignment.dir()));
         let mut inner = Inner {
             slot,
-            seat: new.seat,
+            dir_assignment: new.dir_assignment,
             state,
             produces: VecDeque::new(),
             slowed: VecDeque::new(),
@@ -466,13 +466,13 @@ impl Partition {
         }
         let result = f(&mut inner, &mut effects);
         if inner.checkpoint_marks() != before.0 {
-            inner.seat.marks_moved.raise();
+            inner.dir_assignment.marks_moved.raise();
         }
         if inner.log_start_offset() != before.1 {
-            inner.seat.log_start_moved.raise();
+            inner.dir_assignment.log_start_moved.raise();
         }
         if !effects.found_nothing {
-            inner.seat.touched.raise();
+            inner.dir_assignment.touched.raise();
         }
         inner.busy = false;
         drop(inner);
@@ -735,7 +735,7 @@ impl Partition {
             return None;
         }
         self.with(|inner, _| {
-            let here = Arc::ptr_eq(inner.seat.dir(), dir);
+            let here = Arc::ptr_eq(inner.dir_assignment.dir(), dir);
             here.then(|| inner.checkpoint_marks()).flatten()
         })
     }
@@ -763,9 +763,9 @@ impl Partition {
 
     /// Whether all in-sync replicas have the records that this leader epoch wrote below `end`.
     #[cfg(any(test, feature = "testing"))]
-    pub fn is_committed(&self, end: Offset) -> Result<bool, PartitionError> {
+    pub fn is_committed_below(&self, end: Offset) -> Result<bool, PartitionError> {
         let (_, leader_epoch) = self.leadership();
-        self.is_kept(CommitCondition {
+        self.is_committed(CommitCondition {
             end,
             leader_epoch,
             by_all: true,
@@ -816,7 +816,7 @@ impl Partition {
     /// is in the last step of a move.
     pub(crate) fn close_unless_moving(&self, dir: &Arc<LogDir>) -> Option<Result<(), LogError>> {
         self.with(|inner, effects| {
-            let stays = !inner.held && Arc::ptr_eq(inner.seat.dir(), dir);
+            let stays = !inner.held && Arc::ptr_eq(inner.dir_assignment.dir(), dir);
             stays.then(|| self.close_locked(inner, effects, false))
         })
     }
@@ -834,7 +834,7 @@ impl Partition {
         let mut log = match self.leave(inner, LogSlot::Closed(None), effects) {
             LogSlot::Open(log) => log,
             LogSlot::Offline => {
-                inner.seat.set_unclean();
+                inner.dir_assignment.set_unclean();
                 return Err(LogError::Poisoned);
             }
             LogSlot::Closed(_) => return Ok(()),
@@ -845,7 +845,7 @@ impl Partition {
                 inner.slot = LogSlot::Open(log);
                 return closed;
             }
-            inner.seat.set_unclean();
+            inner.dir_assignment.set_unclean();
         }
         let mut marks = checkpoint_marks(&log, &inner.state);
         if !inner.state.insync.is_replicated() {
@@ -887,7 +887,7 @@ impl Partition {
         }
         self.announce_change(effects);
         inner.fire_produces(effects);
-        inner.dirty = DirtyShare::new(&inner.seat.dirty);
+        inner.dirty = DirtyShare::new(&inner.dir_assignment.dirty);
         std::mem::replace(&mut inner.slot, to)
     }
 }

@@ -86,9 +86,11 @@ enum Location {
 }
 
 impl Location {
-    fn seat(&self) -> &DirAssignment {
+    fn dir_assignment(&self) -> &DirAssignment {
         match self {
-            Location::In(_, seat) | Location::New(seat) | Location::Nowhere(seat, _) => seat,
+            Location::In(_, dir_assignment)
+            | Location::New(dir_assignment)
+            | Location::Nowhere(dir_assignment, _) => dir_assignment,
         }
     }
 }
@@ -233,11 +235,11 @@ impl Recovery {
             Err(error) => (Err(error), 0),
         };
         self.readiness.log_recovered(scanned_bytes);
-        let seat = task.place.seat().dir().seat();
+        let dir_assignment = task.place.dir_assignment().dir().dir_assignment();
         if let Err(LogError::Io { source, .. }) = &log
             && is_device_error(source)
         {
-            seat.examine();
+            dir_assignment.examine();
         }
         let files = self.files_of(&task);
         let committed = files.and_then(|files| files.high_watermarks.get(&task.name()).copied());
@@ -245,7 +247,10 @@ impl Recovery {
             &self.applier,
             &task.topic,
             task.index,
-            PlacedLog { log, seat },
+            PlacedLog {
+                log,
+                dir_assignment,
+            },
             role,
             committed.unwrap_or(Offset::ZERO),
             &task.config,
@@ -278,7 +283,7 @@ impl Recovery {
             durability: task.config.durability,
             report,
         };
-        let dir = task.place.seat().dir();
+        let dir = task.place.dir_assignment().dir();
         let last = &self.replicas.last_run;
         let loss = evidence.loss(last);
         let mut complete = role.isr.iter().chain(&role.elr);
@@ -344,8 +349,8 @@ impl Recovery {
         let mut config = assignments::log_config(&self.applier, &task.config);
         config.has_tier = task.topic.partitions[task.index as usize].tier.is_some();
         let (number, place) = match &task.place {
-            Location::In(number, seat) => (*number, seat),
-            Location::New(seat) => {
+            Location::In(number, dir_assignment) => (*number, dir_assignment),
+            Location::New(dir_assignment) => {
                 let promised = self.recovery_point(&name);
                 let mut report = RecoveryReport::default();
                 if promised > Offset::ZERO {
@@ -358,8 +363,14 @@ impl Recovery {
                 }
                 let is_replicated = task.topic.partitions[task.index as usize].replicas.len() > 1;
                 let id = task.topic.id;
-                let log =
-                    assignments::new_log(&self.applier, seat, &name, id, is_replicated, config)?;
+                let log = assignments::new_log(
+                    &self.applier,
+                    dir_assignment,
+                    &name,
+                    id,
+                    is_replicated,
+                    config,
+                )?;
                 return Ok((log, report));
             }
             Location::Nowhere(_, why) => {
@@ -630,9 +641,9 @@ fn tasks(
             };
             let first = numbers[0];
             let place = match numbers.len() {
-                1 => Location::In(first, dirs[first].seat()),
+                1 => Location::In(first, dirs[first].dir_assignment()),
                 _ => Location::Nowhere(
-                    dirs[first].seat(),
+                    dirs[first].dir_assignment(),
                     duplicate_folders_message(&dirs, numbers),
                 ),
             };
@@ -668,10 +679,10 @@ fn new_place(log_dirs: &LogDirs) -> Location {
             "the partition is in no online log directory; it may be in {}, which is offline",
             offline.path
         );
-        return Location::Nowhere(offline.seat(), why);
+        return Location::Nowhere(offline.dir_assignment(), why);
     }
     match log_dirs.place() {
-        Some(seat) => Location::New(seat),
+        Some(dir_assignment) => Location::New(dir_assignment),
         None => Location::Nowhere(log_dirs.nowhere(), "no log directory is online".to_owned()),
     }
 }

@@ -349,7 +349,7 @@ pub struct ControllerDriver {
     obsolete: BTreeSet<BrokerId>,
     /// The time of the last iteration, and the time since which this node has run without a long
     /// pause. Heartbeats sent during a pause may not have been received yet.
-    last_turn: Option<Instant>,
+    last_run: Option<Instant>,
     awake_since: Option<Instant>,
     unfence_requested_at: Option<Instant>,
     /// The time since which this node has been the quorum leader.
@@ -383,7 +383,7 @@ impl ControllerDriver {
             leaderless: Vec::new(),
             ended: BTreeSet::new(),
             obsolete: BTreeSet::new(),
-            last_turn: None,
+            last_run: None,
             awake_since: None,
             unfence_requested_at: None,
             leader_since: None,
@@ -406,9 +406,9 @@ impl ControllerDriver {
 
     /// Runs one iteration: drains the event queue, polls the controller and dispatches its output.
     /// After an error the controller is permanently stopped.
-    pub fn turn(&mut self, now: Instant, now_ms: i64) -> Result<(), ControllerError> {
+    pub fn run_once(&mut self, now: Instant, now_ms: i64) -> Result<(), ControllerError> {
         self.controller.note_wall_time(now_ms);
-        self.note_turn(now);
+        self.note_run(now);
         let news = std::mem::take(&mut *self.event_queue.news.lock());
         for news in news {
             self.handle_event(news, now).inspect_err(|_| self.stop())?;
@@ -738,8 +738,8 @@ impl ControllerDriver {
         }
     }
 
-    fn note_turn(&mut self, now: Instant) {
-        let last = self.last_turn.replace(now);
+    fn note_run(&mut self, now: Instant) {
+        let last = self.last_run.replace(now);
         let paused = last.is_none_or(|last| now.saturating_duration_since(last) > PAUSE);
         if paused {
             self.awake_since = Some(now);
@@ -823,7 +823,7 @@ impl ControllerDriver {
         }
     }
 
-    /// Returns the time at which [`ControllerDriver::turn`] must run even if nothing is posted.
+    /// Returns the time at which [`ControllerDriver::run_once`] must run even if nothing is posted.
     pub fn next_tick(&self) -> Instant {
         let is_idle = self.awaiting_reply.is_empty() && self.leaderless.is_empty();
         let rests = is_idle && self.cluster_peers.is_none() && self.controller.is_leader();

@@ -170,13 +170,13 @@ impl Coordinator for GroupService {
         let rng = &runtime.coordinator.rng;
         let mut new_id = || Builder::from_random_bytes(rng.lock().random()).into_uuid();
         let now_ms = runtime.now_ms(operation.now);
-        let mut turn = CommandContext::new(now_ms, &config.group_limits, writer, &mut new_id)
+        let mut context = CommandContext::new(now_ms, &config.group_limits, writer, &mut new_id)
             .with_topics(&topics)
             .with_configs(&configs);
-        let result = command(&mut state.machine, &mut turn);
+        let result = command(&mut state.machine, &mut context);
         let CommandContext {
             answers, events, ..
-        } = turn;
+        } = context;
         let end = writer.end().unwrap_or(state.end);
         for (token, answer) in answers {
             match state.pending.waiting.remove(&token) {
@@ -206,7 +206,7 @@ impl Coordinator for GroupService {
     }
 
     fn on_deadline(operation: &mut Operation<'_, Self>) {
-        operation.execute(|machine, turn| machine.tick(turn));
+        operation.execute(|machine, context| machine.tick(context));
     }
 }
 
@@ -238,7 +238,7 @@ impl GroupRuntime {
         self.with_shard(shard, now, |operation| {
             let waiting = &mut operation.state.pending.waiting;
             waiting.insert(token, Arc::clone(&slot));
-            operation.execute(|machine, turn| command(machine, turn, token));
+            operation.execute(|machine, context| command(machine, context, token));
         });
         await_response(shard, slot, |answer| answer)
     }
@@ -283,11 +283,11 @@ impl GroupRuntime {
         let deleted: Vec<_> = deleted.map(|it| (it.from.to_string(), it.id)).collect();
         for shard in self.shards() {
             if shard.partition.is_in(log_dir) {
-                self.write(&shard, now, |machine, turn| {
-                    machine.topics_deleted(turn, &deleted);
+                self.write(&shard, now, |machine, context| {
+                    machine.topics_deleted(context, &deleted);
                     for NameChange { id, from, to } in changes {
                         if let Some(to) = to {
-                            machine.topic_renamed(turn, *id, from, to);
+                            machine.topic_renamed(context, *id, from, to);
                         }
                     }
                 });

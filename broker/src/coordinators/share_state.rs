@@ -65,11 +65,11 @@ pub struct Pending {
     report_at: Option<Instant>,
 }
 
-/// The result of a request, which holds once `promise` is fulfilled in `partition`.
+/// The result of a request, which holds once `commit_condition` is fulfilled in `partition`.
 pub(crate) struct Executed {
     pub(crate) result: Result<StateReply, ErrorCode>,
     pub(crate) partition: Arc<Partition>,
-    pub(crate) promise: CommitCondition,
+    pub(crate) commit_condition: CommitCondition,
 }
 
 impl Coordinator for ShareStateService {
@@ -151,7 +151,7 @@ impl Coordinator for ShareStateService {
         };
         let partition = &operation.shard.partition;
         let waiter = || operation.runtime.timer.waiter();
-        let deleted = match poll_commit(partition, operation.shard.promise(end), waiter) {
+        let deleted = match poll_commit(partition, operation.shard.commit_condition(end), waiter) {
             Ok(false) => return,
             Ok(true) => {
                 let held = operation.runtime.coordinator.hold.on(partition);
@@ -241,7 +241,7 @@ impl ShareStateRuntime {
         Ok(Executed {
             result: written.result,
             partition: Arc::clone(&shard.partition),
-            promise: shard.promise(written.end),
+            commit_condition: shard.commit_condition(written.end),
         })
     }
 

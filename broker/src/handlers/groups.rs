@@ -110,7 +110,14 @@ pub(super) fn when_committed<T: Send + 'static>(
     lost: impl FnOnce(T, ErrorCode) -> T + Send + 'static,
 ) -> Reply<T> {
     let ends = ends.into_iter();
-    let promises = ends.map(|(shard, end)| (Arc::clone(&shard.partition), shard.promise(end)));
+    let commit_conditions =
+        ends.map(|(shard, end)| (Arc::clone(&shard.partition), shard.commit_condition(end)));
     let lost = |value, _| lost(value, ErrorCode::NOT_COORDINATOR);
-    await_commits(ctx.signal, ctx.now, promises.collect(), value, lost)
+    await_commits(
+        ctx.signal,
+        ctx.now,
+        commit_conditions.collect(),
+        value,
+        lost,
+    )
 }

@@ -101,7 +101,7 @@ fn lag_counts_what_is_left_to_read_and_is_none_where_nothing_is() {
     marker.append(1, Some(&[0, 0, 0, 1]), Some(&[0; 6]), &[]);
     let times = (broker.broker.clock.now(), 1);
     let appended = partition.append_own(marker.build().unwrap(), times);
-    assert_eq!(appended.unwrap().promise.end, Offset(9));
+    assert_eq!(appended.unwrap().commit_condition.end, Offset(9));
     broker.sync("a", 0);
     assert_eq!(lags(&broker), (Some(0), Some(0.0)));
     broker.append("a", 0, &[b"x"]);

@@ -108,7 +108,7 @@ fn a_failed_sync_of_the_journal_takes_its_directory_offline_and_acknowledges_not
     test.disks[1].inject(failure.on("ottla-journal"));
     (0..2).for_each(|index| produce(&test, index, b"second"));
     let end = ottla_protocol::Offset(2);
-    assert!(test.partition("t", 0).is_committed(end).unwrap());
+    assert!(test.partition("t", 0).is_committed_below(end).unwrap());
     assert!(test.partition("t", 1).is_offline());
     assert_eq!(test.replicas.log_dirs.online().count(), 1);
     assert_eq!(power_cut(test).values("t", 1)[0], b"kept");

@@ -199,11 +199,13 @@ impl DeadLetterWriter {
                 }
                 offsets
             }
-            Step::Committing(offsets, partition, promise) => match partition.is_kept(*promise) {
-                Ok(false) => return Ok(false),
-                Ok(true) => std::mem::take(offsets),
-                Err(error) => return Err(Obstacle::Write(error.error_code())),
-            },
+            Step::Committing(offsets, partition, commit_condition) => {
+                match partition.is_committed(*commit_condition) {
+                    Ok(false) => return Ok(false),
+                    Ok(true) => std::mem::take(offsets),
+                    Err(error) => return Err(Obstacle::Write(error.error_code())),
+                }
+            }
             Step::Sending(offsets, slot) => match slot.take() {
                 None => return Ok(false),
                 Some(ErrorCode::NONE) => std::mem::take(offsets),
@@ -289,11 +291,11 @@ fn append(
         let partition = partition.ok_or(Obstacle::Write(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
         let appended = partition.append_own(batch, (now, resources.clock.wall_ms()));
         let appended = appended.map_err(|error| Obstacle::Write(error.error_code()))?;
-        let promise = appended.promise;
+        let commit_condition = appended.commit_condition;
         schedule_disk_work(&resources.flush, &partition, appended);
         // The next step reads the outcome.
-        let _ = poll_commit(&partition, promise, || Arc::clone(source.waiter));
-        return Ok(Step::Committing(offsets, partition, promise));
+        let _ = poll_commit(&partition, commit_condition, || Arc::clone(source.waiter));
+        return Ok(Step::Committing(offsets, partition, commit_condition));
     }
     let partition = PartitionProduceData::default()
         .with_index(index)

@@ -92,9 +92,11 @@ impl StateCall {
             Attempt::Remote(slot) => slot.take()?,
             Attempt::Local(executed) => {
                 let is_committed = if is_new {
-                    poll_commit(&executed.partition, executed.promise, || Arc::clone(waiter))
+                    poll_commit(&executed.partition, executed.commit_condition, || {
+                        Arc::clone(waiter)
+                    })
                 } else {
-                    executed.partition.is_kept(executed.promise)
+                    executed.partition.is_committed(executed.commit_condition)
                 };
                 match is_committed {
                     Ok(false) => return None,

@@ -53,13 +53,21 @@ pub(super) fn logs(
         for dir in applier.log_dirs.online() {
             let (mine, others): (Vec<_>, Vec<_>) = placed
                 .into_iter()
-                .partition(|(_, seat)| Arc::ptr_eq(seat.dir(), dir));
+                .partition(|(_, dir_assignment)| Arc::ptr_eq(dir_assignment.dir(), dir));
             placed = others;
             let here = mine.iter().map(|(index, _)| name(index)).collect();
             match task(all.clone(), here).make(applier, dir) {
                 Some(logs) => {
                     let mine = mine.into_iter().zip(logs);
-                    made.extend(mine.map(|((index, seat), log)| (index, PlacedLog { log, seat })));
+                    made.extend(mine.map(|((index, dir_assignment), log)| {
+                        (
+                            index,
+                            PlacedLog {
+                                log,
+                                dir_assignment,
+                            },
+                        )
+                    }));
                 }
                 None => left.extend(mine.into_iter().map(|(index, _)| index)),
             }
@@ -70,13 +78,25 @@ pub(super) fn logs(
         }
     }
     // Every directory is stalled, so the only option is to wait.
-    for (index, seat) in place(applier, left, &mut made) {
+    for (index, dir_assignment) in place(applier, left, &mut made) {
         let task = task(vec![name(&index)], vec![name(&index)]);
         let applier = Arc::clone(applier);
-        let place = Arc::clone(seat.dir());
+        let place = Arc::clone(dir_assignment.dir());
         let logs = move || task.carry_out(&applier, &place);
-        let logs = seat.disk_queue.send_and_wait(logs).into_iter().zip([seat]);
-        made.extend(logs.map(|(log, seat)| (index, PlacedLog { log, seat })));
+        let logs = dir_assignment
+            .disk_queue
+            .send_and_wait(logs)
+            .into_iter()
+            .zip([dir_assignment]);
+        made.extend(logs.map(|(log, dir_assignment)| {
+            (
+                index,
+                PlacedLog {
+                    log,
+                    dir_assignment,
+                },
+            )
+        }));
     }
     made
 }
@@ -89,13 +109,19 @@ fn place(
     let mut placed = Vec::with_capacity(indexes.len());
     for index in indexes {
         match applier.log_dirs.place() {
-            Some(seat) => placed.push((index, seat)),
+            Some(dir_assignment) => placed.push((index, dir_assignment)),
             None => {
                 let source = std::io::Error::other("no log directory is usable");
                 let path = index.to_string();
                 let log = Err(LogError::Io { path, source });
-                let seat = applier.log_dirs.nowhere();
-                made.push((index, PlacedLog { log, seat }));
+                let dir_assignment = applier.log_dirs.nowhere();
+                made.push((
+                    index,
+                    PlacedLog {
+                        log,
+                        dir_assignment,
+                    },
+                ));
             }
         }
     }

@@ -87,8 +87,11 @@ pub(super) fn topics(
             if log.is_err() {
                 dir.set_unclean();
             }
-            let seat = dir.seat();
-            let placed = PlacedLog { log, seat };
+            let dir_assignment = dir.dir_assignment();
+            let placed = PlacedLog {
+                log,
+                dir_assignment,
+            };
             let new = partition(applier, topic, index, placed, role, committed, config);
             partitions[index as usize] = Some(new);
         }

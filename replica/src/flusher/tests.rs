@@ -112,17 +112,20 @@ fn a_directory_that_hangs_holds_only_its_own_partitions() {
         let served = produce(&test, 1);
         assert!(test.replicas.flush.run_one_of(healthy));
         let end = ottla_protocol::Offset(offset);
-        assert!(served.is_committed(end).unwrap(), "acknowledged meanwhile");
+        assert!(
+            served.is_committed_below(end).unwrap(),
+            "acknowledged meanwhile"
+        );
     }
     let now = test.replicas.clock.now();
     let dir = test.replicas.log_dirs.iter().nth(healthy).unwrap();
     let scope = crate::scope::Scope::One(Arc::clone(dir));
     let later = now + std::time::Duration::from_secs(3_600);
     crate::testing::run_at(&mut test.replicas.housekeeper_task(scope), later);
-    assert!(!stuck.is_committed(ottla_protocol::Offset(1)).unwrap());
+    assert!(!stuck.is_committed_below(ottla_protocol::Offset(1)).unwrap());
     test.disks[hung].set_hanging(false);
     thread.join().unwrap();
-    assert!(stuck.is_committed(ottla_protocol::Offset(1)).unwrap());
+    assert!(stuck.is_committed_below(ottla_protocol::Offset(1)).unwrap());
 }
 
 #[test]
@@ -175,7 +178,7 @@ fn cost(test: &TestReplicas, partitions: i32, record_bytes: usize) -> (u64, u64)
     for index in 0..partitions {
         let partition = test.partition("t", index);
         let end = partition.marks().unwrap().log_end_offset;
-        assert!(partition.is_committed(end).unwrap());
+        assert!(partition.is_committed_below(end).unwrap());
     }
     let after = test.replicas.metrics.snapshot();
     let syncs = after.flushes.count() - before.flushes.count();
@@ -221,14 +224,14 @@ fn commits_keep_the_configured_interval() {
     let committed = [0, 1].map(|index| {
         let partition = produce(&test, index);
         test.settle();
-        partition.is_committed(end).unwrap()
+        partition.is_committed_below(end).unwrap()
     });
     assert_eq!(committed, [true, false]);
     let at = flush.fire_timers_of(0, test.now).unwrap();
     std::thread::sleep(at.saturating_duration_since(Instant::now()));
     assert_eq!(flush.fire_timers_of(0, at), None);
     test.settle();
-    assert!(test.partition("t", 1).is_committed(end).unwrap());
+    assert!(test.partition("t", 1).is_committed_below(end).unwrap());
 }
 
 #[test]

@@ -35,7 +35,7 @@ impl Partition {
             }
             inner.log_mut()?.forget_expired(before);
             if before <= marks.log_start_offset {
-                inner.seat.marks_moved.raise();
+                inner.dir_assignment.marks_moved.raise();
                 return Ok(marks.log_start_offset);
             }
             let log = inner.log_mut()?;

@@ -131,7 +131,7 @@ impl Partition {
                 let log = inner.log_mut()?;
                 log.inherit_times(append_metadata);
                 log.inherit_starts(append_metadata.deletion, leader.removals.as_ref());
-                inner.seat.marks_moved.raise();
+                inner.dir_assignment.marks_moved.raise();
             }
             if let Err(error) = appended {
                 if inner.log()?.log_end_offset() == end {
@@ -185,7 +185,7 @@ impl Partition {
                 "a follower appends each batch once, and after its log end {end_before}"
             );
             let size_bytes = u64::from(appended.size_bytes);
-            inner.seat.space.took(size_bytes);
+            inner.dir_assignment.space.took(size_bytes);
             inner.dirty.appended(size_bytes);
             let end = appended.last_offset.next();
             let (readable, due) = inner.state.appended(end, size_bytes, now);

@@ -193,7 +193,7 @@ impl Partition {
             && let Ok(log) = inner.log_mut()
         {
             log.note_deletion(stable_end, self.context.clock.wall_ms());
-            inner.seat.marks_moved.raise();
+            inner.dir_assignment.marks_moved.raise();
         }
     }
 
@@ -205,7 +205,7 @@ impl Partition {
             && let Ok(log) = inner.log_mut()
         {
             log.note_expiry(has_window, stable_end, self.context.clock.wall_ms());
-            inner.seat.marks_moved.raise();
+            inner.dir_assignment.marks_moved.raise();
         }
     }
 

@@ -57,7 +57,7 @@ impl Partition {
                 inner.check_mirrors(epoch, end)?;
                 inner.check_enough()?;
                 inner
-                    .seat
+                    .dir_assignment
                     .admit(step.iter().map(|batch| batch.size_bytes() as u64).sum())?;
                 let appended = self.append_copies_as_leader(inner, effects, step, times, &mut done);
                 match &source.append_metadata {
@@ -275,7 +275,7 @@ impl Inner {
         let marks = self.marks()?;
         Ok(Appended {
             base_offset: marks.log_end_offset,
-            promise: CommitCondition {
+            commit_condition: CommitCondition {
                 end: marks.log_end_offset,
                 leader_epoch: marks.leader_epoch,
                 by_all: true,

@@ -56,11 +56,11 @@ impl Partition {
             }
             inner.moving = None;
             self.bound_for.store(None);
-            if Arc::ptr_eq(inner.seat.dir(), dir) {
+            if Arc::ptr_eq(inner.dir_assignment.dir(), dir) {
                 return Ok(None);
             }
             inner.moving = Some(Moving {
-                to: dir.seat(),
+                to: dir.dir_assignment(),
                 number,
                 log_end_offset: Offset::ZERO,
                 size_bytes: 0,
@@ -201,15 +201,15 @@ impl Partition {
             copy.use_journal(Arc::clone(&dir.journal));
             inner.slot = LogSlot::Open(Box::new(copy));
             self.note_deletion(inner);
-            inner.seat = dir.seat();
+            inner.dir_assignment = dir.dir_assignment();
             self.place.store(Arc::clone(dir));
-            inner.seat.marks_moved.raise();
+            inner.dir_assignment.marks_moved.raise();
             inner.moving = None;
             self.bound_for.store(None);
             inner.held = false;
             let readable = inner.state.synced(inner.state.log_end());
             self.became_readable(inner, readable, effects);
-            inner.dirty = DirtyShare::new(&inner.seat.dirty);
+            inner.dirty = DirtyShare::new(&inner.dir_assignment.dirty);
             inner.wake_slowed(effects);
             self.announce_change(effects);
             Ok(std::mem::take(&mut inner.flush_held))

@@ -267,7 +267,7 @@ impl Partition {
                 partition = ?self, error = %source,
                 "could not read records from the log"
             );
-            let dir = Arc::clone(inner.seat.dir());
+            let dir = Arc::clone(inner.dir_assignment.dir());
             effects.trouble = Some((dir, DiskTrouble::Read(copy_of(source))));
         }
     }
@@ -455,7 +455,10 @@ impl Partition {
         // The log keeps changing, so search once more while holding the lock.
         let (found, upper) = self.with_lock_timeout(|inner, _| {
             let (search, upper) = begin(inner)?;
-            let _inside = inner.seat.enter().ok_or(PartitionError::DiskStalled)?;
+            let _inside = inner
+                .dir_assignment
+                .enter()
+                .ok_or(PartitionError::DiskStalled)?;
             Ok((search.run(), upper))
         })?;
         Ok(found?.filter(|found| found.offset < upper))

@@ -96,7 +96,7 @@ impl Partition {
             let wait_ms = late_ms
                 .saturating_add(inner.config.segment_ms)
                 .saturating_mul(2);
-            let is_short = inner.seat.space.room().is_short();
+            let is_short = inner.dir_assignment.space.room().is_short();
             // On a follower, the leader determines when records leave the topic's state.
             let follows = window_ms > 0 && !is_short && !inner.state.is_led_here();
             let is_retained_by_tier = inner.is_retained_by_tier();
@@ -157,7 +157,7 @@ impl Partition {
                 );
                 return;
             }
-            if inner.seat.space.room().is_short() {
+            if inner.dir_assignment.space.room().is_short() {
                 self.note_deletion(inner);
             } else {
                 self.note_expiry(inner);

@@ -64,7 +64,8 @@ pub(super) fn open(
         topic_id: TopicId::ZERO,
         index: 0,
         log: Some(log),
-        seat: Arc::new(LogDir::new(Arc::from("/data"), id, disk.clone())).seat(),
+        dir_assignment: Arc::new(LogDir::new(Arc::from("/data"), id, disk.clone()))
+            .dir_assignment(),
         assignment,
         committed: Offset::ZERO,
         policy: flush_policy(&topic, config),
@@ -150,16 +151,19 @@ fn class_commit_acknowledges_and_shows_a_batch_only_after_its_sync() {
         .append(batch(3), (world.now, 0), Some(&mut wait))
         .unwrap();
     let wait = wait.finish().expect("the batch is not committed yet");
-    assert_eq!((done.base_offset, done.promise.end), (Offset(0), Offset(3)));
+    assert_eq!(
+        (done.base_offset, done.commit_condition.end),
+        (Offset(0), Offset(3))
+    );
     assert!(!done.kept && done.flush == FlushDue::Now);
-    assert!(!wait.waiter().fired() && !world.partition.is_committed(Offset(3)).unwrap());
+    assert!(!wait.waiter().fired() && !world.partition.is_committed_below(Offset(3)).unwrap());
     assert_eq!(
         world.read(0).unwrap().size_bytes,
         0,
         "nobody may read what could be lost"
     );
     assert!(!world.flush());
-    assert!(wait.waiter().fired() && world.partition.is_committed(Offset(3)).unwrap());
+    assert!(wait.waiter().fired() && world.partition.is_committed_below(Offset(3)).unwrap());
     assert!(world.read(0).unwrap().size_bytes > 0);
 }
 
@@ -220,10 +224,10 @@ fn a_flush_that_finds_no_descriptor_is_tried_again_and_acknowledges_nothing_befo
             met.push((operation, skip));
             assert!(matches!(due, FlushDue::At(at) if at > world.now), "{due:?}");
             assert!(!world.partition.is_offline());
-            assert!(!world.partition.is_committed(Offset(1)).unwrap());
+            assert!(!world.partition.is_committed_below(Offset(1)).unwrap());
             assert!(world.partition.on_flush_timer());
             assert!(!world.flush());
-            assert!(world.partition.is_committed(Offset(1)).unwrap());
+            assert!(world.partition.is_committed_below(Offset(1)).unwrap());
         }
     }
     let sync = (Operation::Sync, 0);
@@ -309,7 +313,7 @@ fn a_failed_sync_takes_the_partition_offline_and_acknowledges_nothing() {
     assert!(!world.flush());
     assert!(wait.waiter().fired(), "whoever waits is told");
     assert!(matches!(
-        world.partition.is_committed(Offset(1)),
+        world.partition.is_committed_below(Offset(1)),
         Err(PartitionError::Offline)
     ));
     assert!(matches!(world.append(1), Err(PartitionError::Offline)));

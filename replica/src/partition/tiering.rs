@@ -210,7 +210,7 @@ impl Partition {
             inner.check_not_held()?;
             let marks = inner.marks()?;
             let config = Arc::clone(&inner.config);
-            let is_short = inner.seat.space.room().is_short();
+            let is_short = inner.dir_assignment.space.room().is_short();
             let log = inner.log_mut()?;
             let local = limits(config.local_retention_ms(), config.local_retention_bytes());
             let active_bytes = log.size_bytes() - log.sealed_bytes();
@@ -236,7 +236,7 @@ impl Partition {
         self.with_lock_timeout(|inner, effects| {
             effects.found_nothing = true;
             let config = Arc::clone(&inner.config);
-            let is_short = inner.seat.space.room().is_short();
+            let is_short = inner.dir_assignment.space.room().is_short();
             let copied_to = inner.copied_and_releasable_to()?;
             let log = inner.log_mut()?;
             let local = limits(config.local_retention_ms(), config.local_retention_bytes());

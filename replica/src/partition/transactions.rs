@@ -140,8 +140,8 @@ impl Partition {
                 by_all: true,
             }))
         })?;
-        if let Some(promise) = known {
-            return Ok((None, promise));
+        if let Some(commit_condition) = known {
+            return Ok((None, commit_condition));
         }
         let batch = marker.batch(times.1).map_err(|error| {
             tracing::error!(partition = ?self, %error, "could not build a transaction marker");
@@ -154,8 +154,8 @@ impl Partition {
                 Ok(())
             })?;
         }
-        let promise = appended.promise;
-        Ok((Some(appended), promise))
+        let commit_condition = appended.commit_condition;
+        Ok((Some(appended), commit_condition))
     }
 }
 

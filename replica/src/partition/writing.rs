@@ -28,12 +28,12 @@ use crate::purgatory::{LazyWait, ProduceWait};
 pub struct Appended {
     pub base_offset: Offset,
     /// The condition that must hold before the append is acknowledged.
-    pub promise: CommitCondition,
+    pub commit_condition: CommitCondition,
     /// -1 on topics whose timestamps come from the producer.
     pub log_append_time_ms: i64,
     pub log_start_offset: Offset,
     /// Whether the commit condition already holds, so that the response need not wait.
-    pub kept: bool,
+    pub is_committed: bool,
     pub flush: FlushDue,
     pub write_back: Option<PartitionWriteBack>,
     /// Set if the dirty budget is exhausted. The response must then wait for
@@ -188,11 +188,11 @@ impl Partition {
 
     /// Registers `wait`, to be completed when the commit condition holds or has failed. Returns
     /// false if there is nothing to wait for.
-    pub fn watch_commit(&self, promise: CommitCondition, wait: &Arc<ProduceWait>) -> bool {
+    pub fn watch_commit(&self, commit_condition: CommitCondition, wait: &Arc<ProduceWait>) -> bool {
         let watched = self.with_lock_timeout(|inner, _| {
-            let pending = matches!(inner.is_kept(promise), Ok(false));
+            let pending = matches!(inner.is_committed(commit_condition), Ok(false));
             if pending {
-                inner.await_commit(promise, Arc::clone(wait));
+                inner.await_commit(commit_condition, Arc::clone(wait));
             }
             Ok(pending)
         });
@@ -370,7 +370,7 @@ impl Partition {
         let appended = self.check_and_write(inner, effects, batch, &at, now, wait.as_deref());
         let (by_all, done) =
             appended.map_err(|error| self.refusal(inner, &header, origin, error))?;
-        inner.seat.space.took(u64::from(done.size_bytes));
+        inner.dir_assignment.space.took(u64::from(done.size_bytes));
         let end_offset = done.last_offset.next();
         let mut flush = FlushDue::No;
         let mut slow = false;
@@ -388,21 +388,21 @@ impl Partition {
             self.note_append(size_bytes, effects);
             self.became_readable(inner, readable, effects);
         }
-        let promise = CommitCondition {
+        let commit_condition = CommitCondition {
             end: end_offset,
             leader_epoch: at.leader_epoch,
             by_all,
         };
-        let kept = matches!(inner.is_kept(promise), Ok(true));
-        if let (false, Some(wait)) = (kept, wait) {
-            inner.await_commit(promise, wait.add_one());
+        let is_committed = matches!(inner.is_committed(commit_condition), Ok(true));
+        if let (false, Some(wait)) = (is_committed, wait) {
+            inner.await_commit(commit_condition, wait.add_one());
         }
         Ok(Appended {
             base_offset: done.base_offset,
-            promise,
+            commit_condition,
             log_append_time_ms: done.log_append_time_ms,
             log_start_offset: inner.log()?.start_with_tier(),
-            kept,
+            is_committed,
             flush,
             write_back: done.write_back.map(|work| inner.write_back_of(work)),
             slow,
@@ -427,7 +427,7 @@ impl Partition {
         if let AppendError::Log(LogError::Io { path, source }) = &error {
             tracing::warn!(partition = ?self, %error, "could not write records to the log");
             let copy = copy_of(source);
-            let dir = Arc::clone(inner.seat.dir());
+            let dir = Arc::clone(inner.dir_assignment.dir());
             effects.trouble = Some((dir, DiskTrouble::Written(path.clone(), copy)));
         }
         error.into()
@@ -460,8 +460,8 @@ impl Partition {
 
     /// Returns whether the commit condition holds, or an error if this replica can no longer
     /// guarantee it.
-    pub fn is_kept(&self, promise: CommitCondition) -> Result<bool, PartitionError> {
-        self.with_lock_timeout(|inner, _| inner.is_kept(promise))
+    pub fn is_committed(&self, commit_condition: CommitCondition) -> Result<bool, PartitionError> {
+        self.with_lock_timeout(|inner, _| inner.is_committed(commit_condition))
     }
 
     /// Registers `wait`, to be completed when all records before `end_offset` are flushed or the
@@ -507,7 +507,7 @@ impl Partition {
     /// needs [`Partition::begin_flush`].
     pub(crate) fn begin_journal_flush(&self, dir: &Arc<LogDir>, max_bytes: u32) -> Option<Flush> {
         self.with(|inner, _| {
-            if inner.held || !Arc::ptr_eq(inner.seat.dir(), dir) {
+            if inner.held || !Arc::ptr_eq(inner.dir_assignment.dir(), dir) {
                 return None;
             }
             let work = inner.log().ok()?.begin_journal_flush(max_bytes);
@@ -658,7 +658,7 @@ impl Inner {
             self.check_enough()?;
         }
         if origin.is_client() {
-            self.seat.admit(batch.size_bytes() as u64)?;
+            self.dir_assignment.admit(batch.size_bytes() as u64)?;
         }
         Ok(by_all)
     }
@@ -691,7 +691,7 @@ impl Inner {
     /// space.
     fn write_ahead(&mut self, batches: &mut [RecordBatch], origin: Origin, now_ms: i64) {
         let size_bytes: u64 = batches.iter().map(|batch| batch.size_bytes() as u64).sum();
-        if self.check_not_held().is_err() || self.seat.admit(size_bytes).is_err() {
+        if self.check_not_held().is_err() || self.dir_assignment.admit(size_bytes).is_err() {
             return;
         }
         let at = self.append_at(origin, now_ms);
@@ -709,20 +709,20 @@ impl Inner {
 
     /// Checks a commit condition. It fails once its leader epoch has ended, because the new leader
     /// may have other records at those offsets.
-    fn is_kept(&self, promise: CommitCondition) -> Result<bool, PartitionError> {
+    fn is_committed(&self, commit_condition: CommitCondition) -> Result<bool, PartitionError> {
         self.log()?;
         self.check_leads()?;
-        if promise.leader_epoch != self.state.leader_epoch() {
+        if commit_condition.leader_epoch != self.state.leader_epoch() {
             return Err(PartitionError::NotLeader);
         }
-        let reached = if promise.by_all {
+        let reached = if commit_condition.by_all {
             self.state.high_watermark()
         } else {
             self.state.kept_here()
         };
-        match reached >= promise.end {
+        match reached >= commit_condition.end {
             true => Ok(true),
-            false if promise.by_all && !self.state.insync.is_enough() => {
+            false if commit_condition.by_all && !self.state.insync.is_enough() => {
                 Err(PartitionError::TooFewInSyncAfterAppend)
             }
             false => Ok(false),
@@ -731,13 +731,13 @@ impl Inner {
 
     /// Registers `wait` for the high watermark, or for the flush if only the leader must have the
     /// records.
-    fn await_commit(&mut self, promise: CommitCondition, wait: Arc<ProduceWait>) {
-        let waits = if promise.by_all {
+    fn await_commit(&mut self, commit_condition: CommitCondition, wait: Arc<ProduceWait>) {
+        let waits = if commit_condition.by_all {
             &mut self.produces
         } else {
             &mut self.slowed
         };
-        insert(waits, promise.end, wait);
+        insert(waits, commit_condition.end, wait);
     }
 
     pub(super) fn check_enough(&self) -> Result<(), PartitionError> {

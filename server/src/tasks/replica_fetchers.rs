@@ -139,7 +139,7 @@ impl Drop for FetcherManager {
 
 impl Task for Follower {
     fn run(&mut self, _: &dyn Executor) -> Option<Instant> {
-        self.turn()
+        self.run_once()
     }
 
     fn notifier(&self) -> Option<Arc<Notifier>> {
@@ -161,7 +161,7 @@ struct Follower {
 
 impl Follower {
     /// Performs one fetch and returns the time at which to run again.
-    fn turn(&mut self) -> Option<Instant> {
+    fn run_once(&mut self) -> Option<Instant> {
         let now = self.parts.clock.now();
         if self.waits_for_disk() {
             return Some(now + FLUSH_LOOK);

@@ -23,7 +23,7 @@ pub(crate) fn controller_task(
             return None;
         }
         let mut driver = driver.lock();
-        let Err(error) = driver.turn(executor.now(), clock.wall_ms()) else {
+        let Err(error) = driver.run_once(executor.now(), clock.wall_ms()) else {
             return Some(driver.next_tick());
         };
         has_stopped = true;

@@ -40,7 +40,7 @@ impl Batch {
         let (commands, slots): (Vec<_>, Vec<_>) = self.commits.into_iter().unzip();
         let end = operation.state.end;
         let mut written = WrittenBatch { slots, end };
-        let results = operation.execute(|machine, turn| machine.commit_all(turn, commands));
+        let results = operation.execute(|machine, context| machine.commit_all(context, commands));
         written.end = operation.state.end;
         for (slot, result) in written.slots.iter().zip(results) {
             slot.set(result, written.end);
@@ -74,7 +74,10 @@ impl WrittenBatch {
     pub(super) fn watch_commit(mut self, shard: &GroupShard) {
         let slots = std::mem::take(&mut self.slots);
         let wait = callback(move || slots.iter().for_each(|slot| slot.wake()));
-        if !shard.partition.watch_commit(shard.promise(self.end), &wait) {
+        if !shard
+            .partition
+            .watch_commit(shard.commit_condition(self.end), &wait)
+        {
             wait.complete_one();
         }
     }
@@ -92,9 +95,13 @@ impl GroupRuntime {
     ) -> Reply<T> {
         let slot = ResponseSlot::new(signal);
         if let Some(command) = self.add_to_batch(shard, command, &slot) {
-            let written = self.write(shard, now, |machine, turn| machine.commit(turn, command));
+            let written = self.write(shard, now, |machine, context| {
+                machine.commit(context, command)
+            });
             if matches!(
-                shard.partition.is_kept(shard.promise(written.end)),
+                shard
+                    .partition
+                    .is_committed(shard.commit_condition(written.end)),
                 Ok(true)
             ) {
                 return Reply::Now(to_response(written.result));
@@ -116,9 +123,9 @@ impl GroupRuntime {
         let partition = &shard.partition;
         let mut state = shard.lock();
         if state.pending.batch.is_none() {
-            let promise = shard.promise(state.end);
-            if !matches!(partition.is_kept(promise), Ok(false))
-                || !partition.watch_commit(promise, &self.batch_trigger(shard))
+            let commit_condition = shard.commit_condition(state.end);
+            if !matches!(partition.is_committed(commit_condition), Ok(false))
+                || !partition.watch_commit(commit_condition, &self.batch_trigger(shard))
             {
                 return Some(command);
             }

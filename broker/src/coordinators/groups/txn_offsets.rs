@@ -27,11 +27,11 @@ impl GroupRuntime {
         command: CommitOffsets,
     ) -> CoordinatorResult<Committed> {
         // Transaction markers are written under the same lock, so the check cannot race with them.
-        self.write(shard, now, |machine, turn| {
+        self.write(shard, now, |machine, context| {
             if guard.is_late(shard.last_marker(producer)?) {
                 return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
             }
-            machine.commit_in_transaction(turn, producer, command)
+            machine.commit_in_transaction(context, producer, command)
         })
     }
 
@@ -50,7 +50,7 @@ impl GroupRuntime {
             GroupService::prepare(operation);
             let ended = partition.end_transaction(marker, epochs, times);
             if let Ok((Some(appended), _)) = &ended {
-                operation.appended(appended.promise.end);
+                operation.appended(appended.commit_condition.end);
                 let machine = &mut operation.state.machine;
                 machine.replay_end(marker.producer_id, marker.committed);
             }

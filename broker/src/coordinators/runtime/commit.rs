@@ -14,16 +14,16 @@ use super::{Coordinator, Shard};
 use crate::errors::ToErrorCode;
 use crate::request::reply::{Parked, Reply};
 
-/// Returns whether `promise` is fulfilled. If it is still pending, `waiter` is fired when it is
+/// Returns whether `commit_condition` is fulfilled. If it is still pending, `waiter` is fired when it is
 /// fulfilled or has failed.
 pub(crate) fn poll_commit(
     partition: &Partition,
-    promise: CommitCondition,
+    commit_condition: CommitCondition,
     waiter: impl FnOnce() -> Arc<Waiter>,
 ) -> Result<bool, PartitionError> {
-    match partition.is_kept(promise) {
-        Ok(false) if !partition.watch_commit(promise, &ProduceWait::new(waiter())) => {
-            partition.is_kept(promise)
+    match partition.is_committed(commit_condition) {
+        Ok(false) if !partition.watch_commit(commit_condition, &ProduceWait::new(waiter())) => {
+            partition.is_committed(commit_condition)
         }
         state => state,
     }
@@ -59,7 +59,10 @@ impl<A> ResponseSlot<A> {
     pub(crate) fn complete<C: Coordinator>(&self, response: A, end: Offset, shard: &Shard<C>) {
         self.set(response, end);
         let wait = ProduceWait::new(Arc::clone(&self.waiter));
-        if !shard.partition.watch_commit(shard.promise(end), &wait) {
+        if !shard
+            .partition
+            .watch_commit(shard.commit_condition(end), &wait)
+        {
             self.waiter.fire();
         }
     }
@@ -110,7 +113,11 @@ where
         self.poll_at = None;
         let mut response = self.slot.response.lock();
         let outcome = match response.as_ref().map(|(_, end)| *end) {
-            Some(end) => match self.shard.partition.is_kept(self.shard.promise(end)) {
+            Some(end) => match self
+                .shard
+                .partition
+                .is_committed(self.shard.commit_condition(end))
+            {
                 Ok(true) => response
                     .take()
                     .map(|(response, _)| response)
@@ -132,27 +139,27 @@ where
     }
 }
 
-/// Responds with `value` when all `promises` are fulfilled. If one fails, `lost` builds the
+/// Responds with `value` when all `commit_conditions` are fulfilled. If one fails, `lost` builds the
 /// response.
 pub fn await_commits<T: Send + 'static>(
     signal: &Arc<ConnectionSignal>,
     now: Instant,
-    promises: Vec<(Arc<Partition>, CommitCondition)>,
+    commit_conditions: Vec<(Arc<Partition>, CommitCondition)>,
     value: T,
     lost: impl FnOnce(T, ErrorCode) -> T + Send + 'static,
 ) -> Reply<T> {
     let wait = ProduceWait::new(Waiter::new(signal));
     let mut pending = false;
-    for (partition, promise) in &promises {
+    for (partition, commit_condition) in &commit_conditions {
         wait.add_one();
-        if partition.watch_commit(*promise, &wait) {
+        if partition.watch_commit(*commit_condition, &wait) {
             pending = true;
         } else {
             wait.complete_one();
         }
     }
     let mut parked = AwaitCommits {
-        promises,
+        commit_conditions,
         wait,
         value: Some((value, lost)),
         poll_at: None,
@@ -165,7 +172,7 @@ pub fn await_commits<T: Send + 'static>(
 }
 
 struct AwaitCommits<T, F> {
-    promises: Vec<(Arc<Partition>, CommitCondition)>,
+    commit_conditions: Vec<(Arc<Partition>, CommitCondition)>,
     wait: Arc<ProduceWait>,
     value: Option<(T, F)>,
     poll_at: Option<Instant>,
@@ -186,8 +193,8 @@ where
     fn resume(&mut self, now: Instant) -> Option<T> {
         self.wait.waiter().rearm();
         let mut error = None;
-        for (partition, promise) in &self.promises {
-            match partition.is_kept(*promise) {
+        for (partition, commit_condition) in &self.commit_conditions {
+            match partition.is_committed(*commit_condition) {
                 Ok(true) => {}
                 Ok(false) => {
                     self.poll_at = Some(now + LOOK_AGAIN);

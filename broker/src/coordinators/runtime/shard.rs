@@ -63,7 +63,7 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// The condition under which the records below `end` are committed.
-    pub(crate) fn promise(&self, end: Offset) -> CommitCondition {
+    pub(crate) fn commit_condition(&self, end: Offset) -> CommitCondition {
         CommitCondition {
             end,
             leader_epoch: self.leader_epoch,

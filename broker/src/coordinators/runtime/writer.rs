@@ -91,7 +91,7 @@ impl<'a> LogWriter<'a> {
         if self.flush == Flush::Later && appended.flush == FlushDue::Now {
             appended.flush = partition.defer_flush(self.now);
         }
-        self.end = Some(appended.promise.end);
+        self.end = Some(appended.commit_condition.end);
         schedule_disk_work(&self.resources.flush, partition, appended);
         R::count(records, &self.resources.metrics);
         Ok(())

@@ -37,8 +37,8 @@ fn a_coordinator_of_an_earlier_leader_epoch_cannot_write() {
     broker
         .coordinators
         .groups
-        .write(&earlier, test.now, |machine, turn| {
-            machine.topics_deleted(turn, &deleted);
+        .write(&earlier, test.now, |machine, context| {
+            machine.topics_deleted(context, &deleted);
         });
     assert_eq!(log_end(&earlier), before);
     reload(&test);

@@ -167,7 +167,7 @@ where
                 },
                 Stage::Written(shard, end, result) => {
                     let waiter = || Arc::clone(&self.waiter);
-                    match poll_commit(&shard.partition, shard.promise(end), waiter) {
+                    match poll_commit(&shard.partition, shard.commit_condition(end), waiter) {
                         Ok(true) if result.is_ok() && self.until == Until::MarkersWritten => {
                             self.stage = Stage::WritingMarkers(shard, result);
                         }

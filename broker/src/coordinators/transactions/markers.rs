@@ -130,13 +130,14 @@ impl TransactionOperation<'_> {
         self.runtime.timer.schedule(self.now + delay);
     }
 
-    /// Returns whether `promise` is fulfilled. If it is not, the timer task is woken when it is.
+    /// Returns whether `commit_condition` is fulfilled. If it is not, the timer task is woken when it is.
     fn is_committed(
         &self,
         partition: &Partition,
-        promise: CommitCondition,
+        commit_condition: CommitCondition,
     ) -> Result<bool, PartitionError> {
-        let is_committed = poll_commit(partition, promise, || self.runtime.timer.waiter())?;
+        let is_committed =
+            poll_commit(partition, commit_condition, || self.runtime.timer.waiter())?;
         if !is_committed {
             self.poll_again_in(LOOK_AGAIN);
         }
@@ -182,7 +183,9 @@ impl PendingMarkers {
     fn write(&mut self, id: &Arc<str>, operation: &TransactionOperation<'_>) {
         let shard = operation.shard;
         if !self.is_decided {
-            match operation.is_committed(&shard.partition, shard.promise(self.decision_end)) {
+            match operation
+                .is_committed(&shard.partition, shard.commit_condition(self.decision_end))
+            {
                 Ok(true) => {
                     self.is_decided = true;
                     self.name_topics_by_id(&operation.runtime.resources.metadata.image());
@@ -277,8 +280,8 @@ impl PendingMarkers {
             leader => return Some(leader),
         };
         match written {
-            Ok((partition, promise)) => {
-                let written = Progress::Written(partition, promise);
+            Ok((partition, commit_condition)) => {
+                let written = Progress::Written(partition, commit_condition);
                 self.remaining.insert(key.clone(), written);
             }
             Err(error) => self.on_result(key.clone(), error, operation),
@@ -287,10 +290,10 @@ impl PendingMarkers {
     }
 
     fn check_commit(&mut self, key: TopicPartition, operation: &TransactionOperation<'_>) {
-        let Some(Progress::Written(partition, promise)) = self.remaining.get(&key) else {
+        let Some(Progress::Written(partition, commit_condition)) = self.remaining.get(&key) else {
             return;
         };
-        match operation.is_committed(partition, *promise) {
+        match operation.is_committed(partition, *commit_condition) {
             Ok(true) => self.on_result(key, ErrorCode::NONE, operation),
             Ok(false) => {}
             Err(error) => self.on_result(key, error.error_code(), operation),

@@ -133,11 +133,11 @@ impl TransactionRuntime {
         } else {
             partition.end_transaction(marker, epochs, times)
         };
-        let (appended, promise) = ended.map_err(|error| error.error_code())?;
+        let (appended, commit_condition) = ended.map_err(|error| error.error_code())?;
         if let Some(appended) = appended {
             schedule_disk_work(&self.resources.flush, &partition, appended);
         }
-        Ok((partition, promise))
+        Ok((partition, commit_condition))
     }
 }
 

@@ -36,11 +36,11 @@ pub fn handle(
         &groups,
         ctx,
         &request.group_id.0,
-        |machine, turn| match Requester::of(ctx) {
-            Some(requester) => with_listed_topics(&requester, turn, |turn| {
-                machine.consumer_heartbeat(turn, command)
+        |machine, context| match Requester::of(ctx) {
+            Some(requester) => with_listed_topics(&requester, context, |context| {
+                machine.consumer_heartbeat(context, command)
             }),
-            None => machine.consumer_heartbeat(turn, command),
+            None => machine.consumer_heartbeat(context, command),
         },
     );
     match heard {

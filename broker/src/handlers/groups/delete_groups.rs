@@ -33,12 +33,12 @@ pub fn handle(
     let mut results = BTreeMap::new();
     let mut changes = Vec::new();
     for group in names {
-        let deleted = write(&groups, ctx, group, |machine, turn| {
+        let deleted = write(&groups, ctx, group, |machine, context| {
             if machine.type_of(group) == Some(GroupType::Share) {
-                let begun = machine.delete_share_group(turn, group);
+                let begun = machine.delete_share_group(context, group);
                 return begun.map_err(|refusal| refusal.error).map(Some);
             }
-            match machine.delete_group(turn, group) {
+            match machine.delete_group(context, group) {
                 ErrorCode::NONE => Ok(None),
                 error => Err(error),
             }

@@ -22,8 +22,8 @@ pub fn handle(
             request.generation_id,
         ),
     };
-    let heard = write(&groups, ctx, &request.group_id.0, |machine, turn| {
-        machine.heartbeat(turn, command)
+    let heard = write(&groups, ctx, &request.group_id.0, |machine, context| {
+        machine.heartbeat(context, command)
     });
     let error: ErrorCode = match heard {
         Ok((_, written)) => written.result,

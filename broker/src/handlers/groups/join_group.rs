@@ -33,12 +33,14 @@ pub fn handle(
         Err(error) => return Reply::Now(response(version, JoinReply::error(error, member_id))),
     };
     let command = command(ctx, &request);
-    let answer =
-        groups
-            .coordinator
-            .write_and_wait(&shard, ctx.signal, ctx.now, |machine, turn, token| {
-                machine.join(turn, token, command);
-            });
+    let answer = groups.coordinator.write_and_wait(
+        &shard,
+        ctx.signal,
+        ctx.now,
+        |machine, context, token| {
+            machine.join(context, token, command);
+        },
+    );
     answer.map(move |answer| {
         let reply = match answer {
             Ok(Answer::Join(reply)) => reply,

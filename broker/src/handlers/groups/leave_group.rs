@@ -24,8 +24,8 @@ pub fn handle(
         group: owned_text(&request.group_id.0),
         members: leaving(version, &request),
     };
-    let left = write(&groups, ctx, &request.group_id.0, |machine, turn| {
-        machine.leave(turn, command)
+    let left = write(&groups, ctx, &request.group_id.0, |machine, context| {
+        machine.leave(context, command)
     });
     match left {
         Ok((shard, written)) => {

@@ -34,8 +34,8 @@ pub fn handle(
         }
     }
     let group = request.group_id.0.as_str();
-    let deleted = write(&groups, ctx, group, |machine, turn| {
-        machine.delete_offsets(turn, group, &known)
+    let deleted = write(&groups, ctx, group, |machine, context| {
+        machine.delete_offsets(context, group, &known)
     });
     match deleted.and_then(|(shard, written)| Ok((written.result?, shard, written.end))) {
         Ok((results, shard, end)) => {

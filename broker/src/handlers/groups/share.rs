@@ -69,8 +69,15 @@ impl Steps {
         ends: impl IntoIterator<Item = (&'a Arc<GroupShard>, Offset)>,
     ) -> Reply<bool> {
         let ends = ends.into_iter();
-        let promises = ends.map(|(shard, end)| (Arc::clone(&shard.partition), shard.promise(end)));
-        await_commits(&self.signal, now, promises.collect(), true, |_, _| false)
+        let commit_conditions =
+            ends.map(|(shard, end)| (Arc::clone(&shard.partition), shard.commit_condition(end)));
+        await_commits(
+            &self.signal,
+            now,
+            commit_conditions.collect(),
+            true,
+            |_, _| false,
+        )
     }
 
     /// Sends the requests of the changes and records their outcomes in the groups. Replies with the
@@ -106,8 +113,8 @@ impl Steps {
             let errors = Vec::from_iter(errors.by_ref().take(change.requests.len()));
             let succeeded = Vec::from_iter(errors.iter().map(|error| error.is_ok()));
             let coordinator = self.broker.groups().coordinator;
-            let written = coordinator.write(shard, now, |machine, turn| {
-                machine.finish_state_change(turn, change, &succeeded)
+            let written = coordinator.write(shard, now, |machine, context| {
+                machine.finish_state_change(context, change, &succeeded)
             });
             ends.push((shard, written.end));
             outcomes.push(written.result.map(|()| errors));

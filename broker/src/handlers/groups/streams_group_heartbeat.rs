@@ -52,8 +52,8 @@ pub fn handle(
         Ok(command) => command,
         Err(refusal) => return Reply::Now(refused(refusal)),
     };
-    let heard = write(&groups, ctx, &command.group, |machine, turn| {
-        machine.streams_heartbeat(turn, &command)
+    let heard = write(&groups, ctx, &command.group, |machine, context| {
+        machine.streams_heartbeat(context, &command)
     });
     let (shard, written) = match heard {
         Ok(heard) => heard,
@@ -69,11 +69,14 @@ pub fn handle(
         }
         Err(refusal) => Reply::Now(refused(refusal)),
     };
-    let promises = vec![(Arc::clone(&shard.partition), shard.promise(written.end))];
+    let commit_conditions = vec![(
+        Arc::clone(&shard.partition),
+        shard.commit_condition(written.end),
+    )];
     let signal = Arc::clone(ctx.signal);
     response.then(ctx.now, move |response, now| {
         let lost = |_, _| failed(ErrorCode::NOT_COORDINATOR);
-        await_commits(&signal, now, promises, response, lost)
+        await_commits(&signal, now, commit_conditions, response, lost)
     })
 }
 

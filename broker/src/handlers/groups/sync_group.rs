@@ -29,12 +29,14 @@ pub fn handle(
         Err(error) => return Reply::Now(response(SyncReply::error(error))),
     };
     let command = command(&request);
-    let answer =
-        groups
-            .coordinator
-            .write_and_wait(&shard, ctx.signal, ctx.now, |machine, turn, token| {
-                machine.sync(turn, token, command);
-            });
+    let answer = groups.coordinator.write_and_wait(
+        &shard,
+        ctx.signal,
+        ctx.now,
+        |machine, context, token| {
+            machine.sync(context, token, command);
+        },
+    );
     answer.map(|answer| {
         response(match answer {
             Ok(Answer::Sync(reply)) => reply,

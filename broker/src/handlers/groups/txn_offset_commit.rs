@@ -124,7 +124,10 @@ fn commit(
         Err(error) => return Reply::Now(Err(error)),
     };
     let written = coordinator.commit_in_transaction(&shard, now, producer, guard, command);
-    let ends = vec![(Arc::clone(&shard.partition), shard.promise(written.end))];
+    let ends = vec![(
+        Arc::clone(&shard.partition),
+        shard.commit_condition(written.end),
+    )];
     let lost = |_, _| Err(ErrorCode::NOT_COORDINATOR);
     await_commits(signal, now, ends, written.result, lost)
 }

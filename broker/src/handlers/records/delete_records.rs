@@ -59,7 +59,7 @@ impl Deletion {
     }
 
     /// Returns whether every later leader will keep the deletion.
-    fn is_kept(&self) -> Result<bool, ErrorCode> {
+    fn is_committed(&self) -> Result<bool, ErrorCode> {
         match self.is_committed.get() {
             None => return Ok(false),
             Some(false) => return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
@@ -145,7 +145,7 @@ impl Parked<DeleteRecordsResponse> for AwaitDeletions {
     fn resume(&mut self, now: Instant) -> Option<DeleteRecordsResponse> {
         self.writing.waiter().rearm();
         let is_written = self.writing.outcome()?;
-        self.pending.retain(|it| it.is_kept() == Ok(false));
+        self.pending.retain(|it| it.is_committed() == Ok(false));
         if is_written && !self.pending.is_empty() && now < self.timeout_at {
             self.poll_at = Some(now + POLL_INTERVAL);
             return None;
@@ -166,7 +166,7 @@ fn result_of(outcome: PartitionOutcome, is_written: bool) -> DeleteRecordsPartit
     let low_watermark = outcome.deletion.and_then(|deletion| {
         if !is_written {
             Err(ErrorCode::KAFKA_STORAGE_ERROR)
-        } else if deletion.is_kept()? {
+        } else if deletion.is_committed()? {
             Ok(deletion.log_start_offset)
         } else {
             Err(ErrorCode::REQUEST_TIMED_OUT)

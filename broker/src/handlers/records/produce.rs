@@ -424,9 +424,9 @@ impl Produce {
         if appended.rolled {
             flush.push(Job::Checkpoint(Arc::clone(partition)));
         }
-        let awaits =
-            (self.acks != 0 && !appended.kept).then(|| (Arc::clone(partition), appended.promise));
-        let end_offset = appended.promise.end;
+        let awaits = (self.acks != 0 && !appended.kept)
+            .then(|| (Arc::clone(partition), appended.commit_condition));
+        let end_offset = appended.commit_condition.end;
         if let Some(trace) = &self.trace {
             trace.records("append", partition, appended.base_offset.0, end_offset.0);
             if awaits.is_some() {

@@ -164,16 +164,20 @@ where
     R: StateApi<Response: Send + 'static> + Send + 'static,
 {
     let coordinator = &logs.broker.coordinators.share_state;
-    let mut promises = Vec::new();
+    let mut commit_conditions = Vec::new();
     let mut requests = request.requests().into_iter();
     let response = request.response(|| {
         let (key, asked) = requests.next().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
         let asked = asked.ok_or(ErrorCode::INVALID_REQUEST)?;
         let executed = coordinator.execute(&key, &asked, ctx.now)?;
-        promises.push((executed.partition, executed.promise));
+        commit_conditions.push((executed.partition, executed.commit_condition));
         executed.result
     });
-    await_commits(ctx.signal, ctx.now, promises, response, move |_, _| {
-        request.response(|| Err(ErrorCode::NOT_COORDINATOR))
-    })
+    await_commits(
+        ctx.signal,
+        ctx.now,
+        commit_conditions,
+        response,
+        move |_, _| request.response(|| Err(ErrorCode::NOT_COORDINATOR)),
+    )
 }

@@ -25,13 +25,13 @@ pub fn handle(
 ) -> Reply<WriteTxnMarkersResponse> {
     let transactions = &ctx.broker.coordinators.transactions;
     let times = (ctx.now, logs.clock.wall_ms());
-    let mut promises: Vec<(Arc<Partition>, CommitCondition)> = Vec::new();
+    let mut commit_conditions: Vec<(Arc<Partition>, CommitCondition)> = Vec::new();
     let results = request.markers.iter().map(|wire| {
         let (marker, epochs) = marker_of(wire);
         answer(wire, |topic, index| {
             match transactions.append_marker(topic, index, &marker, epochs, times) {
-                Ok(promise) => {
-                    promises.push(promise);
+                Ok(commit_condition) => {
+                    commit_conditions.push(commit_condition);
                     ErrorCode::NONE
                 }
                 Err(error) => error,
@@ -39,11 +39,17 @@ pub fn handle(
         })
     });
     let response = WriteTxnMarkersResponse::default().with_markers(results.collect());
-    await_commits(ctx.signal, ctx.now, promises, response, move |_, _| {
-        let lost = |wire| answer(wire, |_, _| ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        let markers = request.markers.iter().map(lost);
-        WriteTxnMarkersResponse::default().with_markers(markers.collect())
-    })
+    await_commits(
+        ctx.signal,
+        ctx.now,
+        commit_conditions,
+        response,
+        move |_, _| {
+            let lost = |wire| answer(wire, |_, _| ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            let markers = request.markers.iter().map(lost);
+            WriteTxnMarkersResponse::default().with_markers(markers.collect())
+        },
+    )
 }
 
 pub(crate) fn answer(

@@ -268,21 +268,21 @@ pub(super) fn heartbeat(
 /// Metadata would list for this principal.
 pub(crate) fn with_listed_topics<T>(
     requester: &Requester,
-    turn: &mut CommandContext<'_>,
+    context: &mut CommandContext<'_>,
     command: impl FnOnce(&mut CommandContext<'_>) -> T,
 ) -> T {
-    let listed = Listed(turn.topics, requester);
+    let listed = Listed(context.topics, requester);
     let mut inner = CommandContext::new(
-        turn.now_ms,
-        turn.limits,
-        &mut *turn.writer,
-        &mut *turn.new_id,
+        context.now_ms,
+        context.limits,
+        &mut *context.writer,
+        &mut *context.new_id,
     )
     .with_topics(&listed)
-    .with_configs(turn.configs);
+    .with_configs(context.configs);
     let result = command(&mut inner);
-    turn.answers.append(&mut inner.answers);
-    turn.events.append(&mut inner.events);
+    context.answers.append(&mut inner.answers);
+    context.events.append(&mut inner.events);
     result
 }
 

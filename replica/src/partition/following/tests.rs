@@ -240,7 +240,10 @@ fn acks_1_waits_for_the_leader_and_acks_all_for_those_in_sync() {
     assert!(!of_all.kept && !waits.is_complete());
     while follow(&leader, &follower) {}
     assert!(waits.is_complete());
-    assert!(matches!(leader.is_kept(of_all.promise), Ok(true)));
+    assert!(matches!(
+        leader.is_committed(of_all.commit_condition),
+        Ok(true)
+    ));
 }
 
 #[test]

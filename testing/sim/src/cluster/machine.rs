@@ -359,7 +359,9 @@ impl Machine {
         let is_second_cluster = self.is_second_cluster();
         match std::mem::replace(&mut self.process, Process::Down) {
             Process::Joining(mut registering, dirs) => {
-                let waits = registering.turn(now, now_ms).map_err(|e| e.to_string())?;
+                let waits = registering
+                    .run_once(now, now_ms)
+                    .map_err(|e| e.to_string())?;
                 self.process = match waits {
                     None if !is_second_cluster => {
                         Process::Up(Box::new(self.serve(*registering, &dirs, rng)?))

@@ -222,8 +222,8 @@ fn what_is_not_committed_is_not_in_the_image() {
         .broker
         .coordinators
         .groups
-        .write(&shard, now, |machine, turn| {
-            machine.delete_offsets(turn, "a", &deletes).unwrap();
+        .write(&shard, now, |machine, context| {
+            machine.delete_offsets(context, "a", &deletes).unwrap();
         });
     let (now, now_ms) = times(&broker);
     let later = now + APPLY_EVERY;

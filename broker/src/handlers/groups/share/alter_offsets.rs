@@ -32,8 +32,8 @@ pub fn handle(
         let known = known.filter(|it| topic.partition(it.partition_index).is_some());
         starts.extend(known.map(|it| ((topic.id, it.partition_index), Offset(it.start_offset))));
     }
-    let changed = change_offsets(&groups, ctx, &request.group_id, |machine, turn| {
-        machine.alter_share_offsets(turn, &request.group_id, &starts)
+    let changed = change_offsets(&groups, ctx, &request.group_id, |machine, context| {
+        machine.alter_share_offsets(context, &request.group_id, &starts)
     });
     changed.map(move |changed| {
         let errors: BTreeMap<_, _> = match changed {

@@ -23,8 +23,8 @@ pub fn handle(
     let image = groups.metadata.image();
     let id_of = move |name: &str| image.topics.by_name(name).map(|topic| topic.id);
     let ids = request.topics.iter().filter_map(|it| id_of(&it.topic_name));
-    let changed = change_offsets(&groups, ctx, &request.group_id, |machine, turn| {
-        machine.delete_share_offsets(turn, &request.group_id, &ids.collect())
+    let changed = change_offsets(&groups, ctx, &request.group_id, |machine, context| {
+        machine.delete_share_offsets(context, &request.group_id, &ids.collect())
     });
     changed.map(move |changed| {
         let (change, errors) = match changed {

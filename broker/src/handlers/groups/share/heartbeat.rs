@@ -36,8 +36,8 @@ pub fn handle(
             .map(|names| names.iter().map(|name| owned_text(&name.0)).collect()),
     };
     let heard = check_enabled(&groups).and_then(|()| {
-        write(&groups, ctx, &command.group, |machine, turn| {
-            machine.share_heartbeat(turn, &command)
+        write(&groups, ctx, &command.group, |machine, context| {
+            machine.share_heartbeat(context, &command)
         })
     });
     let (shard, written) = match heard {
@@ -58,8 +58,8 @@ pub fn handle(
         .execute(ctx.now, vec![begun])
         .then(ctx.now, move |_, now| {
             let coordinator = steps.broker.groups().coordinator;
-            let written = coordinator.write(&shard, now, |machine, turn| {
-                machine.resume_share_heartbeat(turn, &command)
+            let written = coordinator.write(&shard, now, |machine, context| {
+                machine.resume_share_heartbeat(context, &command)
             });
             respond(&steps, now, &shard, written.end, written.result)
         })

@@ -226,9 +226,9 @@ impl ParkedProduce {
         for at in 0..self.produce.partitions.len() {
             let outcome = &mut self.produce.partitions[at];
             // Register this waiter also for the batches that were appended immediately.
-            if let Some((partition, promise)) = &outcome.awaits {
+            if let Some((partition, commit_condition)) = &outcome.awaits {
                 let wait = commits.add_one();
-                if !partition.watch_commit(*promise, &wait) {
+                if !partition.watch_commit(*commit_condition, &wait) {
                     wait.complete_one();
                 }
             }
@@ -287,10 +287,10 @@ impl ParkedProduce {
                     Err(error) => outcome.not_committed(error.error_code(), None),
                 }
             }
-            let Some((partition, promise)) = &outcome.awaits else {
+            let Some((partition, commit_condition)) = &outcome.awaits else {
                 continue;
             };
-            match partition.is_kept(*promise) {
+            match partition.is_committed(*commit_condition) {
                 Ok(true) => outcome.awaits = None,
                 // Only replicated partitions time out, because followers may have failed. The local
                 // disk is waited for indefinitely.
