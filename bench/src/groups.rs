@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::member::{self, Connection, Membership, Standing, Wish};
+use crate::member::{self, Connection, MemberState, Membership, Wish};
 use crate::options::Common;
 use crate::report::Report;
 use crate::target::{Durability, Target};
@@ -41,7 +41,7 @@ pub struct Crowd {
     /// The settings for the members that join next.
     pub membership: Membership,
     connections: Vec<Connection>,
-    members: Vec<(watch::Receiver<Standing>, watch::Sender<Wish>)>,
+    members: Vec<(watch::Receiver<MemberState>, watch::Sender<Wish>)>,
     generation: i32,
     /// The time of the first join or leave since the group was last stable.
     changed: Option<Instant>,
@@ -95,10 +95,10 @@ impl Crowd {
     pub fn join(&mut self, members: usize) -> &mut Crowd {
         self.changed.get_or_insert_with(Instant::now);
         for connection in self.connections.drain(..members) {
-            let (standing, told) = watch::channel(Standing::Joining);
+            let (state, told) = watch::channel(MemberState::Joining);
             let (wish, wished) = watch::channel(Wish::Stay);
             self.members.push((told, wish));
-            let life = member::run(connection, self.membership.clone(), standing, wished);
+            let life = member::run(connection, self.membership.clone(), state, wished);
             self.tasks.spawn_on(life, self.runtime.handle());
         }
         self
@@ -123,11 +123,11 @@ impl Crowd {
         loop {
             std::thread::sleep(Duration::from_millis(5));
             let assigned = self.members.iter().filter_map(|one| match *one.0.borrow() {
-                Standing::Assigned {
+                MemberState::Assigned {
                     generation,
                     partitions,
                 } => Some((generation, partitions)),
-                Standing::Joining => None,
+                MemberState::Joining => None,
             });
             let assigned: Vec<_> = assigned.collect();
             let owned: usize = assigned.iter().map(|(_, partitions)| partitions).sum();

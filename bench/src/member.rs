@@ -44,7 +44,7 @@ pub struct Membership {
 
 /// A member's state. The generation is that of its last assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum MemberState {
     Joining,
     Assigned { generation: i32, partitions: usize },
 }
@@ -92,7 +92,7 @@ impl Connection {
 pub async fn run(
     connection: Connection,
     membership: Membership,
-    standing: watch::Sender<Standing>,
+    state: watch::Sender<MemberState>,
     mut wish: watch::Receiver<Wish>,
 ) -> Result<()> {
     let mut member = Member {
@@ -102,16 +102,16 @@ pub async fn run(
         generation: -1,
     };
     if !member.membership.classic {
-        return member.follow(standing, wish).await;
+        return member.follow(state, wish).await;
     }
     loop {
         let partitions = member.join().await?;
         let generation = member.generation;
-        let assigned = Standing::Assigned {
+        let assigned = MemberState::Assigned {
             generation,
             partitions,
         };
-        standing.send_replace(assigned);
+        state.send_replace(assigned);
         loop {
             let heartbeat = tokio::time::sleep(member.membership.heartbeat_every);
             tokio::select! {
@@ -130,7 +130,7 @@ pub async fn run(
                 code => bail!("heartbeat: error {code}"),
             }
         }
-        standing.send_replace(Standing::Joining);
+        state.send_replace(MemberState::Joining);
     }
 }
 
@@ -149,7 +149,7 @@ impl Member {
     /// Runs the member with the KIP-848 protocol. The member epoch serves as the generation.
     async fn follow(
         &mut self,
-        standing: watch::Sender<Standing>,
+        state: watch::Sender<MemberState>,
         mut wish: watch::Receiver<Wish>,
     ) -> Result<()> {
         let plain = ConsumerGroupHeartbeatRequest::default()
@@ -167,7 +167,7 @@ impl Member {
                 0 | UNKNOWN_MEMBER_ID if request.member_epoch < 0 => return Ok(()),
                 0 => {}
                 UNKNOWN_MEMBER_ID | FENCED_MEMBER_EPOCH => {
-                    standing.send_replace(Standing::Joining);
+                    state.send_replace(MemberState::Joining);
                     (request, partitions) = (join.clone(), 0);
                     continue;
                 }
@@ -190,7 +190,7 @@ impl Member {
                 request.topic_partitions = Some(owned.collect());
                 continue;
             }
-            standing.send_replace(Standing::Assigned {
+            state.send_replace(MemberState::Assigned {
                 generation,
                 partitions,
             });

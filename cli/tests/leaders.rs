@@ -38,7 +38,7 @@ const UNSUPPORTED_VERSION: i16 = 35;
 
 /// The failure of partition 1 of topic `t`. Partition 0 returns a new record for every fetch.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Trouble {
+enum Fault {
     /// The partition has no leader.
     Away,
     /// The leader returns an error for the partition on the first request.
@@ -49,7 +49,7 @@ enum Trouble {
 
 struct Cluster {
     address: SocketAddr,
-    trouble: Trouble,
+    fault: Fault,
     /// The number of requests received per API key.
     asked: Mutex<BTreeMap<i16, u32>>,
 }
@@ -59,12 +59,12 @@ fn topic() -> TopicName {
 }
 
 impl Cluster {
-    fn start(trouble: Trouble) -> SocketAddr {
+    fn start(fault: Fault) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let cluster = Arc::new(Cluster {
             address,
-            trouble,
+            fault,
             asked: Mutex::default(),
         });
         std::thread::spawn(move || {
@@ -105,12 +105,12 @@ impl Cluster {
             METADATA => encode_response(correlation, version, &self.metadata()),
             LIST_OFFSETS => {
                 let asked: ListOffsetsRequest = decode_request(body, version).unwrap();
-                let starting = self.trouble == Trouble::Starting && times[&LIST_OFFSETS] == 1;
+                let starting = self.fault == Fault::Starting && times[&LIST_OFFSETS] == 1;
                 encode_response(correlation, version, &offsets(&asked, starting))
             }
             FETCH => {
                 let asked: FetchRequest = decode_request(body, version).unwrap();
-                let moved = self.trouble == Trouble::Moved && times[&METADATA] < 3;
+                let moved = self.fault == Fault::Moved && times[&METADATA] < 3;
                 encode_response(correlation, version, &records(&asked, moved))
             }
             other => panic!("nobody asks for {other}"),
@@ -124,7 +124,7 @@ impl Cluster {
             .with_host(StrBytes::from_string(self.address.ip().to_string()))
             .with_port(self.address.port().into());
         let partition = |index: i32| {
-            let away = index == 1 && self.trouble == Trouble::Away;
+            let away = index == 1 && self.fault == Fault::Away;
             MetadataResponsePartition::default()
                 .with_partition_index(index)
                 .with_leader_id(BrokerId(if away { -1 } else { 1 }))
@@ -186,8 +186,8 @@ fn records(asked: &FetchRequest, moved: bool) -> FetchResponse {
 }
 
 /// Returns the partitions of the printed records, and the complete output.
-fn consume(trouble: Trouble, more: &[&str]) -> (String, Output) {
-    let address = Cluster::start(trouble).to_string();
+fn consume(fault: Fault, more: &[&str]) -> (String, Output) {
+    let address = Cluster::start(fault).to_string();
     let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .args(["-b", &address, "--timeout", "1s", "consume", "t"])
         .args(["-f", "%p"])
@@ -199,7 +199,7 @@ fn consume(trouble: Trouble, more: &[&str]) -> (String, Output) {
 
 #[test]
 fn a_partition_that_cannot_be_read_is_named_and_the_exit_code_tells() {
-    let (read, output) = consume(Trouble::Away, &["-e"]);
+    let (read, output) = consume(Fault::Away, &["-e"]);
     let said = String::from_utf8(output.stderr).unwrap();
     assert_eq!((&*read, output.status.code()), ("0", Some(7)), "{said}");
     assert!(said.contains("partition 1 of \"t\""), "{said}");
@@ -207,14 +207,14 @@ fn a_partition_that_cannot_be_read_is_named_and_the_exit_code_tells() {
 
 #[test]
 fn a_broker_that_has_just_started_is_given_time_to_lead_its_partitions() {
-    let (read, output) = consume(Trouble::Starting, &["-e"]);
+    let (read, output) = consume(Fault::Starting, &["-e"]);
     assert!(output.status.success(), "{output:?}");
     assert!(read.contains('0') && read.contains('1'), "{read}");
 }
 
 #[test]
 fn a_partition_that_moves_is_found_again_while_others_are_busy() {
-    let (read, output) = consume(Trouble::Moved, &["-n", "100"]);
+    let (read, output) = consume(Fault::Moved, &["-n", "100"]);
     assert!(output.status.success(), "{output:?}");
     assert!(read.contains('1'), "{read}");
 }

@@ -16,7 +16,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::decide::DiskTroubles;
+use crate::decide::DiskProblems;
 use crate::record::{BrokerEndpoint, BrokerEpoch, ConfigResource, FeatureRange, PartitionEpoch};
 use crate::tier::{TierChange, TierChangeError, TierState};
 use crate::version::Level;
@@ -48,7 +48,8 @@ pub enum Command {
         /// The brokers with a stalled or full disk, which must not be elected. The active
         /// controller fills this in.
         #[serde(skip)]
-        troubles: DiskTroubles,
+        #[serde(rename = "troubles")]
+        disk_problems: DiskProblems,
     },
     /// Unclean leader election: elects a leader for leaderless partitions, even one that lacks
     /// records.
@@ -136,17 +137,17 @@ pub enum Command {
     /// Moves leaderships off drained brokers and off stalled or full disks.
     /// The active controller submits this command to itself; it is never sent to another node.
     #[serde(skip)]
-    HandOver(DiskTroubles),
+    HandOver(DiskProblems),
 }
 
 impl Command {
     /// Builds a [`Command::ElectPreferred`] request, without the part that the active controller
     /// fills in.
     pub fn elect_preferred(partitions: Vec<(TopicId, i32)>) -> Command {
-        let troubles = DiskTroubles::default();
+        let disk_problems = DiskProblems::default();
         Command::ElectPreferred {
             partitions,
-            troubles,
+            disk_problems,
         }
     }
 

@@ -37,7 +37,7 @@ use crate::command::{Command, CommandReply};
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
-pub use disks::{DiskTrouble, DiskTroubles};
+pub use disks::{DiskProblem, DiskProblems};
 pub use features::{FEATURES, bootstrap, bootstrap_at, supported_features};
 pub use longest_log::ReportedEnds;
 pub use placement::FactorChange;
@@ -108,12 +108,12 @@ pub fn decide(
         Command::AlterPartitions(request) => replicas::alter(image, limits, request),
         Command::ElectPreferred {
             partitions,
-            troubles,
-        } => replicas::elect_preferred(image, limits, partitions, troubles),
+            disk_problems,
+        } => replicas::elect_preferred(image, limits, partitions, disk_problems),
         Command::ElectUnclean { partitions, ends } => {
             longest_log::elect_unclean(image, limits, partitions, ends)
         }
-        Command::HandOver(troubles) => disks::hand_over(image, limits, troubles),
+        Command::HandOver(disk_problems) => disks::hand_over(image, limits, disk_problems),
         Command::DoubtLogs {
             broker_id,
             partitions,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use ottla_controller::decide::DiskTrouble;
+use ottla_controller::decide::DiskProblem;
 
 use crate::log_dirs::{LogDir, LogDirs};
 use crate::partition::map::PartitionMap;
@@ -30,20 +30,20 @@ impl DiskHealth {
     }
 
     /// Reports the data that is on stalled, full or read-only disks.
-    pub fn trouble(&self, now: Instant) -> DiskTrouble {
+    pub fn disk_problem(&self, now: Instant) -> DiskProblem {
         let is_troubled =
             |dir: &&Arc<LogDir>| dir.is_hung(now) || !dir.space.room().takes_records();
         let troubled: Vec<_> = self.log_dirs.online().filter(is_troubled).collect();
-        let mut trouble = DiskTrouble {
+        let mut disk_problem = DiskProblem {
             metadata: troubled.iter().any(|dir| dir.has_metadata()),
             all: troubled.len() == self.log_dirs.online().count(),
-            ..DiskTrouble::default()
+            ..DiskProblem::default()
         };
-        if !(troubled.is_empty() || trouble.all) {
+        if !(troubled.is_empty() || disk_problem.all) {
             let mut partitions = self.partitions.all();
             partitions.retain(|partition| troubled.iter().any(|dir| partition.is_in(dir)));
-            trouble.partitions = partitions.iter().map(|one| one.key()).collect();
+            disk_problem.partitions = partitions.iter().map(|one| one.key()).collect();
         }
-        trouble
+        disk_problem
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::fatal::FatalError;
 use crate::flusher::{FlushQueue, Job};
-use crate::log_dirs::{LogDir, LogDirs, Trouble};
+use crate::log_dirs::{DiskFailure, LogDir, LogDirs};
 use crate::partition::map::PartitionMap;
 
 /// Handles the failures of log directories.
@@ -28,23 +28,23 @@ impl DirFailures {
         for dir in self.log_dirs.iter() {
             let failures = Arc::downgrade(self);
             let troubled = Arc::downgrade(dir);
-            dir.on_trouble(move |trouble| {
+            dir.on_disk_failure(move |failure| {
                 if let (Some(failures), Some(dir)) = (failures.upgrade(), troubled.upgrade()) {
-                    failures.schedule(dir, trouble);
+                    failures.schedule(dir, failure);
                 }
             });
         }
     }
 
-    fn schedule(self: &Arc<Self>, dir: Arc<LogDir>, trouble: Trouble) {
+    fn schedule(self: &Arc<Self>, dir: Arc<LogDir>, failure: DiskFailure) {
         // The handling of a failed disk must not wait in that disk's own queue.
-        let place = (trouble != Trouble::Failed).then(|| Arc::clone(&dir));
+        let place = (failure != DiskFailure::Failed).then(|| Arc::clone(&dir));
         let failures = Arc::downgrade(self);
-        let work = Box::new(move || match (trouble, failures.upgrade()) {
+        let work = Box::new(move || match (failure, failures.upgrade()) {
             (_, None) => {}
-            (Trouble::Failed, Some(failures)) => failures.went_offline(&dir),
-            (Trouble::Suspected, _) => dir.examine(),
-            (Trouble::DiskStalled, _) => dir.await_answer(),
+            (DiskFailure::Failed, Some(failures)) => failures.went_offline(&dir),
+            (DiskFailure::Suspected, _) => dir.examine(),
+            (DiskFailure::DiskStalled, _) => dir.await_answer(),
         });
         // Queue the job at the front: the probe that ends the rejection of requests must not wait
         // behind the disk's backlog.

@@ -70,7 +70,7 @@ pub struct LogDir {
     /// Set if a log in this directory could not be closed.
     unclean: AtomicBool,
     failure: OnceLock<String>,
-    on_trouble: OnceLock<Box<dyn Fn(Trouble) + Send + Sync>>,
+    on_disk_failure: OnceLock<Box<dyn Fn(DiskFailure) + Send + Sync>>,
     /// Set while a probe of the directory is pending after a read error.
     is_probe_pending: AtomicBool,
     has_metadata: AtomicBool,
@@ -96,7 +96,7 @@ pub struct LogDir {
 
 /// A problem with a log directory that needs handling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum DiskFailure {
     /// The directory has failed, and its partitions must go offline.
     Failed,
     /// A read failed, and the directory must be probed.
@@ -121,7 +121,7 @@ impl LogDir {
             replicas: AtomicUsize::new(0),
             unclean: AtomicBool::new(false),
             failure: OnceLock::new(),
-            on_trouble: OnceLock::new(),
+            on_disk_failure: OnceLock::new(),
             is_probe_pending: AtomicBool::new(false),
             has_metadata: AtomicBool::new(false),
             cordoned: AtomicBool::new(false),
@@ -157,14 +157,14 @@ impl LogDir {
     pub fn fail(&self, why: String) -> bool {
         let new = self.failure.set(why).is_ok();
         if new {
-            self.notify_trouble(Trouble::Failed);
+            self.notify_disk_failure(DiskFailure::Failed);
         }
         new
     }
 
-    fn notify_trouble(&self, trouble: Trouble) {
-        if let Some(on_trouble) = self.on_trouble.get() {
-            on_trouble(trouble);
+    fn notify_disk_failure(&self, failure: DiskFailure) {
+        if let Some(on_disk_failure) = self.on_disk_failure.get() {
+            on_disk_failure(failure);
         }
     }
 
@@ -182,7 +182,7 @@ impl LogDir {
     pub fn suspect(&self, error: &io::Error) {
         let looked_at = || self.is_probe_pending.swap(true, Ordering::AcqRel);
         if is_device_error(error) && self.is_online() && !looked_at() {
-            self.notify_trouble(Trouble::Suspected);
+            self.notify_disk_failure(DiskFailure::Suspected);
         }
     }
 
@@ -292,7 +292,7 @@ impl LogDir {
                 log_dir = %self.path,
                 "the disk of a log directory hangs: its requests are refused until it answers"
             );
-            self.notify_trouble(Trouble::DiskStalled);
+            self.notify_disk_failure(DiskFailure::DiskStalled);
         }
     }
 
@@ -328,8 +328,8 @@ impl LogDir {
 
     /// Registers the callback for directory problems, which runs without this directory's locks.
     /// Only the first registration has an effect.
-    pub fn on_trouble(&self, on_trouble: impl Fn(Trouble) + Send + Sync + 'static) {
-        let _ = self.on_trouble.set(Box::new(on_trouble));
+    pub fn on_disk_failure(&self, on_disk_failure: impl Fn(DiskFailure) + Send + Sync + 'static) {
+        let _ = self.on_disk_failure.set(Box::new(on_disk_failure));
     }
 
     /// Marks this directory as also holding the metadata log.
@@ -637,8 +637,8 @@ mod tests {
         let first = dirs.iter().next().unwrap();
         let told = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&told);
-        first.on_trouble(move |trouble| {
-            assert_eq!(trouble, Trouble::Failed);
+        first.on_disk_failure(move |failure| {
+            assert_eq!(failure, DiskFailure::Failed);
             counted.fetch_add(1, Ordering::Relaxed);
         });
         first.report("a write", &Errno::NOSPC.into());

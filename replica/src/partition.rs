@@ -297,23 +297,23 @@ struct Inner {
 struct Effects {
     fetches: Vec<Arc<Waiter>>,
     produces: Vec<Arc<ProduceWait>>,
-    trouble: Option<(Arc<LogDir>, DiskTrouble)>,
+    disk_error: Option<(Arc<LogDir>, DiskError)>,
     /// Set if a background scan found nothing to do here, so that the access does not trigger
     /// another scan.
     found_nothing: bool,
 }
 
 /// An I/O error to report to the log directory after the lock is released.
-enum DiskTrouble {
+enum DiskError {
     Written(String, std::io::Error),
     Read(std::io::Error),
 }
 
 impl Effects {
     fn carry_out(self) {
-        match self.trouble {
-            Some((dir, DiskTrouble::Written(path, error))) => dir.report(&path, &error),
-            Some((dir, DiskTrouble::Read(error))) => dir.suspect(&error),
+        match self.disk_error {
+            Some((dir, DiskError::Written(path, error))) => dir.report(&path, &error),
+            Some((dir, DiskError::Read(error))) => dir.suspect(&error),
             None => {}
         }
         for waiter in self.fetches {

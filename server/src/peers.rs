@@ -80,7 +80,7 @@ pub(crate) struct Network {
     learned: Mutex<BTreeSet<(BrokerId, String, u16)>>,
     /// This node's membership state and cluster id. The membership state is used only until the
     /// controller is running.
-    standing: Mutex<(MembershipState, Option<String>)>,
+    membership: Mutex<(MembershipState, Option<String>)>,
     /// Empty during quorum discovery, when the controller does not exist yet.
     event_queue: OnceLock<Arc<ControllerQueue>>,
     known: Mutex<PeerTable>,
@@ -130,7 +130,7 @@ impl Network {
             learned: Mutex::default(),
             node,
             incarnation,
-            standing: Mutex::new((MembershipState::Starting, None)),
+            membership: Mutex::new((MembershipState::Starting, None)),
             event_queue: OnceLock::new(),
             known: Mutex::default(),
             changed: Condvar::new(),
@@ -169,8 +169,8 @@ impl Network {
     }
 
     /// Sets the membership state that this node announces until its controller is running.
-    pub(crate) fn set_standing(&self, standing: MembershipState, cluster_id: Option<String>) {
-        *self.standing.lock() = (standing, cluster_id);
+    pub(crate) fn set_membership(&self, membership: MembershipState, cluster_id: Option<String>) {
+        *self.membership.lock() = (membership, cluster_id);
     }
 
     /// Makes this node connect to the first voters, for as long as they are voters.
@@ -279,12 +279,12 @@ impl Network {
 
     /// Builds the `Greeting` frame for the peer on connection `link`.
     fn greeting(&self, link: u64, now: Instant) -> Bytes {
-        let (mut standing, cluster_id) = self.standing.lock().clone();
+        let (mut membership, cluster_id) = self.membership.lock().clone();
         let mut quorum = None;
         let mut heartbeat = None;
         let event_queue = self.event_queue.get();
         if let Some(event_queue) = event_queue {
-            standing = event_queue.standing();
+            membership = event_queue.membership();
             quorum = Some(event_queue.quorum()).filter(|quorum| quorum.leader == Some(self.node));
             heartbeat = Some(event_queue.heartbeats.heartbeat(self.node_at(link), now));
         }
@@ -292,7 +292,7 @@ impl Network {
             node: self.node,
             incarnation: self.incarnation,
             cluster_id,
-            standing,
+            membership,
             votes: self.votes,
             quorum,
             answers_at: self.answers_at.clone(),
@@ -377,7 +377,7 @@ impl Network {
 
     /// Checks that the peer belongs to this cluster and supports its finalised level.
     fn check_compatible(&self, greeting: &Greeting) -> Result<(), String> {
-        greeting.check_cluster(self.node, self.standing.lock().1.as_deref())?;
+        greeting.check_cluster(self.node, self.membership.lock().1.as_deref())?;
         let event_queue = self.event_queue.get();
         event_queue.map_or(Ok(()), |it| greeting.check_level(it.versions().finalized))
     }

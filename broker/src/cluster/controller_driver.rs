@@ -150,7 +150,7 @@ pub struct ControllerQueue {
     versions: ArcSwap<ClusterVersions>,
     voter_addresses: Mutex<Vec<(BrokerId, ControllerAddress)>>,
     applied: AtomicI64,
-    standing: Mutex<MembershipState>,
+    membership: Mutex<MembershipState>,
     log_end: Mutex<LogEnd>,
     /// The broker epoch of this process, once it has registered.
     registered: OnceLock<BrokerEpoch>,
@@ -173,7 +173,7 @@ impl ControllerQueue {
             seen_by_leader: ArcSwap::default(),
             voter_addresses: Mutex::new(controller.voter_addresses()),
             applied: AtomicI64::new(0),
-            standing: Mutex::new(MembershipState::Starting),
+            membership: Mutex::new(MembershipState::Starting),
             log_end: Mutex::new(controller.log_end()),
             registered: OnceLock::new(),
             stopping: AtomicBool::new(false),
@@ -222,8 +222,8 @@ impl ControllerQueue {
     }
 
     /// Returns this node's membership state, which is reported to its peers.
-    pub fn standing(&self) -> MembershipState {
-        *self.standing.lock()
+    pub fn membership(&self) -> MembershipState {
+        *self.membership.lock()
     }
 
     /// Returns the end of this node's metadata log, which is reported to its peers.
@@ -439,7 +439,7 @@ impl ControllerDriver {
         if !self.controller.is_stalled() {
             self.event_queue.heartbeats.note_progress(now);
         }
-        *self.event_queue.standing.lock() = match () {
+        *self.event_queue.membership.lock() = match () {
             () if self.controller.is_joining() => MembershipState::Empty,
             () if self.controller.is_untouched() => MembershipState::Founded,
             () => MembershipState::Member,
@@ -557,7 +557,7 @@ impl ControllerDriver {
             return Ok(());
         }
         let node = greeting.node;
-        let is_joining = greeting.standing == MembershipState::Empty;
+        let is_joining = greeting.membership == MembershipState::Empty;
         self.ended.remove(&node);
         match self
             .controller
@@ -678,8 +678,8 @@ impl ControllerDriver {
             Command::ElectLongest { partitions } => {
                 self.reported_ends.complete(&image, partitions, now);
             }
-            Command::ElectPreferred { troubles, .. } => {
-                *troubles = self.event_queue.heartbeats.disk_troubles(now);
+            Command::ElectPreferred { disk_problems, .. } => {
+                *disk_problems = self.event_queue.heartbeats.disk_problems(now);
             }
             Command::ElectUnclean { partitions, ends } => {
                 let is_complete;
@@ -699,15 +699,17 @@ impl ControllerDriver {
         }
         self.disks_checked_at = now;
         let heartbeats = &self.event_queue.heartbeats;
-        let troubles = heartbeats.disk_troubles(now);
-        if troubles.affect_metadata(self.controller.node_id()) {
-            let is_sound = |id| heartbeats.has_session(id, now) && !troubles.affect_metadata(id);
+        let disk_problems = heartbeats.disk_problems(now);
+        if disk_problems.affect_metadata(self.controller.node_id()) {
+            let is_sound =
+                |id| heartbeats.has_session(id, now) && !disk_problems.affect_metadata(id);
             self.controller.hand_over(is_sound);
         }
         let image = self.controller.image();
-        if !troubles.0.is_empty() || image.nodes.iter().any(|(_, state)| state.is_drained) {
+        if !disk_problems.0.is_empty() || image.nodes.iter().any(|(_, state)| state.is_drained) {
             // The reply is ignored, because the next check repeats any remaining work.
-            self.controller.submit(Command::HandOver(troubles), now_ms);
+            self.controller
+                .submit(Command::HandOver(disk_problems), now_ms);
         }
     }
 

@@ -180,8 +180,8 @@ pub(super) fn source_options(link: &Link, timeout: Duration) -> Result<ClientOpt
 }
 
 fn remarks(status: &Status) {
-    let trouble = status.round.iter().flat_map(|round| &round.trouble);
-    trouble
+    let last_error = status.round.iter().flat_map(|round| &round.last_error);
+    last_error
         .chain(&status.notes)
         .for_each(|remark| log_notice(remark));
 }
@@ -201,7 +201,7 @@ fn summary(all: &[Status]) -> Table {
         "state" => link.state.name(),
         "lag" => partitions().map(Progress::lag_records).sum::<Option<i64>>(),
         "lag_seconds" => partitions().filter_map(seconds).reduce(f64::max),
-        "trouble" => status.trouble(),
+        "trouble" => status.last_error(),
     }
 }
 
@@ -216,8 +216,8 @@ fn show(status: &Status, output: OutputFormat) {
         } else {
             json!(one.health)
         };
-        let trouble = one.trouble.as_ref();
-        let trouble = trouble.map(|(time_ms, cause)| format!("{} {cause}", show_time(*time_ms)));
+        let last_error = one.last_error.as_ref();
+        let last_error = last_error.map(|(time_ms, cause)| format!("{} {cause}", show_time(*time_ms)));
         "topic" => one.at.0,
         "partition" => one.at.1,
         "state" => state,
@@ -225,7 +225,7 @@ fn show(status: &Status, output: OutputFormat) {
         "source_end" => one.source_end,
         "lag" => one.lag_records(),
         "lag_seconds" => seconds(one),
-        "last_trouble" => trouble,
+        "last_trouble" => last_error,
     };
     if output == OutputFormat::Json {
         let mut whole = summary(std::slice::from_ref(status))
@@ -250,12 +250,12 @@ fn show(status: &Status, output: OutputFormat) {
 fn lacks(partitions: &[Progress]) -> Table {
     table! {
         for one in partitions;
-        let trouble = one.trouble.as_ref().filter(|_| one.health != Health::Well);
+        let last_error = one.last_error.as_ref().filter(|_| one.health != Health::Well);
         "topic" => one.at.0,
         "partition" => one.at.1,
         "from_offset" => one.end,
         "not_copied" => one.lag_records(),
         "known_at" => one.heard_ms.map(show_time),
-        "trouble" => trouble.map(|(_, cause)| cause),
+        "trouble" => last_error.map(|(_, cause)| cause),
     }
 }

@@ -17,7 +17,7 @@ use crate::image::MetadataImage;
 /// The data that one node currently cannot write to its disks.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DiskTrouble {
+pub struct DiskProblem {
     /// The metadata log is on a stalled or full disk.
     pub metadata: bool,
     /// The node cannot lead any partition. In this case `partitions` is empty.
@@ -27,17 +27,21 @@ pub struct DiskTrouble {
 
 /// The latest disk trouble report of each node that has a stalled or full disk.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct DiskTroubles(pub BTreeMap<BrokerId, DiskTrouble>);
+pub struct DiskProblems(pub BTreeMap<BrokerId, DiskProblem>);
 
-impl DiskTroubles {
+impl DiskProblems {
     /// Whether that broker's replica of the partition cannot accept writes.
     pub fn affect(&self, broker: BrokerId, partition: (TopicId, i32)) -> bool {
-        let trouble = self.0.get(&broker);
-        trouble.is_some_and(|trouble| trouble.all || trouble.partitions.contains(&partition))
+        let disk_problem = self.0.get(&broker);
+        disk_problem.is_some_and(|disk_problem| {
+            disk_problem.all || disk_problem.partitions.contains(&partition)
+        })
     }
 
     pub fn affect_metadata(&self, node: BrokerId) -> bool {
-        self.0.get(&node).is_some_and(|trouble| trouble.metadata)
+        self.0
+            .get(&node)
+            .is_some_and(|disk_problem| disk_problem.metadata)
     }
 }
 
@@ -47,9 +51,10 @@ impl DiskTroubles {
 pub(super) fn hand_over(
     image: &MetadataImage,
     limits: &Limits,
-    troubles: &DiskTroubles,
+    disk_problems: &DiskProblems,
 ) -> Decision {
-    let unfitness = |id: BrokerId, key| (troubles.affect(id, key), image.nodes.of(id).is_drained);
+    let unfitness =
+        |id: BrokerId, key| (disk_problems.affect(id, key), image.nodes.of(id).is_drained);
     let affected = image.topics.all().flat_map(|topic| {
         let partitions = (0i32..).zip(&topic.partitions);
         let leaders = partitions.map(|(index, p)| ((topic.id, index), p.leader));
@@ -60,7 +65,7 @@ pub(super) fn hand_over(
         let can_lead = |id: &BrokerId| {
             p.isr.contains(id)
                 && image.brokers.is_alive(*id)
-                && !troubles.affect(*id, key)
+                && !disk_problems.affect(*id, key)
                 && unfitness(*id, key) < unfitness(p.leader, key)
         };
         let candidates = p.replicas.iter().copied().filter(can_lead);

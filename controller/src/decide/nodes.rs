@@ -7,7 +7,7 @@
 use ottla_protocol::types::{BrokerId, TopicId};
 
 use crate::command::{CommandReply, NodeChange, NodeError, Reassignment};
-use crate::decide::{Decision, DiskTroubles, Limits, disks, reassignment, replicas};
+use crate::decide::{Decision, DiskProblems, Limits, disks, reassignment, replicas};
 use crate::image::{MetadataImage, PartitionImage};
 use crate::record::{MetadataRecord, NodeState};
 
@@ -84,13 +84,13 @@ fn effects(
     id: BrokerId,
     change: NodeChange,
 ) -> Vec<MetadataRecord> {
-    let troubles = DiskTroubles::default();
+    let disk_problems = DiskProblems::default();
     match change {
-        NodeChange::Drain => disks::hand_over(image, limits, &troubles).records,
+        NodeChange::Drain => disks::hand_over(image, limits, &disk_problems).records,
         NodeChange::Undrain => {
             let own = partitions(image).filter(|(_, p)| p.replicas.first() == Some(&id));
             let own: Vec<_> = own.map(|(key, _)| key).collect();
-            replicas::elect_preferred(image, limits, &own, &troubles).records
+            replicas::elect_preferred(image, limits, &own, &disk_problems).records
         }
         NodeChange::CancelDecommission => {
             let moves = partitions(image).filter(|(key, p)| {

@@ -7,7 +7,7 @@ use crate::command::{
     AlterPartitionError, AlterPartitions, CommandReply, ElectLeaderError, IsrChange,
 };
 use crate::decide::leader_election::{self, ElectionRules, LeaderAndIsr, change};
-use crate::decide::{Decision, DiskTroubles, Limits, reassignment};
+use crate::decide::{Decision, DiskProblems, Limits, reassignment};
 use crate::image::{MetadataImage, PartitionImage};
 
 type ElectionResult = Result<LeaderAndIsr, ElectLeaderError>;
@@ -79,7 +79,7 @@ pub(super) fn elect_preferred(
     image: &MetadataImage,
     limits: &Limits,
     partitions: &[(TopicId, i32)],
-    troubles: &DiskTroubles,
+    disk_problems: &DiskProblems,
 ) -> Decision {
     let asked = partitions.iter().map(|key| (*key, *key));
     decide_each(image, limits, asked, |p, _, key| {
@@ -90,7 +90,7 @@ pub(super) fn elect_preferred(
         if p.leader == preferred {
             return Err(ElectLeaderError::NotNeeded);
         }
-        if troubles.affect(preferred, key) || image.nodes.of(preferred).is_drained {
+        if disk_problems.affect(preferred, key) || image.nodes.of(preferred).is_drained {
             return Err(ElectLeaderError::NotAvailable);
         }
         Ok(LeaderAndIsr {

@@ -17,7 +17,7 @@ use ottla_storage::log::{
     ReadError, Resident, Stamp, TimeSearch, Timeline, TimestampOffset,
 };
 
-use super::{DiskTrouble, Effects, Inner, Partition, PartitionError, copy_of};
+use super::{DiskError, Effects, Inner, Partition, PartitionError, copy_of};
 use crate::purgatory::{FetchWait, WatchKey};
 
 /// The maximum number of search attempts without the lock, each of which a concurrent change can
@@ -268,7 +268,7 @@ impl Partition {
                 "could not read records from the log"
             );
             let dir = Arc::clone(inner.dir_assignment.dir());
-            effects.trouble = Some((dir, DiskTrouble::Read(copy_of(source))));
+            effects.disk_error = Some((dir, DiskError::Read(copy_of(source))));
         }
     }
 

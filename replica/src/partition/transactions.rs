@@ -55,14 +55,14 @@ impl Guard {
 }
 
 impl Partition {
-    pub fn standing(
+    pub fn transaction_status(
         &self,
         producer: ProducerId,
         epoch: i16,
     ) -> Result<TransactionStatus, PartitionError> {
         self.with_lock_timeout(|inner, _| {
             inner.check_leads()?;
-            inner.standing(producer, epoch)
+            inner.transaction_status(producer, epoch)
         })
     }
 
@@ -84,7 +84,7 @@ impl Partition {
     ) -> Result<Appended, PartitionError> {
         let header = *batch.header();
         self.append_from(Origin::Participant, batch, times, wait, |inner| {
-            match inner.standing(header.producer_id, header.producer_epoch)? {
+            match inner.transaction_status(header.producer_id, header.producer_epoch)? {
                 TransactionStatus::Begins(last_marker) if guard.is_late(last_marker) => {
                     Err(PartitionError::TransactionEnded)
                 }
@@ -162,7 +162,7 @@ impl Partition {
 impl Inner {
     /// An open transaction of an earlier epoch counts as a different one, whose marker is still to
     /// come.
-    fn standing(
+    fn transaction_status(
         &self,
         producer: ProducerId,
         epoch: i16,

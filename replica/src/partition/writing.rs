@@ -18,7 +18,7 @@ use ottla_storage::log::{
 use super::refused::{is_out_of_order, is_sent_again};
 use super::state::{FlushDue, FlushPolicy, Position};
 use super::{
-    CommitCondition, DiskTrouble, Effects, Inner, LogSlot, Partition, PartitionError, copy_of,
+    CommitCondition, DiskError, Effects, Inner, LogSlot, Partition, PartitionError, copy_of,
 };
 use crate::log_dirs::LogDir;
 use crate::purgatory::{LazyWait, ProduceWait};
@@ -428,7 +428,7 @@ impl Partition {
             tracing::warn!(partition = ?self, %error, "could not write records to the log");
             let copy = copy_of(source);
             let dir = Arc::clone(inner.dir_assignment.dir());
-            effects.trouble = Some((dir, DiskTrouble::Written(path.clone(), copy)));
+            effects.disk_error = Some((dir, DiskError::Written(path.clone(), copy)));
         }
         error.into()
     }

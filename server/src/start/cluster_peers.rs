@@ -126,13 +126,13 @@ impl QuorumDiscovery {
             self.founding = Founding::of(&self.config, formatted.as_deref());
             self.begin(Some(home.cluster_id.clone()))?;
         }
-        let standing = match self.formation {
+        let membership = match self.formation {
             Some(Formation::Found(_)) => MembershipState::Founded,
             Some(Formation::Join(_)) => MembershipState::Empty,
             None => MembershipState::Starting,
         };
         self.network
-            .set_standing(standing, Some(home.cluster_id.clone()));
+            .set_membership(membership, Some(home.cluster_id.clone()));
         Ok(())
     }
 
@@ -164,7 +164,7 @@ impl QuorumDiscovery {
     /// Waits until it is known whether to form a new cluster or join an existing one.
     fn begin(&mut self, cluster_id: Option<String>) -> Result<(), StartError> {
         self.network
-            .set_standing(MembershipState::Empty, cluster_id);
+            .set_membership(MembershipState::Empty, cluster_id);
         loop {
             if let Some(greetings) = self.greetings().map_err(BootError::Unwanted)? {
                 // No peer can reach a node without a listener, so waiting would show nothing.

@@ -31,7 +31,8 @@ pub(crate) enum Line {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Round {
     pub number: i64,
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub last_error: Option<String>,
     pub has_reached_source: bool,
     /// The source's addresses do not respond, or a different cluster responds there.
     pub is_source_gone: bool,
@@ -74,7 +75,8 @@ pub struct Progress {
     pub lag_ms: i64,
     pub health: Health,
     /// The last error and its time. The error may have been resolved since.
-    pub trouble: Option<(i64, String)>,
+    #[serde(rename = "trouble")]
+    pub last_error: Option<(i64, String)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,10 +120,13 @@ impl Progress {
 
     /// Records a failure. Returns whether it differs from the previous one.
     pub fn fail(&mut self, health: Health, cause: &str, now_ms: i64) -> bool {
-        let is_known = self.trouble.as_ref().is_some_and(|(_, last)| last == cause);
+        let is_known = self
+            .last_error
+            .as_ref()
+            .is_some_and(|(_, last)| last == cause);
         let is_new = self.health != health || !is_known;
         if is_new {
-            (self.health, self.trouble) = (health, Some((now_ms, cause.to_owned())));
+            (self.health, self.last_error) = (health, Some((now_ms, cause.to_owned())));
         }
         is_new
     }

@@ -53,7 +53,7 @@ enum Asked {
 }
 
 /// The member's state in the group protocol.
-enum Standing {
+enum MemberState {
     NoTopic,
     NoCoordinator,
     Outside,
@@ -72,7 +72,7 @@ pub(crate) struct Member {
     standalone: bool,
     id: StrBytes,
     generation: i32,
-    standing: Standing,
+    state: MemberState,
     awaited: Option<(i32, Asked)>,
     next_correlation_id: i32,
     retired: bool,
@@ -95,7 +95,7 @@ impl Member {
             standalone,
             id: StrBytes::default(),
             generation: -1,
-            standing: Standing::NoTopic,
+            state: MemberState::NoTopic,
             awaited: None,
             next_correlation_id: 0,
             retired: false,
@@ -107,15 +107,15 @@ impl Member {
         self.awaited = None;
         // It is unknown whether the JoinGroup or SyncGroup arrived, so rejoin with the same member
         // ID.
-        if matches!(self.standing, Standing::Joined { .. }) {
-            self.standing = Standing::Outside;
+        if matches!(self.state, MemberState::Joined { .. }) {
+            self.state = MemberState::Outside;
         }
     }
 
     /// Makes the member look up its coordinator again, which may have moved.
     pub(crate) fn look_again(&mut self) {
-        if self.awaited.is_none() && !matches!(self.standing, Standing::NoTopic) {
-            self.standing = Standing::NoCoordinator;
+        if self.awaited.is_none() && !matches!(self.state, MemberState::NoTopic) {
+            self.state = MemberState::NoCoordinator;
         }
     }
 
@@ -132,13 +132,13 @@ impl Member {
         if self.awaited.is_some() {
             return;
         }
-        let (asked, send) = match &self.standing {
+        let (asked, send) = match &self.state {
             _ if self.retired => return,
-            Standing::NoTopic => (Asked::Topic, self.topic()),
-            Standing::NoCoordinator => (Asked::Coordinator, self.coordinator()),
-            Standing::Outside => self.join(model),
-            Standing::Joined { others } => (Asked::Sync, self.sync(others)),
-            Standing::Inside { partitions } => {
+            MemberState::NoTopic => (Asked::Topic, self.topic()),
+            MemberState::NoCoordinator => (Asked::Coordinator, self.coordinator()),
+            MemberState::Outside => self.join(model),
+            MemberState::Joined { others } => (Asked::Sync, self.sync(others)),
+            MemberState::Inside { partitions } => {
                 let partition = match partitions.len() {
                     0 => None,
                     count => Some(partitions[rng.random_range(0..count)]),
@@ -279,7 +279,7 @@ impl Member {
             .map(|topic| ErrorCode(topic.error_code))
         {
             Some(ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS) => {
-                self.standing = Standing::NoCoordinator;
+                self.state = MemberState::NoCoordinator;
             }
             Some(code) if code.retriable() => {}
             code => return Err(answer(format!("the topic of groups: {code:?}"))),
@@ -293,9 +293,9 @@ impl Member {
         match ErrorCode(reply.error_code) {
             ErrorCode::NONE if self.standalone => {
                 let partitions = (0..PARTITIONS).collect();
-                self.standing = Standing::Inside { partitions };
+                self.state = MemberState::Inside { partitions };
             }
-            ErrorCode::NONE => self.standing = Standing::Outside,
+            ErrorCode::NONE => self.state = MemberState::Outside,
             code if code.retriable() => {}
             code => return Err(answer(format!("find coordinator: {}", code.name()))),
         }
@@ -317,7 +317,7 @@ impl Member {
                 let is_leader = reply.leader == self.id;
                 let others = reply.members.into_iter().map(|member| member.member_id);
                 let others = others.filter(|_| is_leader).collect();
-                self.standing = Standing::Joined { others };
+                self.state = MemberState::Joined { others };
             }
             ErrorCode::MEMBER_ID_REQUIRED => self.id = reply.member_id,
             ErrorCode::UNKNOWN_MEMBER_ID => self.id = StrBytes::default(),
@@ -329,12 +329,12 @@ impl Member {
     fn synced(&mut self, frame: Bytes, model: &mut GroupModel) -> Result<i32, Violation> {
         let (id, reply) = decode::<api::SyncGroupResponse>(frame, SYNC_VERSION)?;
         let code = ErrorCode(reply.error_code);
-        self.standing = Standing::Outside;
+        self.state = MemberState::Outside;
         if code == ErrorCode::NONE {
             let told_to = (self.generation, self.id.as_str());
             model.assigned(&self.group, told_to, &reply.assignment)?;
             let partitions = reply.assignment.iter().map(|p| i32::from(*p)).collect();
-            self.standing = Standing::Inside { partitions };
+            self.state = MemberState::Inside { partitions };
         } else {
             self.expelled(code, "sync")?;
         }
@@ -354,7 +354,7 @@ impl Member {
         let (id, reply) = decode::<api::LeaveGroupResponse>(frame, LEAVE_VERSION)?;
         match ErrorCode(reply.error_code) {
             ErrorCode::NONE => {
-                self.standing = Standing::Outside;
+                self.state = MemberState::Outside;
                 self.id = StrBytes::default();
             }
             code => self.expelled(code, "leave")?,
@@ -388,7 +388,7 @@ impl Member {
             ErrorCode::UNKNOWN_MEMBER_ID => self.id = StrBytes::default(),
             code => return tolerate(code, what),
         }
-        self.standing = Standing::Outside;
+        self.state = MemberState::Outside;
         if self.standalone {
             return Err(answer(format!(
                 "{what} of a standalone client: {}",

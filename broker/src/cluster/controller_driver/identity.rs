@@ -59,7 +59,8 @@ impl ControllerDriver {
     /// one or has not yet said whether it has any.
     pub(super) fn ignores(&mut self, peer: &Greeting) -> bool {
         if !claims::has_other_history(&self.controller, peer) {
-            return peer.standing == MembershipState::Starting && !self.controller.knows(peer.node);
+            return peer.membership == MembershipState::Starting
+                && !self.controller.knows(peer.node);
         }
         // A follower may only be behind.
         if self.obsolete.insert(peer.node) && self.controller.is_leader() {

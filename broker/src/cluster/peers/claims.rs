@@ -24,7 +24,7 @@ const LOST_MS: u64 = 3_000;
 pub(crate) fn is_claimed(controller: &Controller, peer: &Greeting) -> bool {
     let own = controller.node_id();
     let image = controller.image();
-    if peer.standing != MembershipState::Member || image.cluster_id.is_empty() {
+    if peer.membership != MembershipState::Member || image.cluster_id.is_empty() {
         return false;
     }
     if peer.cluster_id.as_deref() == Some(&*image.cluster_id) {
@@ -48,14 +48,14 @@ pub(crate) fn is_claimed(controller: &Controller, peer: &Greeting) -> bool {
 /// this node lags, or that metadata is another quorum's.
 pub(crate) fn is_unknown_member(controller: &Controller, peer: &Greeting) -> bool {
     // At level 0, a removed controller leaves no trace in the metadata.
-    peer.standing == MembershipState::Member
+    peer.membership == MembershipState::Member
         && !controller.knows(peer.node)
         && Level::of(&controller.image()) >= Level::OPERATIONS
 }
 
 /// Whether a peer with this node's cluster id has metadata that did not come from this quorum.
 pub(crate) fn has_other_history(controller: &Controller, peer: &Greeting) -> bool {
-    if peer.standing != MembershipState::Member
+    if peer.membership != MembershipState::Member
         || !controller.is_in_working_quorum()
         || controller.history_of_peer(peer.log_end, false) != PeerHistory::Shared
     {

@@ -96,9 +96,9 @@ fn begin(
     voters: &[BrokerId],
     greetings: &BTreeMap<BrokerId, Greeting>,
 ) -> Option<Formation> {
-    let cluster_of = |standing: MembershipState| {
+    let cluster_of = |membership: MembershipState| {
         let mut said = greetings.values();
-        let said = said.find(|greeting| greeting.standing == standing)?;
+        let said = said.find(|greeting| greeting.membership == membership)?;
         said.cluster_id.clone()
     };
     if let Some(cluster_id) = cluster_of(MembershipState::Member) {
@@ -107,7 +107,7 @@ fn begin(
     let is_there = |voter: &BrokerId| {
         let greeting = greetings.get(voter);
         *voter == node
-            || greeting.is_some_and(|greeting| greeting.standing != MembershipState::Starting)
+            || greeting.is_some_and(|greeting| greeting.membership != MembershipState::Starting)
     };
     if !voters.contains(&node) || !voters.iter().all(is_there) {
         return None;
@@ -128,8 +128,8 @@ mod tests {
     const VOTERS: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
 
     fn greetings(said: &[(i32, MembershipState, Option<&str>)]) -> BTreeMap<BrokerId, Greeting> {
-        let greeting = |(node, standing, cluster): &(i32, MembershipState, Option<&str>)| {
-            (BrokerId(*node), Greeting::of(*node, *standing, *cluster))
+        let greeting = |(node, membership, cluster): &(i32, MembershipState, Option<&str>)| {
+            (BrokerId(*node), Greeting::of(*node, *membership, *cluster))
         };
         said.iter().map(greeting).collect()
     }

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_controller::decide::{DiskTrouble, DiskTroubles};
+use ottla_controller::decide::{DiskProblem, DiskProblems};
 use ottla_protocol::types::BrokerId;
 use ottla_replica::disk_health::DiskHealth;
 use ottla_replica::lease::Lease;
@@ -52,7 +52,8 @@ pub struct Heartbeat {
     misses: Vec<BrokerId>,
     /// The sender's disk write problems. Nodes at level 0 ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<DiskTrouble>,
+    #[serde(rename = "trouble")]
+    pub disk_problem: Option<DiskProblem>,
 }
 
 /// The quorum state as persisted by this node's controller.
@@ -138,29 +139,32 @@ impl Heartbeats {
 
     /// Returns this node's disk problems. A stalled node first suspends its lease and then reports
     /// all disks as affected, which gives up all its leaderships.
-    fn own_trouble(&self, now: Instant) -> Option<DiskTrouble> {
+    fn own_disk_problem(&self, now: Instant) -> Option<DiskProblem> {
         let is_stalled = self.is_stalled(now);
         self.lease.set_stalled(is_stalled);
-        let trouble = if is_stalled {
-            DiskTrouble {
+        let disk_problem = if is_stalled {
+            DiskProblem {
                 metadata: true,
                 all: true,
-                ..DiskTrouble::default()
+                ..DiskProblem::default()
             }
         } else {
-            self.disks.trouble(now)
+            self.disks.disk_problem(now)
         };
-        Some(trouble).filter(|trouble| *trouble != DiskTrouble::default())
+        Some(disk_problem).filter(|disk_problem| *disk_problem != DiskProblem::default())
     }
 
     /// Returns the disk problems of this node and of all nodes whose session has not expired.
-    pub(crate) fn disk_troubles(&self, now: Instant) -> DiskTroubles {
-        let own = self.own_trouble(now).map(|trouble| (self.me, trouble));
+    pub(crate) fn disk_problems(&self, now: Instant) -> DiskProblems {
+        let own = self
+            .own_disk_problem(now)
+            .map(|disk_problem| (self.me, disk_problem));
         let state = self.state.lock();
         let peers = state.peers.iter();
         let heard = peers.filter(|(_, peer)| !self.has_timed_out(peer.heard_at, now));
-        let others = heard.filter_map(|(id, peer)| Some((*id, peer.heartbeat.trouble.clone()?)));
-        DiskTroubles(others.chain(own).collect())
+        let others =
+            heard.filter_map(|(id, peer)| Some((*id, peer.heartbeat.disk_problem.clone()?)));
+        DiskProblems(others.chain(own).collect())
     }
 
     /// Whether a heartbeat from `node` was received within the session timeout.
@@ -183,7 +187,7 @@ impl Heartbeats {
     /// Builds the heartbeat for `to`, which is `None` for a peer that has not identified itself
     /// yet.
     pub fn heartbeat(&self, to: Option<BrokerId>, now: Instant) -> Heartbeat {
-        let trouble = self.own_trouble(now);
+        let disk_problem = self.own_disk_problem(now);
         let state = self.state.lock();
         let peer = to.and_then(|to| state.peers.get(&to));
         let peers = state.peers.iter();
@@ -196,7 +200,7 @@ impl Heartbeats {
             grants: to.is_some_and(|to| state.grants(to)),
             misses: missed.map(|(node, _)| *node).collect(),
             // The first message on a connection must be small.
-            trouble: trouble.filter(|_| to.is_some()),
+            disk_problem: disk_problem.filter(|_| to.is_some()),
         }
     }
 

@@ -41,7 +41,8 @@ pub struct Greeting {
     pub node: BrokerId,
     pub incarnation: Uuid,
     pub cluster_id: Option<String>,
-    pub standing: MembershipState,
+    #[serde(rename = "standing")]
+    pub membership: MembershipState,
     /// Whether the node is configured as a voter.
     pub votes: bool,
     /// The quorum state, if the node is the leader. Only the leader knows the progress of all
@@ -209,12 +210,12 @@ pub fn next_frame(input: &mut BytesMut, has_greeted: bool) -> Result<Option<Fram
 #[cfg(test)]
 impl Greeting {
     /// Returns a controller's greeting without any of the optional parts.
-    pub(crate) fn of(node: i32, standing: MembershipState, cluster_id: Option<&str>) -> Greeting {
+    pub(crate) fn of(node: i32, membership: MembershipState, cluster_id: Option<&str>) -> Greeting {
         Greeting {
             node: BrokerId(node),
             incarnation: Uuid::from_u128(7),
             cluster_id: cluster_id.map(str::to_owned),
-            standing,
+            membership,
             votes: true,
             quorum: None,
             answers_at: None,

@@ -279,14 +279,14 @@ fn who_may_miss_records_leads_only_when_that_is_asked_for() {
 fn leadership_leaves_a_troubled_disk_for_a_sound_one_in_sync_and_does_not_return() {
     let (mut cluster, id) = shared();
     let troubled = |brokers: &[i32]| {
-        let trouble = DiskTrouble {
+        let disk_problem = DiskProblem {
             partitions: [(id, 0)].into(),
-            ..DiskTrouble::default()
+            ..DiskProblem::default()
         };
-        DiskTroubles(
+        DiskProblems(
             ids(brokers)
                 .into_iter()
-                .map(|id| (id, trouble.clone()))
+                .map(|id| (id, disk_problem.clone()))
                 .collect(),
         )
     };
@@ -294,11 +294,11 @@ fn leadership_leaves_a_troubled_disk_for_a_sound_one_in_sync_and_does_not_return
     assert_eq!(state(&cluster, id).0, 1, "it goes on serving reads");
     cluster.run(&Command::HandOver(troubled(&[1, 2])));
     assert_eq!(state(&cluster, id), (3, vec![1, 2, 3], 1));
-    for (troubles, leader) in [(troubled(&[1]), 3), (troubled(&[2]), 1)] {
+    for (disk_problems, leader) in [(troubled(&[1]), 3), (troubled(&[2]), 1)] {
         let partitions = vec![(id, 0)];
         cluster.run(&Command::ElectPreferred {
             partitions,
-            troubles,
+            disk_problems,
         });
         assert_eq!(state(&cluster, id).0, leader);
     }

@@ -242,19 +242,19 @@ fn a_failed_sync_stops_the_controller_and_nothing_of_it_is_announced() {
 }
 
 /// A function that makes the disk reject writes, and one that makes it accept them again.
-type Trouble = (fn(&MemoryDisk), fn(&MemoryDisk));
+type Fault = (fn(&MemoryDisk), fn(&MemoryDisk));
 
 #[test]
 fn changes_wait_for_a_disk_that_takes_nothing_and_are_carried_out_when_it_does() {
-    let full: Trouble = (
+    let full: Fault = (
         |disk| disk.set_capacity_bytes(Some(0)),
         |disk| disk.set_capacity_bytes(None),
     );
-    let read_only: Trouble = (
+    let read_only: Fault = (
         |disk| disk.set_read_only(true),
         |disk| disk.set_read_only(false),
     );
-    let scarce: Trouble = (
+    let scarce: Fault = (
         |disk| {
             let error = InjectedError::TooManyOpenFiles;
             disk.inject(Injection::once(Operation::Sync, error).on("log/"));

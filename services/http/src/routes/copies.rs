@@ -98,7 +98,7 @@ fn link(status: Status) -> Link {
         lag_ms,
     };
     Link {
-        error: status.trouble().map(str::to_owned),
+        error: status.last_error().map(str::to_owned),
         topics: topics.into_iter().map(mirror).collect(),
         state: status.link.state.name(),
         created_ms: status.link.created_ms,

@@ -152,7 +152,7 @@ fn detach_unmatched(here: &mut Cluster, link: &Link) -> Outcome {
 
 fn begin(clusters: &mut ClusterPair<'_>, link: &Link, existing: &[Existing]) -> Outcome {
     let round = fresh_round(clusters.here, &link.name)?;
-    if let Some(cause) = round.trouble.filter(|_| !round.has_reached_source) {
+    if let Some(cause) = round.last_error.filter(|_| !round.has_reached_source) {
         let what = format!(
             "the brokers cannot reach {}, although this command can",
             link.from

@@ -51,7 +51,7 @@ pub fn promote(here: &mut Cluster, name: &str, at_once: bool) -> Outcome<Lacking
             last.partitions.retain(|one| !one.is_whole());
         } else {
             last.notes
-                .extend(last.round.and_then(|round| round.trouble));
+                .extend(last.round.and_then(|round| round.last_error));
             last.notes
                 .push("the source may have topics and group offsets that were not copied".into());
         }
@@ -87,7 +87,7 @@ fn catch_up(here: &mut Cluster, name: &str) -> Outcome<bool> {
     // after the records have arrived.
     for _ in 0..2 {
         let round = fresh_round(here, name)?;
-        match round.trouble {
+        match round.last_error {
             None => reach_ends(here, name, round.number)?,
             Some(_) if round.is_source_gone => {
                 here.log_notice("the source is gone");
@@ -125,7 +125,7 @@ fn reach_ends(here: &mut Cluster, name: &str, round: i64) -> Outcome {
             (before, moved_at) = (short, Instant::now());
         } else if moved_at.elapsed() >= here.timeout() {
             let cause = status
-                .trouble()
+                .last_error()
                 .unwrap_or("no records were copied within --timeout");
             return Err(behind(
                 name,

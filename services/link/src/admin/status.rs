@@ -35,16 +35,16 @@ impl Status {
         topics
     }
 
-    pub fn trouble(&self) -> Option<&str> {
+    pub fn last_error(&self) -> Option<&str> {
         let of_link = self
             .round
             .as_ref()
-            .and_then(|round| round.trouble.as_deref());
+            .and_then(|round| round.last_error.as_deref());
         let mut ill = self
             .partitions
             .iter()
             .filter(|one| one.health != Health::Well);
-        of_link.or_else(|| ill.find_map(|one| Some(one.trouble.as_ref()?.1.as_str())))
+        of_link.or_else(|| ill.find_map(|one| Some(one.last_error.as_ref()?.1.as_str())))
     }
 }
 
@@ -153,7 +153,7 @@ pub(super) fn fresh_round(here: &mut Cluster, name: &str) -> Outcome<Round> {
         attempts += 1;
         // Retry, because the failure may be due to a stale connection or to a topic that is just
         // being created.
-        if round.trouble.is_none() || round.is_source_gone || attempts == 3 {
+        if round.last_error.is_none() || round.is_source_gone || attempts == 3 {
             return Ok(round);
         }
     }

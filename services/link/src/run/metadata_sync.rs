@@ -37,7 +37,7 @@ struct MetadataSync<'a> {
     source: Cluster,
     here: Cluster,
     notes: Vec<String>,
-    trouble: Option<String>,
+    last_error: Option<String>,
     /// The pending updates to the link's metadata keys from this round.
     records: Vec<(String, Option<String>)>,
 }
@@ -46,7 +46,7 @@ pub(super) fn run(run: &Run) {
     let mut kept_source = None;
     let mut kept_here = None;
     let mut put = CommittedByLink::new();
-    let mut last_trouble = None;
+    let mut logged_error = None;
     run.repeat(|link| {
         if !run.node.runs_metadata_sync() || link.state != State::Following {
             let runs_metadata_sync = run.node.runs_metadata_sync();
@@ -65,12 +65,12 @@ pub(super) fn run(run: &Run) {
         match (run.source_metadata(link, kept_source.take()), here) {
             (Err(error), _) => {
                 round.is_source_gone = error.is_unavailable();
-                round.trouble = Some(sentence(&error));
+                round.last_error = Some(sentence(&error));
             }
             (Ok((_, layout)), _) if let Some(cause) = layout.wrong_cluster(link) => {
-                (round.is_source_gone, round.trouble) = (true, Some(cause));
+                (round.is_source_gone, round.last_error) = (true, Some(cause));
             }
-            (_, Err(error)) => round.trouble = Some(sentence(&error)),
+            (_, Err(error)) => round.last_error = Some(sentence(&error)),
             (Ok((source, layout)), Ok(here)) => {
                 round.has_reached_source = true;
                 let began = Instant::now();
@@ -80,12 +80,12 @@ pub(super) fn run(run: &Run) {
                     source,
                     here,
                     notes,
-                    trouble: None,
+                    last_error: None,
                     records: Vec::new(),
                 };
                 let outcome = metadata_sync.round(&layout, &mut put);
                 metadata_sync.record_failure(outcome);
-                (notes, round.trouble) = (metadata_sync.notes, metadata_sync.trouble);
+                (notes, round.last_error) = (metadata_sync.notes, metadata_sync.last_error);
                 (kept_source, kept_here) = (Some(metadata_sync.source), Some(metadata_sync.here));
                 // Pause for as long as the round took, so that thousands of groups are not queried
                 // continuously.
@@ -95,16 +95,16 @@ pub(super) fn run(run: &Run) {
         if run.link()?.state != State::Following {
             return Some(PAUSE_MIN);
         }
-        report(run, round, notes, &mut last_trouble);
+        report(run, round, notes, &mut logged_error);
         Some(pause)
     });
 }
 
-fn report(run: &Run, round: Round, notes: Vec<String>, last_trouble: &mut Option<String>) {
+fn report(run: &Run, round: Round, notes: Vec<String>, logged_error: &mut Option<String>) {
     if let Some(cause) = round
-        .trouble
+        .last_error
         .as_ref()
-        .filter(|_| round.trouble != *last_trouble)
+        .filter(|_| round.last_error != *logged_error)
     {
         tracing::warn!(
             link = run.name,
@@ -112,7 +112,7 @@ fn report(run: &Run, round: Round, notes: Vec<String>, last_trouble: &mut Option
             "a link's metadata sync failed; retrying"
         );
     }
-    last_trouble.clone_from(&round.trouble);
+    logged_error.clone_from(&round.last_error);
     let mut lines = run.sync_report.lock();
     // If the source was not reached, keep the earlier notes: what was left out is still left out.
     lines.retain(|line| !round.has_reached_source && matches!(line, Line::Note(_)));
@@ -127,7 +127,7 @@ fn report(run: &Run, round: Round, notes: Vec<String>, last_trouble: &mut Option
 impl MetadataSync<'_> {
     fn record_failure<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
         if let Err(error) = &outcome {
-            self.trouble.get_or_insert_with(|| sentence(error));
+            self.last_error.get_or_insert_with(|| sentence(error));
         }
         outcome.ok()
     }

@@ -165,7 +165,7 @@ impl World {
             let greeting = other.greeting(own.id);
             // A node that has decided may have taken a cluster id of its own.
             let is_member = greeting.is_some_and(|it| {
-                it.standing == MembershipState::Member && !(is_empty && own.rejects(&it))
+                it.membership == MembershipState::Member && !(is_empty && own.rejects(&it))
             });
             is_member && self.is_reachable(own, other)
         });

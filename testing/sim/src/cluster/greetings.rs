@@ -45,7 +45,7 @@ impl World {
                         greeting
                             .heartbeat
                             .iter_mut()
-                            .for_each(|one| one.trouble = None);
+                            .for_each(|one| one.disk_problem = None);
                     }
                     if self.defect == Some(Defect::SecondClustersKeepRunning) {
                         greeting.quorum = None;

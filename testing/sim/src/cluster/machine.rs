@@ -230,12 +230,14 @@ impl Machine {
         if self.is_down() {
             return None;
         }
-        let standing = self.event_queue().map(|event_queue| event_queue.standing());
+        let membership = self
+            .event_queue()
+            .map(|event_queue| event_queue.membership());
         Some(Greeting {
             node: self.id,
             incarnation: self.incarnation(),
             cluster_id: self.cluster_id.clone(),
-            standing: standing.unwrap_or(MembershipState::Empty),
+            membership: membership.unwrap_or(MembershipState::Empty),
             votes: true,
             quorum: self
                 .event_queue()

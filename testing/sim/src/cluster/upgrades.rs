@@ -103,7 +103,7 @@ pub(super) fn downgrade_greeting(greeting: &mut Greeting, from: &Machine, to: &M
         .as_mut()
         .filter(|_| from.is_old || to.is_old)
     {
-        heartbeat.trouble = None;
+        heartbeat.disk_problem = None;
     }
 }
 

@@ -35,7 +35,7 @@ impl TransactionStart {
         if !header.is_transactional() {
             return None;
         }
-        match partition.standing(header.producer_id, header.producer_epoch) {
+        match partition.transaction_status(header.producer_id, header.producer_epoch) {
             Ok(TransactionStatus::Begins(last_marker)) => Some(TransactionStart {
                 header: *header,
                 last_marker,
