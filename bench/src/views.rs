@@ -64,8 +64,8 @@ fn go_through(
     if pass == Pass::Cold {
         file.forget_clean()?;
     }
-    let mut room = vec![0; size as usize + 2 * PAGE_BYTES];
-    let page = room.as_ptr().align_offset(PAGE_BYTES);
+    let mut allocation = vec![0; size as usize + 2 * PAGE_BYTES];
+    let page = allocation.as_ptr().align_offset(PAGE_BYTES);
     let (mut view, mut sum) = (None, 0u32);
     let began = cpu_time()?;
     for position in (0..len_bytes).step_by(size as usize) {
@@ -78,7 +78,7 @@ fn go_through(
                 look(pass, view.insert(file.view(position..position + size)?))
             }
             Way::Read(behind) => {
-                let buffer = &mut room[page + behind..][..size as usize];
+                let buffer = &mut allocation[page + behind..][..size as usize];
                 let read = file.read_at(position, buffer)?;
                 ensure!(read == buffer.len(), "the file is shorter than written");
                 look(pass, buffer)

@@ -16,7 +16,7 @@ use ottla_replica::clock::Clock;
 use ottla_replica::cold_reads::ColdReads;
 use ottla_replica::flusher::FlushQueue;
 use ottla_replica::listener::PartitionListener;
-use ottla_replica::log_dirs::{LogDirs, NoRoom};
+use ottla_replica::log_dirs::{LogDirs, NoSpace};
 use ottla_replica::manager::{self, ReplicaManager};
 use ottla_replica::metadata::MetadataCache;
 use ottla_replica::mover::Mover;
@@ -115,7 +115,7 @@ pub struct Topics<'a> {
 impl Topics<'_> {
     /// Fails if this is the only broker and all its log directories are cordoned. With other
     /// brokers, the controller places new partitions on those.
-    pub fn takes_more(&self) -> Result<(), NoRoom> {
+    pub fn takes_more(&self) -> Result<(), NoSpace> {
         let has_others = || {
             self.metadata
                 .image()

@@ -175,7 +175,10 @@ impl Connection {
     /// Whether the driver should read. False while too many requests are in flight or too many
     /// response bytes are waiting to be sent.
     pub fn wants_read(&self) -> bool {
-        self.close.is_none() && self.has_room() && !self.input.is_starved() && !self.is_held_back()
+        self.close.is_none()
+            && self.has_capacity()
+            && !self.input.is_starved()
+            && !self.is_held_back()
     }
 
     /// Whether the next request must not start yet: the previous request has to make progress
@@ -206,7 +209,7 @@ impl Connection {
         self.in_flight_weight >= IN_FLIGHT_MAX * REQUEST_WEIGHT
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         let to_send = self.output_bytes + self.unsent_bytes;
         !self.is_full() && to_send < OUTPUT_BYTES_MAX
     }
@@ -457,7 +460,7 @@ impl Connection {
         let client = self.timeouts.deadline(self.activity());
         // Nothing is processed while the connection is at its limits, so an expired throttle
         // deadline would cause a busy loop.
-        let unmuted = self.throttle.muted_until().filter(|_| self.has_room());
+        let unmuted = self.throttle.muted_until().filter(|_| self.has_capacity());
         self.work_deadline
             .into_iter()
             .chain(client)

@@ -19,7 +19,7 @@ use ottla_controller::command::{
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::StrBytes;
 use ottla_protocol::topic_name::TopicNameError;
-use ottla_replica::log_dirs::NoRoom;
+use ottla_replica::log_dirs::NoSpace;
 use ottla_security::quota::QuotaError;
 
 /// The controller did not reply within the client's timeout. The command may still take effect.
@@ -107,7 +107,7 @@ error_codes! {
         Empty | Dots | TooLong | Character => INVALID_TOPIC_EXCEPTION,
     }
 
-    NoRoom {
+    NoSpace {
         Full | ReadOnly => KAFKA_STORAGE_ERROR,
         Cordoned => INVALID_REPLICATION_FACTOR,
     }

@@ -128,7 +128,7 @@ fn log_dir(dir: &LogDir, now: Instant) -> LogDirSample {
     LogDirSample {
         path: Arc::clone(&dir.path),
         state: match (dir.is_online(), dir.is_hung(now)) {
-            (true, false) => dir.space.room().name(),
+            (true, false) => dir.space.state().name(),
             (true, true) => "hung",
             (false, _) => "offline",
         },

@@ -96,7 +96,7 @@ pub enum Obstacle {
     #[error("every other broker is offline, is cordoned or already has a replica of the partition")]
     NoBroker,
     #[error("no other broker has enough free disk space")]
-    NoRoom,
+    NoSpace,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

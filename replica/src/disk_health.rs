@@ -32,7 +32,7 @@ impl DiskHealth {
     /// Reports the data that is on stalled, full or read-only disks.
     pub fn disk_problem(&self, now: Instant) -> DiskProblem {
         let is_troubled =
-            |dir: &&Arc<LogDir>| dir.is_hung(now) || !dir.space.room().takes_records();
+            |dir: &&Arc<LogDir>| dir.is_hung(now) || !dir.space.state().takes_records();
         let troubled: Vec<_> = self.log_dirs.online().filter(is_troubled).collect();
         let mut disk_problem = DiskProblem {
             metadata: troubled.iter().any(|dir| dir.has_metadata()),

@@ -475,7 +475,7 @@ impl Fetcher {
 /// `replica.lag.time.max.ms` expires.
 fn backoff(parts: &FetcherParts, partition: &Partition, refused: &Refused) -> Duration {
     let is_unwritten = matches!(refused, Refused::Here(PartitionError::Append(_)));
-    if !is_unwritten || partition.log_dir().space.room().takes_records() {
+    if !is_unwritten || partition.log_dir().space.state().takes_records() {
         return BACKOFF;
     }
     let wait_ms = parts.live_config.get().replication.fetch_wait_max_ms;

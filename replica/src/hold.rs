@@ -110,8 +110,8 @@ impl Hold {
             self.tables.lacks_from(partition),
         ];
         let from = holds.into_iter().flatten().min()?;
-        let is_short = partition.log_dir().space.room().is_short();
-        (!is_short || partition.config().tiering.copies()).then_some(from)
+        let is_low = partition.log_dir().space.state().is_low();
+        (!is_low || partition.config().tiering.copies()).then_some(from)
     }
 
     /// Notes that retention, compaction or a link has removed records below `end`, and logs an

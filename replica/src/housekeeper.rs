@@ -15,7 +15,7 @@ use crate::checkpoints;
 use crate::clock::Clock;
 use crate::flusher::{FlushQueue, Job};
 use crate::live_config::LiveConfig;
-use crate::log_dirs::{LogDir, Room};
+use crate::log_dirs::{DiskSpace, LogDir};
 use crate::log_starts::LogStarts;
 use crate::retention::RetentionRunner;
 use crate::scope::ScopedLogs;
@@ -291,8 +291,8 @@ impl LogMaintenance {
             }
             match dir.space.look(&*dir.disk, &marks) {
                 Ok((before, now)) if before != now => {
-                    log_room_change(dir, before, now);
-                    hurry |= now.is_short();
+                    log_space_change(dir, before, now);
+                    hurry |= now.is_low();
                 }
                 Ok(_) => {}
                 Err(error) => {
@@ -371,30 +371,32 @@ impl LogMaintenance {
     }
 }
 
-fn log_room_change(dir: &LogDir, before: Room, now: Room) {
+fn log_space_change(dir: &LogDir, before: DiskSpace, now: DiskSpace) {
     let log_dir = &*dir.path;
     let free_bytes = dir.space.free_bytes();
     match now {
-        Room::Ample | Room::Low if !before.takes_records() => {
+        DiskSpace::Ok | DiskSpace::Low if !before.takes_records() => {
             tracing::info!(
                 log_dir,
                 free_bytes,
                 "the log directory accepts records again"
             );
         }
-        Room::Ample => tracing::info!(log_dir, free_bytes, "the disk has enough free space again"),
-        Room::Low => tracing::warn!(
+        DiskSpace::Ok => {
+            tracing::info!(log_dir, free_bytes, "the disk has enough free space again")
+        }
+        DiskSpace::Low => tracing::warn!(
             log_dir,
             free_bytes,
             "the disk is almost full: free up space, or lower retention.ms or retention.bytes"
         ),
-        Room::Full => tracing::error!(
+        DiskSpace::Full => tracing::error!(
             log_dir,
             free_bytes,
             "the disk is full: records and new topics are refused until there is room; reads, \
              deletions and offset commits continue"
         ),
-        Room::ReadOnly => tracing::error!(log_dir, "the file system is read-only"),
+        DiskSpace::ReadOnly => tracing::error!(log_dir, "the file system is read-only"),
     }
 }
 

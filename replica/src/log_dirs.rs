@@ -34,7 +34,7 @@ use disk_queue::{DiskTaskQueue, Late};
 pub(crate) use flag::Flag;
 use hang::{DiskPermit, StallDetector};
 use space::Space;
-pub use space::{NoRoom, Room};
+pub use space::{DiskSpace, NoSpace};
 pub use task::{DiskProbeTask, DiskQueueTask};
 pub use watchdog::Watchdog;
 
@@ -307,18 +307,18 @@ impl LogDir {
     /// Whether flushes go through the journal. On a full disk they do not, because the journal
     /// would use the space reserved for offset commits.
     pub(crate) fn uses_journal(&self) -> bool {
-        self.journal.is_enabled() && self.space.room().takes_records()
+        self.journal.is_enabled() && self.space.state().takes_records()
     }
 
     /// Checks that there is space to write a client's batch of this size.
-    pub fn admit(&self, bytes: u64) -> Result<(), NoRoom> {
+    pub fn admit(&self, bytes: u64) -> Result<(), NoSpace> {
         if self.space.admits(bytes) {
             return Ok(());
         }
         let path = Arc::clone(&self.path);
-        Err(match self.space.room() {
-            Room::ReadOnly => NoRoom::ReadOnly { path },
-            _ => NoRoom::Full {
+        Err(match self.space.state() {
+            DiskSpace::ReadOnly => NoSpace::ReadOnly { path },
+            _ => NoSpace::Full {
                 path,
                 free_bytes: self.space.free_bytes(),
                 reject_bytes: self.space.reject_bytes(),
@@ -500,27 +500,27 @@ impl LogDirs {
     /// directory is online.
     pub fn place(&self) -> Option<DirAssignment> {
         let _placing = self.placing.lock();
-        let no_room = |dir: &LogDir| !dir.space.room().takes_records();
+        let no_space = |dir: &LogDir| !dir.space.state().takes_records();
         let by_need = |dir: &&Arc<LogDir>| {
             let cordoned = dir.is_cordoned();
             let hangs = dir.hang.hangs();
-            (cordoned, hangs, no_room(dir), dir.replicas())
+            (cordoned, hangs, no_space(dir), dir.replicas())
         };
         Some(self.online().min_by_key(by_need)?.dir_assignment())
     }
 
     /// Checks that new partitions can be placed. Fails if all online directories are cordoned.
-    pub fn takes_more(&self) -> Result<(), NoRoom> {
+    pub fn takes_more(&self) -> Result<(), NoSpace> {
         let mut cordoned = self.online().map(|dir| dir.is_cordoned()).peekable();
         if cordoned.peek().is_some() && cordoned.all(|is| is) {
-            Err(NoRoom::Cordoned)
+            Err(NoSpace::Cordoned)
         } else {
             Ok(())
         }
     }
 
     /// Checks that a topic may be created: an eligible directory must have space for its records.
-    pub fn room_for_more(&self) -> Result<(), NoRoom> {
+    pub fn check_space_for_partitions(&self) -> Result<(), NoSpace> {
         let mut refused = None;
         let all_cordoned = self.takes_more().is_err();
         for dir in self
@@ -529,7 +529,7 @@ impl LogDirs {
         {
             match dir.admit(0) {
                 Ok(()) => return Ok(()),
-                Err(no_room) => refused = refused.or(Some(no_room)),
+                Err(no_space) => refused = refused.or(Some(no_space)),
             }
         }
         refused.map_or(Ok(()), Err)
@@ -615,11 +615,15 @@ mod tests {
         let second = dirs.by_path("/data1").unwrap();
         second.report("a write", &Errno::ROFS.into());
         assert_eq!(place(), "/data1");
-        assert!(dirs.room_for_more().is_err());
+        assert!(dirs.check_space_for_partitions().is_err());
         for all in [&["*"][..], &["/data1", "/data0"]] {
             cordon(all);
-            assert_eq!(dirs.takes_more(), Err(NoRoom::Cordoned));
-            assert_eq!(dirs.room_for_more(), Ok(()), "for whoever names a broker");
+            assert_eq!(dirs.takes_more(), Err(NoSpace::Cordoned));
+            assert_eq!(
+                dirs.check_space_for_partitions(),
+                Ok(()),
+                "for whoever names a broker"
+            );
             assert_eq!(place(), "/data0");
         }
         cordon(&[]);
@@ -628,7 +632,7 @@ mod tests {
         dirs.by_path("/data0")
             .unwrap()
             .fail("it is gone".to_owned());
-        assert_eq!(dirs.takes_more(), Err(NoRoom::Cordoned));
+        assert_eq!(dirs.takes_more(), Err(NoSpace::Cordoned));
     }
 
     #[test]
@@ -645,7 +649,7 @@ mod tests {
         first.report("a write", &Errno::MFILE.into());
         first.report("a write", &Errno::ROFS.into());
         assert!(first.is_online());
-        assert_eq!(first.space.room(), Room::ReadOnly);
+        assert_eq!(first.space.state(), DiskSpace::ReadOnly);
         first.report("a sync", &Errno::IO.into());
         first.report("a read", &Errno::IO.into());
         assert_eq!(told.load(Ordering::Relaxed), 1);

@@ -25,7 +25,7 @@ use crate::cleaner::{Cleaner, Throttle};
 use crate::clock::Clock;
 use crate::flusher::{FlushQueue, Job};
 use crate::live_config::LiveConfig;
-use crate::log_dirs::{LogDir, NoRoom};
+use crate::log_dirs::{LogDir, NoSpace};
 use crate::log_starts::{self, LogStarts};
 use crate::partition::{Partition, PartitionError};
 use crate::task::{Executor, Notifier, Task};
@@ -67,7 +67,7 @@ enum MoveError {
     #[error("the move is postponed")]
     Later,
     #[error(transparent)]
-    NoRoom(#[from] NoRoom),
+    NoSpace(#[from] NoSpace),
     #[error(transparent)]
     Partition(#[from] PartitionError),
     #[error("could not append to the copy: {0}")]

@@ -52,7 +52,7 @@ use crate::clock::Clock;
 use crate::dirty::DirtyShare;
 use crate::key_order::KeyOrder;
 use crate::lease::Lease;
-use crate::log_dirs::{DirAssignment, LogDir, NoRoom};
+use crate::log_dirs::{DirAssignment, LogDir, NoSpace};
 use crate::purgatory::{ProduceWait, Waiter, Watches};
 use crate::sync::{AtomicBool, AtomicU8, AtomicU64, Mutex, MutexGuard};
 use moving::Moving;
@@ -128,7 +128,7 @@ pub enum PartitionError {
         current: LeaderEpoch,
     },
     #[error(transparent)]
-    NoRoom(#[from] NoRoom),
+    NoSpace(#[from] NoSpace),
     #[error(transparent)]
     Append(#[from] AppendError),
     #[error(transparent)]

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use crate::clock::Clock;
 use crate::flusher::{FlushQueue, Job};
 use crate::hold::Hold;
-use crate::log_dirs::{LogDir, Room};
+use crate::log_dirs::{DiskSpace, LogDir};
 use crate::log_starts::LogStarts;
 use crate::partition::{Partition, PartitionError};
 use crate::scope::ScopedLogs;
@@ -171,7 +171,7 @@ impl RetentionRunner {
                 self.next_retry = Some(now + RETRY_EVERY);
             }
         }
-        let short = |dir: &Arc<LogDir>| dir.space.room() != Room::Ample;
+        let short = |dir: &Arc<LogDir>| dir.space.state() != DiskSpace::Ok;
         let (due, next_due) = if self.parts.logs.online().iter().any(short) {
             // Disk space is low, so skip the delay. Readers keep access to the files they have
             // open.

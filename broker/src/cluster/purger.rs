@@ -62,7 +62,7 @@ impl Purger {
         self.partitions.topic_by_id(topic.id).is_some_and(|hosted| {
             let mut replicas = hosted.partitions.iter().flatten();
             replicas.any(|one| {
-                one.log_dir().space.room().is_short() && (one.is_offline() || one.size_bytes() > 0)
+                one.log_dir().space.state().is_low() && (one.is_offline() || one.size_bytes() > 0)
             })
         })
     }

@@ -28,7 +28,7 @@ const LARGE_FIRST_BYTES: usize = 1024 * 1024;
 /// one page fault per page.
 const SPARE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The minimum spare capacity offered to a read.
-const ROOM_BYTES_MIN: usize = 512;
+const SPARE_BYTES_MIN: usize = 512;
 
 /// A frame being received into its own buffer.
 #[derive(Debug)]
@@ -109,10 +109,10 @@ impl Input {
     /// request causes neither allocations nor accesses to cold memory.
     fn make_room(&mut self) {
         let len = self.small.len();
-        let room = self.small.capacity() - len;
-        if len == 0 || room < ROOM_BYTES_MIN.max(self.read_bytes / 2) {
+        let spare = self.small.capacity() - len;
+        if len == 0 || spare < SPARE_BYTES_MIN.max(self.read_bytes / 2) {
             let wanted = self.read_bytes.saturating_sub(len);
-            self.small.reserve(wanted.max(ROOM_BYTES_MIN));
+            self.small.reserve(wanted.max(SPARE_BYTES_MIN));
         }
         self.full_bytes = Some(self.small.capacity());
     }
@@ -286,9 +286,9 @@ mod tests {
         let mut rest = bytes;
         while !rest.is_empty() {
             let buffer = input.buffer();
-            let room = buffer.capacity() - buffer.len();
-            assert!(room > 0, "the buffer always has room");
-            let (now, later) = rest.split_at(rest.len().min(room));
+            let spare = buffer.capacity() - buffer.len();
+            assert!(spare > 0, "the buffer always has room");
+            let (now, later) = rest.split_at(rest.len().min(spare));
             buffer.put_slice(now);
             rest = later;
         }
@@ -447,8 +447,8 @@ mod tests {
             let (mut rest, mut cuts) = (&stream[..], cuts.iter().cycle());
             while !rest.is_empty() {
                 let at = (*cuts.next().unwrap()).min(rest.len());
-                let room = { let b = input.buffer(); b.capacity() - b.len() };
-                let (now, later) = rest.split_at(at.min(room));
+                let spare = { let b = input.buffer(); b.capacity() - b.len() };
+                let (now, later) = rest.split_at(at.min(spare));
                 input.buffer().put_slice(now);
                 rest = later;
                 while let Some(frame) = input.next_frame().unwrap() {

@@ -9,7 +9,7 @@ use ottla_replica::partition::PartitionError;
 use super::{ToErrorCode, error_codes};
 
 error_codes! {
-    PartitionError wraps NoRoom, Append, Read, Log {
+    PartitionError wraps NoSpace, Append, Read, Log {
         Offline | DiskStalled => KAFKA_STORAGE_ERROR,
         NotHosted | NotLeader | Moving | Unconfirmed => NOT_LEADER_OR_FOLLOWER,
         EndsElsewhere => OFFSET_OUT_OF_RANGE,

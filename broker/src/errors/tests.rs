@@ -75,9 +75,9 @@ fn rows() -> Vec<(Box<dyn ToErrorCode>, ErrorCode)> {
         ReassignError::OtherFactor { current: 3, wanted: 2 } => INVALID_REPLICATION_FACTOR;
         ReassignError::NotUnderWay => NO_REASSIGNMENT_IN_PROGRESS;
         ReassignError::NobodyLeft => INVALID_REPLICA_ASSIGNMENT;
-        NoRoom::Full { path: "/d".into(), free_bytes: 1, reject_bytes: 2 } => KAFKA_STORAGE_ERROR;
-        NoRoom::ReadOnly { path: "/d".into() } => KAFKA_STORAGE_ERROR;
-        NoRoom::Cordoned => INVALID_REPLICATION_FACTOR;
+        NoSpace::Full { path: "/d".into(), free_bytes: 1, reject_bytes: 2 } => KAFKA_STORAGE_ERROR;
+        NoSpace::ReadOnly { path: "/d".into() } => KAFKA_STORAGE_ERROR;
+        NoSpace::Cordoned => INVALID_REPLICATION_FACTOR;
         TopicNameError::Empty => INVALID_TOPIC_EXCEPTION;
         TopicNameError::Dots => INVALID_TOPIC_EXCEPTION;
         TopicNameError::TooLong => INVALID_TOPIC_EXCEPTION;

@@ -16,7 +16,7 @@ use ottla_protocol::schema_id::SCHEMAS_TOPIC;
 use ottla_protocol::types::BrokerId;
 use ottla_replica::assignments::topic_config;
 use ottla_replica::incidents::IncidentKind;
-use ottla_replica::log_dirs::{LogDir, Room};
+use ottla_replica::log_dirs::{DiskSpace, LogDir};
 
 use super::shares::blocked_dead_letters;
 use crate::broker::Broker;
@@ -121,15 +121,15 @@ fn starved_moves(broker: &Broker, image: &MetadataImage, now: Instant) -> Option
 
 fn of_log_dirs(broker: &Broker, now: Instant) -> Vec<Problem> {
     let classify = |dir: &LogDir| {
-        let kind = match (dir.failure(), dir.space.room()) {
+        let kind = match (dir.failure(), dir.space.state()) {
             (Some(why), _) => {
                 return Some((health::LOG_DIR_OFFLINE, format!("{}: {why}", dir.path)));
             }
             _ if dir.is_hung(now) => health::LOG_DIR_HUNG,
-            (_, Room::ReadOnly) => health::LOG_DIR_READ_ONLY,
-            (_, Room::Full) => health::LOG_DIR_FULL,
-            (_, Room::Low) => health::LOG_DIR_LOW,
-            (_, Room::Ample) => return None,
+            (_, DiskSpace::ReadOnly) => health::LOG_DIR_READ_ONLY,
+            (_, DiskSpace::Full) => health::LOG_DIR_FULL,
+            (_, DiskSpace::Low) => health::LOG_DIR_LOW,
+            (_, DiskSpace::Ok) => return None,
         };
         Some((kind, dir.path.to_string()))
     };

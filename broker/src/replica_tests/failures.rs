@@ -11,7 +11,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::types::Offset;
 use ottla_replica::flusher::Job;
 use ottla_replica::housekeeper::LogMaintenance;
-use ottla_replica::log_dirs::Room;
+use ottla_replica::log_dirs::DiskSpace;
 use ottla_replica::partition::{Isolation, PartitionError, ReadFrom};
 use ottla_replica::scope::Scope;
 use ottla_replica::testing::run_at;
@@ -193,7 +193,7 @@ fn on_a_full_disk_only_new_records_and_topics_are_refused_until_there_is_room() 
     test.disk.set_capacity_bytes(Some(100_000));
     keep_house(&test);
     let dir = test.replicas.log_dirs.iter().next().unwrap();
-    assert_eq!(dir.space.room(), Room::Ample);
+    assert_eq!(dir.space.state(), DiskSpace::Ok);
     let value = [7u8; 5_000];
     let mut accepted = 0;
     // Appended bytes count against the free space even before the next disk check.
@@ -204,10 +204,14 @@ fn on_a_full_disk_only_new_records_and_topics_are_refused_until_there_is_room() 
     test.sync("t", 0);
     assert!((15..=18).contains(&accepted), "{accepted}");
     keep_house(&test);
-    assert_eq!(dir.space.room(), Room::Low, "the last one was not taken");
+    assert_eq!(
+        dir.space.state(),
+        DiskSpace::Low,
+        "the last one was not taken"
+    );
     test.disk.set_capacity_bytes(Some(94_000));
     keep_house(&test);
-    assert_eq!(dir.space.room(), Room::Full);
+    assert_eq!(dir.space.state(), DiskSpace::Full);
     let refused = test.try_append("t", 0, &[b"x"]).unwrap_err();
     assert_eq!(refused.error_code().0, KAFKA_STORAGE_ERROR);
     assert!(refused.to_string().contains("/data is full"), "{refused}");
@@ -228,7 +232,7 @@ fn on_a_full_disk_only_new_records_and_topics_are_refused_until_there_is_room() 
     assert_eq!(test.call(5, request).responses[0].error_code, 0);
     settle(&test);
     keep_house(&test);
-    assert_eq!(dir.space.room(), Room::Ample);
+    assert_eq!(dir.space.state(), DiskSpace::Ok);
     test.append("u", 0, &[b"taken again"]);
     assert_eq!(create(&test, "new").0, 0);
 }

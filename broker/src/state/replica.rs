@@ -9,7 +9,7 @@ use ottla_controller::version::Level;
 use ottla_protocol::record::RecordLimits;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_replica::cleaner::YieldPolicy;
-use ottla_replica::log_dirs::Room;
+use ottla_replica::log_dirs::DiskSpace;
 use ottla_replica::partition::{Isolation, Partition, PartitionError, ReadFrom, Reading};
 use ottla_state::Refusal;
 use ottla_state::query::{Bounds, CutPoint, Kept};
@@ -223,7 +223,7 @@ impl Replica for Hosted<'_> {
     /// for records.
     fn admit(&self, size_bytes: u64) -> Result<(), Refusal> {
         let dir = self.partition.log_dir();
-        if dir.space.room() != Room::Ample || dir.admit(size_bytes).is_err() {
+        if dir.space.state() != DiskSpace::Ok || dir.admit(size_bytes).is_err() {
             return Err(Refusal::Failed(format!(
                 "the disk of {} is too full for a snapshot",
                 dir.path

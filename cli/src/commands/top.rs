@@ -76,10 +76,10 @@ fn screen(sample: &Sample) -> String {
     let height = terminal_size::terminal_size_of(std::io::stdout());
     let height = height.map_or(usize::MAX, |(_, height)| height.0.into());
     let warnings = || sample.problems.iter().chain(&sample.caveat);
-    let room = height
+    let free_rows = height
         .saturating_sub(FRAME_LINES + sample.brokers.len() + warnings().count())
         .max(2);
-    let topic_rows = (room - sample.groups.len().min(room / 2)).min(sample.topics.len());
+    let topic_rows = (free_rows - sample.groups.len().min(free_rows / 2)).min(sample.topics.len());
     let health = if sample.problems.is_empty() {
         "healthy"
     } else if sample.problems.len() == sample.denials {
@@ -99,8 +99,8 @@ fn screen(sample: &Sample) -> String {
             sample.topics.len() - topic_rows,
         ),
         (
-            groups(sample, room - topic_rows),
-            sample.groups.len().saturating_sub(room - topic_rows),
+            groups(sample, free_rows - topic_rows),
+            sample.groups.len().saturating_sub(free_rows - topic_rows),
         ),
     ] {
         text.push_str(&format!("\n{}", table.text(OutputFormat::Table)));

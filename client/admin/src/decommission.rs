@@ -69,7 +69,7 @@ pub fn check(
             Obstacle::NoBroker => {
                 "add or start a broker, or lower the replicas with `ottla topic alter`"
             }
-            Obstacle::NoRoom => "add a broker or disk space, or lower the retention",
+            Obstacle::NoSpace => "add a broker or disk space, or lower the retention",
         };
         let count = stuck().filter(|(.., other)| other == obstacle).count();
         return refusal(*at, count, &obstacle.to_string(), hint);

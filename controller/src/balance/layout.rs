@@ -195,7 +195,7 @@ impl<'a> Layout<'a> {
                 let obstacle = match self.best_target(partition, from, LAST_RESORT_PERCENT) {
                     _ if !self.partitions[partition].has_leader => Obstacle::NoLeader,
                     None if has_all() => Obstacle::NoBroker,
-                    None => Obstacle::NoRoom,
+                    None => Obstacle::NoSpace,
                     Some(to) => {
                         self.shift(partition, from, to);
                         continue;

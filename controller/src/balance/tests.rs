@@ -126,7 +126,7 @@ fn a_replica_that_cannot_leave_is_reported_with_its_reason() {
     );
     let reasons = [
         (1, Obstacle::NoBroker),
-        (2, Obstacle::NoRoom),
+        (2, Obstacle::NoSpace),
         (3, Obstacle::NoLeader),
     ];
     assert_eq!(plan.stuck, reasons.map(|(at, why)| (at, BrokerId(0), why)));
@@ -200,7 +200,7 @@ fn a_plan_keeps_the_rules_and_the_next_plan_is_empty() {
         if first
             .stuck
             .iter()
-            .all(|(_, _, why)| *why != Obstacle::NoRoom)
+            .all(|(_, _, why)| *why != Obstacle::NoSpace)
         {
             let second = plan(&brokers, &carried_out(&before, &first), scope);
             assert_eq!(second.moves, [], "seed {seed}");

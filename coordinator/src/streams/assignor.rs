@@ -161,7 +161,7 @@ impl Loads {
         self.by_load = loads.zip(0..).collect();
     }
 
-    fn has_room(&self, member: usize) -> bool {
+    fn has_capacity(&self, member: usize) -> bool {
         let (_, count) = self.members[member];
         count < self.share || (count == self.share && self.extras > 0)
     }
@@ -171,7 +171,7 @@ impl Loads {
     fn place_with_state(&mut self, task: Task<'_>, it: &mut Placement, weakest: Claim) -> bool {
         let found = it.claims.iter().find(|(claim, _, member)| {
             let (process, _) = self.members[*member];
-            *claim <= weakest && self.has_room(*member) && !it.processes.contains(&process)
+            *claim <= weakest && self.has_capacity(*member) && !it.processes.contains(&process)
         });
         let Some(&(_, _, member)) = found else {
             return false;
@@ -185,7 +185,10 @@ impl Loads {
     fn place_active(&mut self, task: Task<'_>, placement: &mut Placement) {
         // A process without room never gets room again, so it stays out of the set.
         while let Some((_, process)) = self.by_load.pop_first() {
-            if let Some(member) = self.least_loaded(process).filter(|it| self.has_room(*it)) {
+            if let Some(member) = self
+                .least_loaded(process)
+                .filter(|it| self.has_capacity(*it))
+            {
                 return self.place(task, placement, member);
             }
         }

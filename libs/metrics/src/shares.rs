@@ -60,8 +60,8 @@ impl ShareCounters {
         ];
         let mut by_group = self.by_group.lock();
         let named = by_group.len() - usize::from(by_group.contains_key(""));
-        let has_room = named < groups_max || by_group.contains_key(group);
-        let name = if has_room {
+        let has_capacity = named < groups_max || by_group.contains_key(group);
+        let name = if has_capacity {
             Arc::clone(group)
         } else {
             Arc::default()

@@ -228,10 +228,10 @@ impl<W: Write> SnappyWriter<W> {
 
 impl<W: Write> Write for SnappyWriter<W> {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-        let room = SNAPPY_BLOCK_BYTES - self.plain.len();
-        let taken = buf.len().min(room);
+        let spare = SNAPPY_BLOCK_BYTES - self.plain.len();
+        let taken = buf.len().min(spare);
         self.plain.extend_from_slice(&buf[..taken]);
-        if taken == room {
+        if taken == spare {
             self.write_block()?;
         }
         Ok(taken)

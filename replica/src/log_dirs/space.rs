@@ -21,8 +21,8 @@ const PROBE: &str = ".ottla-probe";
 /// The disk space state of an online directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Room {
-    Ample = 0,
+pub enum DiskSpace {
+    Ok = 0,
     /// Free space is below the warning threshold.
     Low = 1,
     /// Free space is below the reject threshold.
@@ -31,53 +31,53 @@ pub enum Room {
     ReadOnly = 3,
 }
 
-impl Room {
+impl DiskSpace {
     pub fn name(self) -> &'static str {
         match self {
-            Room::Ample => "online",
-            Room::Low => "low",
-            Room::Full => "full",
-            Room::ReadOnly => "read-only",
+            DiskSpace::Ok => "online",
+            DiskSpace::Low => "low",
+            DiskSpace::Full => "full",
+            DiskSpace::ReadOnly => "read-only",
         }
     }
 
     pub fn takes_records(self) -> bool {
-        matches!(self, Room::Ample | Room::Low)
+        matches!(self, DiskSpace::Ok | DiskSpace::Low)
     }
 
     /// Whether free space is below the warning threshold.
-    pub fn is_short(self) -> bool {
-        matches!(self, Room::Low | Room::Full)
+    pub fn is_low(self) -> bool {
+        matches!(self, DiskSpace::Low | DiskSpace::Full)
     }
 
-    fn from_number(number: u8) -> Room {
+    fn from_number(number: u8) -> DiskSpace {
         match number {
-            0 => Room::Ample,
-            1 => Room::Low,
-            2 => Room::Full,
-            _ => Room::ReadOnly,
+            0 => DiskSpace::Ok,
+            1 => DiskSpace::Low,
+            2 => DiskSpace::Full,
+            _ => DiskSpace::ReadOnly,
         }
     }
 
     /// Returns the next state for the given free space.
-    fn next(self, free_bytes: u64, warning_bytes: u64, reject_bytes: u64) -> Room {
+    fn next(self, free_bytes: u64, warning_bytes: u64, reject_bytes: u64) -> DiskSpace {
         let below = |mark: u64, within: bool| {
             let end = if within { mark / RETURN_PART } else { 0 };
             free_bytes < mark.saturating_add(end)
         };
-        if below(reject_bytes, self == Room::Full) {
-            Room::Full
-        } else if below(warning_bytes, self != Room::Ample) {
-            Room::Low
+        if below(reject_bytes, self == DiskSpace::Full) {
+            DiskSpace::Full
+        } else if below(warning_bytes, self != DiskSpace::Ok) {
+            DiskSpace::Low
         } else {
-            Room::Ample
+            DiskSpace::Ok
         }
     }
 }
 
 /// The reason why a directory currently rejects client records or new partitions.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoRoom {
+pub enum NoSpace {
     #[error(
         "the disk of log directory {path} is full: {free_bytes} bytes are free, and records are \
          refused below {reject_bytes}"
@@ -97,7 +97,7 @@ pub enum NoRoom {
 /// The last known space usage of a directory's disk.
 #[derive(Debug)]
 pub struct Space {
-    room: AtomicU8,
+    state: AtomicU8,
     free_bytes: AtomicU64,
     total_bytes: AtomicU64,
     reject_bytes: AtomicU64,
@@ -110,7 +110,7 @@ impl Default for Space {
     /// Assumes ample space until the first check.
     fn default() -> Space {
         Space {
-            room: AtomicU8::new(Room::Ample as u8),
+            state: AtomicU8::new(DiskSpace::Ok as u8),
             free_bytes: AtomicU64::new(u64::MAX),
             total_bytes: AtomicU64::new(u64::MAX),
             reject_bytes: AtomicU64::new(0),
@@ -121,8 +121,8 @@ impl Default for Space {
 }
 
 impl Space {
-    pub fn room(&self) -> Room {
-        Room::from_number(self.room.load(Relaxed))
+    pub fn state(&self) -> DiskSpace {
+        DiskSpace::from_number(self.state.load(Relaxed))
     }
 
     /// Returns the free space as of the last check.
@@ -133,9 +133,9 @@ impl Space {
     /// Returns the free space above both thresholds, as of the last check.
     pub fn spare_bytes(&self) -> u64 {
         let mark = self.warning_bytes.load(Relaxed).max(self.reject_bytes());
-        match self.room() {
-            Room::Ample => self.free_bytes().saturating_sub(mark),
-            Room::Low | Room::Full | Room::ReadOnly => 0,
+        match self.state() {
+            DiskSpace::Ok => self.free_bytes().saturating_sub(mark),
+            DiskSpace::Low | DiskSpace::Full | DiskSpace::ReadOnly => 0,
         }
     }
 
@@ -151,7 +151,7 @@ impl Space {
     pub(super) fn admits(&self, bytes: u64) -> bool {
         let gone = self.taken_bytes.load(Relaxed).saturating_add(bytes);
         let left = self.free_bytes().saturating_sub(gone);
-        self.room().takes_records() && left >= self.reject_bytes()
+        self.state().takes_records() && left >= self.reject_bytes()
     }
 
     /// Accounts for bytes that were written.
@@ -162,12 +162,12 @@ impl Space {
     /// Marks the file system as read-only after a rejected write. The next check probes it with a
     /// write.
     pub fn set_read_only(&self) {
-        self.room.store(Room::ReadOnly as u8, Relaxed);
+        self.state.store(DiskSpace::ReadOnly as u8, Relaxed);
     }
 
     /// Checks the disk's free space. Returns the previous and the new state.
-    pub fn look(&self, disk: &dyn Disk, marks: &DiskMarks) -> io::Result<(Room, Room)> {
-        let before = self.room();
+    pub fn look(&self, disk: &dyn Disk, marks: &DiskMarks) -> io::Result<(DiskSpace, DiskSpace)> {
+        let before = self.state();
         self.taken_bytes.store(0, Relaxed);
         let free = disk.free_bytes()?;
         let total = disk.total_bytes()?;
@@ -178,10 +178,10 @@ impl Space {
         self.reject_bytes.store(reject, Relaxed);
         self.warning_bytes.store(warning, Relaxed);
         let now = match before {
-            Room::ReadOnly if is_read_only(disk) => Room::ReadOnly,
+            DiskSpace::ReadOnly if is_read_only(disk) => DiskSpace::ReadOnly,
             before => before.next(free, warning, reject),
         };
-        self.room.store(now as u8, Relaxed);
+        self.state.store(now as u8, Relaxed);
         Ok((before, now))
     }
 }
@@ -214,21 +214,21 @@ mod tests {
 
     #[test]
     fn states_begin_at_their_marks_and_end_a_little_above() {
-        let mut room = Room::Ample;
+        let mut state = DiskSpace::Ok;
         let mut step = |free| {
-            room = room.next(free, 800, 80);
-            room
+            state = state.next(free, 800, 80);
+            state
         };
-        assert_eq!(step(800), Room::Ample);
-        assert_eq!(step(799), Room::Low);
-        assert_eq!(step(899), Room::Low, "not yet");
-        assert_eq!(step(900), Room::Ample);
-        assert_eq!(step(79), Room::Full);
-        assert_eq!(step(89), Room::Full);
-        assert_eq!(step(90), Room::Low);
-        assert_eq!(step(80), Room::Low);
-        assert_eq!(step(10_000), Room::Ample);
-        assert_eq!(room.next(5, 0, 0), Room::Ample, "marks of 0 are none");
+        assert_eq!(step(800), DiskSpace::Ok);
+        assert_eq!(step(799), DiskSpace::Low);
+        assert_eq!(step(899), DiskSpace::Low, "not yet");
+        assert_eq!(step(900), DiskSpace::Ok);
+        assert_eq!(step(79), DiskSpace::Full);
+        assert_eq!(step(89), DiskSpace::Full);
+        assert_eq!(step(90), DiskSpace::Low);
+        assert_eq!(step(80), DiskSpace::Low);
+        assert_eq!(step(10_000), DiskSpace::Ok);
+        assert_eq!(state.next(5, 0, 0), DiskSpace::Ok, "marks of 0 are none");
     }
 
     #[test]
@@ -243,7 +243,7 @@ mod tests {
         };
         assert_eq!(
             space.look(&disk, &marks).unwrap(),
-            (Room::Ample, Room::Ample)
+            (DiskSpace::Ok, DiskSpace::Ok)
         );
         assert!(space.admits(9_000) && !space.admits(9_001));
         assert_eq!(space.spare_bytes(), 8_000);
@@ -254,7 +254,7 @@ mod tests {
         disk.set_capacity_bytes(Some(999));
         assert_eq!(
             space.look(&disk, &marks).unwrap(),
-            (Room::Ample, Room::Full)
+            (DiskSpace::Ok, DiskSpace::Full)
         );
         assert!(!space.admits(0));
     }
@@ -267,10 +267,10 @@ mod tests {
         space.set_read_only();
         assert!(!space.admits(1));
         let (_, now) = space.look(&disk, &marks).unwrap();
-        assert_eq!(now, Room::ReadOnly);
+        assert_eq!(now, DiskSpace::ReadOnly);
         disk.set_read_only(false);
         let (before, now) = space.look(&disk, &marks).unwrap();
-        assert_eq!((before, now), (Room::ReadOnly, Room::Ample));
+        assert_eq!((before, now), (DiskSpace::ReadOnly, DiskSpace::Ok));
         assert!(space.admits(1) && !disk.exists(PROBE).unwrap());
     }
 }

@@ -96,13 +96,13 @@ impl Partition {
             let wait_ms = late_ms
                 .saturating_add(inner.config.segment_ms)
                 .saturating_mul(2);
-            let is_short = inner.dir_assignment.space.room().is_short();
+            let is_low = inner.dir_assignment.space.state().is_low();
             // On a follower, the leader determines when records leave the topic's state.
-            let follows = window_ms > 0 && !is_short && !inner.state.is_led_here();
+            let follows = window_ms > 0 && !is_low && !inner.state.is_led_here();
             let is_retained_by_tier = inner.is_retained_by_tier();
             let log = inner.log_mut()?;
             log.release_expired(now_ms.saturating_sub(window_ms), now_ms);
-            if is_short {
+            if is_low {
                 log.forget_expired(Offset(i64::MAX));
             }
             if is_retained_by_tier {
@@ -121,7 +121,7 @@ impl Partition {
             let mut expired = log.expired(&retention, end, now_ms)?;
             let wanted = expired.as_ref().map(|expired| expired.log_start_offset);
             let cleared_to = cleared_to.map(|to| to.max(log.log_start_offset()));
-            let stop = cleared_to.filter(|to| !is_short && wanted > Some(*to));
+            let stop = cleared_to.filter(|to| !is_low && wanted > Some(*to));
             if let Some(stop) = stop {
                 expired = guarded(log, &retention, wait_ms, stop, end, now_ms)?;
             }
@@ -157,7 +157,7 @@ impl Partition {
                 );
                 return;
             }
-            if inner.dir_assignment.space.room().is_short() {
+            if inner.dir_assignment.space.state().is_low() {
                 self.note_deletion(inner);
             } else {
                 self.note_expiry(inner);

@@ -210,19 +210,19 @@ impl Partition {
             inner.check_not_held()?;
             let marks = inner.marks()?;
             let config = Arc::clone(&inner.config);
-            let is_short = inner.dir_assignment.space.room().is_short();
+            let is_low = inner.dir_assignment.space.state().is_low();
             let log = inner.log_mut()?;
             let local = limits(config.local_retention_ms(), config.local_retention_bytes());
             let active_bytes = log.size_bytes() - log.sealed_bytes();
             let passed_to = log.exceeding(&local, marks.high_watermark, now_ms)?;
             if active_bytes > 0 && passed_to == marks.log_end_offset
-                || is_short && active_bytes >= object_bytes
+                || is_low && active_bytes >= object_bytes
             {
                 log.seal_active_segment(now_ms)?;
                 effects.found_nothing = false;
             }
             let sealed_to = log.segment_start(marks.last_stable_offset);
-            if is_short || config.copy_lag_ms() == Some(0) || config.copy_lag_bytes() == Some(0) {
+            if is_low || config.copy_lag_ms() == Some(0) || config.copy_lag_bytes() == Some(0) {
                 return Ok(sealed_to);
             }
             let lag = limits(config.copy_lag_ms(), config.copy_lag_bytes());
@@ -236,11 +236,11 @@ impl Partition {
         self.with_lock_timeout(|inner, effects| {
             effects.found_nothing = true;
             let config = Arc::clone(&inner.config);
-            let is_short = inner.dir_assignment.space.room().is_short();
+            let is_low = inner.dir_assignment.space.state().is_low();
             let copied_to = inner.copied_and_releasable_to()?;
             let log = inner.log_mut()?;
             let local = limits(config.local_retention_ms(), config.local_retention_bytes());
-            let end = match is_short {
+            let end = match is_low {
                 true => copied_to,
                 false => log.exceeding(&local, copied_to, now_ms)?,
             };

@@ -173,10 +173,10 @@ impl Cache {
         now: Instant,
     ) -> Option<Reservation> {
         let mut evictable = None;
-        while !memory.has_room(purpose, size_bytes) {
+        while !memory.has_capacity(purpose, size_bytes) {
             let key = evictable.get_or_insert_with(|| self.evictable(now)).pop()?;
             // The eviction of a chunk makes no room in the share of the index.
-            if key.position == 0 || memory.has_index_room(purpose, size_bytes) {
+            if key.position == 0 || memory.has_index_capacity(purpose, size_bytes) {
                 self.evict(&key);
             }
         }

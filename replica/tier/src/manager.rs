@@ -88,8 +88,8 @@ impl ManagerTask {
         let tier = &self.tier;
         for partition in tier.partitions.all() {
             let is_urgent = || {
-                let is_short = partition.log_dir().space.room().is_short();
-                is_short || partition.is_behind_tier()
+                let is_low = partition.log_dir().space.state().is_low();
+                is_low || partition.is_behind_tier()
             };
             let Some(view) = (is_round || is_urgent()).then(|| partition.tier_view()) else {
                 continue;

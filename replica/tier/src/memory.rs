@@ -66,12 +66,12 @@ impl Memory {
     }
 
     /// Whether a part of the index fits into the index's share. Anything else does.
-    pub(crate) fn has_index_room(&self, purpose: Purpose, size_bytes: u64) -> bool {
+    pub(crate) fn has_index_capacity(&self, purpose: Purpose, size_bytes: u64) -> bool {
         let mut shares = INDEX_SHARES.into_iter();
         shares.all(|(last, eighths)| last < purpose || self.fits(size_bytes, last, eighths))
     }
 
-    pub(crate) fn has_room(&self, purpose: Purpose, size_bytes: u64) -> bool {
+    pub(crate) fn has_capacity(&self, purpose: Purpose, size_bytes: u64) -> bool {
         let fits_purpose = match purpose {
             // Copies need these too, so they get more room than the records of slow readers.
             Purpose::Root | Purpose::Page => self.fits(size_bytes, Purpose::Chunk, 7),
@@ -86,7 +86,7 @@ impl Memory {
             },
         };
         fits_purpose
-            && self.has_index_room(purpose, size_bytes)
+            && self.has_index_capacity(purpose, size_bytes)
             && self.fits(size_bytes, Purpose::Copy, 8)
     }
 

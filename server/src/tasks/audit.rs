@@ -170,9 +170,9 @@ impl AuditWriter {
         }
         if rights.audit_topic.is_some() {
             let mut backlog = self.backlog.lock();
-            let room = BACKLOG_MAX - backlog.len();
-            lost += lines.len().saturating_sub(room);
-            backlog.extend(lines.into_iter().take(room));
+            let spare = BACKLOG_MAX - backlog.len();
+            lost += lines.len().saturating_sub(spare);
+            backlog.extend(lines.into_iter().take(spare));
         }
         self.metrics.audit_lost(lost);
     }

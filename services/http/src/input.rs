@@ -121,7 +121,7 @@ where
 pub(crate) struct Text {
     pub(crate) utf8: Vec<u8>,
     /// This body's share of the memory budget for large bodies.
-    pub(crate) room: Option<OwnedSemaphorePermit>,
+    pub(crate) memory_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Text {
@@ -132,29 +132,33 @@ impl Text {
     ) -> Answer<Text> {
         let announced = body.size_hint().exact().unwrap_or(bytes_max as u64);
         let read = async {
-            let room = match announced.min(bytes_max as u64) {
+            let memory_permit = match announced.min(bytes_max as u64) {
                 small if small <= BODY_BYTES_MAX as u64 => None,
                 large => Arc::clone(&node.large_bodies)
                     .acquire_many_owned(large as u32)
                     .await
                     .ok(),
             };
-            (room, to_bytes(body, bytes_max).await)
+            (memory_permit, to_bytes(body, bytes_max).await)
         };
-        let (room, bytes) = tokio::time::timeout(BODY_TIMEOUT, read)
-            .await
-            .map_err(|_| {
-                let detail = format!("the body was not read within {BODY_TIMEOUT:?}");
-                Problem::usage(detail)
-                    .with_status(StatusCode::REQUEST_TIMEOUT, "send the request again")
-            })?;
+        let (memory_permit, bytes) =
+            tokio::time::timeout(BODY_TIMEOUT, read)
+                .await
+                .map_err(|_| {
+                    let detail = format!("the body was not read within {BODY_TIMEOUT:?}");
+                    Problem::usage(detail)
+                        .with_status(StatusCode::REQUEST_TIMEOUT, "send the request again")
+                })?;
         // The only other possible cause is a broken connection, and then the response is never
         // read.
         let bytes: Bytes = bytes.map_err(|_| too_large(bytes_max))?;
         let utf8 = as_utf8(bytes.into());
         let utf8 =
             utf8.map_err(|why| Problem::usage(format!("the body is not valid text: {why}")))?;
-        Ok(Text { utf8, room })
+        Ok(Text {
+            utf8,
+            memory_permit,
+        })
     }
 }
 

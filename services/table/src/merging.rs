@@ -22,9 +22,9 @@ pub(crate) fn choose<'a>(
     let full = classes.into_iter().rfind(|it| it.len() >= CLASS_FILES_MAX);
     let mut total_bytes = 0;
     let chosen = full.into_iter().flatten().take_while(|(_, size_bytes)| {
-        let has_room = total_bytes < file_bytes as u64;
+        let has_capacity = total_bytes < file_bytes as u64;
         total_bytes += size_bytes;
-        has_room
+        has_capacity
     });
     chosen.map(|(location, _)| location.clone()).collect()
 }

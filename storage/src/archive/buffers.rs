@@ -13,10 +13,10 @@ pub struct BufferPool(Arc<Mutex<Vec<Vec<u8>>>>);
 
 impl BufferPool {
     /// Returns an empty buffer. Pass it to [`BufferPool::freeze`] after filling it.
-    pub fn take(&self, room_bytes: usize) -> Vec<u8> {
+    pub fn take(&self, available_bytes: usize) -> Vec<u8> {
         let mut buffer = self.0.lock().pop().unwrap_or_default();
         buffer.clear();
-        buffer.reserve_exact(room_bytes);
+        buffer.reserve_exact(available_bytes);
         buffer
     }
 

@@ -92,7 +92,7 @@ impl Log {
             && self.segments.last().is_some_and(|s| s.size_bytes > 0)
             && self.load_active().is_ok()
             && self.trim_leftovers().is_ok();
-        if !ready || !self.index_has_room(batches.len()) {
+        if !ready || !self.index_has_capacity(batches.len()) {
             return predicted;
         }
         let mut size_bytes = 0;
@@ -113,7 +113,7 @@ impl Log {
     }
 
     /// Whether this many batches fit into the active segment's index without forcing a roll.
-    fn index_has_room(&self, batches: usize) -> bool {
+    fn index_has_capacity(&self, batches: usize) -> bool {
         let most = u32::try_from(batches * ENTRY_BYTES_MAX).unwrap_or(u32::MAX);
         let limit = self.config.segment_index_bytes.saturating_sub(most);
         let index = self.segments.last().and_then(|s| s.loaded_index());

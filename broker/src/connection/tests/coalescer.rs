@@ -19,9 +19,9 @@ impl Wire {
         while !rest.is_empty() {
             let buffer = self.connection.read_buffer();
             buffer.reserve(rest.len());
-            let room = (buffer.capacity() - buffer.len()).min(rest.len());
-            buffer.put_slice(&rest[..room]);
-            rest = &rest[room..];
+            let spare = (buffer.capacity() - buffer.len()).min(rest.len());
+            buffer.put_slice(&rest[..spare]);
+            rest = &rest[spare..];
             self.connection.note_received(self.now);
         }
         self.work();

@@ -27,7 +27,7 @@ use ottla_protocol::produce_view::{PRODUCE_KEY, ProducePartition, ProduceView};
 use ottla_protocol::produce_writer::{ProducePartitionResponse, ProduceWriter};
 use ottla_protocol::types::Offset;
 use ottla_replica::flusher::Job;
-use ottla_replica::log_dirs::NoRoom;
+use ottla_replica::log_dirs::NoSpace;
 use ottla_replica::metadata::TopicKey;
 use ottla_replica::partition::map::HostedTopic;
 use ottla_replica::partition::{Appended, CommitCondition, Partition, PartitionError};
@@ -396,7 +396,7 @@ impl Produce {
         partition.counters.produce_failed();
         self.broker.metrics.request_error(PRODUCE_KEY, code.code());
         let mut message = refused.to_string();
-        if let Refused::Partition(PartitionError::NoRoom(NoRoom::Full { .. })) = refused
+        if let Refused::Partition(PartitionError::NoSpace(NoSpace::Full { .. })) = refused
             && let Some(why) = crate::observe::tier::obstacle(&self.broker, partition)
         {
             message = format!("{message}; tiered storage cannot free space: {why}");

@@ -28,8 +28,8 @@ pub fn handle(
     if names.is_empty() {
         return Reply::Now(CreatePartitionsResponse::default());
     }
-    if let Err(no_room) = topics.log_dirs.room_for_more() {
-        return Reply::Now(response(&names, |_| Err(no_room.clone().into())));
+    if let Err(no_space) = topics.log_dirs.check_space_for_partitions() {
+        return Reply::Now(response(&names, |_| Err(no_space.clone().into())));
     }
     let cordoned = topics.takes_more().err();
     let needs_place = |topic: &&CreatePartitionsTopic| cordoned.is_some() && grows(&topics, topic);
@@ -56,7 +56,7 @@ pub fn handle(
                 "this topic holds the schemas of the registry, which needs exactly one partition",
             )),
             // The topic was not submitted, because no log directory accepts new partitions.
-            Some(no_room) if placeless.contains(name) => Err(no_room.clone().into()),
+            Some(no_space) if placeless.contains(name) => Err(no_space.clone().into()),
             _ => result_for(&results, name),
         })
     })

@@ -109,7 +109,7 @@ fn new_topic(topics: &Topics<'_>, topic: &CreatableTopic) -> Result<NewTopic, Fa
         if topic.assignments.is_empty() {
             topics.takes_more()?;
         }
-        topics.log_dirs.room_for_more()?;
+        topics.log_dirs.check_space_for_partitions()?;
     }
     let assignments = topic.assignments.iter().map(|assigned| {
         (

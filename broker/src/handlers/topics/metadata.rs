@@ -210,7 +210,7 @@ fn asked(request: &MetadataView<'_>, version: i16) -> Asked {
 fn creatable(topics: &Topics<'_>, asked: &Asked, image: &MetadataImage) -> Vec<Arc<str>> {
     // While no log directory accepts new partitions, the topic stays unknown and the client
     // retries.
-    if topics.log_dirs.room_for_more().is_err() || topics.takes_more().is_err() {
+    if topics.log_dirs.check_space_for_partitions().is_err() || topics.takes_more().is_err() {
         return Vec::new();
     }
     let names = asked.creatable_names();

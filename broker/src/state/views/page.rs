@@ -29,7 +29,7 @@ pub(crate) struct Page {
     /// The view's offsets, with the cut as the high watermark.
     pub(crate) marks: Watermarks,
     /// The space left in the whole response.
-    pub(crate) room_bytes: u32,
+    pub(crate) available_bytes: u32,
 }
 
 impl fmt::Debug for Page {
@@ -94,7 +94,7 @@ impl Page {
             self.view.fail(&error, states.clock.now())
         })?;
         let size_bytes = batches.iter().map(|bytes| bytes.len() as u64).sum();
-        if size_bytes > u64::from(self.room_bytes) && !from.at_least_one {
+        if size_bytes > u64::from(self.available_bytes) && !from.at_least_one {
             return Ok(Page::nothing(self.marks, from.offset));
         }
         Ok(PartitionRead {
@@ -121,7 +121,7 @@ impl Page {
         let last = self.last_offset();
         let mut batches = Vec::new();
         if last >= 0 {
-            let max_bytes = from.max_bytes.min(self.room_bytes);
+            let max_bytes = from.max_bytes.min(self.available_bytes);
             let query = self
                 .state
                 .query(self.partition, from.offset.0.min(last), max_bytes);

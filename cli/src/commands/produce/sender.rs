@@ -221,15 +221,15 @@ impl Sender {
             self.tally.refuse(number, &why);
             return Ok(());
         }
-        let room = self.batch_size_bytes;
+        let batch_size_bytes = self.batch_size_bytes;
         let size_bytes = record.size_bytes();
         let waiting = self.pending.get(&partition);
-        if waiting.is_some_and(|waiting| waiting.size_bytes + size_bytes > room) {
+        if waiting.is_some_and(|waiting| waiting.size_bytes + size_bytes > batch_size_bytes) {
             self.send(partition)?;
         }
         let pending = self.pending.entry(partition).or_default();
         pending.push(number, record);
-        if pending.size_bytes >= room {
+        if pending.size_bytes >= batch_size_bytes {
             self.send(partition)?;
         }
         Ok(())

@@ -59,15 +59,17 @@ where
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Refusal> {
         let node = Arc::<Node>::from_ref(state);
-        let Text { utf8, room } =
-            Text::read(request.into_body(), SCHEMA_BODY_BYTES_MAX, &node).await?;
-        let is_large = room.is_some();
+        let Text {
+            utf8,
+            memory_permit,
+        } = Text::read(request.into_body(), SCHEMA_BODY_BYTES_MAX, &node).await?;
+        let is_large = memory_permit.is_some();
         let parse = move || -> Answer<Self> {
             let schema = object(&utf8, "the body")?;
             if IS_STORED {
                 refuse_dry_run_in_body(&utf8)?;
             }
-            Ok(SchemaBody(schema, room))
+            Ok(SchemaBody(schema, memory_permit))
         };
         Ok(if is_large {
             run_blocking(&node.schema_reads, parse).await?

@@ -200,7 +200,7 @@ pub(super) async fn with_metadata(
 pub(super) async fn lookup(
     caller: Caller,
     Params(params): Params<Normalize<One>>,
-    SchemaBody(schema, _room): SchemaBody<NewSchema>,
+    SchemaBody(schema, _memory_permit): SchemaBody<NewSchema>,
 ) -> Reply {
     let reply = caller.lookup(move |caller, view| {
         let size_bytes = schema.schema.as_ref().map_or(0, |text| text.len());
@@ -223,7 +223,7 @@ pub(super) async fn lookup(
 pub(super) async fn check(
     caller: Caller,
     Params(params): Params<Normalize<Verbose>>,
-    SchemaBody(schema, _room): SchemaBody<NewSchema>,
+    SchemaBody(schema, _memory_permit): SchemaBody<NewSchema>,
 ) -> Reply {
     let version = caller
         .names
@@ -249,7 +249,7 @@ pub(super) async fn check(
 pub(super) async fn register(
     caller: Caller,
     Params(params): Params<Normalize<Registration>>,
-    SchemaBody(schema, _room): SchemaBody<NewSchema, true>,
+    SchemaBody(schema, _memory_permit): SchemaBody<NewSchema, true>,
 ) -> Reply {
     let mut command = Register {
         subject: caller.names.subject.clone(),

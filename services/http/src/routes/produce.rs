@@ -104,7 +104,10 @@ pub(crate) async fn produce(
     let key: Option<Arc<str>> = key.map(|key| key.as_bytes().escape_ascii().to_string().into());
     key.iter()
         .try_for_each(|key| check_name(IDEMPOTENCY_KEY, key))?;
-    let Text { utf8, room } = Text::read(request.into_body(), LARGE_BODY_BYTES_MAX, &node).await?;
+    let Text {
+        utf8,
+        memory_permit,
+    } = Text::read(request.into_body(), LARGE_BODY_BYTES_MAX, &node).await?;
     let parsed = ProduceBody::parse(&utf8)?;
     if options
         .transactional
@@ -128,7 +131,7 @@ pub(crate) async fn produce(
     // A separate task continues after the client disconnects, so that a retry finds the cached
     // response.
     let stored = tokio::spawn(panics::catch_async(async move {
-        let _held_until_done = (room, permit);
+        let _held_until_done = (memory_permit, permit);
         let store = async {
             let parsed = options.encode(&node, &topic, parsed).await?;
             store(&producers, &node, &topic, parsed).await

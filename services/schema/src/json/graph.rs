@@ -88,7 +88,7 @@ impl Graph {
     /// wherever the set of evaluated members does not depend on the document.
     pub(super) fn settle_unevaluated(&mut self) {
         // Limit the memory: each inheriting node gets its own copy of the inherited names.
-        let mut room: usize = 1 << 20;
+        let mut budget: usize = 1 << 20;
         for id in 0..self.0.len() {
             let alone = self.at(id).in_place().next().is_none();
             let ones = &mut self.0[id].ones;
@@ -98,9 +98,9 @@ impl Graph {
             {
                 ones.entry("items").or_insert(rest);
             }
-            if room > 0
+            if budget > 0
                 && let Some(&rest) = ones.get("unevaluatedProperties")
-                && let Some(inherited) = self.inherited(id, &mut room)
+                && let Some(inherited) = self.inherited(id, &mut budget)
             {
                 let node = &mut self.0[id];
                 for (word, name) in inherited {
@@ -116,13 +116,13 @@ impl Graph {
         }
     }
 
-    fn inherited(&self, id: usize, room: &mut usize) -> Option<Vec<(&'static str, String)>> {
+    fn inherited(&self, id: usize, budget: &mut usize) -> Option<Vec<(&'static str, String)>> {
         let parts = self.at(id).conjuncts();
         let mut names = Vec::new();
-        *room = room.saturating_sub(parts.len());
+        *budget = budget.saturating_sub(parts.len());
         for part in parts {
             for (word, name, _) in part.node().edges() {
-                *room = room.saturating_sub(1 + name.len());
+                *budget = budget.saturating_sub(1 + name.len());
                 match word {
                     "properties" | "patternProperties" => names.push((word, name.to_owned())),
                     "unevaluatedProperties" if part.id != id => return None,

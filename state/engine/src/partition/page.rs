@@ -27,7 +27,7 @@ impl Packer {
 
     /// Returns true if adding `record` keeps the size within `max_bytes`. The first record always
     /// fits.
-    pub(super) fn has_room(&self, record: &RecordRef<'_>, max_bytes: u32) -> bool {
+    pub(super) fn has_capacity(&self, record: &RecordRef<'_>, max_bytes: u32) -> bool {
         // Allow for the record's length field and both its deltas to grow.
         let most = BATCH_HEADER_BYTES + record.size_bytes() + 20;
         self.size_bytes() == 0 || self.size_bytes() + most <= max_bytes as usize

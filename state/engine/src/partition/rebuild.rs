@@ -257,7 +257,7 @@ impl Rebuild<'_> {
     fn page(&self, offsets: &Offsets, max_bytes: u32) -> Result<Batches, Refusal> {
         let mut packer = Packer::default();
         self.records_at(offsets, |record| {
-            if packer.has_room(record, max_bytes) {
+            if packer.has_capacity(record, max_bytes) {
                 packer.push(record).map(|()| true)
             } else {
                 Ok(false)

@@ -69,15 +69,15 @@ pub(super) fn encode_frames(position: u64, skew_ms: Option<i64>, mut spans: &[Sp
     let mut out = BytesMut::new();
     let mut body = BytesMut::new();
     while !spans.is_empty() {
-        let room = (PAGE_BYTES - (position + out.len() as u64) % PAGE_BYTES) as usize;
+        let spare = (PAGE_BYTES - (position + out.len() as u64) % PAGE_BYTES) as usize;
         body.clear();
         match put_times(
             &mut body,
             skew_ms,
             spans,
-            room.saturating_sub(FRAME_HEAD_BYTES),
+            spare.saturating_sub(FRAME_HEAD_BYTES),
         ) {
-            0 => out.put_bytes(0, room),
+            0 => out.put_bytes(0, spare),
             count => {
                 put_frame(&mut out, &body);
                 spans = &spans[count..];

@@ -61,9 +61,9 @@ impl World {
             self.elect_preferred();
         }
         if self.occurs(operator_plan.full_disks) {
-            let (at, has_room) = (self.victim(), self.rng.random());
+            let (at, has_capacity) = (self.victim(), self.rng.random());
             let lasts = Duration::from_millis(self.rng.random_range(500..9_000));
-            self.fill_disk(at, has_room, lasts);
+            self.fill_disk(at, has_capacity, lasts);
         }
         if self.occurs(operator_plan.hung_disks) {
             let at = self.victim();
@@ -86,19 +86,26 @@ impl World {
         }
     }
 
-    /// Fills a machine's disks. With `has_room` some space stays free, but less than the threshold
+    /// Fills a machine's disks. With `has_capacity` some space stays free, but less than the threshold
     /// at which records are rejected.
-    pub(super) fn fill_disk(&mut self, at: usize, has_room: bool, lasts: Duration) {
+    pub(super) fn fill_disk(&mut self, at: usize, has_capacity: bool, lasts: Duration) {
         let machine = &mut self.machines[at];
         machine.full_until = Some(self.clock.elapsed() + lasts);
         for disk in machine.disks() {
             disk.set_capacity_bytes(Some(u64::MAX));
             let used = u64::MAX - disk.free_bytes().expect("the disk works");
-            let left = if has_room { super::REJECT_BYTES / 2 } else { 0 };
+            let left = if has_capacity {
+                super::REJECT_BYTES / 2
+            } else {
+                0
+            };
             disk.set_capacity_bytes(Some(used + left));
         }
         self.summary.full_disks += 1;
-        self.note(format!("broker {}: full for {lasts:?}, {has_room}", at + 1));
+        self.note(format!(
+            "broker {}: full for {lasts:?}, {has_capacity}",
+            at + 1
+        ));
     }
 
     pub(super) fn hang_disk(&mut self, at: usize, lasts: Duration) {

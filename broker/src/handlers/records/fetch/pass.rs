@@ -260,7 +260,7 @@ impl FetchState {
         let from = self.read_from(index);
         let seen = view.changes();
         let size_bytes = u32::try_from(self.size_bytes).unwrap_or(u32::MAX);
-        let room_bytes = self
+        let available_bytes = self
             .max_bytes
             .min(
                 logs.broker
@@ -273,7 +273,7 @@ impl FetchState {
             .cold_result
             .take_if(|cold_result| cold_result.index == index);
         let look = match cold_result.map(|cold_result| cold_result.outcome) {
-            None => of_view::look(logs, &view, partition, &from, room_bytes),
+            None => of_view::look(logs, &view, partition, &from, available_bytes),
             Some(Outcome::Viewed(Ok(read))) => Look::Found(Found::Read(read)),
             Some(Outcome::Viewed(Err(error))) => Look::Found(Found::Failed(error, None)),
             Some(_) => Look::Found(Found::Failed(ReadRefused::Lost.error_code(), None)),
@@ -282,7 +282,7 @@ impl FetchState {
             Look::Found(Found::Read(mut read)) if !read.is_partial => {
                 let is_first = self.ending_bytes == 0;
                 self.ending_bytes += read.size_bytes;
-                if !is_first && self.ending_bytes > u64::from(room_bytes) {
+                if !is_first && self.ending_bytes > u64::from(available_bytes) {
                     read = Page::nothing(read.marks, from.offset);
                 }
                 self.found[index] = Found::Read(read);

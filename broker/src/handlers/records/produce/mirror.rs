@@ -151,7 +151,7 @@ impl Produce {
                 // The link stays behind the hold, unless the disk is low on space.
                 let may_pass_hold = !at.is_lost
                     && !partition.config().is_being_restored
-                    && partition.log_dir().space.room().is_short();
+                    && partition.log_dir().space.state().is_low();
                 let range = BatchRange::check(at, task.batches, times.1)?;
                 let arrange = |done| flush.arrange_replicated(&partition, done);
                 let (appended, has_risen) = partition.append_batch_range(range, arrange, times)?;

@@ -27,14 +27,14 @@ pub(in crate::handlers::records::fetch) enum Look {
     ToRead(Arc<Partition>, Page),
 }
 
-/// Looks up a view partition without blocking. `room_bytes` is the space left in the whole
+/// Looks up a view partition without blocking. `available_bytes` is the space left in the whole
 /// response.
 pub(in crate::handlers::records::fetch) fn look(
     logs: &Logs<'_>,
     view: &Arc<View>,
     index: i32,
     from: &ReadFrom,
-    room_bytes: u32,
+    available_bytes: u32,
 ) -> Look {
     let (partition, marks) = match leader_partition(logs, view, index, from) {
         Ok(led) => led,
@@ -58,7 +58,7 @@ pub(in crate::handlers::records::fetch) fn look(
         ..marks
     };
     let nothing = Found::Read(Page::nothing(marks, from.offset));
-    if from.offset == end || (room_bytes < PAGE_BYTES_MIN && !from.at_least_one) {
+    if from.offset == end || (available_bytes < PAGE_BYTES_MIN && !from.at_least_one) {
         return Look::Found(nothing);
     }
     let Some(state) = views.state(view, now) else {
@@ -69,7 +69,7 @@ pub(in crate::handlers::records::fetch) fn look(
         state,
         partition: index,
         marks,
-        room_bytes,
+        available_bytes,
     };
     Look::ToRead(partition, page)
 }
