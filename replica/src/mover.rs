@@ -213,7 +213,7 @@ impl Move<'_> {
         self.catch_up(to, &mut copy)?;
         copy.sync_everything()?;
         self.catch_up(to, &mut copy)?;
-        self.partition.hold()?;
+        self.partition.pause()?;
         let swapped = self.finish(to, &mut copy, folder);
         match swapped {
             Ok(()) => self.take_place(copy, to),
@@ -221,7 +221,7 @@ impl Move<'_> {
                 if matches!(error, MoveError::Stranded(_)) {
                     self.partition.take_offline();
                 }
-                if self.partition.release() {
+                if self.partition.resume() {
                     self.task.flush.push(Job::Flush(Arc::clone(self.partition)));
                 }
                 Err(error)

@@ -274,9 +274,9 @@ struct Inner {
     /// Set while the partition is being moved to another directory.
     moving: Option<Moving>,
     /// Set during the last step of a move, when writes and flushes are paused.
-    held: bool,
+    is_paused: bool,
     /// Whether a flush was requested while flushes were paused.
-    flush_held: bool,
+    is_flush_deferred: bool,
     /// The number of running flushes and checkpoints.
     flushing: u32,
     /// Whether this replica leads a released mirror that still has open transactions from its
@@ -372,8 +372,8 @@ impl Partition {
             log_start_wanted: Offset::ZERO,
             used: false,
             moving: None,
-            held: false,
-            flush_held: false,
+            is_paused: false,
+            is_flush_deferred: false,
             flushing: 0,
             owes_aborts: false,
             tier: None,
@@ -816,7 +816,7 @@ impl Partition {
     /// is in the last step of a move.
     pub(crate) fn close_unless_moving(&self, dir: &Arc<LogDir>) -> Option<Result<(), LogError>> {
         self.with(|inner, effects| {
-            let stays = !inner.held && Arc::ptr_eq(inner.dir_assignment.dir(), dir);
+            let stays = !inner.is_paused && Arc::ptr_eq(inner.dir_assignment.dir(), dir);
             stays.then(|| self.close_locked(inner, effects, false))
         })
     }

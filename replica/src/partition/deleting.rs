@@ -21,7 +21,7 @@ impl Partition {
     /// caller must make the change durable.
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
         self.with_lock_timeout(|inner, effects| {
-            inner.check_not_held()?;
+            inner.check_not_paused()?;
             inner.check_leads()?;
             let marks = inner.marks()?;
             let before = before.unwrap_or(marks.high_watermark);

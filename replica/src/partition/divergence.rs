@@ -47,7 +47,7 @@ impl Partition {
     ) -> Result<Truncation, PartitionError> {
         self.with(|inner, _| {
             inner.check_follows(epoch)?;
-            inner.check_not_held()?;
+            inner.check_not_paused()?;
             let high_watermark = inner.state.high_watermark();
             let log = inner.log_mut()?;
             let mut end = divergence.end_offset.min(log.log_end_offset());
@@ -91,7 +91,7 @@ impl Partition {
     pub fn resign(&self, epoch: LeaderEpoch, offset: Offset) -> Result<bool, PartitionError> {
         self.with_lock_timeout(|inner, effects| {
             inner.check_leads()?;
-            inner.check_not_held()?;
+            inner.check_not_paused()?;
             let state = &inner.state;
             let began = inner.state.epoch_start_offset();
             let has_acknowledged =

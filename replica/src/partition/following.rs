@@ -115,7 +115,7 @@ impl Partition {
         self.inherit_compaction(compaction, purged_below.unwrap_or(compaction.below))?;
         let (done, is_crowded) = self.with_lock_timeout(|inner, effects| {
             inner.check_follows(epoch)?;
-            inner.check_not_held()?;
+            inner.check_not_paused()?;
             if batches
                 .first()
                 .is_some_and(|first| first.header().base_offset < end)
@@ -262,7 +262,7 @@ impl Partition {
     ) -> Result<(), PartitionError> {
         self.with(|inner, _| {
             inner.check_follows(epoch)?;
-            inner.check_not_held()?;
+            inner.check_not_paused()?;
             inner.log_mut()?.truncate_fully_and_start_at(offset)?;
             inner.state.restarted(offset);
             self.changed();

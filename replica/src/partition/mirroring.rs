@@ -176,7 +176,7 @@ impl Partition {
                 effects.found_nothing = true;
                 return Ok(());
             }
-            inner.check_not_held()?;
+            inner.check_not_paused()?;
             let epoch = inner.state.leader_epoch();
             let from = inner.log()?.log_end_offset();
             let markers = inner
@@ -260,7 +260,7 @@ impl Inner {
     }
 
     fn check_mirrors(&self, epoch: LeaderEpoch, end: Offset) -> Result<(), PartitionError> {
-        self.check_not_held()?;
+        self.check_not_paused()?;
         self.check_leads()?;
         match self.log()?.log_end_offset() {
             _ if !self.is_mirror() => Err(PartitionError::NoMirror),

@@ -51,7 +51,7 @@ impl Partition {
             {
                 return Ok(None);
             }
-            if inner.held {
+            if inner.is_paused {
                 return Err(PartitionError::Moving);
             }
             inner.moving = None;
@@ -155,11 +155,11 @@ impl Partition {
         })
     }
 
-    /// Pauses appends and flushes until [`Partition::release`] or [`Partition::take_place`].
-    pub fn hold(&self) -> Result<(), PartitionError> {
+    /// Pauses appends and flushes until [`Partition::resume`] or [`Partition::take_place`].
+    pub fn pause(&self) -> Result<(), PartitionError> {
         self.with(|inner, _| {
             inner.log()?;
-            inner.held = true;
+            inner.is_paused = true;
             Ok(())
         })
     }
@@ -170,10 +170,10 @@ impl Partition {
     }
 
     /// Resumes writes. Returns true if a flush was requested in the meantime.
-    pub fn release(&self) -> bool {
+    pub fn resume(&self) -> bool {
         self.with(|inner, _| {
-            inner.held = false;
-            std::mem::take(&mut inner.flush_held)
+            inner.is_paused = false;
+            std::mem::take(&mut inner.is_flush_deferred)
         })
     }
 
@@ -191,7 +191,7 @@ impl Partition {
     }
 
     /// Replaces the log with the copy, which must be fully durable. Returns the same as
-    /// [`Partition::release`]. The caller removes the old log's files.
+    /// [`Partition::resume`]. The caller removes the old log's files.
     pub fn take_place(&self, mut copy: Log, dir: &Arc<LogDir>) -> Result<bool, PartitionError> {
         self.with(|inner, effects| {
             let original = inner.log()?;
@@ -206,20 +206,20 @@ impl Partition {
             inner.dir_assignment.marks_moved.raise();
             inner.moving = None;
             self.bound_for.store(None);
-            inner.held = false;
+            inner.is_paused = false;
             let readable = inner.state.synced(inner.state.log_end());
             self.became_readable(inner, readable, effects);
             inner.dirty = DirtyShare::new(&inner.dir_assignment.dirty);
             inner.wake_slowed(effects);
             self.announce_change(effects);
-            Ok(std::mem::take(&mut inner.flush_held))
+            Ok(std::mem::take(&mut inner.is_flush_deferred))
         })
     }
 }
 
 impl Inner {
-    pub(super) fn check_not_held(&self) -> Result<(), PartitionError> {
-        if self.held {
+    pub(super) fn check_not_paused(&self) -> Result<(), PartitionError> {
+        if self.is_paused {
             Err(PartitionError::Moving)
         } else {
             Ok(())

@@ -207,7 +207,7 @@ impl Partition {
     pub fn roll_for_tier(&self, object_bytes: u64, now_ms: i64) -> Result<Offset, PartitionError> {
         self.with_lock_timeout(|inner, effects| {
             effects.found_nothing = true;
-            inner.check_not_held()?;
+            inner.check_not_paused()?;
             let marks = inner.marks()?;
             let config = Arc::clone(&inner.config);
             let is_low = inner.dir_assignment.space.state().is_low();
@@ -423,7 +423,7 @@ impl Partition {
     ) -> Result<(), PartitionError> {
         self.with(|inner, _| {
             inner.check_follows(epoch)?;
-            inner.check_not_held()?;
+            inner.check_not_paused()?;
             let offset = boundary.local_start;
             inner.log_mut()?.restart_at_boundary(boundary)?;
             inner.state.restarted(offset);
@@ -446,7 +446,7 @@ impl Partition {
     ) -> Result<(Option<String>, Replicated), PartitionError> {
         let mut done = Replicated::default();
         let quarantine = self.with(|inner, effects| -> Result<_, PartitionError> {
-            inner.check_not_held()?;
+            inner.check_not_paused()?;
             let is_due = |state: &Arc<TierState>| state.index.version == version;
             let Some(state) = inner.tier.clone().filter(is_due) else {
                 return Ok(None);

@@ -494,8 +494,8 @@ impl Partition {
     /// paused.
     pub fn begin_flush(&self) -> Option<Flush> {
         self.with(|inner, _| {
-            if inner.held {
-                inner.flush_held = true;
+            if inner.is_paused {
+                inner.is_flush_deferred = true;
                 return None;
             }
             let work = inner.log().ok()?.begin_flush();
@@ -507,7 +507,7 @@ impl Partition {
     /// needs [`Partition::begin_flush`].
     pub(crate) fn begin_journal_flush(&self, dir: &Arc<LogDir>, max_bytes: u32) -> Option<Flush> {
         self.with(|inner, _| {
-            if inner.held || !Arc::ptr_eq(inner.dir_assignment.dir(), dir) {
+            if inner.is_paused || !Arc::ptr_eq(inner.dir_assignment.dir(), dir) {
                 return None;
             }
             let work = inner.log().ok()?.begin_journal_flush(max_bytes);
@@ -564,7 +564,8 @@ impl Partition {
     /// Writes zeros ahead to make the next small syncs cheap, if responses wait for syncs
     /// ([`ottla_storage::log::Log::write_zeros_ahead`]). Call it after a flush and its responses.
     pub fn write_zeros_ahead(&self) -> Option<WriteBack> {
-        let wanted = |inner: &Inner| !inner.held && inner.state.durability() == Durability::Commit;
+        let wanted =
+            |inner: &Inner| !inner.is_paused && inner.state.durability() == Durability::Commit;
         self.with(|inner, _| {
             if wanted(inner) {
                 inner.log_mut().ok()?.write_zeros_ahead()
@@ -599,7 +600,7 @@ impl Partition {
 
     fn checkpoint_with(&self, begin: impl FnOnce(&Log) -> FlushWork) -> Option<Flush> {
         self.with(|inner, _| {
-            if inner.held {
+            if inner.is_paused {
                 return None;
             }
             let work = begin(inner.log().ok()?);
@@ -648,7 +649,7 @@ impl Inner {
         wait: Option<&LazyWait<'_>>,
     ) -> Result<bool, PartitionError> {
         self.used = true;
-        self.check_not_held()?;
+        self.check_not_paused()?;
         self.check_leads()?;
         if !self.takes_producers() {
             return Err(self.closed_to(origin));
@@ -691,7 +692,7 @@ impl Inner {
     /// space.
     fn write_ahead(&mut self, batches: &mut [RecordBatch], origin: Origin, now_ms: i64) {
         let size_bytes: u64 = batches.iter().map(|batch| batch.size_bytes() as u64).sum();
-        if self.check_not_held().is_err() || self.dir_assignment.admit(size_bytes).is_err() {
+        if self.check_not_paused().is_err() || self.dir_assignment.admit(size_bytes).is_err() {
             return;
         }
         let at = self.append_at(origin, now_ms);
